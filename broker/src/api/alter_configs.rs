@@ -1,13 +1,11 @@
 //! `AlterConfigs`: replaces all overrides of a topic.
 
-use std::collections::HashSet;
-
-use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::codes;
+use super::configs::check_changes;
 use super::incremental_alter_configs::alter_topic;
 use crate::error::ApiError;
 use crate::store::Topics;
@@ -27,15 +25,7 @@ pub(super) fn handle(topics: &Topics, request: &AlterConfigsRequest) -> AlterCon
 }
 
 fn read(resource: &AlterConfigsResource) -> Result<Overrides, ApiError> {
-    let mut keys = HashSet::new();
-    let pairs = resource.configs.iter().map(|config| {
-        let key = config.name.as_str();
-        let message = match &config.value {
-            _ if !keys.insert(key) => format!("`{key}` is listed twice"),
-            None => format!("no value for `{key}`"),
-            Some(value) => return Ok((key.to_owned(), value.to_string())),
-        };
-        Err(ApiError::new(ResponseError::InvalidRequest, message))
-    });
-    pairs.collect()
+    check_changes(resource.configs.iter().map(|it| (it.name.as_str(), it.value.is_none())))?;
+    let pairs = resource.configs.iter().map(|it| (&it.name, it.value.as_deref().unwrap_or("")));
+    Ok(pairs.map(|(key, value)| (key.to_string(), value.to_owned())).collect())
 }

@@ -105,6 +105,26 @@ pub(super) fn created(
     of_topic(state, topics, overrides).into_iter().map(of).collect()
 }
 
+/// Checks the keys that a request changes in one resource, each with whether it lacks a needed
+/// value. The controller would take a null value for a deletion.
+///
+/// Source: `ConfigAdminManager.preprocess` in Kafka.
+pub(super) fn check_changes<'a>(
+    changes: impl Iterator<Item = (&'a str, bool)>,
+) -> Result<(), ApiError> {
+    let mut keys = std::collections::HashSet::new();
+    for (key, lacks_value) in changes {
+        let problem = if lacks_value { "has no value" } else { "is listed twice" };
+        if lacks_value || !keys.insert(key) {
+            return Err(ApiError::new(
+                ResponseError::InvalidRequest,
+                format!("`{key:.255}` {problem}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Checks that a resource name is this broker's ID, or empty for the cluster default.
 pub(super) fn check_broker(state: &BrokerState, name: &str) -> Result<(), ApiError> {
     if name.is_empty() || name == state.identity.node_id.to_string() {

@@ -26,6 +26,9 @@ pub(super) fn handle(
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let altered = alter_topic(topics, (kind, name), request.validate_only, |mut overrides| {
             let mut changes = resource.configs.iter();
+            let lacks_value =
+                |it: &AlterableConfig| it.value.is_none() && it.config_operation != DELETE;
+            configs::check_changes(changes.clone().map(|it| (it.name.as_str(), lacks_value(it))))?;
             changes.try_for_each(|it| apply(state, topics, &mut overrides, it)).map(|()| overrides)
         });
         response
@@ -85,12 +88,6 @@ fn apply(
                 }
             }
             overrides.insert(key.to_owned(), words.join(","));
-        }
-        (SET | APPEND | SUBTRACT, None) => {
-            return Err(ApiError::new(
-                ResponseError::InvalidConfig,
-                format!("no value for `{key}`"),
-            ));
         }
         _ => return Err(ApiError::new(ResponseError::InvalidRequest, "unknown config operation")),
     }

@@ -291,16 +291,35 @@ fn first_batch(records: &[u8]) -> FirstBatch {
 struct Failure {
     api_error: ApiError,
     records: Vec<BatchIndexAndErrorMessage>,
+    log_start_offset: i64,
 }
 
 impl Failure {
+    /// Describes a failed append. Producers compare their own offsets with the log start offset.
+    ///
+    /// Source: `ReplicaManager.appendToLocalLog` in Kafka.
+    fn of_append(error: &AppendError, log: &Log) -> Self {
+        let api_error = ApiError::from(error);
+        let omits_start = matches!(
+            ResponseError::try_from_code(api_error.code),
+            Some(
+                ResponseError::MessageTooLarge
+                    | ResponseError::RecordListTooLarge
+                    | ResponseError::CorruptMessage
+                    | ResponseError::KafkaStorageError
+            )
+        );
+        let log_start_offset = if omits_start { -1 } else { log.log_start_offset().get() };
+        Self { api_error, records: record_errors(error), log_start_offset }
+    }
+
     fn response(self, index: i32) -> PartitionProduceResponse {
         PartitionProduceResponse::default()
             .with_index(index)
             .with_error_code(self.api_error.code)
             .with_base_offset(-1)
             .with_log_append_time_ms(-1)
-            .with_log_start_offset(-1)
+            .with_log_start_offset(self.log_start_offset)
             .with_error_message(self.api_error.text())
             .with_record_errors(self.records)
     }
@@ -308,20 +327,17 @@ impl Failure {
 
 impl From<ApiError> for Failure {
     fn from(api_error: ApiError) -> Self {
-        Self { api_error, records: Vec::new() }
+        Self { api_error, records: Vec::new(), log_start_offset: -1 }
     }
 }
 
 /// Appends the records and advances the high watermark, since this is the only replica.
 fn append(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
-    let appended =
-        log.append_as_leader(records, LeaderRequest::new(leader_epoch(log))).map_err(|error| {
-            Failure { api_error: ApiError::from(&error), records: record_errors(&error) }
-        })?;
+    let appended = log.append_as_leader(records, LeaderRequest::new(leader_epoch(log)));
+    let appended = appended.map_err(|error| Failure::of_append(&error, log))?;
     if let Some(last) = appended.last_offset.filter(|_| !appended.is_duplicate) {
         let end = last.checked_add(1).unwrap_or(last);
-        log.increment_high_watermark(end)
-            .map_err(|error| Failure { api_error: ApiError::from(&error), records: Vec::new() })?;
+        log.increment_high_watermark(end).map_err(|error| ApiError::from(&error))?;
     }
     Ok(appended)
 }

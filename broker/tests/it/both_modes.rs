@@ -79,6 +79,15 @@ fn topic_partitions_are_described_in_pages() {
     });
 }
 
+/// The controller would delete the override, and the default retention would then apply.
+#[test]
+fn setting_a_config_to_null_is_refused() {
+    in_both_modes(|client| {
+        let request = crate::client::alter_config("t", "retention.ms", 0, None);
+        assert_eq!(client.call(1, &request).responses[0].error_code, 42);
+    });
+}
+
 #[test]
 fn config_resources_are_listed() {
     in_both_modes(|client| {

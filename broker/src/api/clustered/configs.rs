@@ -56,23 +56,31 @@ fn overlay(all: &mut Vec<ConfigEntry>, overrides: &Configs, source: Source) {
     all.sort_by(|one, other| one.key.cmp(&other.key));
 }
 
-/// Returns a response that rejects the whole request, if it sets an invalid broker config.
+/// Returns a response that rejects the whole request, if it is malformed or sets an invalid broker
+/// config.
 pub(super) fn validate(header: &Header, frame: &BytesMut) -> Result<Option<Reply>, Disconnect> {
     macro_rules! validate {
         ($request:ty, $response:ty, $module:ident, $has_value:expr) => {{
             let request: $request = decode(header, &mut frame.clone())?;
             let resources = request.resources.iter();
+            let malformed = resources.clone().find_map(|resource| {
+                let changes = resource.configs.iter().map(|it| {
+                    (&*it.name, Some(it).filter($has_value).is_some_and(|it| it.value.is_none()))
+                });
+                configs::check_changes(changes).err()
+            });
             let invalid = (resources.clone())
                 .filter(|it| Resource::from_kafka(it.resource_type) == Some(Resource::Broker))
                 .flat_map(|it| &it.configs)
                 .filter($has_value)
-                .find_map(|it| check_dynamic(&it.name, it.value.as_deref()?).err());
-            let Some(mut reason) = invalid else { return Ok(None) };
+                .find_map(|it| check_dynamic(&it.name, it.value.as_deref()?).err())
+                .map(|reason| ApiError::new(ResponseError::InvalidConfig, reason));
+            let Some(mut error) = malformed.or(invalid) else { return Ok(None) };
             // The message quotes the value, so only the first resource carries it.
             let results = resources.map(|it| {
                 $module::AlterConfigsResourceResponse::default()
-                    .with_error_code(ResponseError::InvalidConfig.code())
-                    .with_error_message(Some(std::mem::take(&mut reason).into()))
+                    .with_error_code(error.code)
+                    .with_error_message(Some(error.message.take().unwrap_or_default().into()))
                     .with_resource_type(it.resource_type)
                     .with_resource_name(it.resource_name.clone())
             });

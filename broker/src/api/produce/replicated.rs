@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::{
     Failure, FirstBatch, LARGE, Request, TopicData, accepted, check_records, check_topic,
-    first_batch, record_errors, verify,
+    first_batch, verify,
 };
 use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
@@ -113,7 +113,7 @@ impl PendingProduce {
         let result = write.target.map_err(Failure::from).and_then(|partition| {
             let is_early = |batch| replicas.rejections.precedes(key(), batch);
             if is_new && BatchHeader::parse(records, Position::new(0)).is_ok_and(is_early) {
-                partition.leader(-1)?;
+                partition.leader(-1).map_err(ApiError::from)?;
                 let message = "an earlier batch was rejected, and must be sent again first";
                 return Err(ApiError::new(ResponseError::OutOfOrderSequenceNumber, message).into());
             }
@@ -121,7 +121,14 @@ impl PendingProduce {
                 Ok((appended, commit)) => {
                     (accepted(write.index, &appended, &partition.log), commit)
                 }
-                Err(error) => accept_retry(&partition, records, error)?,
+                Err(error) => {
+                    accept_retry(&partition, records, error).map_err(|error| match error {
+                        ReplicationError::Append(error) => {
+                            Failure::of_append(&error, &partition.log)
+                        }
+                        other => ApiError::from(other).into(),
+                    })?
+                }
             };
             if acks == Acks::All {
                 self.commits.push((self.results.len(), commit));
@@ -239,15 +246,5 @@ fn cost(records: &[u8]) -> usize {
         FirstBatch::Current(Some(Codec::Gzip | Codec::Zstd)) => usize::MAX,
         FirstBatch::Current(Some(Codec::Lz4 | Codec::Snappy)) => records.len().saturating_mul(16),
         _ => records.len().max(4096),
-    }
-}
-
-impl From<ReplicationError> for Failure {
-    fn from(error: ReplicationError) -> Self {
-        let records = match &error {
-            ReplicationError::Append(error) => record_errors(error),
-            _ => Vec::new(),
-        };
-        Self { api_error: error.into(), records }
     }
 }
