@@ -10,6 +10,7 @@ mod refusals;
 mod responses;
 mod sequence;
 mod throttles;
+mod wire;
 
 use std::path::Path;
 use std::thread;
@@ -42,6 +43,7 @@ const MIXED_PARTS: &[Part] = &[
     ("admin", admin::CHECKS),
     ("availability", availability::CHECKS),
     ("responses", responses::CHECKS),
+    ("wire", wire::CHECKS),
     ("throttles", throttles::SHORT),
     (LONG_THROTTLES, throttles::LONG),
     (CLIENTS, &[("the client suite's topics have byte-identical replicas", clients::compare)]),
