@@ -1,4 +1,4 @@
-//! Requests that standalone and cluster mode answer alike. `cargo xtask cluster` compares with Kafka.
+//! Requests that standalone and cluster mode answer alike.
 
 use alluvium_metadata::Message;
 use alluvium_record_format::crc32c;
