@@ -49,6 +49,9 @@ pub(crate) async fn run(
             block_in_place(|| logs.apply(&current.image));
         }
         cluster.applied_end.store(current.end, Ordering::Release);
+        if let Some(reported) = reports.try_join_next() {
+            logs.forget_placements(&reported?);
+        }
         // A slow controller must not delay the next leader change.
         if reports.is_empty() && !logs.placements.is_empty() {
             let batch = logs.placements.iter().take(MAX_PLACEMENTS).map(|(key, dir)| (*key, *dir));
@@ -69,10 +72,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             changed = timeout(POLL_INTERVAL, metadata.changed()) => changed.unwrap_or(Ok(()))?,
-            Some(reported) = reports.join_next() => {
-                let reported = reported?;
-                logs.placements.retain(|key, dir| reported.get(key) != Some(dir));
-            }
+            Some(reported) = reports.join_next() => logs.forget_placements(&reported?),
         }
     }
 }

@@ -127,6 +127,11 @@ impl LocalLogs {
         self.offsets.apply(&self.broker, &self.replicas, image);
     }
 
+    /// Drops the placements that the controller has received, unless they have changed since.
+    pub(super) fn forget_placements(&mut self, reported: &Placements) {
+        self.placements.retain(|key, dir| reported.get(key) != Some(dir));
+    }
+
     fn update_replicas(&self, image: &MetadataImage, changed: &[Hosted]) {
         self.replicas.apply(image, changed);
         if let Some(tiering) = &self.broker.tiering {
