@@ -226,7 +226,7 @@ pub(crate) fn control_type(
 pub(crate) const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
 /// Maximum decompressed size of a magic 0 or 1 wrapper message, which cannot be streamed.
-pub(crate) const MAX_LEGACY_BYTES: usize = 128 << 20;
+pub(crate) const MAX_LEGACY_BYTES: usize = alluvium_record_format::LegacyEntry::MAX_WRAPPED_BYTES;
 
 /// Maximum key length that is buffered while streaming. Longer keys are hashed incrementally.
 const MAX_BUFFERED_KEY_BYTES: usize = 64 << 10;

@@ -60,17 +60,21 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Returns the first offset. For a legacy wrapper, this decompresses up to `limit` bytes.
+    /// Returns the first offset. For a legacy wrapper, this decompresses up to
+    /// [`LegacyEntry::MAX_WRAPPED_BYTES`].
     ///
     /// # Errors
     ///
     /// See [`LegacyEntry::inflate`].
-    pub fn first_offset(&self, limit: usize) -> Result<Offset, Corruption> {
+    pub fn first_offset(&self) -> Result<Offset, Corruption> {
         match self {
             Self::Batch(batch) => Ok(batch.header().base_offset()),
             Self::Legacy(entry) => {
                 let mut buffer = alloc::vec::Vec::new();
-                let first = entry.inflate(limit, &mut buffer)?.next().transpose()?;
+                let first = entry
+                    .inflate(LegacyEntry::MAX_WRAPPED_BYTES, &mut buffer)?
+                    .next()
+                    .transpose()?;
                 Ok(first.map_or_else(|| entry.offset(), |record| record.offset()))
             }
         }

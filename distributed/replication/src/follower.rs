@@ -8,9 +8,6 @@ use alluvium_log_manager::{LeaderEpoch, Offset, Position};
 use crate::error::{Result, code};
 use crate::{EpochEnd, FetchOutcome, FetchPosition, FetchResponse, Storage};
 
-/// The limit on a decompressed magic 0 or 1 wrapper.
-const MAX_WRAPPER_BYTES: usize = 128 << 20;
-
 pub(crate) fn position(log: &impl Storage, current_leader_epoch: LeaderEpoch) -> FetchPosition {
     FetchPosition {
         current_leader_epoch,
@@ -60,7 +57,7 @@ fn append(log: &impl Storage, batches: &[u8], epoch: LeaderEpoch) -> Result<()> 
     // that offset must move back to the base offset of the batch.
     let end = log.log_end_offset();
     if let Ok(first) = Entry::parse(batches, Position::new(0))
-        && let Ok(base) = first.first_offset(MAX_WRAPPER_BYTES)
+        && let Ok(base) = first.first_offset()
         && base < end
         && end <= first.last_offset()
         && !matches!(first, Entry::Batch(it) if it.header().leader_epoch() > Some(epoch))

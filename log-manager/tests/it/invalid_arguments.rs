@@ -176,10 +176,9 @@ fn a_follower_stores_old_formats_unchanged_and_never_after_a_batch_in_one_segmen
         let entries: Vec<_> = Entries::new(old, Position::new(0)).map(Result::unwrap).collect();
         let end = entries.last().unwrap().last_offset().get() + 1;
         // With a predecessor, the messages start at a wrapper of several.
-        let is_wide = |it: &&Entry<'_>| it.first_offset(1 << 20).unwrap() < it.last_offset();
+        let is_wide = |it: &&Entry<'_>| it.first_offset().unwrap() < it.last_offset();
         let first = if preceded { entries[1..].iter().find(is_wide).unwrap() } else { &entries[0] };
-        let (base, old) =
-            (first.first_offset(1 << 20).unwrap(), &old[first.position().get() as usize..]);
+        let (base, old) = (first.first_offset().unwrap(), &old[first.position().get() as usize..]);
         let (before, after) = (at_offset(one_record(), 0), at_offset(one_record(), end));
         let disk = Disk::with(|config| config);
         let log = disk.open_clean();

@@ -135,6 +135,9 @@ impl Decompressor {
 }
 
 impl<'a> LegacyEntry<'a> {
+    /// The limit on a decompressed wrapper, where no setting applies.
+    pub const MAX_WRAPPED_BYTES: usize = 128 << 20;
+
     /// Returns an iterator over the messages, decompressing up to `limit` bytes into `buffer` if
     /// the entry is a wrapper.
     ///

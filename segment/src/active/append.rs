@@ -5,7 +5,7 @@ use std::io;
 
 use alluvium_platform::Shortage;
 use alluvium_record_format::{
-    BatchHeader, CorruptKind, Corruption, Entry, Offset, Position, Timestamp,
+    BatchHeader, CorruptKind, Corruption, Entry, Offset, Position, Prefix, Timestamp,
 };
 use alluvium_sparse_index::{BatchInfo, IndexRule, OffsetIndexFile, TimeIndexFile};
 
@@ -13,9 +13,6 @@ use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation};
 use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
 use crate::walk::{MAX_SEGMENT_BYTES, to_usize};
-
-/// The position of the magic byte in every message format.
-const MAGIC_AT: usize = 16;
 
 /// The effect of an append, computed before anything is changed.
 struct Plan {
@@ -97,7 +94,8 @@ impl ActiveSegment {
         while done < bytes.len() {
             let at = Position::new(size).saturating_add_len(done);
             let corrupt = |damage| SegmentError::corrupt(self.segment.path(FileKind::Log), damage);
-            is_legacy &= bytes.get(done + MAGIC_AT).is_some_and(|magic| *magic < 2);
+            is_legacy =
+                is_legacy && Prefix::parse(&bytes[done..], at).is_ok_and(|it| it.magic() < 2);
             let (first_offset, batch) = if is_legacy {
                 whole_message(&bytes[done..], at).map_err(corrupt)?
             } else {

@@ -90,7 +90,7 @@ pub fn analyze_replicated(
             return Err(InvalidBatch::NegativeEpoch { found }.at(position));
         }
         if analysis.first_offset.is_none() {
-            let first = entry.first_offset(MAX_WRAPPER_BYTES);
+            let first = entry.first_offset();
             analysis.first_offset =
                 Some(first.map_err(|source| ValidationError::Corrupt { source })?);
         }
@@ -241,9 +241,6 @@ fn check_size(
         }
     }
 }
-
-/// The limit on a decompressed magic 0 or 1 wrapper.
-const MAX_WRAPPER_BYTES: usize = 128 << 20;
 
 /// Position of the magic byte in every entry format.
 const MAGIC_AT: usize = 16;
