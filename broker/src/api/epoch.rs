@@ -31,7 +31,7 @@ pub(super) fn query<T>(
     let replicas = match &state.mode {
         Mode::Cluster { replicas, .. } => replicas,
         Mode::Standalone(own) => {
-            let topic = own.topics.by_name(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+            let topic = super::lookup::find(&own.topics, TopicRef::Name(topic))?;
             let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
             check(log, known)?;
             return query(Served { log, topic_id: topic.id, is_settled: true });

@@ -4,10 +4,13 @@
 //! being created and then accepted the second, the first could never be appended.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 
 use alluvium_record_format::BatchHeader;
 use parking_lot::Mutex;
+
+use super::TopicRef;
 
 /// How long a batch that was pipelined after a rejected one can take to arrive.
 const LIFETIME: Duration = Duration::from_secs(10);
@@ -30,7 +33,7 @@ struct Generations {
 
 impl Rejections {
     /// Records a batch that was rejected with a retriable error while the partition had no records.
-    pub(crate) fn add(&self, partition: u64, batch: &BatchHeader) {
+    pub(crate) fn add(&self, partition: (TopicRef<'_>, i32), batch: &BatchHeader) {
         let Some((key, sequence)) = identify(partition, batch) else { return };
         let all = &mut *self.0.lock();
         let lowest = all.get(key).map_or(sequence, |it| it.min(sequence));
@@ -40,7 +43,7 @@ impl Rejections {
     }
 
     /// Returns whether an earlier batch of the same producer has to be appended first.
-    pub(crate) fn precedes(&self, partition: u64, batch: &BatchHeader) -> bool {
+    pub(crate) fn precedes(&self, partition: (TopicRef<'_>, i32), batch: &BatchHeader) -> bool {
         identify(partition, batch)
             .is_some_and(|(key, sequence)| self.0.lock().get(key).is_some_and(|it| it < sequence))
     }
@@ -58,7 +61,8 @@ impl Generations {
     }
 }
 
-fn identify(partition: u64, batch: &BatchHeader) -> Option<(Key, i32)> {
+fn identify(partition: (TopicRef<'_>, i32), batch: &BatchHeader) -> Option<(Key, i32)> {
+    let partition = BuildHasherDefault::<DefaultHasher>::new().hash_one(partition);
     let key = (partition, batch.producer_id()?.get(), batch.producer_epoch().get());
     Some((key, batch.base_sequence()?.get()))
 }

@@ -1,6 +1,5 @@
 //! Produce in cluster mode: appends at once, and responds when the ISR has the records.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -104,14 +103,11 @@ impl PendingProduce {
             let request = LeaderRequest::new(epoch);
             write.guard.map_or(request, |guard| request.verification_guard(guard))
         };
-        let key = || {
-            BuildHasherDefault::<DefaultHasher>::new()
-                .hash_one((self.topics[write.topic].as_ref(), write.index))
-        };
+        let key = (self.topics[write.topic].as_ref(), write.index);
         let is_new = write.target.as_ref().ok().is_none_or(|it| it.log.log_end_offset().get() == 0);
         let records = &mut frame[write.records];
         let result = write.target.map_err(Failure::from).and_then(|partition| {
-            let is_early = |batch| replicas.rejections.precedes(key(), batch);
+            let is_early = |batch| replicas.rejections.precedes(key, batch);
             if is_new && BatchHeader::parse(records, Position::new(0)).is_ok_and(is_early) {
                 partition.leader(-1).map_err(ApiError::from)?;
                 let message = "an earlier batch was rejected, and must be sent again first";
@@ -139,7 +135,7 @@ impl PendingProduce {
         if code.and_then(ResponseError::try_from_code).is_some_and(|it| it.is_retriable())
             && let Ok(batch) = BatchHeader::parse(records, Position::new(0))
         {
-            replicas.rejections.add(key(), batch);
+            replicas.rejections.add(key, batch);
         }
         self.results.push(result.unwrap_or_else(|failure| failure.response(write.index)));
     }
