@@ -32,7 +32,6 @@ pub struct MetadataImage {
     brokers: BTreeMap<i32, BrokerImage>,
     features: BTreeMap<String, i16>,
     acls: BTreeSet<Uuid>,
-    /// User name and mechanism.
     /// The iteration count by user and mechanism.
     scram_credentials: BTreeMap<(String, i8), i32>,
     /// The configs of groups and client metrics, by resource type and name.

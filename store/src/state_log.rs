@@ -107,8 +107,8 @@ fn config() -> Result<LogConfig> {
     Ok(config.to_builder().segment_bytes(1 << 30).max_message_bytes(512 << 20).build()?)
 }
 
-/// Returns whether the log starts with a record that is no entry of the table. Release c1e464c did
-/// not reserve [`NAME`], so an application may have written the log.
+/// Returns whether the first record is not a table entry. In a store of release c1e464c, [`NAME`]
+/// can be an application's log.
 pub(crate) fn is_foreign(source: Source) -> Result<bool> {
     let mut cursor = Cursor::new(source, None, None);
     cursor.skip_corrupt();
