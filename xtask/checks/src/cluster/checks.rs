@@ -102,7 +102,9 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>, seed: u64) -> Resul
 }
 
 fn define(programs: &Programs, name: &str, brokers: &[Kind], controller: &str) -> Result<Cluster> {
-    let mut cluster = Cluster::new(programs, name, 1, brokers, TEST_PROPERTIES)?;
+    // Additional brokers share a rack. Kafka places replicas on a rack whose brokers are all down.
+    let properties = format!("{TEST_PROPERTIES}{}", responses::rack_properties(1));
+    let mut cluster = Cluster::new(programs, name, 1, brokers, &properties)?;
     // A controller drops heartbeats that have been queued for longer than its own interval.
     cluster.node(CONTROLLER).properties =
         format!("broker.heartbeat.interval.ms=2000\n{controller}");

@@ -81,8 +81,12 @@ fn acls(cluster: &mut Cluster) -> Result<()> {
         "resourceType": 2, "resourceName": "private", "resourcePatternType": 3,
         "principal": "User:guest", "host": "*", "operation": 2, "permissionType": 2
     });
-    let response = cluster.call(CONTROLLER, "CreateAcls", 3, &json!({"creations": [acl]}))?;
-    ensure!(response["results"][0]["errorCode"] == 0, "CreateAcls returned {response}");
+    // The controller accepts requests before it has replayed its log and become active.
+    eventually("the ACL's creation", || {
+        let response = cluster.call(CONTROLLER, "CreateAcls", 3, &json!({"creations": [acl]}))?;
+        ensure!(response["results"][0]["errorCode"] == 0, "CreateAcls returned {response}");
+        Ok(())
+    })?;
     (1..=3).try_for_each(|id| exits(cluster, id, "ACL"))?;
     cluster.add(7, Kind::Alluvium)?;
     refuses_to_join(cluster, 7, "has an authorizer")?;
