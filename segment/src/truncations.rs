@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
+use crate::error::SegmentError;
+
 /// The number of truncations in the high half, and the latest one's position in the low half.
 #[derive(Debug, Default)]
 pub(crate) struct Truncations(AtomicU64);
@@ -20,6 +22,21 @@ impl Truncations {
         self.load().0
     }
 
+    /// Runs `read` again if it reports corruption after overlapping a truncation. A `pread` that
+    /// races with `ftruncate` can return zeros, or parts of an old and a new batch.
+    pub(crate) fn retrying<T>(
+        &self,
+        mut read: impl FnMut() -> Result<T, SegmentError>,
+    ) -> Result<T, SegmentError> {
+        loop {
+            let seen = self.count();
+            match read() {
+                Err(error) if error.is_corruption() && self.affect(seen, u32::MAX) => {}
+                result => return result,
+            }
+        }
+    }
+
     /// Returns whether a truncation after the first `seen` may have removed bytes before `end`.
     pub(crate) fn affect(&self, seen: u32, end: u32) -> bool {
         // Orders the caller's file reads before the load.
@@ -36,5 +53,29 @@ impl Truncations {
     fn load(&self) -> (u32, u32) {
         let word = self.0.load(Ordering::Acquire);
         ((word >> 32) as u32, word as u32)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alluvium_record_format::{BatchHeader, Position};
+
+    use super::*;
+
+    #[test]
+    fn only_corruption_that_overlaps_a_truncation_is_read_again() {
+        let truncations = Truncations::default();
+        let mut reads = 0;
+        let result = truncations.retrying(|| {
+            reads += 1;
+            if reads == 1 {
+                truncations.record(0);
+            }
+            let zeros = [0; BatchHeader::LEN];
+            crate::BatchAt::of(&zeros, Position::new(0))
+                .map_err(|damage| SegmentError::corrupt("0.log", damage))
+        });
+        assert!(result.unwrap_err().is_corruption());
+        assert_eq!(reads, 2);
     }
 }

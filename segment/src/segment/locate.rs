@@ -96,6 +96,10 @@ impl Segment {
         file: &File,
         target: Offset,
     ) -> Result<Option<BatchAt>, SegmentError> {
+        self.log().truncations().retrying(|| self.locate_once(file, target))
+    }
+
+    fn locate_once(&self, file: &File, target: Offset) -> Result<Option<BatchAt>, SegmentError> {
         if self.skips_corruption() {
             return self.locate_skipping(file, target);
         }

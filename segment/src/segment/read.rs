@@ -76,7 +76,8 @@ impl Segment {
     ///
     /// See [`Segment::read`].
     pub fn first_batch(&self) -> Result<Option<BatchAt>, SegmentError> {
-        let first = self.batch_from(&*self.log_share()?, 0, |_| true);
+        let file = self.log_share()?;
+        let first = file.truncations().retrying(|| self.batch_from(&file, 0, |_| true));
         if first.as_ref().is_err_and(SegmentError::is_corruption) && self.skips_corruption() {
             return self.first_valid_batch();
         }

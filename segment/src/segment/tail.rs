@@ -53,13 +53,15 @@ impl Segment {
     /// Returns `Corrupt` if the trailing bytes are not a batch. As in Kafka, an incomplete final
     /// batch is ignored. Returns `Gone` or `Io` if the log file cannot be read.
     pub fn next_offset(&self) -> Result<Offset, SegmentError> {
-        let tail = self.tail()?;
-        match tail.damage {
-            Some(damage) if damage.class() != CorruptClass::Incomplete => {
-                Err(SegmentError::corrupt(self.path(FileKind::Log), damage))
+        self.log().truncations().retrying(|| {
+            let tail = self.tail()?;
+            match tail.damage {
+                Some(damage) if damage.class() != CorruptClass::Incomplete => {
+                    Err(SegmentError::corrupt(self.path(FileKind::Log), damage))
+                }
+                _ => Ok(tail.next_offset),
             }
-            _ => Ok(tail.next_offset),
-        }
+        })
     }
 
     /// Scans from the last index entry. Returns `None` if that entry does not match the log.

@@ -51,13 +51,15 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         let generation = self.segment.generation();
         let file = self.segment.log_file()?;
         WORK.with_borrow_mut(|work| {
-            // Discard the previous search's data.
-            work.filled = 0;
-            let found = if self.segment.skips_corruption() {
-                self.run_skipping(&file, work, from)
-            } else {
-                self.run_in(&file, work, from, after)
-            };
+            let found = self.segment.log().truncations().retrying(|| {
+                // Discard the previous search's data.
+                work.filled = 0;
+                if self.segment.skips_corruption() {
+                    self.run_skipping(&file, work, from)
+                } else {
+                    self.run_in(&file, work, from, after)
+                }
+            });
             if work.buffer.capacity() > LARGE_BYTES || work.decompressed.capacity() > LARGE_BYTES {
                 *work = Work::default();
             }
