@@ -85,13 +85,7 @@ pub fn direct_write_flags() -> Option<i32> {
 /// passed to this function.
 pub fn sync_file_system(file: &File) -> io::Result<bool> {
     return_on_linux!({
-        const MAGICS: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
-        let uname = rustix::system::uname();
-        let release = uname.release().to_string_lossy();
-        let mut version = release.split(['.', '-']).map(|it| it.parse().unwrap_or(0_u32));
-        if (version.next(), version.next()) < (Some(5), Some(8))
-            || !file_system_magic(file).is_some_and(|magic| MAGICS.contains(&magic))
-        {
+        if !can_sync_file_system(file) {
             return Ok(false);
         }
         rustix::fs::syncfs(file)?;
@@ -99,6 +93,20 @@ pub fn sync_file_system(file: &File) -> io::Result<bool> {
         file.sync_all().map(|()| true)
     });
     Ok(false)
+}
+
+/// Returns whether [`sync_file_system`] works on the file system of `file`.
+#[must_use]
+pub fn can_sync_file_system(file: &File) -> bool {
+    return_on_linux!({
+        const MAGICS: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
+        let uname = rustix::system::uname();
+        let release = uname.release().to_string_lossy();
+        let mut version = release.split(['.', '-']).map(|it| it.parse().unwrap_or(0_u32));
+        (version.next(), version.next()) >= (Some(5), Some(8))
+            && file_system_magic(file).is_some_and(|magic| MAGICS.contains(&magic))
+    });
+    false
 }
 
 /// Makes the next sync of `file` include the pages modified through shared mappings.

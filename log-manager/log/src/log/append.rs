@@ -239,11 +239,11 @@ impl Log {
 
     /// Takes the writer lock, after any step whose failure must precede the write.
     fn lock_for_append(&self, bytes: usize) -> Result<MutexGuard<'_, Writer>, LogError> {
-        let syncs_segment = match self.shared.journaled() {
-            Some(member) => !self.shared.make_journal_room(member, bytes),
+        let may_sync_segment = match self.shared.journaled() {
+            Some(member) => !self.shared.make_journal_room(member, bytes) || !member.has_syncfs,
             None => self.shared.durability == Durability::GroupCommit,
         };
-        if syncs_segment {
+        if may_sync_segment {
             self.prepare_commit()?;
         }
         self.shared.lock_untruncated()

@@ -133,10 +133,12 @@ impl Log {
         shared.sync_files(&mut unsynced)?;
         shared.sync_creation()?;
         // Each new segment either precedes this reservation, or sees the flag and makes its own.
-        let _writer = shared.writer.lock();
+        let writer = shared.writer.lock();
         shared.dir.reserving_sync(|| ())?;
         shared.commits.is_prepared.store(true, Ordering::Release);
-        Ok(())
+        drop(writer);
+        // A commit through the journal would not release the descriptor.
+        shared.journaled().map_or(Ok(()), |_| shared.sync_names())
     }
 }
 

@@ -19,6 +19,8 @@ pub(in crate::log) struct Member {
     pub(in crate::log) journal: Arc<Journal>,
     /// Whether the log is on the journal's file system, and not behind a symlink to another.
     pub(super) is_local: bool,
+    /// Whether a commit can fall back on `syncfs`, and so needs no reserved descriptor.
+    pub(in crate::log) has_syncfs: bool,
     log: Weak<Shared>,
     coverage: Mutex<Coverage>,
 }
@@ -82,7 +84,8 @@ impl Member {
     pub(in crate::log) fn new(journal: Arc<Journal>, dir: &Path, log: Weak<Shared>) -> Self {
         let devices = [journal.dir.metadata(), dir.metadata()].map(|it| Some(it.ok()?.dev()));
         let is_local = devices[0].is_some() && devices[0] == devices[1];
-        Self { journal, is_local, log, coverage: Mutex::default() }
+        let has_syncfs = is_local && alluvium_platform::file::can_sync_file_system(&journal.dir);
+        Self { journal, is_local, has_syncfs, log, coverage: Mutex::default() }
     }
 
     /// Records a truncation at `offset`.
