@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Position};
 
+use crate::error::SegmentError;
+use crate::headers::{HeaderScan, Step};
 use crate::io::Io;
 use crate::shared_file::FileShare;
 
@@ -110,6 +112,23 @@ impl SegmentSlice {
     pub fn is_truncated(&self) -> bool {
         let end = self.position.get().saturating_add(self.len);
         self.file.truncations().affect(self.truncations, end)
+    }
+
+    /// Shortens the slice to its last complete batch. Costs one `pread` per 8 KiB or per batch.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if a batch header cannot be read. The slice is then unchanged.
+    pub fn trim_incomplete_batch(&mut self) -> Result<(), SegmentError> {
+        let (io, start) = (Io::new(), self.position.get());
+        let path = &std::path::PathBuf::new;
+        let mut scan = HeaderScan::new(&io, &self.file, path, (start, start + self.len), 0);
+        let mut end = start;
+        while let Step::Batch(batch) = scan.step()? {
+            end = batch.end().get();
+        }
+        self.len = end - start;
+        Ok(())
     }
 
     /// Reads the slice and appends it to `out`.

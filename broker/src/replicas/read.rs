@@ -130,10 +130,16 @@ impl Partition {
         if matches!(throttled, Some(Throttled::Until(_))) {
             (read.max_bytes, read.is_first) = (0, false);
         }
-        let found = self.read(at, read, diverging).map(|found| {
+        let found = self.read(at, read, diverging).and_then(|mut found| {
+            // The follower would fetch a partial batch again, which wastes the quota.
+            if matches!(throttled, Some(Throttled::Counted { is_in_sync: false }))
+                && let Some(slice) = found.fetched.as_mut().and_then(|it| it.slice.as_mut())
+            {
+                slice.trim_incomplete_batch()?;
+            }
             let is_replicating = read.client.is_follower() && found.slice().is_some();
             let needs_copy = is_replicating && self.may_revert(leader.epoch());
-            Found { throttled, needs_copy, ..found }
+            Ok(Found { throttled, needs_copy, ..found })
         });
         drop(leader);
         if effect.has_proposal {

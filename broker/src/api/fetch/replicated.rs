@@ -110,6 +110,8 @@ struct Pass {
     throttled_bytes: u32,
     /// The time at which withheld records may be sent.
     unthrottled_at: Option<Instant>,
+    /// See [`Job::racks`].
+    racks: Option<Arc<MetadataImage>>,
     /// Whether waiting cannot improve the response.
     is_final: bool,
 }
@@ -117,7 +119,7 @@ struct Pass {
 impl Job<'_> {
     /// Reads the queued slots and returns the response, unless the request should wait.
     fn attempt(&mut self, session: &mut Session) -> Option<Reply> {
-        let mut pass = Pass::default();
+        let mut pass = Pass { racks: self.racks(self.request.client()), ..Pass::default() };
         session.queue.retain(|&at| {
             let Some(slot) = &mut session.slots[at] else { return false };
             let outcome = self.read(slot, (&session.changes, at), &mut pass);
@@ -180,8 +182,8 @@ impl Job<'_> {
             }
         };
         let max_bytes = at_least_0(self.request.max_bytes).min(self.state.settings.max_fetch_bytes);
-        let image = self.racks(client);
-        let is_near = |id| image.as_ref().is_some_and(|image| self.is_in_rack(image, id));
+        let image = pass.racks.as_ref();
+        let is_near = |id| image.is_some_and(|image| self.is_in_rack(image, id));
         let is_leader_near = is_near(self.state.identity.node_id);
         let read = Read {
             client,

@@ -3,7 +3,7 @@
 use alluvium_metadata::{Message, Struct, schemas};
 use testkit::eventually;
 
-use super::fixture::{Fixture, ID, PEER_EPOCH, at, change, consume, size, write};
+use super::fixture::{Fixture, ID, PEER_EPOCH, at, change, consume, replicate, size, write};
 use super::follower::{positions, record, respond};
 use crate::client::batch;
 
@@ -35,6 +35,20 @@ fn a_leader_throttles_only_listed_replicas_that_are_out_of_sync() {
     assert!(!await_state(&throttle("leader", "*"), 4));
     let removal = Message::broker_config(Some(1), "leader.replication.throttled.rate", None);
     assert!(await_state(&[removal], 5));
+}
+
+#[test]
+fn a_throttled_follower_gets_only_complete_batches() {
+    let cluster = Fixture::start(1, &[1, 2], &[PATIENT]);
+    let mut client = cluster.broker.client();
+    (0..3).for_each(|_| write(&mut client, 0, batch(&["a"])));
+    let one = batch(&["a"]).len();
+    let request = replicate([at(0, 0).with_partition_max_bytes((one * 5 / 2).try_into().unwrap())]);
+    assert_eq!(size(&client.fetch_one(18, &request)), one * 5 / 2);
+    let [_, list] = throttle("leader", "*");
+    cluster.quorum.commit([list, change().with("Isr", vec![1])]);
+    cluster.elect(1, 1);
+    assert_eq!(size(&client.fetch_one(18, &request)), one * 2);
 }
 
 #[test]

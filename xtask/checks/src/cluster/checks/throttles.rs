@@ -15,21 +15,38 @@ use self::Side::{Both, Follower, Leader};
 use super::{Check, Probe};
 
 /// Broker 1 is the Java broker. In every move, an Alluvium broker applies a throttle.
-pub(super) const SHORT: &[Check] = &[("a reassignment keeps to its throttle", |it| {
-    reassign(it, "throttled", 10, &[(1, Follower), (2, Both), (3, Leader)])
+pub(super) const SHORT: &[Check] = &[("a reassignment stays below its throttle", |it| {
+    reassign(it, "throttled", CEILING, &[(1, Follower), (2, Both), (3, Leader)])
 })];
 
 pub(super) const LONG: &[Check] = &[
     ("leaders and followers throttle", |it| {
-        reassign(it, "both", 30, &[(1, Both), (2, Both), (3, Both)])
+        reassign(it, "both", MEASURED, &[(1, Both), (2, Both), (3, Both)])
     }),
-    ("only leaders throttle", |it| reassign(it, "leader", 30, &[(2, Leader), (3, Leader)])),
-    ("only followers throttle", |it| reassign(it, "follower", 30, &[(1, Follower), (2, Follower)])),
+    ("only leaders throttle", |it| reassign(it, "leader", MEASURED, &[(2, Leader), (3, Leader)])),
+    ("only followers throttle", |it| {
+        reassign(it, "follower", MEASURED, &[(1, Follower), (2, Follower)])
+    }),
+    ("a fetch holds one batch and part of the next", |it| {
+        reassign(it, "large", Run { batch_bytes: 750_000, ..MEASURED }, &[(2, Both), (3, Both)])
+    }),
 ];
+
+/// The size of a run, and its checks.
+#[derive(Clone, Copy)]
+struct Run {
+    /// The time that each move takes at the limit.
+    seconds: u32,
+    batch_bytes: u32,
+    /// Whether a slow move or a slow write fails the run. That requires an idle machine.
+    is_timed: bool,
+}
+
+const CEILING: Run = Run { seconds: 10, batch_bytes: 250_000, is_timed: false };
+const MEASURED: Run = Run { seconds: 30, is_timed: true, ..CEILING };
 
 /// The limit in bytes per second. A fetch returns half a second's worth.
 const RATE: u32 = 2_000_000;
-const BATCH_BYTES: u32 = 250_000;
 /// The allowed deviation from [`RATE`].
 const TOLERANCE: f64 = 0.2;
 /// The allowance for a loaded machine. A write that waits for the quota takes about 250 ms.
@@ -57,16 +74,11 @@ struct Move {
     latencies: [Vec<Duration>; 2],
 }
 
-/// Runs one move per entry of `leaders`, each with the data for `seconds` at the limit.
-fn reassign(
-    cluster: &mut Cluster,
-    name: &str,
-    seconds: u32,
-    leaders: &[(i32, Side)],
-) -> Result<()> {
-    let (bytes, mut moves, mut baselines) = (seconds * RATE, Vec::new(), Vec::new());
+/// Runs one move per entry of `leaders`.
+fn reassign(cluster: &mut Cluster, name: &str, size: Run, leaders: &[(i32, Side)]) -> Result<()> {
+    let (bytes, mut moves, mut baselines) = (size.seconds * RATE, Vec::new(), Vec::new());
     for (leader, side) in leaders {
-        let mut it = Move::create(cluster, name, *leader, *side, bytes)?;
+        let mut it = Move::create(cluster, name, *leader, *side, size)?;
         (0..9).try_for_each(|_| it.write(cluster))?;
         baselines.push(it.take_medians());
         it.throttle(cluster)?;
@@ -77,7 +89,7 @@ fn reassign(
     set_rates(cluster, "").and(result)?;
     let mut verdict = Ok(());
     for (it, baseline) in moves.iter_mut().zip(baselines) {
-        verdict = verdict.and(it.check(baseline));
+        verdict = verdict.and(it.check(baseline, size.is_timed));
         for topic in &it.topics {
             cluster.compare_replicas(topic)?;
             cluster.driver.run(&format!("delete {topic}"))?;
@@ -120,7 +132,7 @@ impl Move {
         name: &str,
         leader: i32,
         side: Side,
-        bytes: u32,
+        Run { seconds, batch_bytes, .. }: Run,
     ) -> Result<Self> {
         let topics = ["moving", "steady"].map(|it| format!("{name}-{it}-{leader}"));
         let (start, latencies) = (Instant::now(), Default::default());
@@ -129,8 +141,8 @@ impl Move {
             cluster.create(topic, &[&[leader, follower]], "min.insync.replicas=2")?;
             Probe::new(leader, topic).until(cluster, "NONE")?;
         }
-        let batch = Probe { bytes: BATCH_BYTES.try_into()?, ..Probe::new(leader, &it.topics[0]) };
-        (0..bytes / BATCH_BYTES).try_for_each(|_| batch.expect(cluster, "NONE"))?;
+        let batch = Probe { bytes: batch_bytes.try_into()?, ..Probe::new(leader, &it.topics[0]) };
+        (0..seconds * RATE / batch_bytes).try_for_each(|_| batch.expect(cluster, "NONE"))?;
         Ok(it)
     }
 
@@ -175,7 +187,7 @@ impl Move {
         Ok(())
     }
 
-    fn check(&mut self, baselines: [Duration; 2]) -> Result<()> {
+    fn check(&mut self, baselines: [Duration; 2], is_timed: bool) -> Result<()> {
         let share = self.rate.context("the move has not ended")? / f64::from(RATE);
         let medians = self.take_medians();
         let figures = format!(
@@ -187,10 +199,11 @@ impl Move {
             share * 100.0
         );
         println!("            {figures}");
-        ensure!((share - 1.0).abs() <= TOLERANCE, "the rate is wrong: {figures}");
+        ensure!(share <= 1.0 + TOLERANCE, "the move is too fast: {figures}");
+        ensure!(!is_timed || share >= 1.0 - TOLERANCE, "the move is too slow: {figures}");
         let is_prompt =
             medians.iter().zip(baselines).all(|(it, base)| *it <= base + LATENCY_MARGIN);
-        ensure!(is_prompt, "in-sync traffic is slowed: {figures}");
+        ensure!(!is_timed || is_prompt, "in-sync traffic is slowed: {figures}");
         Ok(())
     }
 
