@@ -4,6 +4,7 @@ mod configs;
 mod coordinators;
 mod forward;
 mod metadata;
+mod min_isr;
 mod scram;
 mod transactions;
 mod versions;

@@ -107,6 +107,17 @@ pub(super) fn warnings(image: &MetadataImage, configured_factor: i16) -> Vec<Str
              running"
         ));
     }
+    let stranded = image.topics().find_map(|topic| {
+        let (index, _) = topic.partitions().find(|(_, it)| {
+            it.isr.is_empty() && it.elr.is_empty() && it.last_known_elr.is_empty()
+        })?;
+        Some(format!(
+            "{}-{index} has no replica that is known to have every acknowledged record, and stays \
+             offline until an unclean election; back up its replicas and elect the longest",
+            topic.name()
+        ))
+    });
+    warnings.extend(stranded);
     warnings
 }
 

@@ -130,6 +130,9 @@ fn a_reduced_replication_factor_and_a_missing_coordinator_are_reported() {
     assert!(internal_topics::warnings(&apply(builder, [java.with("Fenced", false)]), 1).is_empty());
     let image = apply(builder, [Message::topic("__share_group_state", Uuid::from_bytes([8; 16]))]);
     assert!(internal_topics::warnings(&image, 1)[0].contains("share groups"));
+    let stranded = Message::partition(ID, 7, &[1]).with("Isr", Vec::<i32>::new());
+    let warnings = internal_topics::warnings(&apply(builder, [stranded.with("Leader", -1)]), 1);
+    assert!(warnings[1].contains("-7 has no replica"), "{warnings:?}");
 }
 
 #[tokio::test]

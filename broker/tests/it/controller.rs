@@ -13,6 +13,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::fetch_snapshot_response::{PartitionSnapshot, TopicSnapshot};
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{
     AllocateProducerIdsResponse, AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse, AlterPartitionRequest, AlterPartitionResponse, ApiKey,
@@ -156,6 +157,10 @@ impl State {
             ApiKey::Envelope => call.handle(|it: EnvelopeRequest| {
                 EnvelopeResponse::default().with_response_data(Some(self.respond(it.request_data)))
             }),
+            ApiKey::IncrementalAlterConfigs => call.reply(
+                &kafka_protocol::messages::IncrementalAlterConfigsResponse::default()
+                    .with_responses(vec![AlterConfigsResourceResponse::default()]),
+            ),
             ApiKey::AlterPartition => call.handle(|it| self.alter(&it)),
             ApiKey::Fetch => call.handle(|it| self.fetch(&it)),
             ApiKey::BrokerRegistration => call.handle(|it| self.register(it)),

@@ -1,6 +1,6 @@
 //! Describes configs from the metadata image, and validates broker configs before forwarding.
 
-use alluvium_metadata::Configs;
+use alluvium_metadata::{Configs, MetadataImage};
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
@@ -8,6 +8,7 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsResponse, alter_configs_response, incremental_alter_configs_response,
 };
 
+use super::min_isr::{self, Change};
 use crate::api::configs::{self, ConfigEntry, Resource, Source};
 use crate::api::{decode, encode};
 use crate::cluster::{Cluster, Defaults, check_dynamic};
@@ -56,9 +57,13 @@ fn overlay(all: &mut Vec<ConfigEntry>, overrides: &Configs, source: Source) {
     all.sort_by(|one, other| one.key.cmp(&other.key));
 }
 
-/// Returns a response that rejects the whole request, if it is malformed or sets an invalid broker
-/// config.
-pub(super) fn validate(header: &Header, frame: &BytesMut) -> Result<Option<Reply>, Disconnect> {
+/// Returns a response that rejects the whole request, if it is malformed, sets an invalid broker
+/// config or would strand a partition.
+pub(super) fn validate(
+    image: &MetadataImage,
+    header: &Header,
+    frame: &BytesMut,
+) -> Result<Option<Reply>, Disconnect> {
     macro_rules! validate {
         ($request:ty, $response:ty, $module:ident, $has_value:expr) => {{
             let request: $request = decode(header, &mut frame.clone())?;
@@ -75,7 +80,17 @@ pub(super) fn validate(header: &Header, frame: &BytesMut) -> Result<Option<Reply
                 .filter($has_value)
                 .find_map(|it| check_dynamic(&it.name, it.value.as_deref()?).err())
                 .map(|reason| ApiError::new(ResponseError::InvalidConfig, reason));
-            let Some(mut error) = malformed.or(invalid) else { return Ok(None) };
+            let stranding = resources.clone().find_map(|it| {
+                let change = match it.configs.iter().find(|it| &*it.name == min_isr::KEY) {
+                    Some(it) if Some(it).filter($has_value).is_none() => Change::Named(None),
+                    Some(it) => Change::Named(it.value.as_deref()),
+                    None if header.key == ApiKey::AlterConfigs => Change::Omitted,
+                    None => return None,
+                };
+                let resource = Resource::from_kafka(it.resource_type)?;
+                min_isr::check(image, (resource, &it.resource_name), change).err()
+            });
+            let Some(mut error) = malformed.or(invalid).or(stranding) else { return Ok(None) };
             // The message quotes the value, so only the first resource carries it.
             let results = resources.map(|it| {
                 $module::AlterConfigsResourceResponse::default()

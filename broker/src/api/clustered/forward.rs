@@ -41,7 +41,7 @@ pub(super) async fn handle(
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
-    if let Some(rejection) = configs::validate(header, frame)? {
+    if let Some(rejection) = configs::validate(&cluster.image(), header, frame)? {
         return Ok(rejection);
     }
     let (key, version) = (header.key, header.version);

@@ -5,13 +5,16 @@ use std::fs;
 use alluvium_metadata::{Message, Struct, schemas};
 use alluvium_record_format::{BatchSettings, LeaderEpoch, Offset, Uuid};
 use bytes::Bytes;
+use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{ApiKey, FetchRequest, MetadataRequest};
+use kafka_protocol::messages::{
+    AlterConfigsRequest, ApiKey, FetchRequest, IncrementalAlterConfigsRequest, MetadataRequest,
+};
 use testkit::eventually;
 
 use super::fixture::{FOREVER_MS, Fixture, ID, acks_all, at, change, consume, outcome, write};
 use super::follower::{positions, record, respond};
-use crate::client::{TIME, TestBroker, batch, batch_of, batch_with, encode_batch};
+use crate::client::{TIME, TestBroker, alter_config, batch, batch_of, batch_with, encode_batch};
 use crate::cluster::settings;
 use crate::controller::Quorum;
 use crate::list_offsets::ask;
@@ -35,6 +38,35 @@ fn an_isr_change_after_a_cleared_elr_has_the_controllers_epoch() {
         });
         assert_eq!(cluster.quorum.state().isr_epochs[0], 2);
     }
+}
+
+#[test]
+fn min_insync_replicas_cannot_change_while_it_would_strand_a_partition() {
+    const KEY: &str = "min.insync.replicas";
+    let cluster = Fixture::start(1, &[2, 1], &[]);
+    let offline = change().with("Leader", -1).with("Isr", Vec::<i32>::new());
+    cluster.quorum.commit([
+        Message::topic_config("t", KEY, Some("2")),
+        offline.with("EligibleLeaderReplicas", vec![2]),
+    ]);
+    let mut client = cluster.broker.client();
+    eventually(|| client.set_config("t", KEY, "1") == 44);
+    let mut call =
+        |request: IncrementalAlterConfigsRequest| client.call(1, &request).responses.remove(0);
+    let refusal = call(alter_config("t", KEY, 1, None)).error_message.unwrap();
+    assert!(refusal.contains("t-0 has no leader") && refusal.contains("[2]"), "{refusal:?}");
+    let mut default = alter_config("", KEY, 0, Some("1"));
+    default.resources[0].resource_type = 4;
+    assert_eq!(call(default).error_code, 44);
+    for (topic, key) in [("t", KEY), ("t", "retention.ms"), ("__transaction_state", KEY)] {
+        assert_eq!(call(alter_config(topic, key, 0, Some("2"))).error_code, 0, "{topic} {key}");
+    }
+    let omitting = AlterConfigsResource::default().with_resource_type(2);
+    let omitting = vec![omitting.with_resource_name("t".into())];
+    let response = client.call(2, &AlterConfigsRequest::default().with_resources(omitting));
+    assert_eq!(response.responses[0].error_code, 44);
+    cluster.quorum.commit([change().with("Leader", 2).with("Isr", vec![2])]);
+    eventually(|| client.set_config("t", KEY, "1") == 0);
 }
 
 #[test]
