@@ -56,7 +56,7 @@ pub(super) async fn run(cluster: &Cluster) -> anyhow::Result<()> {
         let image = metadata.borrow_and_update().image.clone();
         let current = warnings(&image, cluster.settings.offsets_topic.replication_factor);
         for warning in current.iter().filter(|it| !warned.contains(*it)) {
-            tracing::warn!("{warning}");
+            tracing::warn!(target: "alluvium_broker::cluster", "{warning}");
         }
         warned = current;
         // One broker acts for all, so that their requests do not replace each other.
@@ -113,7 +113,8 @@ pub(super) fn warnings(image: &MetadataImage, configured_factor: i16) -> Vec<Str
         })?;
         Some(format!(
             "{}-{index} has no replica that is known to have every acknowledged record, and stays \
-             offline until an unclean election; back up its replicas and elect the longest",
+             offline until an unclean election; back up its replicas, and elect the one with the \
+             highest leader epoch and end offset in `alluvium epochs`",
             topic.name()
         ))
     });

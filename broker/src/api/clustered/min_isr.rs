@@ -46,7 +46,7 @@ pub(super) fn check(
             if !electable.is_empty() {
                 let message = format!(
                     "{}-{index} has no leader, and changing {KEY} would leave it offline until an \
-                     unclean election; first start one of the brokers {electable:?}",
+                     unclean election; first start the brokers {electable:?}",
                     topic.name()
                 );
                 return Err(ApiError::new(ResponseError::PolicyViolation, message));
