@@ -23,10 +23,16 @@ final class ClusterClients {
   private static final Duration TIMEOUT = Duration.ofSeconds(90);
 
   private final String bootstrap;
+  private final Map<String, Object> security = new HashMap<>();
   private Admin admin;
 
   ClusterClients(String bootstrap) {
     this.bootstrap = bootstrap;
+  }
+
+  /** Adds configs to all clients that are created from now on. */
+  void secure(Map<String, String> configs) {
+    security.putAll(configs);
   }
 
   Admin admin() {
@@ -96,6 +102,7 @@ final class ClusterClients {
         "max.poll.records", 50_000,
         "allow.auto.create.topics", false,
         "metric.reporters", ""));
+    config.putAll(security);
     config.putAll(overrides);
     return config;
   }

@@ -20,6 +20,10 @@ import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.RecordsToDelete;
+import org.apache.kafka.clients.admin.ScramCredentialInfo;
+import org.apache.kafka.clients.admin.ScramMechanism;
+import org.apache.kafka.clients.admin.UserScramCredentialDeletion;
+import org.apache.kafka.clients.admin.UserScramCredentialUpsertion;
 import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
@@ -49,11 +53,19 @@ import org.apache.kafka.common.errors.TopicExistsException;
  * join GROUP PROTOCOL TOPIC, drain GROUP, leave GROUP              see {@link GroupMembers}
  * transactions TOPIC COUNT, late-marker TOPIC PORT, committed TOPIC   see {@link TransactionLoad}
  * start-transactions TOPIC, await-transactions, stop-transactions  the same, in the background
- * reset                                 closes all loads and groups
+ * secure KEY=VALUE...                   adds configs to all clients
+ * store PEM TYPE FILE PASSWORD KEY_PASSWORD                        see {@link KeyStores}
+ * scram USER MECHANISM [PASSWORD]       sets or deletes a credential
+ * open PORT IDENTITY, ask SESSION API VERSION JSON, api-names      see {@link Sessions}
+ * authenticate SESSION LOGIN, certificate SESSION                  see {@link Connection}
+ * reset                                 closes all loads, groups and sessions
  * </pre>
  */
 public final class ClusterDriver {
+  private static final ObjectMapper JSON = new ObjectMapper();
+
   private final String clusterId = Uuid.randomUuid().toString();
+  private final Sessions sessions = new Sessions();
   private final ClusterClients clients;
   private final TransactionLoad transactions;
   private final Map<String, VerifiedLoad> loads = new HashMap<>();
@@ -74,6 +86,12 @@ public final class ClusterDriver {
   private Object query(String[] words) throws Exception {
     return switch (words[0]) {
       case "call" -> Requests.json(words[1], number(words[2]), Short.parseShort(words[3]), words[4]);
+      case "open" -> sessions.open(number(words[1]), JSON.readTree(words[2]));
+      case "ask" ->
+          sessions.ask(words[1], words[2], Short.parseShort(words[3]), JSON.readTree(words[4]));
+      case "authenticate" -> sessions.get(words[1]).authenticate(JSON.readTree(words[2]));
+      case "certificate" -> sessions.get(words[1]).certificate();
+      case "api-names" -> Sessions.names();
       case "produce" -> Requests.produce(number(words[1]), words[2], number(words[3]), number(words[4]));
       case "offset" -> offset(new TopicPartition(words[1], 0), words[2]);
       case "delete-records" -> deleteRecords(new TopicPartition(words[1], 0), number(words[2]));
@@ -91,6 +109,9 @@ public final class ClusterDriver {
   private void run(String[] words) throws Exception {
     switch (words[0]) {
       case "format" -> format(words[1], words[2]);
+      case "secure" -> clients.secure(Client.pairs(words, 1));
+      case "store" -> KeyStores.convert(words[1], words[2], words[3], words[4], words[5]);
+      case "scram" -> scram(words[1], words[2], words.length > 3 ? words[3] : null);
       case "create" -> create(new NewTopic(words[1], replicas(words[2])).configs(Client.pairs(words, 3)));
       case "reassign" -> reassign(words[1], replicas(words[2]));
       case "elect" -> admin().electLeaders(ElectionType.PREFERRED,
@@ -117,6 +138,14 @@ public final class ClusterDriver {
     if (StorageTool.execute(args, new PrintStream(OutputStream.nullOutputStream())) != 0) {
       throw new IllegalStateException("cannot format the directories of " + config);
     }
+  }
+
+  private void scram(String user, String name, String password) throws Exception {
+    ScramMechanism mechanism = ScramMechanism.fromMechanismName(name);
+    admin().alterUserScramCredentials(List.of(password == null
+        ? new UserScramCredentialDeletion(user, mechanism)
+        : new UserScramCredentialUpsertion(user, new ScramCredentialInfo(mechanism, 4096), password)
+    )).all().get();
   }
 
   private void create(NewTopic topic) throws Exception {
@@ -165,6 +194,7 @@ public final class ClusterDriver {
       group.close();
     }
     groups.clear();
+    sessions.close();
   }
 
   private Admin admin() {
@@ -173,7 +203,7 @@ public final class ClusterDriver {
 
   private static Map<Integer, List<Integer>> replicas(String json) throws Exception {
     Map<Integer, List<Integer>> replicas = new HashMap<>();
-    new ObjectMapper().readValue(json, new TypeReference<List<List<Integer>>>() {})
+    JSON.readValue(json, new TypeReference<List<List<Integer>>>() {})
         .forEach(ids -> replicas.put(replicas.size(), ids));
     return replicas;
   }

@@ -10,6 +10,7 @@ use xtask::workspace;
 
 use super::driver::Driver;
 use super::node::{Kind, Node};
+use super::security::Security;
 use crate::broker::Broker;
 use crate::kafka::{JVM_OPTIONS, Kafka};
 
@@ -78,6 +79,7 @@ pub struct Cluster {
     /// The directory of the nodes' properties, output and data.
     pub dir: PathBuf,
     pub nodes: BTreeMap<i32, Node>,
+    pub(super) security: Option<Security>,
     properties: String,
     _lock: File,
 }
@@ -106,13 +108,19 @@ impl Cluster {
         let nodes = nodes.collect::<Result<BTreeMap<_, _>>>()?;
         let driver = Driver::start(&programs.kafka, &bootstrap(&nodes))?;
         let (programs, properties) = (programs.clone(), properties.to_owned());
-        Ok(Self { driver, programs, dir, nodes, properties, _lock: lock })
+        Ok(Self { driver, programs, dir, nodes, security: None, properties, _lock: lock })
     }
 
     /// Defines another broker without starting it.
     pub fn add(&mut self, id: i32, kind: Kind) -> Result<&mut Node> {
         ensure!(!self.nodes.contains_key(&id), "node {id} already exists");
         Ok(self.nodes.entry(id).or_insert(Node::new(id, kind, &self.dir)?))
+    }
+
+    /// Closes the driver's loads, groups and sessions.
+    pub fn reset_clients(&mut self) -> Result<()> {
+        self.security.iter_mut().for_each(|it| it.sessions.clear());
+        self.driver.run("reset").map(drop)
     }
 
     /// Returns a node that has been defined.

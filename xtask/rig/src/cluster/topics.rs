@@ -35,7 +35,12 @@ impl Partition {
 
 impl Cluster {
     /// Sends one request to a node. Both bodies have the JSON form of Kafka's request log.
+    ///
+    /// In a secured cluster, the super user sends it.
     pub fn call(&mut self, id: i32, api: &str, version: i16, body: &Value) -> Result<Value> {
+        if self.security.is_some() {
+            return self.call_as_admin(id, api, version, body);
+        }
         self.driver.call(&self.nodes[&id].port, api, version, body)
     }
 
