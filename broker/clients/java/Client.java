@@ -36,9 +36,26 @@ class Client {
 
     static String bootstrap;
 
-    static Properties settings(String codec) {
+    /** Returns the connection settings, with SASL_SSL if the environment names a mechanism. */
+    static Properties connection() {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", bootstrap);
+        String mechanism = System.getenv("SASL_MECHANISM");
+        if (mechanism != null) {
+            settings.put("security.protocol", "SASL_SSL");
+            settings.put("sasl.mechanism", mechanism);
+            settings.put("sasl.jaas.config", String.format(
+                    "org.apache.kafka.common.security.%s required username='%s' password='%s';",
+                    mechanism.equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule",
+                    System.getenv("SASL_USERNAME"), System.getenv("SASL_PASSWORD")));
+            settings.put("ssl.truststore.type", "PEM");
+            settings.put("ssl.truststore.location", System.getenv("SSL_CA_LOCATION"));
+        }
+        return settings;
+    }
+
+    static Properties settings(String codec) {
+        Properties settings = connection();
         settings.put("compression.type", codec);
         settings.put("max.request.size", "5000000");
         settings.put("linger.ms", "5");
@@ -50,8 +67,7 @@ class Client {
     }
 
     static KafkaConsumer<String, String> consumer(String... more) {
-        Properties settings = new Properties();
-        settings.put("bootstrap.servers", bootstrap);
+        Properties settings = connection();
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "none");
         for (int i = 0; i < more.length; i += 2) {
@@ -130,7 +146,7 @@ class Client {
             long found = consumer.offsetsForTimes(Map.of(partition, base + 3500)).get(partition).offset();
             require(found == 4, found);
         }
-        try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap))) {
+        try (Admin admin = Admin.create(connection())) {
             for (var spec : Map.of(OffsetSpec.earliest(), 0L, OffsetSpec.latest(), 10L,
                     OffsetSpec.maxTimestamp(), 9L, OffsetSpec.earliestLocal(), 0L).entrySet()) {
                 long found = admin.listOffsets(Map.of(partition, spec.getKey())).all().get().get(partition).offset();
@@ -189,7 +205,7 @@ class Client {
     static void deleteRecords(String topic) throws Exception {
         write(topic, "none", 20, null);
         TopicPartition partition = new TopicPartition(topic, 0);
-        try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap));
+        try (Admin admin = Admin.create(connection());
                 KafkaConsumer<String, String> consumer = consumer()) {
             admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(7))).all().get();
             require(consumer.beginningOffsets(Set.of(partition)).get(partition) == 7, "begins at 7");
@@ -203,7 +219,7 @@ class Client {
     }
 
     static void admin(String topic) throws Exception {
-        try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap))) {
+        try (Admin admin = Admin.create(connection())) {
             admin.createTopics(List.of(new NewTopic(topic, 2, REPLICATION_FACTOR))).all().get();
             admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(5))).all().get();
             eventually(5, () -> admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().size());

@@ -1,5 +1,6 @@
 """librdkafka, through confluent-kafka."""
 
+import os
 import sys
 import time
 
@@ -12,16 +13,25 @@ from confluent_kafka.admin import (
 from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, stdin_is_open
 
 
+def connection(bootstrap: str) -> dict[str, str]:
+    """Returns the connection settings, with SASL_SSL if the environment names a mechanism."""
+    if "SASL_MECHANISM" not in os.environ:
+        return {"bootstrap.servers": bootstrap}
+    keys = ["sasl.mechanism", "sasl.username", "sasl.password", "ssl.ca.location"]
+    security = {key: os.environ[key.upper().replace(".", "_")] for key in keys}
+    return {"bootstrap.servers": bootstrap, "security.protocol": "SASL_SSL", **security}
+
+
 def producer(bootstrap, codec="none", **more):
     return Producer({
-        "bootstrap.servers": bootstrap, "compression.type": codec, "enable.idempotence": True,
+        **connection(bootstrap), "compression.type": codec, "enable.idempotence": True,
         "linger.ms": 5, "message.timeout.ms": 120_000, **more,
     })
 
 
 def consumer(bootstrap, **more):
     return Consumer({
-        "bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False,
+        **connection(bootstrap), "group.id": "unused", "enable.auto.commit": False,
         "auto.offset.reset": "error", "check.crcs": True, **more,
     })
 
@@ -113,7 +123,7 @@ def check_long_poll(bootstrap, topic):
 
 def check_delete_records(bootstrap, topic):
     send(producer(bootstrap), topic, records(20))
-    admin = AdminClient({"bootstrap.servers": bootstrap})
+    admin = AdminClient(connection(bootstrap))
     [done] = admin.delete_records([TopicPartition(topic, 0, 5)]).values()
     assert done.result(30).low_watermark == 5
     low, _ = consumer(bootstrap).get_watermark_offsets(TopicPartition(topic, 0), timeout=10)
@@ -128,7 +138,7 @@ def check_delete_records(bootstrap, topic):
 
 def check_admin(bootstrap, topic):
     send(producer(bootstrap), topic, records(1))
-    admin = AdminClient({"bootstrap.servers": bootstrap})
+    admin = AdminClient(connection(bootstrap))
     name = topic + "-admin"
     [made] = admin.create_topics([NewTopic(name, 2, REPLICATION_FACTOR, config={"retention.ms": "1000"})]).values()
     made.result(30)
@@ -179,7 +189,7 @@ def stream(bootstrap, count, topic):
 
 def member(bootstrap: str, group: str, topic: str) -> None:
     client = Consumer({
-        "bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest",
+        **connection(bootstrap), "group.id": group, "auto.offset.reset": "earliest",
         "heartbeat.interval.ms": 500, "auto.commit.interval.ms": 500,
     })
     client.subscribe([topic])

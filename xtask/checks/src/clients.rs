@@ -25,7 +25,7 @@ use xtask_rig::tally::Tally;
 
 use self::install::Installed;
 use self::suite::{Suite, count};
-pub(crate) use self::suite::{Target, run_suite};
+pub(crate) use self::suite::{Target, run_basics, run_suite};
 
 /// Deletes files promptly, because the soak test deletes many topics.
 const SETTINGS: [&str; 2] =
@@ -43,6 +43,7 @@ pub(crate) fn run(flags: &flags::Clients) -> Result<()> {
             prefix: &format!("clients-{}-", SystemClock.now().get()),
             replication_factor: flags.replication_factor.unwrap_or(1),
             transactions: flags.transactions,
+            env: &[],
         };
         let mut tally = Tally::default();
         run_suite(&Kafka::ready()?, target, &mut tally)?;
@@ -68,8 +69,13 @@ fn run_cases() -> Result<()> {
     let server = start_broker(&binary, &data, &scratch)?;
     let mut tally = Tally::default();
     let bootstrap = server.bootstrap();
-    let target =
-        Target { bootstrap: &bootstrap, prefix: "", replication_factor: 1, transactions: false };
+    let target = Target {
+        bootstrap: &bootstrap,
+        prefix: "",
+        replication_factor: 1,
+        transactions: false,
+        env: &[],
+    };
     let suite = Suite { clients: &clients, target };
     let mut groups = groups::all(suite);
     thread::scope(|scope| {

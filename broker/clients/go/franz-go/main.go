@@ -22,6 +22,7 @@ var codecs = map[string]kgo.CompressionCodec{
 }
 
 func client(bootstrap string, options ...kgo.Opt) *kgo.Client {
+	options = append(options, security()...)
 	made, err := kgo.NewClient(append(options, kgo.SeedBrokers(bootstrap), kgo.AllowAutoTopicCreation(),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	if err != nil {

@@ -1,7 +1,9 @@
 //! Installs the test clients under `target/`.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
@@ -85,22 +87,33 @@ impl Installed {
     ///
     /// Fails if a client cannot be installed.
     pub(super) fn all(kafka: &Kafka) -> Result<Vec<Self>> {
-        let dir = scratch();
+        LISTED.into_iter().map(|listed| Self::new(kafka, listed)).collect()
+    }
+
+    /// Installs a client once per process, because concurrent clusters share the files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client cannot be installed.
+    pub(super) fn new(kafka: &Kafka, listed: Listed) -> Result<Self> {
+        static LINES: Mutex<BTreeMap<&str, Vec<String>>> = Mutex::new(BTreeMap::new());
+        let (mut lines, dir) = (LINES.lock().expect("no installation panics"), scratch());
+        if let Some(line) = lines.get(listed.name) {
+            return Ok(Self { listed, line: line.clone(), dir });
+        }
         fs::create_dir_all(&dir)?;
-        let install = |listed: Listed| {
-            let line = match listed.name {
-                "librdkafka" => python(&dir, "librdkafka.py"),
-                "kafka-python" => python(&dir, "kafka_python.py"),
-                "aiokafka" => python(&dir, "aiokafka_client.py"),
-                "kafka-clients" => java(&dir, kafka.class_path()),
-                "franz-go" | "kafka-go" => go(&dir, listed.name),
-                "kafkajs" => js(&dir),
-                _ => kcat(),
-            };
-            let line = line.with_context(|| format!("cannot install {}", listed.name))?;
-            Ok(Self { listed, line, dir: dir.clone() })
+        let line = match listed.name {
+            "librdkafka" => python(&dir, "librdkafka.py"),
+            "kafka-python" => python(&dir, "kafka_python.py"),
+            "aiokafka" => python(&dir, "aiokafka_client.py"),
+            "kafka-clients" => java(&dir, kafka.class_path()),
+            "franz-go" | "kafka-go" => go(&dir, listed.name),
+            "kafkajs" => js(&dir),
+            _ => kcat(),
         };
-        LISTED.into_iter().map(install).collect()
+        let line = line.with_context(|| format!("cannot install {}", listed.name))?;
+        lines.insert(listed.name, line.clone());
+        Ok(Self { listed, line, dir })
     }
 
     /// Installs only franz-go.

@@ -3,12 +3,12 @@
 use std::process::Command;
 use std::{panic, thread};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use xtask::workspace;
 use xtask_rig::kafka::Kafka;
 use xtask_rig::tally::Tally;
 
-use super::install::Installed;
+use super::install::{Installed, LISTED};
 use super::{cases, groups, matrix, transactions};
 
 /// The broker or cluster under test.
@@ -22,6 +22,8 @@ pub(crate) struct Target<'a> {
     pub(crate) replication_factor: u16,
     /// Whether to commit and abort transactions.
     pub(crate) transactions: bool,
+    /// Additional environment variables of the client programs.
+    pub(crate) env: &'a [(&'a str, &'a str)],
 }
 
 /// Named results that a thread hands back for the [`Tally`].
@@ -38,6 +40,33 @@ pub(crate) fn run_suite(kafka: &Kafka, target: Target<'_>, tally: &mut Tally) ->
     let mut groups = groups::all(suite);
     count(tally, suite.run(&mut groups));
     count(tally, groups::run(&mut groups, &[groups::COMMIT, groups::RESUME]));
+    Ok(())
+}
+
+/// Has each named client consume in a group, run transactions and read them, all concurrently.
+///
+/// The caller creates the topic `PREFIXtransactions-CLIENT`, and so chooses its leader.
+///
+/// # Errors
+///
+/// Fails if a client cannot be installed, or with all checks that failed.
+pub(crate) fn run_basics(kafka: &Kafka, targets: &[(&str, Target<'_>)]) -> Result<()> {
+    let is_needed = |name| name == "franz-go" || targets.iter().any(|it| it.0 == name);
+    let needed = LISTED.into_iter().filter(|it| is_needed(it.name));
+    let clients = &needed.map(|it| Installed::new(kafka, it)).collect::<Result<Vec<_>>>()?;
+    let checks = concurrently(targets, |&(name, target)| {
+        let suite = Suite { clients, target };
+        let result = suite.client(name).and_then(|client| {
+            let mut group = groups::Group::new(suite, client);
+            groups::subscribe(&mut group)?;
+            groups::commit(&mut group)?;
+            transactions::check(suite, client)
+        });
+        vec![(name.to_owned(), result)]
+    });
+    let failed = checks.into_iter().filter_map(|(name, it)| Some((name, it.err()?)));
+    let failed: Vec<_> = failed.map(|(name, error)| format!("{name}: {error:#}")).collect();
+    ensure!(failed.is_empty(), "{}", failed.join("\n"));
     Ok(())
 }
 
@@ -78,6 +107,7 @@ impl<'a> Suite<'a> {
     pub(super) fn command(self, client: &Installed, args: &[&str]) -> Command {
         let mut command = client.command(&[self.target.bootstrap]);
         command.args(args).env("REPLICATION_FACTOR", self.target.replication_factor.to_string());
+        command.envs(self.target.env.iter().copied());
         command
     }
 

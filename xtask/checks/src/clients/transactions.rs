@@ -21,13 +21,14 @@ pub(super) fn run(suite: Suite<'_>) -> Checks {
             println!("{name:<14} skips transactions: {why}");
             return Vec::new();
         }
-        vec![(format!("{name}: transactions"), check(suite, client))]
+        let created = suite.driver(&["create", "1", &suite.name("transactions", client)]);
+        vec![(format!("{name}: transactions"), created.and_then(|_| check(suite, client)))]
     })
 }
 
-fn check(suite: Suite<'_>, client: &Installed) -> Result<()> {
+/// Commits, aborts and commits on the client's existing topic, and reads the result in a group.
+pub(super) fn check(suite: Suite<'_>, client: &Installed) -> Result<()> {
     let topic = suite.name("transactions", client);
-    suite.driver(&["create", "1", &topic])?;
     suite.output(client, &["transact", &topic])?;
     let all = suite.driver(&["read", "3", &topic])?;
     let values = all.lines().filter_map(|line| line.rsplit('\t').next());

@@ -1,4 +1,4 @@
-//! Selects the checks and runs them on two shared clusters.
+//! Selects the checks and runs them on three shared clusters.
 
 mod admin;
 mod availability;
@@ -8,6 +8,7 @@ mod eligible;
 mod movement;
 mod refusals;
 mod responses;
+mod secured;
 mod sequence;
 mod throttles;
 mod wire;
@@ -33,6 +34,9 @@ const CLIENTS: &str = "clients";
 /// The part that runs a seeded sequence of operations after its checks.
 const METADATA: &str = "metadata";
 
+/// The part that runs seeded comparisons before and after its checks, on its own cluster.
+const SECURED: &str = "secured";
+
 /// The part that runs only if `--only` names it.
 const LONG_THROTTLES: &str = "long-throttles";
 
@@ -57,6 +61,8 @@ const NATIVE_PARTS: &[Part] = &[
     ("refusals", refusals::CHECKS),
 ];
 
+const SECURED_PARTS: &[Part] = &[(SECURED, secured::CHECKS)];
+
 /// Three partitions with replication factor 3, each led by another broker.
 const SPREAD: &[&[i32]] = &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
 
@@ -68,7 +74,8 @@ const RATE: u32 = 500;
 
 /// Runs the parts listed in `only`, or the default ones, and prints `N passed, M failed`.
 pub(crate) fn run(broker: Option<&Path>, only: Option<&str>, seed: u64) -> Result<()> {
-    let known: Vec<_> = MIXED_PARTS.iter().chain(NATIVE_PARTS).map(|it| it.0).collect();
+    let known: Vec<_> =
+        [MIXED_PARTS, NATIVE_PARTS, SECURED_PARTS].concat().iter().map(|it| it.0).collect();
     let defaults = || known.iter().copied().filter(|it| *it != LONG_THROTTLES).collect();
     let selected: Vec<_> = only.map_or_else(defaults, |it| it.split(',').map(str::trim).collect());
     for name in &selected {
@@ -96,8 +103,10 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>, seed: u64) -> Resul
                 NATIVE_PARTS,
             )
         });
+        let secured = scope.spawn(|| run_cluster(SECURED, MIXED, "", SECURED_PARTS));
         let mixed = run_cluster("mixed", MIXED, availability::CONTROLLER_PROPERTIES, MIXED_PARTS);
-        mixed.merge(&native.join().expect("no check panics")).finish()
+        let others = [native, secured].map(|it| it.join().expect("no check panics"));
+        others.iter().fold(mixed, Tally::merge).finish()
     })
 }
 
@@ -125,6 +134,9 @@ fn run_part(
         restore(cluster)?;
         clients::run(cluster, tally)?;
     }
+    if *part == SECURED {
+        secured::start(cluster)?;
+    }
     let mut run_check = |claim: &str, check: &dyn Fn(&mut Cluster) -> Result<()>| {
         restore(cluster)?;
         report(tally, part, claim, || {
@@ -133,7 +145,15 @@ fn run_part(
         });
         Ok(())
     };
+    if *part == SECURED {
+        let claim = format!("every API is authorized as on Kafka, with the ACLs of seed {seed}");
+        run_check(&claim, &|cluster| secured::compare_apis(cluster, seed))?;
+    }
     checks.iter().try_for_each(|(claim, check)| run_check(claim, check))?;
+    if *part == SECURED {
+        let claim = "Alluvium as the group coordinator authorizes and hides as Kafka does";
+        return run_check(claim, &|cluster| secured::compare_coordinators(cluster, seed));
+    }
     if *part == METADATA {
         let claim = format!("the image equals Kafka's after every operation of seed {seed}");
         return run_check(&claim, &|cluster| sequence::run(cluster, seed));
@@ -147,7 +167,7 @@ fn restore(cluster: &mut Cluster) -> Result<()> {
     for node in cluster.nodes.values_mut().filter(|it| !it.is_up()) {
         node.kill()?;
     }
-    cluster.driver.run("reset")?;
+    cluster.reset_clients()?;
     cluster.start_all()
 }
 

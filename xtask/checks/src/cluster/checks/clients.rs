@@ -15,7 +15,8 @@ const PREFIX: &str = "suite-";
 pub(super) fn run(cluster: &mut Cluster, tally: &mut Tally) -> Result<()> {
     await_internal_topics(cluster, 1)?;
     let (bootstrap, start) = (&cluster.node(2).port.to_string(), Instant::now());
-    let target = Target { bootstrap, prefix: PREFIX, replication_factor: 3, transactions: true };
+    let target =
+        Target { bootstrap, prefix: PREFIX, replication_factor: 3, transactions: true, env: &[] };
     let before = tally.passed();
     run_suite(&cluster.programs.kafka, target, tally)?;
     let (seconds, passed) = (start.elapsed().as_secs_f64(), tally.passed() - before);

@@ -31,7 +31,8 @@ fn identical(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-fn there_and_back(cluster: &mut Cluster) -> Result<()> {
+/// Moves a partition with one replica over all three brokers under load.
+pub(super) fn there_and_back(cluster: &mut Cluster) -> Result<()> {
     let topic = "moved";
     cluster.create(topic, &[&[1]], "")?;
     cluster.driver.start_load(topic, 10 * RATE)?;

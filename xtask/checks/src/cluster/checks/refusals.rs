@@ -11,7 +11,7 @@ use xtask_rig::wait::eventually;
 use super::{Check, Probe};
 
 pub(super) const CHECKS: &[Check] = &[
-    ("a SASL listener", sasl),
+    ("a Kerberos listener", kerberos),
     ("a standalone broker's disk", standalone_disk),
     ("another cluster's disk", foreign_disk),
     ("a tiered topic", tiered_topic),
@@ -26,11 +26,12 @@ const AUTHORIZER: &str = "
 super.users=User:ANONYMOUS
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-fn sasl(cluster: &mut Cluster) -> Result<()> {
+/// `sasl.enabled.mechanisms` defaults to GSSAPI.
+fn kerberos(cluster: &mut Cluster) -> Result<()> {
     let protocols = "PLAINTEXT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT";
     cluster.add(4, Kind::Alluvium)?.properties =
         format!("listener.security.protocol.map={protocols}");
-    refuses_to_join(cluster, 4, "SASL")
+    refuses_to_join(cluster, 4, "GSSAPI")
 }
 
 fn standalone_disk(cluster: &mut Cluster) -> Result<()> {
