@@ -37,6 +37,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
  *
  * <pre>
  * format CONFIG FLAG                    formats a node's directories with this driver's cluster ID
+ * cluster-id                            returns that ID
  * call API PORT VERSION JSON            sends one request; returns the response as JSON
  * produce PORT TOPIC ACKS BYTES         sends one record to partition 0; returns the error name
  * create TOPIC REPLICAS [KEY=VALUE...]  REPLICAS has one list per partition: [[1,2],[2,1]]
@@ -91,6 +92,7 @@ public final class ClusterDriver {
           sessions.ask(words[1], words[2], Short.parseShort(words[3]), JSON.readTree(words[4]));
       case "authenticate" -> sessions.get(words[1]).authenticate(JSON.readTree(words[2]));
       case "certificate" -> sessions.get(words[1]).certificate();
+      case "cluster-id" -> clusterId;
       case "api-names" -> Sessions.names();
       case "produce" -> Requests.produce(number(words[1]), words[2], number(words[3]), number(words[4]));
       case "offset" -> offset(new TopicPartition(words[1], 0), words[2]);

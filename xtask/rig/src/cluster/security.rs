@@ -172,6 +172,10 @@ impl Cluster {
         let (trusted, other) = (self.authority()?.path(), Format::of(id + 1));
         let mut text = PROPERTIES.to_owned() + &Format::Pem.properties("ssl.keystore", &pem)?;
         let mut stores = vec![("trust", "ssl.truststore", other, &trusted)];
+        if self.node(id).kind == Kind::Alluvium {
+            // The broker formats its own directories, but `ClusterAction` does not reveal the ID.
+            writeln!(text, "cluster.id={}", self.driver.run("cluster-id")?)?;
+        }
         let node = self.node(id);
         if node.kind != Kind::Controller {
             let listeners = format!("CLIENT://{},INTERNAL://{}", node.port, node.internal_port);

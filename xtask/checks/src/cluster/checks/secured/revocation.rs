@@ -20,8 +20,9 @@ pub(super) fn acl(cluster: &mut Cluster) -> Result<()> {
     cluster.set_acls(&granted)?;
     let mut readers = Vec::new();
     for id in BROKERS {
-        let session = cluster.log_in(id, &Login::new(PLAIN, "consumer"))?;
         for version in [12, 17] {
+            // Alluvium keeps one fetch session per connection.
+            let session = cluster.log_in(id, &Login::new(PLAIN, "consumer"))?;
             let mut request = fetch_body(&[&topic], id - 1, -1);
             request["sessionEpoch"] = 0.into();
             let found = cluster.driver.ask(session, "Fetch", version, &request)?;
