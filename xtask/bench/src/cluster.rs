@@ -1,6 +1,7 @@
 //! Three Alluvium brokers compared with three Java brokers, at replication factor 3 and `acks=all`.
 
 mod producer;
+mod security;
 mod side;
 
 use std::thread;
@@ -11,14 +12,16 @@ use xtask::{flags, workspace};
 use xtask_rig::cluster::{Kind, Programs};
 use xtask_rig::kafka::SHIPPED_OPTIONS;
 
-use self::side::Side;
+use self::side::{Setup, Side};
 use super::contest::{Contest, Turn};
 use super::pair::{Bench, Outcome};
 use super::results::{Results, RunWith};
 
-const BENCHES: &[(&str, RunWith<Clusters>)] = &[
-    ("cluster-produce", produce),
-    ("cluster-produce-cpu", cpu),
+type Benches = &'static [(&'static str, RunWith<Clusters>)];
+
+const PLAINTEXT: Benches = &[
+    ("cluster-produce", |it, name| produce(it, name, 1.5)),
+    ("cluster-produce-cpu", |it, name| cpu(it, name, 3.0)),
     ("cluster-memory", memory),
     ("cluster-idle-300", |it, name| idle(it, name, 300)),
     ("cluster-failover-300", |it, name| failover(it, name, 300)),
@@ -26,10 +29,32 @@ const BENCHES: &[(&str, RunWith<Clusters>)] = &[
     ("cluster-failover-3000", |it, name| failover(it, name, 3_000)),
 ];
 
-/// Runs the selected comparisons. The client only makes system calls, so its profile is irrelevant.
+const SECURED: Benches = &[
+    ("cluster-secured-produce", |it, name| produce(it, name, 1.5).map(with_cipher)),
+    ("cluster-secured-cpu", |it, name| cpu(it, name, 2.0).map(with_cipher)),
+];
+
+const MANY_ACLS: Benches =
+    &[("cluster-secured-acls", |it, name| produce(it, name, 0.95).map(with_cipher))];
+
+/// The benchmarks that share two clusters, with the measured cluster's setup and the baseline's.
+const GROUPS: [(Benches, [Setup; 2]); 3] = [
+    (PLAINTEXT, [setup(Kind::Alluvium, None), setup(Kind::Java, None)]),
+    (SECURED, [setup(Kind::Alluvium, Some(5)), setup(Kind::Java, Some(5))]),
+    (MANY_ACLS, [setup(Kind::Alluvium, Some(10_000)), setup(Kind::Alluvium, Some(5))]),
+];
+
+const fn setup(kind: Kind, acls: Option<usize>) -> Setup {
+    Setup { kind, acls }
+}
+
+/// Runs the selected comparisons.
+///
+/// The client spends its time in system calls and in `ring`, which every profile optimizes.
 pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
     let only = flags.only.as_deref().unwrap_or_default();
-    ensure!(BENCHES.iter().any(|it| it.0.contains(only)), "no benchmark name contains `{only}`");
+    let mut benches = GROUPS.iter().flat_map(|it| it.0);
+    ensure!(benches.any(|it| it.0.contains(only)), "no benchmark name contains `{only}`");
     let (bench, profile) =
         if flags.smoke { (Bench::smoke(), "dev") } else { (Bench::new(0), "bench") };
     let broker = flags
@@ -52,7 +77,9 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         slices: None,
     };
     let mut results = Results::create(&flags)?;
-    results.measure_with(|| Clusters::start(&programs, &bench), BENCHES)?;
+    for (benches, setups) in GROUPS {
+        results.measure_with(|| Clusters::start(&programs, &bench, setups), benches)?;
+    }
     results.finish()
 }
 
@@ -65,12 +92,12 @@ struct Clusters {
 }
 
 impl Clusters {
-    fn start(programs: &Programs, bench: &Bench) -> Result<Self> {
-        let mut sides =
-            [Side::start(programs, Kind::Alluvium)?, Side::start(programs, Kind::Java)?];
+    fn start(programs: &Programs, bench: &Bench, setups: [Setup; 2]) -> Result<Self> {
+        let mut sides = [Side::start(programs, setups[0])?, Side::start(programs, setups[1])?];
         let requests = bench.size(512);
-        // The JIT compilers of three JVMs need a long warm-up.
-        for (side, millis) in sides.iter_mut().zip([1_000, 70_000]) {
+        for (side, setup) in sides.iter_mut().zip(setups) {
+            // The JIT compilers of three JVMs need a long warm-up.
+            let millis = if setup.kind == Kind::Java { 70_000 } else { 1_000 };
             let start = Instant::now();
             while start.elapsed() < Duration::from_millis(bench.size(millis)) {
                 side.saturate(requests)?;
@@ -90,16 +117,20 @@ impl Clusters {
     }
 }
 
-fn produce(clusters: &mut Clusters, name: &'static str) -> Result<Outcome> {
+fn with_cipher(outcome: Outcome) -> Outcome {
+    outcome.count(("aes_gcm_key_bits", "key bits of AES-GCM on both sides"), security::KEY_BITS)
+}
+
+fn produce(clusters: &mut Clusters, name: &'static str, target: f64) -> Result<Outcome> {
     let requests = clusters.requests;
-    Contest::rate(&clusters.bench, name, 1.0, "MiB/s").target(1.5).rounds(0, 5).run(|turn| {
+    Contest::rate(&clusters.bench, name, 1.0, "MiB/s").target(target).rounds(0, 5).run(|turn| {
         let (side, start) = (clusters.settled(turn), Instant::now());
         let mib = side.saturate(requests)?;
         Ok(start.elapsed().as_secs_f64() / mib)
     })
 }
 
-fn cpu(clusters: &mut Clusters, name: &'static str) -> Result<Outcome> {
+fn cpu(clusters: &mut Clusters, name: &'static str, target: f64) -> Result<Outcome> {
     let requests = 4 * clusters.requests;
     let mut measure = |turn| {
         let side = clusters.settled(turn);
@@ -109,7 +140,7 @@ fn cpu(clusters: &mut Clusters, name: &'static str) -> Result<Outcome> {
     };
     let (ours, kafka) = (measure(Turn::Ours)?, measure(Turn::Baseline)?);
     Ok(Outcome::costs(name, "s/GiB", ours.brokers, kafka.brokers)
-        .target(3.0)
+        .target(target)
         .count(("client", "s/GiB in the client"), ours.client)
         .count(("jit", "s/GiB more in Kafka's JIT compiler"), kafka.jit))
 }

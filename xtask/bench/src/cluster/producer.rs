@@ -1,19 +1,23 @@
 //! A minimal blocking producer that sends prebuilt `acks=all` requests.
 
-use std::io::{BufReader, Write};
-use std::net::TcpStream;
+use std::io::{BufReader, Read, Write};
 
 use anyhow::{Result, ensure};
-use xtask_rig::wire::{connect, read_frame, request};
+use xtask_rig::wire::{read_frame, request};
 
 use crate::batches::Batches;
 
 /// The size of one partition in a Produce v7 response. Its error code follows its index.
 const PARTITION_BYTES: usize = 30;
 
+/// A plaintext or TLS connection.
+pub(super) trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
 /// One connection with one request in flight.
 pub(super) struct Producer {
-    socket: BufReader<TcpStream>,
+    socket: BufReader<Box<dyn Stream>>,
     requests: Vec<Vec<u8>>,
     response: Vec<u8>,
     /// The position of the first partition in a response.
@@ -22,9 +26,9 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    /// Connects, and encodes one request per batch that writes it to all `partitions`.
-    pub(super) fn connect(
-        address: &str,
+    /// Encodes one request per batch that writes it to all `partitions`.
+    pub(super) fn new(
+        stream: Box<dyn Stream>,
         topic: &str,
         partitions: &[i32],
         batches: &Batches,
@@ -40,7 +44,7 @@ impl Producer {
             request(0, 7, &[&[0xff; 4], &30_000_i32.to_be_bytes(), &topics, &entries.concat()])
         };
         Ok(Self {
-            socket: connect(address)?,
+            socket: BufReader::new(stream),
             requests: batches.iter().map(encode).collect::<Result<_>>()?,
             response: Vec::new(),
             first_at: 4 + topics.len(),

@@ -10,8 +10,10 @@ use xtask::workspace;
 use xtask_rig::cluster::{CONTROLLER, Cluster, Kind, Programs};
 use xtask_rig::procfs::{cpu_seconds, jit_seconds, resident_kib};
 use xtask_rig::wait::{eventually, every};
+use xtask_rig::wire::connect;
 
-use super::producer::Producer;
+use super::producer::{Producer, Stream};
+use super::security;
 use crate::batches::{BATCH_BYTES, Batches, ONE_RECORD};
 use crate::broker::client::current_batches;
 
@@ -24,9 +26,18 @@ const PLACEMENTS: [&[i32]; 6] =
 /// The topic under load, and its partition count. Each partition has its own connection.
 const LOADED: (&str, i32) = ("loaded", 12);
 
+/// The brokers' implementation and security.
+#[derive(Clone, Copy)]
+pub(super) struct Setup {
+    pub(super) kind: Kind,
+    /// The number of client ACLs in a secured cluster, or `None` for a plaintext one.
+    pub(super) acls: Option<usize>,
+}
+
 /// A cluster with Kafka's default config. Its data is deleted on drop.
 pub(super) struct Side {
     cluster: Cluster,
+    is_secured: bool,
     producers: Vec<Producer>,
     batch_mib: f64,
     /// The idle topics and their partition counts.
@@ -49,13 +60,22 @@ pub(super) struct Failover {
 }
 
 impl Side {
-    pub(super) fn start(programs: &Programs, kind: Kind) -> Result<Self> {
-        let name = format!("bench-{kind:?}").to_lowercase();
-        let mut cluster = Cluster::new(programs, &name, 1, &[kind; 3], "")?;
-        cluster.start_all()?;
+    pub(super) fn start(programs: &Programs, Setup { kind, acls }: Setup) -> Result<Self> {
+        let suffix = acls.map(|count| format!("-{count}-acls")).unwrap_or_default();
+        let name = format!("bench-{kind:?}{suffix}").to_lowercase();
+        let is_secured = acls.is_some();
+        let properties = if is_secured { security::PROPERTIES } else { "" };
+        let mut cluster = Cluster::new(programs, &name, 1, &[kind; 3], properties)?;
+        if let Some(count) = acls {
+            cluster.start_secured()?;
+            cluster.set_acls(&security::acls(LOADED.0, count))?;
+        } else {
+            cluster.start_all()?;
+        }
         let batches = current_batches(64, BATCH_BYTES)?;
         let batch_mib = batches.mib() / batches.count();
-        let mut side = Self { cluster, producers: Vec::new(), batch_mib, topics: Vec::new() };
+        let mut side =
+            Self { cluster, is_secured, producers: Vec::new(), batch_mib, topics: Vec::new() };
         side.create(LOADED.0, LOADED.1)?;
         for (index, replicas) in placements(LOADED.1) {
             side.producers.push(side.producer(replicas[0], LOADED.0, &[index], &batches)?);
@@ -146,7 +166,13 @@ impl Side {
     }
 
     fn producer(&self, id: i32, topic: &str, led: &[i32], batches: &Batches) -> Result<Producer> {
-        Producer::connect(&self.cluster.nodes[&id].port.to_string(), topic, led, batches)
+        let socket = connect(&self.cluster.nodes[&id].port.to_string())?.into_inner();
+        let stream: Box<dyn Stream> = if self.is_secured {
+            Box::new(security::log_in(&self.cluster, socket)?)
+        } else {
+            Box::new(socket)
+        };
+        Producer::new(stream, topic, led, batches)
     }
 }
 
