@@ -178,6 +178,15 @@ impl LogHistory {
         Ok(all)
     }
 
+    /// Adds the unflushed batches that were deleted from before the first unflushed one in `all`.
+    /// They are below the log start offset, but may still be on disk or in a producer snapshot.
+    pub(super) fn with_deleted_batches(&self, all: &[FoundBatch]) -> Vec<FoundBatch> {
+        let (flushed, found) = all.split_at(all.partition_point(|it| it.last < self.flushed));
+        let deleted = self.flushed..found.first().map_or(0, |it| it.first.min(self.start));
+        let deleted = self.batches.iter().filter(|it| deleted.contains(&it.last));
+        flushed.iter().chain(deleted).chain(found).copied().collect()
+    }
+
     fn begin_append(&mut self, stamp: u64, count: i64, by: (i32, Option<Writer>)) {
         let (first, last) = (self.end, self.end + count - 1);
         self.batches.push(FoundBatch { first, last, leader_epoch: by.0, writer: by.1 });

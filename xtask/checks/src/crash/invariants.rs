@@ -24,8 +24,12 @@ pub(super) fn check(
 ) -> Result<BTreeMap<i64, Producer>> {
     let all = model.written_batches(&contents.batches)?;
     let forgotten = model.start().max(log.log_start_offset().get());
-    let view = View { log, all: &all, forgotten };
-    view.check_all(contents).with_context(|| view.describe())
+    let check = |all| {
+        let view = View { log, all, forgotten };
+        view.check_all(contents).with_context(|| view.describe())
+    };
+    let complete = model.with_deleted_batches(&all);
+    check(&all).or_else(|_incomplete| check(&complete))
 }
 
 /// Checks that the epoch cache matches every retained batch and has no entry at or past the log

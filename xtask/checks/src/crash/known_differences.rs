@@ -10,7 +10,7 @@ use super::kafka_loader::Case;
 type Row = (&'static str, fn(&Case<'_>, &[Segment]) -> bool);
 
 /// The known differences in startup recovery.
-const ROWS: [Row; 2] = [
+const ROWS: [Row; 3] = [
     ("unclean shutdown: a segment after a corrupt one has no usable index", |case, segments| {
         let refused = case.kafka.as_ref().is_err_and(|why| {
             why.contains("CorruptRecordException") || why.contains("InvalidRecordException")
@@ -27,6 +27,12 @@ const ROWS: [Row; 2] = [
         let is_it = |segment: &Segment| segment.bytes > segment.valid && segment.lacks_index;
         let found = segments.iter().position(is_it);
         !case.is_clean && more && found.is_some_and(|found| found + 1 < segments.len())
+    }),
+    ("a batch contradicts its producer's state, after a lost segment", |case, _| {
+        let refused =
+            case.kafka.as_ref().is_err_and(|why| why.contains("InvalidTxnStateException"));
+        let has_gap = case.ours.batches.windows(2).any(|pair| pair[0].1 + 1 < pair[1].0);
+        !case.is_clean && refused && has_gap
     }),
 ];
 
