@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use anyhow::{Result, bail};
+use fs_err as fs;
 use xtask::tools::{self, Tool};
 use xtask::{flags, patch, workspace};
 
@@ -45,16 +46,17 @@ const COMPILE_ONLY: [Stage; 5] = [
     ("macos", "macos"),
 ];
 
-/// The stages that inject faults. They have time budgets, so they do not share the CPU.
-const FAULTS: [Stage; 11] = [
+/// The fault stages without a time budget. They run in the background of [`FAULTS`].
+const COUNTED_FAULTS: [Stage; 2] = [("shortages", "shortages"), ("mutants", "crash --mutants")];
+
+/// The fault stages with a time budget. Only background stages share the CPU with them.
+const FAULTS: [Stage; 9] = [
     ("faults", "cluster --faults 5"),
     ("faults", "cluster --faults 3 --native"),
     ("kill", "kill --budget 15"),
-    ("shortages", "shortages"),
     ("power-cut", "power-cut"),
     ("crash", "crash --budget 30 --kafka 80"),
     ("crash", "crash --store --budget 25"),
-    ("mutants", "crash --mutants"),
     ("inject", "inject --budget 30 --seed 1"),
     // This seed selects standalone logs.
     ("inject", "inject --budget 30 --seed 2"),
@@ -64,9 +66,10 @@ const FAULTS: [Stage; 11] = [
 /// Runs all selected stages, even after a failure, and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     let mut stages = Stages::default();
+    fs::create_dir_all(workspace::scratch())?;
+    fs::write(xtask::errors_file(), "")?;
     style_stages(&mut stages, flags.full);
-    let compile_only = COMPILE_ONLY.iter().filter(|it| flags.full && missing(it.0).is_none());
-    let background = Background::start(compile_only.clone().map(|it| it.1).collect())?;
+    let compile_only = start_all(if flags.full { &COMPILE_ONLY } else { &[] })?;
     if !flags.quick {
         let mut test = workspace::cargo();
         test.args(["test", "--workspace", "--all-features", "--no-fail-fast", "--quiet"]);
@@ -77,16 +80,18 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     }
     if flags.full {
         run_all(&mut stages, &SLOW);
-        for (name, task) in compile_only {
-            stages.run(name, &format!("cargo xtask {task}"), || background.finish_next());
-        }
+        finish_all(&mut stages, &COMPILE_ONLY, &compile_only);
+        let counted = start_all(&COUNTED_FAULTS)?;
         run_all(&mut stages, &FAULTS);
+        finish_all(&mut stages, &COUNTED_FAULTS, &counted);
     } else {
-        for (name, task) in SLOW.iter().chain(&COMPILE_ONLY).chain(&FAULTS) {
+        for (name, task) in SLOW.iter().chain(&COMPILE_ONLY).chain(&FAULTS).chain(&COUNTED_FAULTS) {
             stages.skip(name, &format!("needs --full, or: cargo xtask {task}"));
         }
     }
     stages.check_rows_in(&workspace::root().join("docs/reference/ci.md"));
+    print!("{}", fs::read_to_string(xtask::errors_file())?);
+    fs::remove_file(xtask::errors_file())?;
     stages.finish()
 }
 
@@ -105,6 +110,19 @@ fn run_all(stages: &mut Stages, list: &[Stage]) {
         match missing(name) {
             Some(reason) => stages.skip(name, &reason),
             None => stages.run(name, &format!("cargo xtask {task}"), || run_task(task)),
+        }
+    }
+}
+
+fn start_all(list: &[Stage]) -> Result<Background> {
+    Background::start(list.iter().filter(|it| missing(it.0).is_none()).map(|it| it.1).collect())
+}
+
+fn finish_all(stages: &mut Stages, list: &[Stage], background: &Background) {
+    for (name, task) in list {
+        match missing(name) {
+            Some(reason) => stages.skip(name, &reason),
+            None => stages.run(name, &format!("cargo xtask {task}"), || background.finish_next()),
         }
     }
 }

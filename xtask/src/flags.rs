@@ -216,7 +216,7 @@ xflags::xflags! {
             optional --broker path: PathBuf
             /// Injects this many faults under load, in a cluster with three controllers.
             optional --faults count: usize
-            /// With `--faults`: the random seed; default 1.
+            /// The random seed of the faults, and of the parts `metadata` and `secured`; default 1.
             optional --seed seed: u64
             /// With `--faults`: uses three Alluvium brokers, which enables produce pipelining.
             optional --native
@@ -356,8 +356,8 @@ impl Cluster {
         );
         ensure!(!self.mutant || self.broker.is_none(), "`--mutant` excludes `--broker`");
         ensure!(
-            has_faults || self.seed.is_none() && !self.native && !self.transactions,
-            "`--seed`, `--native` and `--transactions` require `--faults` or `--mutant`"
+            has_faults || !self.native && !self.transactions,
+            "`--native` and `--transactions` require `--faults` or `--mutant`"
         );
         Ok(())
     }
