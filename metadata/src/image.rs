@@ -1,8 +1,10 @@
 //! The cluster state that results from replaying the KRaft metadata log.
 
+mod acls;
 mod broker;
 mod builder;
 mod replay;
+mod scram;
 mod topic;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,8 +12,10 @@ use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
 
+pub use self::acls::{Acl, Acls};
 pub use self::broker::{BrokerEndpoint, BrokerImage};
 pub use self::builder::ImageBuilder;
+pub use self::scram::ScramCredential;
 pub use self::topic::{PartitionImage, TopicImage};
 
 /// Dynamic config overrides, by key.
@@ -31,9 +35,9 @@ pub struct MetadataImage {
     broker_configs: BTreeMap<String, Configs>,
     brokers: BTreeMap<i32, BrokerImage>,
     features: BTreeMap<String, i16>,
-    acls: BTreeSet<Uuid>,
-    /// The iteration count by user and mechanism.
-    scram_credentials: BTreeMap<(String, i8), i32>,
+    acls: Acls,
+    /// Keyed by user and mechanism.
+    scram_credentials: Arc<BTreeMap<(String, i8), ScramCredential>>,
     /// The configs of groups and client metrics, by resource type and name.
     other_configs: Arc<BTreeMap<i8, BTreeMap<String, Configs>>>,
     /// Entity and quota key.
@@ -129,7 +133,19 @@ impl MetadataImage {
     /// Returns whether the cluster has at least one ACL.
     #[must_use]
     pub fn has_acls(&self) -> bool {
-        !self.acls.is_empty()
+        self.acls.iter().next().is_some()
+    }
+
+    /// Returns the ACLs, for an [`Authorizer`](crate::Authorizer).
+    #[must_use]
+    pub const fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
+    /// Returns a user's credential for SCRAM-SHA-256 (mechanism 1) or SCRAM-SHA-512 (2).
+    #[must_use]
+    pub fn scram_credential(&self, user: &str, mechanism: i8) -> Option<&ScramCredential> {
+        self.scram_credentials.get(&(user.to_owned(), mechanism))
     }
 
     /// Returns whether at least one user has a SCRAM credential.
@@ -140,7 +156,9 @@ impl MetadataImage {
 
     /// Returns the user, mechanism and iteration count of each SCRAM credential, in order.
     pub fn scram_credentials(&self) -> impl Iterator<Item = (&str, i8, i32)> {
-        self.scram_credentials.iter().map(|((user, mechanism), it)| (&**user, *mechanism, *it))
+        self.scram_credentials
+            .iter()
+            .map(|((user, mechanism), it)| (&**user, *mechanism, it.iterations))
     }
 
     /// Returns the names of the groups (type 32) or client metrics (type 16) that have a config.

@@ -9,6 +9,7 @@
     clippy::unwrap_used
 )]
 
+mod authorizer;
 mod coordinator;
 mod decode;
 mod dump;
@@ -28,11 +29,13 @@ mod value;
 // The lower crates, and their types that appear in this API.
 #[doc(no_inline)]
 pub use alluvium_record_format::{self as record_format, LeaderEpoch, Uuid};
+pub use authorizer::{Authorizer, Operation, Requester, ResourceType};
 pub use coordinator::{Coordinator, CoordinatorRecord};
 pub use error::{FieldError, MetadataError};
 pub use groups::{CommittedOffset, Group, GroupType, GroupsImage, ShareOffset, group_partition};
 pub use image::{
-    BrokerEndpoint, BrokerImage, Configs, ImageBuilder, MetadataImage, PartitionImage, TopicImage,
+    Acl, Acls, BrokerEndpoint, BrokerImage, Configs, ImageBuilder, MetadataImage, PartitionImage,
+    ScramCredential, TopicImage,
 };
 pub use internal_log::{Decoded, InternalLog};
 pub use message::Message;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
 
-use super::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use super::{Acl, BrokerImage, MetadataImage, PartitionImage, ScramCredential, TopicImage};
 use crate::kraft::{BROKER_RESOURCE, TOPIC_RESOURCE};
 use crate::{Message, MetadataError, Struct};
 
@@ -13,7 +13,7 @@ type Result<T = ()> = std::result::Result<T, MetadataError>;
 
 /// The record types that leave the image unchanged, because a broker has no use for them.
 const IRRELEVANT: [&str; 7] = [
-    // A token authenticates only on a SASL listener.
+    // Alluvium does not authenticate with tokens.
     "DelegationTokenRecord",
     "RemoveDelegationTokenRecord",
     // It only advances the log.
@@ -50,17 +50,19 @@ impl MetadataImage {
             "FenceBrokerRecord" => self.set_fenced(record, true)?,
             "UnfenceBrokerRecord" => self.set_fenced(record, false)?,
             "AccessControlEntryRecord" => {
-                self.acls.insert(record.get("Id")?);
+                self.acls.insert(record.get("Id")?, Acl::new(record)?);
             }
             "RemoveAccessControlEntryRecord" => {
-                self.acls.remove(&record.get::<Uuid>("Id")?);
+                self.acls.remove(record.get("Id")?);
             }
             "UserScramCredentialRecord" => {
                 let key = (record.get("Name")?, record.get("Mechanism")?);
-                self.scram_credentials.insert(key, record.get("Iterations")?);
+                Arc::make_mut(&mut self.scram_credentials)
+                    .insert(key, ScramCredential::new(record)?);
             }
             "RemoveUserScramCredentialRecord" => {
-                self.scram_credentials.remove(&(record.get("Name")?, record.get("Mechanism")?));
+                let key = (record.get("Name")?, record.get("Mechanism")?);
+                Arc::make_mut(&mut self.scram_credentials).remove(&key);
             }
             "ClientQuotaRecord" => self.set_quota(record)?,
             name if IRRELEVANT.contains(&name) => {}

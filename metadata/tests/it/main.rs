@@ -1,5 +1,6 @@
 //! Integration tests of `alluvium-metadata`.
 
+mod authorizer;
 mod broker_logs;
 mod groups;
 mod image;
