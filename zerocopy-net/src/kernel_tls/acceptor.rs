@@ -46,11 +46,21 @@ impl KernelTlsAcceptor {
     ///
     /// Returns [`KernelTlsError::Missing`] unless the kernel supports TLS 1.3 with both AES-GCM and
     /// ChaCha20-Poly1305. Use a rustls stream in that case.
-    pub fn new(mut config: ServerConfig) -> Result<Self, KernelTlsError> {
+    pub fn new(config: ServerConfig) -> Result<Self, KernelTlsError> {
         let can_update = probe().map_err(KernelTlsError::Missing)?;
+        Ok(Self::with_policy(config, KeyPolicy { can_update, records: u64::MAX }))
+    }
+
+    /// Returns an acceptor for another config, such as a renewed certificate, without probing.
+    #[must_use]
+    pub fn with_config(&self, config: ServerConfig) -> Self {
+        Self::with_policy(config, self.policy)
+    }
+
+    fn with_policy(mut config: ServerConfig, policy: KeyPolicy) -> Self {
         config.enable_secret_extraction = true;
         config.max_early_data_size = 0;
-        Ok(Self { config: Arc::new(config), policy: KeyPolicy { can_update, records: u64::MAX } })
+        Self { config: Arc::new(config), policy }
     }
 
     /// Returns whether the kernel can replace a connection's keys, as Linux 6.14 and later can.
@@ -82,9 +92,10 @@ impl KernelTlsAcceptor {
         let mut connection =
             UnbufferedServerConnection::new(Arc::clone(&self.config)).map_err(io::Error::other)?;
         handshake(&mut socket, &mut connection).await?;
+        let certificate = connection.peer_certificates().and_then(<[_]>::first).cloned();
         let session =
             Session::install(&socket, connection, self.policy).map_err(io::Error::other)?;
-        Ok(KernelTlsStream::new(socket, session))
+        Ok(KernelTlsStream::new(socket, session, certificate))
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use alluvium_platform::socket::send;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -25,6 +26,7 @@ use crate::TokioSocket;
 pub struct KernelTlsStream {
     socket: TcpStream,
     state: Mutex<State>,
+    certificate: Option<CertificateDer<'static>>,
 }
 
 struct State {
@@ -34,8 +36,17 @@ struct State {
 }
 
 impl KernelTlsStream {
-    pub(super) const fn new(socket: TcpStream, session: Session) -> Self {
-        Self { socket, state: Mutex::new(State { session, peeked: None }) }
+    pub(super) const fn new(
+        socket: TcpStream,
+        session: Session,
+        certificate: Option<CertificateDer<'static>>,
+    ) -> Self {
+        Self { socket, state: Mutex::new(State { session, peeked: None }), certificate }
+    }
+
+    /// Returns the client's end-entity certificate, if the handshake verified one.
+    pub const fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
+        self.certificate.as_ref()
     }
 
     /// Returns the socket, for its addresses and options.
