@@ -28,6 +28,7 @@ mod metadata;
 mod offset_for_leader_epoch;
 mod produce;
 pub(crate) mod replicated;
+pub(crate) mod sasl;
 mod write_txn_markers;
 
 use bytes::{Buf, BytesMut};
@@ -51,6 +52,7 @@ struct SupportedApi {
 }
 
 const fn served(key: ApiKey, min: i16, max: i16) -> SupportedApi {
+    assert!(crate::access::rule(key).is_some(), "a served API needs an authorization rule");
     SupportedApi { key, advertised_min: min, min, max }
 }
 
@@ -59,7 +61,7 @@ const fn served(key: ApiKey, min: i16, max: i16) -> SupportedApi {
 /// As in Kafka, Produce versions 0 to 2 are advertised but rejected: librdkafka infers the
 /// supported compression codecs from the lowest Produce version.
 const SUPPORTED_APIS: &[SupportedApi] = &[
-    SupportedApi { key: ApiKey::Produce, advertised_min: 0, min: 3, max: 13 },
+    SupportedApi { advertised_min: 0, ..served(ApiKey::Produce, 3, 13) },
     served(ApiKey::Fetch, 4, 18),
     served(ApiKey::ListOffsets, 1, 11),
     served(ApiKey::Metadata, 0, 13),
@@ -72,6 +74,7 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::SyncGroup, 0, 5),
     served(ApiKey::DescribeGroups, 0, 6),
     served(ApiKey::ListGroups, 0, 5),
+    served(ApiKey::SaslHandshake, 0, 1),
     served(ApiKey::ApiVersions, 0, 4),
     served(ApiKey::CreateTopics, 2, 7),
     served(ApiKey::DeleteTopics, 1, 6),
@@ -81,6 +84,7 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::DescribeConfigs, 1, 4),
     served(ApiKey::AlterConfigs, 0, 2),
     served(ApiKey::DescribeLogDirs, 1, 4),
+    served(ApiKey::SaslAuthenticate, 0, 2),
     served(ApiKey::CreatePartitions, 0, 3),
     served(ApiKey::DeleteGroups, 0, 2),
     served(ApiKey::IncrementalAlterConfigs, 0, 1),
@@ -129,6 +133,7 @@ pub(crate) async fn handle(
             Box::pin(list_offsets::handle(state, peer, header, frame)).await.map(Some)
         }
         ApiKey::ApiVersions => state.usage.busy(|| api_versions::handle(state, header)).map(Some),
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => sasl::reject(header).map(Some),
         ApiKey::OffsetCommit
         | ApiKey::OffsetFetch
         | ApiKey::FindCoordinator
@@ -168,20 +173,22 @@ fn handle_blocking(
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
-    let (key, version) = (header.key, header.version);
+    let (key, version, access) = (header.key, header.version, &peer.access);
     macro_rules! serve {
         ($module:ident, $($argument:expr),*) => {
             typed(header, frame, |request| $module::handle($($argument,)* &request))
         };
     }
     match (key, &state.mode) {
-        (ApiKey::OffsetForLeaderEpoch, _) => serve!(offset_for_leader_epoch, state),
-        (ApiKey::DescribeConfigs, _) => serve!(describe_configs, state),
-        (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, state),
+        (ApiKey::OffsetForLeaderEpoch, _) => serve!(offset_for_leader_epoch, state, access),
+        (ApiKey::DescribeConfigs, _) => serve!(describe_configs, state, access),
+        (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, state, access),
         (ApiKey::DescribeCluster, _) => serve!(describe_cluster, state, peer),
-        (ApiKey::ListConfigResources, _) => serve!(list_config_resources, state, version),
+        (ApiKey::ListConfigResources, _) => serve!(list_config_resources, state, access, version),
         (ApiKey::DescribeTopicPartitions, Mode::Standalone(own)) => {
-            typed(header, frame, |request| metadata::describe_page(state, &own.topics, &request))
+            typed(header, frame, |request| {
+                metadata::describe_page(state, access, &own.topics, &request)
+            })
         }
         (ApiKey::AlterConfigs, Mode::Standalone(own)) => serve!(alter_configs, &own.topics),
         (ApiKey::CreateTopics, Mode::Standalone(own)) => serve!(create_topics, state, &own.topics),

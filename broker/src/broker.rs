@@ -12,15 +12,15 @@ use alluvium_recovery::FileError;
 use alluvium_tiered::Bucket;
 use tokio::net::TcpSocket;
 use tokio::sync::Notify;
-use tokio::task::block_in_place;
+use tokio::task::{JoinSet, block_in_place};
 
 use crate::blocking::{Permits, Usage};
 use crate::cluster::{Cluster, Membership, Phase};
 use crate::groups::Coordinator;
 use crate::identity::{Identity, IdentityError};
-use crate::net::{Budget, bind};
+use crate::net::{Budget, ListenerSecurity, bind};
 use crate::replicas::{ReplicaSettings, Replicas};
-use crate::server::Server;
+use crate::server::{Server, reload_stores};
 use crate::settings::{Settings, SettingsError, TieredSettings};
 use crate::state::{BrokerState, Mode};
 use crate::store::{
@@ -57,6 +57,8 @@ pub struct Broker {
     servers: Vec<Server>,
     membership: Option<Membership>,
     metrics: Option<observe::Endpoint>,
+    /// Reloads the TLS stores.
+    tasks: JoinSet<()>,
 }
 
 /// An error during broker startup or shutdown.
@@ -92,9 +94,8 @@ enum Reason {
     Threads(#[source] std::io::Error),
     #[error(transparent)]
     Socket(std::io::Error),
-    #[cfg(feature = "tls")]
     #[error(transparent)]
-    Tls(crate::net::TlsError),
+    Security(anyhow::Error),
 }
 
 fn fail<E>(action: &'static str, reason: fn(E) -> Reason) -> impl FnOnce(E) -> StartError {
@@ -119,7 +120,7 @@ impl Broker {
             .map_err(socket_error("serve metrics"))?;
         let mut membership = None;
         if let Some(cluster) = settings.cluster.clone() {
-            let observed = Membership::observe(cluster).await;
+            let observed = Membership::observe(cluster, &settings).await;
             membership = Some(observed.map_err(fail("join the cluster", Reason::Cluster))?);
         }
         let cluster = membership.as_ref().map(|it| Arc::clone(&it.cluster));
@@ -140,9 +141,12 @@ impl Broker {
                 own.resume_offsets(&state.groups, &state.permits.admin).await;
             }
         }
-        let servers = sockets.into_iter().map(|socket| Server::start(socket, Arc::clone(&state)));
+        let servers = (sockets.into_iter().zip(state.listeners.clone()))
+            .map(|(socket, security)| Server::start(socket, Arc::clone(&state), security));
         let servers: Vec<_> = servers.collect::<Result<_, _>>().map_err(socket_error("listen"))?;
-        Ok(Self { state, addr: servers[0].addr, servers, membership, metrics })
+        let mut tasks = JoinSet::new();
+        tasks.spawn(reload_stores(Arc::clone(&state)));
+        Ok(Self { state, addr: servers[0].addr, servers, membership, metrics, tasks })
     }
 
     /// Waits until the controller has unfenced the broker. A standalone broker is ready at once.
@@ -215,6 +219,7 @@ impl Broker {
             }
             _ => None,
         };
+        self.tasks.shutdown().await;
         self.state.groups.stop().await;
         block_in_place(|| drop(self.metrics));
         let stop = || {
@@ -235,14 +240,9 @@ impl Broker {
 
 impl BrokerState {
     fn load(mut settings: Settings, cluster: Option<Arc<Cluster>>) -> Result<Self, StartError> {
-        #[cfg(feature = "tls")]
-        let tls = match &settings.tls {
-            Some((cert, key)) => Some(
-                crate::net::tls_acceptor(cert, key, settings.kernel_tls)
-                    .map_err(fail("set up TLS", Reason::Tls))?,
-            ),
-            None => None,
-        };
+        let dynamic = cluster.as_ref().map(|it| it.dynamic_configs()).unwrap_or_default();
+        let listeners = ListenerSecurity::load_all(&settings, &dynamic)
+            .map_err(fail("secure its listeners", Reason::Security))?;
         let replication =
             ReplicaSettings::read(&settings).map_err(fail("apply its config", Reason::Settings))?;
         let bucket = settings.tiered.clone().map(TieredSettings::open).transpose();
@@ -277,8 +277,7 @@ impl BrokerState {
             cleaner,
             budget,
             usage,
-            #[cfg(feature = "tls")]
-            tls,
+            listeners,
         })
     }
 }

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use alluvium_metadata::{BrokerEndpoint, BrokerImage, MetadataImage};
+use alluvium_metadata::{Authorizer, BrokerEndpoint, BrokerImage, Configs, MetadataImage};
 use alluvium_record_format::Uuid;
 use kafka_protocol::messages::AllocateProducerIdsRequest;
 use parking_lot::Mutex;
@@ -41,7 +41,8 @@ pub(crate) use self::membership::Membership;
 pub(crate) use self::observer::Metadata;
 pub(crate) use self::support::FEATURES;
 use crate::groups::partition_for;
-use crate::settings::ClusterSettings;
+use crate::security::ClientSecurity;
+use crate::settings::{Channel, ClusterSettings, Protocol};
 use crate::topic::OFFSETS_TOPIC;
 
 const CLIENT_ID: &str = "alluvium-broker";
@@ -67,6 +68,7 @@ pub(crate) struct Cluster {
     pub(crate) controller: Controller,
     /// Carries admin requests, which must not delay ISR changes.
     pub(crate) forwarder: Controller,
+    inter_broker: Arc<ClientSecurity>,
     settings: ClusterSettings,
     incarnation_id: Uuid,
     broker_epoch: AtomicI64,
@@ -103,8 +105,31 @@ impl Cluster {
     /// Returns `host:port` of a broker's inter-broker listener.
     pub(crate) fn inter_broker_address(&self, broker_id: i32) -> Option<String> {
         let image = self.image();
-        let endpoint = named(image.broker(broker_id)?, &self.settings.inter_broker_listener)?;
+        let endpoint = named(image.broker(broker_id)?, &self.settings.inter_broker.name)?;
         Some(connection::address(&endpoint.host, endpoint.port))
+    }
+
+    /// Connects to an inter-broker listener.
+    pub(crate) async fn connect(
+        &self,
+        address: &str,
+        client_id: &str,
+    ) -> Result<Connection, CallError> {
+        Connection::open(&self.inter_broker, address, client_id).await
+    }
+
+    /// Returns the security of the connections to controllers and to brokers.
+    pub(crate) fn outbound(&self) -> [&ClientSecurity; 2] {
+        [&self.controller.security, &self.inter_broker]
+    }
+
+    pub(crate) const fn authorizer(&self) -> Option<&Authorizer> {
+        self.settings.authorizer.as_ref()
+    }
+
+    /// Returns the dynamic configs that apply to this broker.
+    pub(crate) fn dynamic_configs(&self) -> Configs {
+        configs::dynamic(&self.image(), self.node_id)
     }
 
     /// Returns a broker's endpoint for a client that connected to `local` on this broker.
@@ -115,7 +140,7 @@ impl Cluster {
         local: SocketAddr,
     ) -> Option<&'a BrokerEndpoint> {
         let listener = self.settings.listeners.iter().find(|it| it.bind.port() == local.port())?;
-        named(image.broker(broker_id)?, &listener.name)
+        named(image.broker(broker_id)?, &listener.channel.name)
     }
 
     /// Returns the broker that runs the coordinator for `key`, if there is one now.
@@ -169,16 +194,29 @@ impl Cluster {
         image.broker(self.node_id).filter(|it| it.incarnation_id == self.incarnation_id)
     }
 
-    /// Checks that this broker can replicate from every running broker.
+    /// Checks that this broker can replicate from every running broker, and that clients can use
+    /// one protocol for all brokers on a listener.
     fn check_listeners(&self) -> anyhow::Result<()> {
-        let name = &self.settings.inter_broker_listener;
+        let inter_broker = &self.settings.inter_broker.name;
         for broker in self.image().brokers().filter(|it| !it.fenced && it.id != self.node_id) {
+            let id = broker.id;
             anyhow::ensure!(
-                named(broker, name).is_some_and(|it| it.security_protocol == 0),
-                "broker {} has no plaintext listener named {name}; check \
-                 `inter.broker.listener.name`",
-                broker.id
+                named(broker, inter_broker).is_some(),
+                "broker {id} has no listener named {inter_broker}; check `inter.broker.listener.name`"
             );
+            for Channel { name, protocol } in self.settings.listeners.iter().map(|it| &it.channel) {
+                let Some(theirs) = named(broker, name).map(|it| it.security_protocol) else {
+                    continue;
+                };
+                let theirs = Protocol::ALL.into_iter().find(|it| *it as i16 == theirs);
+                anyhow::ensure!(
+                    theirs == Some(*protocol),
+                    "listener {name} is {} here, but {} on broker {id}; check \
+                     `listener.security.protocol.map`",
+                    protocol.name(),
+                    theirs.map_or("unknown", Protocol::name)
+                );
+            }
         }
         Ok(())
     }

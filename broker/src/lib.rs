@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod access;
 mod api;
 mod blocking;
 mod broker;
@@ -14,6 +15,7 @@ mod net;
 mod observe;
 mod publisher;
 mod replicas;
+mod security;
 mod server;
 mod settings;
 mod state;

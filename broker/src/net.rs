@@ -2,21 +2,20 @@
 
 mod budget;
 mod frame;
+mod listener;
 mod peer;
 mod readers;
 mod reply;
 mod stream;
-#[cfg(feature = "tls")]
 mod tls;
 
 pub(crate) use budget::{Budget, Reservation};
 pub(crate) use frame::{Frame, FrameReader, Header, Timeouts};
+pub(crate) use listener::{ListenerSecurity, Offered};
 pub(crate) use peer::Peer;
 pub(crate) use readers::Readers;
 pub(crate) use reply::{Reply, ReplyBuilder};
 pub(crate) use stream::Stream;
-#[cfg(feature = "tls")]
-pub(crate) use tls::{TlsAcceptor, TlsError, tls_acceptor};
 
 use std::io;
 use std::net::SocketAddr;
@@ -56,8 +55,13 @@ pub(crate) enum Disconnect {
     #[error("cannot send a response")]
     Send { source: alluvium_zerocopy_net::SendError },
     #[error("TLS handshake failed")]
-    #[cfg(feature = "tls")]
     Tls { source: io::Error },
+    #[error("the client did not authenticate in time")]
+    AuthenticationTimeout,
+    #[error("SASL authentication failed: {reason}")]
+    Authentication { reason: String },
+    #[error("the SASL session expired; see `connections.max.reauth.ms`")]
+    SessionExpired,
     #[error("the client disconnected")]
     Gone,
     #[error("the broker is shutting down")]

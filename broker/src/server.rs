@@ -1,21 +1,26 @@
 //! The accept loop and graceful connection shutdown.
 
 mod connection;
+mod login;
 mod pipeline;
+mod reload;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_metadata::Requester;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 use self::connection::serve;
+use self::login::Login;
+pub(crate) use self::reload::reload_stores;
 use crate::blocking::with_disk_handoff;
-use crate::net::{Disconnect, Stream};
+use crate::net::{Disconnect, ListenerSecurity};
 use crate::observe::Open;
 use crate::state::BrokerState;
 
@@ -29,11 +34,15 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts accepting connections.
-    pub(crate) fn start(socket: TcpSocket, state: Arc<BrokerState>) -> io::Result<Self> {
+    pub(crate) fn start(
+        socket: TcpSocket,
+        state: Arc<BrokerState>,
+        security: Arc<ListenerSecurity>,
+    ) -> io::Result<Self> {
         let listener = socket.listen(BACKLOG)?;
         let addr = listener.local_addr()?;
         let (stop, stopping) = watch::channel(false);
-        let accepting = tokio::spawn(accept(state, listener, stopping));
+        let accepting = tokio::spawn(accept(state, security, listener, stopping));
         Ok(Self { addr, stop, accepting })
     }
 
@@ -46,6 +55,7 @@ impl Server {
 
 async fn accept(
     state: Arc<BrokerState>,
+    security: Arc<ListenerSecurity>,
     listener: TcpListener,
     mut stopping: watch::Receiver<bool>,
 ) {
@@ -71,10 +81,13 @@ async fn accept(
             tracing::warn!(%peer, max, "connection limit reached");
             continue;
         };
-        let (state, stopping) = (Arc::clone(&state), stopping.clone());
+        let (state, security, stopping) =
+            (Arc::clone(&state), Arc::clone(&security), stopping.clone());
         connections.spawn(async move {
             let open = Open::count();
-            match with_disk_handoff(run_connection(state, socket, stopping)).await {
+            match with_disk_handoff(run_connection(state, &security, (socket, peer), stopping))
+                .await
+            {
                 Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
                 Err(reason) => {
                     let error = &reason as &dyn std::error::Error;
@@ -105,20 +118,20 @@ async fn drain_connections(mut connections: JoinSet<()>, limit: Duration) {
 
 async fn run_connection(
     state: Arc<BrokerState>,
-    socket: TcpStream,
-    stopping: watch::Receiver<bool>,
+    security: &ListenerSecurity,
+    (socket, peer): (TcpStream, SocketAddr),
+    mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     socket.set_nodelay(true).map_err(|source| Disconnect::Socket { source })?;
-    #[cfg(feature = "tls")]
-    if let Some(acceptor) = &state.tls {
-        let limit = Duration::from_millis(state.settings.stall_ms);
-        let accepted = timeout(limit, acceptor.accept(socket)).await;
-        let stream = accepted
-            .map_err(|_elapsed| Disconnect::Stalled)?
-            .map_err(|source| Disconnect::Tls { source })?;
-        return serve(state, stream, stopping).await;
-    }
-    serve(state, Stream::Plain(socket), stopping).await
+    let (stream, user) = tokio::select! {
+        biased;
+        accepted = timeout(login::time_limit(&state), Box::pin(security.accept(socket))) => {
+            accepted.map_err(|_elapsed| Disconnect::AuthenticationTimeout)??
+        }
+        _ = stopping.wait_for(|stopping| *stopping) => return Ok(()),
+    };
+    let login = Login::new(Requester::user(&user, peer.ip()));
+    serve(state, (login, &security.mechanisms), stream, stopping).await
 }
 
 /// Length of the accept queue.

@@ -5,6 +5,10 @@ mod backends;
 mod cluster;
 mod groups;
 mod listeners;
+mod providers;
+mod security;
+#[cfg(test)]
+mod tests;
 mod tiered;
 mod unsupported;
 
@@ -13,13 +17,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerProperties};
+use alluvium_metadata::Configs;
 use alluvium_recovery::{Damage, FileError, Properties};
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
 pub(crate) use self::cluster::ClusterSettings;
 pub(crate) use self::groups::GroupSettings;
 use self::listeners::{Listeners, host_and_port};
+pub(crate) use self::security::{Channel, Protocol, SecuritySettings, is_security_key, unusable};
 pub(crate) use self::tiered::{TieredSettings, with_broker_defaults};
+use self::unsupported::Feature;
 
 /// The broker's settings.
 ///
@@ -84,15 +91,16 @@ pub struct Settings {
     /// Page cache hints for sequential consumers.
     pub read_ahead: ReadAheadMode,
     /// The PEM files with the TLS certificate chain and private key.
-    #[cfg(feature = "tls")]
     pub tls: Option<(PathBuf, PathBuf)>,
     pub(crate) groups: GroupSettings,
     /// When to use kernel TLS.
-    #[cfg(feature = "tls")]
     pub kernel_tls: KernelTlsMode,
     /// `None` in standalone mode.
     pub(crate) cluster: Option<ClusterSettings>,
     pub(crate) tiered: Option<TieredSettings>,
+    /// The listener of standalone mode.
+    pub(crate) channel: Channel,
+    pub(crate) security: SecuritySettings,
     /// The config file and `--set` values.
     static_config: ServerProperties,
     has_config_file: bool,
@@ -181,13 +189,16 @@ impl Settings {
             max_idle_ms: 600_000,
             stall_ms: 30_000,
             read_ahead: ReadAheadMode::default(),
-            #[cfg(feature = "tls")]
             tls: None,
             groups: GroupSettings::default(),
-            #[cfg(feature = "tls")]
             kernel_tls: KernelTlsMode::default(),
             cluster: None,
             tiered: None,
+            channel: Channel {
+                name: listeners::DEFAULT_NAME.to_owned(),
+                protocol: Protocol::Plaintext,
+            },
+            security: SecuritySettings::default(),
             static_config: ServerProperties::default(),
             has_config_file: false,
         }
@@ -205,18 +216,24 @@ impl Settings {
             .map_err(|source| SettingsError::Logs { source })?;
         let own = [GroupSettings::MAX_GROUPS, GroupSettings::MAX_MEMORY];
         for key in unknown.into_iter().filter(|it| !own.contains(&it.key.as_str())) {
-            tracing::warn!(key.key, nearest = key.nearest, "ignoring unknown config");
+            // A line of a PEM value becomes a key if the one before it lacks its backslash.
+            let shown =
+                if key.key.contains('.') || key.key.len() < 20 { &key.key } else { "(hidden)" };
+            tracing::warn!(key.key = shown, nearest = key.nearest, "ignoring unknown config");
         }
         let mut settings = Self::new(logs);
-        #[cfg(feature = "tls")]
-        {
-            settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
-            settings.kernel_tls = args.kernel_tls;
-        }
+        settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
+        settings.kernel_tls = args.kernel_tls;
+        settings.security = SecuritySettings::read(&config, args)?;
         let listeners = settings.apply_protections(&config, args.cluster)?;
         settings.apply_static(&config)?;
         if args.cluster {
-            settings.cluster = Some(ClusterSettings::read(&config, args, &settings)?);
+            let cluster = ClusterSettings::read(&config, args, &settings, &listeners)?;
+            for (channel, key) in cluster.outbound() {
+                let scoped = settings.security.scoped(channel, &Configs::new())?;
+                settings.security.login(channel, &scoped, key)?;
+            }
+            settings.cluster = Some(cluster);
         } else {
             settings.select_listener(&listeners, args)?;
         }
@@ -235,13 +252,20 @@ impl Settings {
         listeners: &Listeners<'_>,
         args: &Args,
     ) -> Result<(), SettingsError> {
-        for closed in &listeners.closed {
-            tracing::warn!(closed = closed.name, "only the first client listener is opened");
+        for closed in &listeners.others {
+            tracing::warn!(
+                closed = closed.channel.name,
+                "only the first client listener is opened"
+            );
         }
+        self.channel = listeners.served.channel.clone();
+        let advertised = listeners
+            .advertised(&self.channel)
+            .or(listeners.advertised.first().map(|it| it.address));
         self.listen = args.listen.map_or_else(|| listeners.served.socket_addr(), Ok)?;
-        self.advertise = match (&args.advertise, listeners.advertised) {
+        self.advertise = match (&args.advertise, advertised) {
             (Some(text), _) => Some(host_and_port("--advertise", text)?),
-            (None, Some(it)) => Some(host_and_port("advertised.listeners", it.address)?),
+            (None, Some(it)) => Some(host_and_port("advertised.listeners", it)?),
             (None, None) => None,
         };
         Ok(())
@@ -264,11 +288,19 @@ impl Settings {
         dynamic: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> Result<(), SettingsError> {
         let mut pairs: Vec<_> = self.static_config.iter().collect();
+        let mut changed = None;
         for (key, value) in dynamic {
+            changed = changed
+                .or(Some(key.as_str()).filter(|key| is_security_key(key) && !value.is_empty()));
             pairs.push((key, value));
         }
         let merged = pairs.into_iter().collect();
-        self.apply_protections(&merged, false).map(drop)
+        let served = self.apply_protections(&merged, false)?.served.channel;
+        let changed = changed.or((served.protocol != self.channel.protocol).then_some("listeners"));
+        let reason = "a standalone broker takes its security settings only from --config and --set";
+        changed.map_or(Ok(()), |key| {
+            Err(SettingsError::Unsupported { key: key.into(), reason: reason.into() })
+        })
     }
 
     /// Returns whether the operator chose the default retention time, or supplied a config file.
@@ -295,19 +327,27 @@ impl Settings {
         config: &'a ServerProperties,
         is_cluster: bool,
     ) -> Result<Listeners<'a>, SettingsError> {
-        #[cfg(feature = "tls")]
-        let has_tls = self.tls.is_some();
-        #[cfg(not(feature = "tls"))]
-        let has_tls = false;
         self.min_in_sync_replicas =
             integer(config, "min.insync.replicas", self.min_in_sync_replicas)?;
         self.max_connections = integer(config, "max.connections", self.max_connections)?;
-        let listeners = Listeners::read(config, has_tls)?;
-        let name = listeners.served.name.to_ascii_lowercase();
+        let listeners = Listeners::read(config)?;
+        let name = listeners.served.channel.name.to_ascii_lowercase();
         if let Some(text) = config.get(&format!("listener.name.{name}.max.connections")) {
             self.max_connections = self.max_connections.min(positive("max.connections", text)?);
         }
-        unsupported::check(config, has_tls, is_cluster)?;
+        listeners.mentioned().try_for_each(|it| self.security.check(it, self.tls.is_some()))?;
+        let controller = is_cluster.then(|| listeners::controller(config)).transpose()?;
+        let protocols =
+            || listeners.all().map(|it| &it.channel).chain(&controller).map(|it| it.protocol);
+        let used = [
+            (Feature::Tls, self.tls.is_some() || protocols().any(Protocol::has_tls)),
+            (Feature::Sasl, protocols().any(Protocol::has_sasl)),
+            (Feature::Authorizer, security::authorizer(config)?.is_some()),
+            (Feature::Cluster, is_cluster),
+        ];
+        let used: Vec<_> = used.into_iter().filter(|it| it.1).map(|it| it.0).collect();
+        let names: Vec<_> = listeners.all().map(|it| &*it.channel.name).collect();
+        unsupported::check(config, &used, &names)?;
         Ok(listeners)
     }
 
@@ -404,93 +444,4 @@ fn idle_ms(text: &str) -> Result<u64, SettingsError> {
         |_no_number| SettingsError::value("connections.max.idle.ms", text, "milliseconds");
     let parsed = text.trim().parse::<i64>().map_err(invalid)?;
     Ok(u64::try_from(parsed).unwrap_or(u64::MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(pairs: &[&str]) -> Result<Settings, SettingsError> {
-        let set = pairs.iter().map(|&pair| pair.to_owned()).collect();
-        Settings::read(&Args { data: Some("/d".into()), set, ..Args::default() })
-    }
-
-    #[test]
-    fn only_the_log_directory_is_required() {
-        let settings = read(&[]).unwrap();
-        assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/d")]);
-        assert_eq!(settings.listen.to_string(), "127.0.0.1:9092");
-        assert!(Settings::read(&Args::default()).is_err());
-    }
-
-    #[test]
-    fn server_properties_keys_are_applied() {
-        let settings = read(&[
-            "listeners=PLAINTEXT://:19092,CONTROLLER://:9093",
-            "advertised.listeners=PLAINTEXT://example.org:29092",
-            "node.id=3",
-            "num.partitions=4",
-            "auto.create.topics.enable=false",
-            "log.retention.hours=1",
-        ])
-        .unwrap();
-        assert_eq!(settings.listen.to_string(), "0.0.0.0:19092");
-        assert_eq!(settings.advertise, Some(("example.org".to_owned(), 29092)));
-        assert_eq!((settings.node_id, settings.partition_count), (Some(3), 4));
-        assert!(!settings.auto_create_topics);
-        assert_eq!(settings.logs.log_defaults().retention_ms(), Some(3_600_000));
-    }
-
-    #[test]
-    fn flags_override_the_file_and_a_missing_file_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("server.properties");
-        let text = "# Kafka's\nlog.dirs=/file\nnum.partitions = 4\nnode.id=3\n";
-        std::fs::write(&path, text).unwrap();
-        let mut args = Args { config: Some(path), ..Args::default() };
-        let settings = Settings::read(&args).unwrap();
-        assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/file")]);
-        assert_eq!((settings.node_id, settings.partition_count), (Some(3), 4));
-
-        args.set = vec!["num.partitions=5".to_owned()];
-        args.data = Some("/flag".into());
-        let settings = Settings::read(&args).unwrap();
-        assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/flag")]);
-        assert_eq!((settings.node_id, settings.partition_count), (Some(3), 5));
-
-        args.config = Some(folder.path().join("absent"));
-        let refused = Settings::read(&args).unwrap_err().to_string();
-        assert!(refused.contains("absent"), "{refused}");
-    }
-
-    #[test]
-    fn node_zero_an_unset_queue_limit_and_mixed_case_booleans_are_accepted() {
-        let settings = read(&[
-            "node.id=0",
-            "queued.max.request.bytes=-1",
-            "auto.create.topics.enable=False",
-            "log.cleaner.enable=False",
-        ])
-        .unwrap();
-        assert_eq!((settings.node_id, settings.max_in_flight_bytes), (Some(0), 256 << 20));
-        assert!(!settings.auto_create_topics && !settings.logs.cleaner_enable());
-    }
-
-    #[test]
-    fn a_bad_value_names_its_key() {
-        for (pair, key) in [
-            ("num.partitions=0", "num.partitions"),
-            ("auto.create.topics.enable=maybe", "auto.create.topics.enable"),
-            ("listeners=nonsense", "listeners"),
-            ("listeners=PLAINTEXT://x.example:1", "listeners"),
-            ("log.segment.bytes=1", "`log.segment.bytes` is 1"),
-            ("connections.max.idle.ms=soon", "connections.max.idle.ms"),
-            ("group.max.session.timeout.ms=1", "group.min.session.timeout.ms"),
-            ("offsets.topic.compression.codec=5", "offsets.topic.compression.codec"),
-            ("nonsense", "--set"),
-        ] {
-            let refused = read(&[pair]).unwrap_err().to_string();
-            assert!(refused.contains(key), "{pair}: {refused}");
-        }
-    }
 }

@@ -11,7 +11,7 @@ use crate::blocking::{Permits, Usage};
 use crate::cluster::Cluster;
 use crate::groups::Coordinator;
 use crate::identity::Identity;
-use crate::net::Budget;
+use crate::net::{Budget, ListenerSecurity};
 use crate::replicas::Replicas;
 use crate::settings::Settings;
 use crate::store::Standalone;
@@ -36,8 +36,8 @@ pub(crate) struct BrokerState {
     pub(crate) budget: Budget,
     pub(crate) usage: Arc<Usage>,
     pub(crate) permits: Permits,
-    #[cfg(feature = "tls")]
-    pub(crate) tls: Option<crate::net::TlsAcceptor>,
+    /// One per listener, in order.
+    pub(crate) listeners: Vec<Arc<ListenerSecurity>>,
 }
 
 /// The state that only one of the two modes has.

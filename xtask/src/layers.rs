@@ -25,6 +25,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("replication", &["log-manager"]),
     ("tiered", &["log-manager"]),
     ("store", &["cleaner", "tiered"]),
+    ("auth", &[]),
     ("testkit", &[]),
     ("xtask", &[]),
     ("xtask-rig", &["xtask"]),

@@ -1,5 +1,6 @@
 //! Dispatch in cluster mode, for the requests that the metadata image or the controller answers.
 
+mod acls;
 mod configs;
 mod coordinators;
 mod forward;
@@ -29,6 +30,7 @@ const CLUSTER_APIS: &[SupportedApi] = &[
     served(ApiKey::EndTxn, 0, 5),
     served(ApiKey::WriteTxnMarkers, 1, 2),
     served(ApiKey::TxnOffsetCommit, 0, 5),
+    served(ApiKey::DescribeAcls, 1, 3),
     served(ApiKey::DescribeUserScramCredentials, 0, 0),
     served(ApiKey::DescribeProducers, 0, 0),
     served(ApiKey::ListTransactions, 0, 2),
@@ -49,8 +51,8 @@ pub(super) async fn handle(
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
-    let (version, local) = (header.version, peer.local);
-    let view = || metadata::View { cluster, image: cluster.image(), local, version };
+    let (version, local, access) = (header.version, peer.local, &peer.access);
+    let view = || metadata::View { cluster, access, image: cluster.image(), local, version };
     let reply = match header.key {
         ApiKey::Metadata => {
             let work = || typed(header, frame, |q| view().metadata(state, &q));
@@ -61,30 +63,42 @@ pub(super) async fn handle(
             state.permits.request.run(|| typed(header, frame, |q| view().describe_page(&q))).await
         }
         ApiKey::DescribeUserScramCredentials => {
-            let work = || typed(header, frame, |q| scram::describe(&cluster.image(), &q));
+            let work = || typed(header, frame, |q| scram::describe(&cluster.image(), access, &q));
             state.permits.request.run(work).await
+        }
+        ApiKey::DescribeAcls => {
+            state.permits.request.run(|| typed(header, frame, |q| acls::describe(access, &q))).await
         }
         ApiKey::FindCoordinator => {
             let work = || typed(header, frame, |q| coordinators::find(&view(), version, q));
             state.permits.request.run(work).await
         }
         ApiKey::DescribeProducers => {
-            let work = || typed(header, frame, |q| describe_producers::handle(replicas, &q));
+            let work =
+                || typed(header, frame, |q| describe_producers::handle(replicas, access, &q));
             state.permits.admin.run(work).await
         }
         ApiKey::InitProducerId => {
             let request = decode(header, frame)?;
-            encode(header, version, &coordinators::init_producer_id(cluster, &request).await)
+            encode(
+                header,
+                version,
+                &coordinators::init_producer_id(cluster, access, &request).await,
+            )
         }
         ApiKey::AddPartitionsToTxn
         | ApiKey::AddOffsetsToTxn
         | ApiKey::EndTxn
-        | ApiKey::TxnOffsetCommit => transactions::redirect(header, frame),
+        | ApiKey::TxnOffsetCommit => {
+            transactions::redirect(&cluster.image(), access, header, frame)
+        }
         // Admin clients ask every broker, and this one coordinates no transactions.
         ApiKey::ListTransactions => {
             encode(header, version, &kafka_protocol::messages::ListTransactionsResponse::default())
         }
-        key if forward::KEYS.contains(&key) => forward::handle(cluster, peer, header, frame).await,
+        key if forward::KEYS.contains(&key) => {
+            forward::handle(state, cluster, peer, header, frame).await
+        }
         _ => return Ok(None),
     };
     reply.map(Some)

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 use super::replicated::deadline_after;
 use super::{codes, decode, encode};
+use crate::access::Access;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::replicas::{Partition, Replicas, TopicRef};
@@ -40,8 +41,9 @@ pub(super) async fn replicated(
     let share = replicas.limits.admit_wait(frame.bytes.len() / 12);
     let request: DeleteRecordsRequest = decode(header, &mut frame.bytes)?;
     let deadline = deadline_after(if share.is_some() { request.timeout_ms } else { 0 });
-    let delete_all =
-        || targets(&request).map(|target| delete_on_leader(replicas, target)).collect();
+    let delete_all = || {
+        targets(&request).map(|target| delete_on_leader(replicas, &peer.access, target)).collect()
+    };
     let started: Vec<_> = state.permits.admin.run(delete_all).await;
     drop(frame);
     let mut results = Vec::new();
@@ -60,8 +62,10 @@ pub(super) async fn replicated(
 /// Returns the partition and the offset that its low watermark must reach.
 fn delete_on_leader(
     replicas: &Replicas,
+    access: &Access<'_>,
     (topic, index, offset): (&str, i32, i64),
 ) -> Result<(Arc<Partition>, Offset), ApiError> {
+    access.topic(topic)?;
     let partition = replicas.find(TopicRef::Name(topic), index)?;
     let start = delete(topic, partition.leader(-1)?.log(), offset)?;
     partition.publish();

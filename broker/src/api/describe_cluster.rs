@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 
 use super::codes;
-use super::metadata::{CLUSTER_OPERATIONS, NO_OPERATIONS};
+use crate::access::Access;
 use crate::net::Peer;
 use crate::state::BrokerState;
 
@@ -22,10 +22,11 @@ pub(super) fn handle(
         .with_host(StrBytes::from_string(host))
         .with_port(port)
         .with_rack(None);
-    respond(request, &state.identity.cluster_id, id, vec![broker])
+    respond(&peer.access, request, &state.identity.cluster_id, id, vec![broker])
 }
 
 pub(super) fn respond(
+    access: &Access<'_>,
     request: &DescribeClusterRequest,
     cluster_id: &str,
     controller: BrokerId,
@@ -36,11 +37,7 @@ pub(super) fn respond(
             .with_error_code(ResponseError::MismatchedEndpointType.code())
             .with_error_message(Some(StrBytes::from_static_str("this is a broker endpoint")));
     }
-    let operations = if request.include_cluster_authorized_operations {
-        CLUSTER_OPERATIONS
-    } else {
-        NO_OPERATIONS
-    };
+    let operations = access.cluster_operations(request.include_cluster_authorized_operations);
     DescribeClusterResponse::default()
         .with_error_code(codes::NONE)
         .with_error_message(None)

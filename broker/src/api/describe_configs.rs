@@ -12,11 +12,14 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::codes;
 use super::configs::{self, ConfigEntry, Resource, Source};
+use super::list_config_resources::{GROUP, TOPIC};
+use crate::access::Access;
 use crate::error::ApiError;
 use crate::state::{BrokerState, Mode};
 
 pub(super) fn handle(
     state: &BrokerState,
+    access: &Access<'_>,
     request: &DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     // Deduplicate resources to bound the response size.
@@ -29,7 +32,7 @@ pub(super) fn handle(
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match describe(state, resource) {
+        match describe(state, access, resource) {
             Ok(all) => result.with_error_code(codes::NONE).with_configs(shown(
                 all,
                 resource,
@@ -45,9 +48,15 @@ pub(super) fn handle(
 
 fn describe(
     state: &BrokerState,
+    access: &Access<'_>,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<ConfigEntry>, ApiError> {
     let name = resource.resource_name.as_str();
+    match resource.resource_type {
+        TOPIC => access.topic(name),
+        GROUP => access.group(name),
+        _ => access.cluster(),
+    }?;
     let Some(kind) = Resource::from_kafka(resource.resource_type) else {
         return Err(ApiError::new(ResponseError::InvalidRequest, "unsupported resource type"));
     };
@@ -91,6 +100,7 @@ fn shown(
             .with_config_source(described.source as i8)
             .with_synonyms(if with_synonyms { vec![synonym] } else { Vec::new() })
             .with_config_type(described.kind)
+            .with_documentation(None)
     };
     all.into_iter().filter(is_wanted).map(show).collect()
 }

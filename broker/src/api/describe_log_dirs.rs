@@ -13,12 +13,17 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, 
 use kafka_protocol::protocol::StrBytes;
 
 use super::codes;
+use crate::access::Access;
 use crate::state::BrokerState;
 
 pub(super) fn handle(
     state: &BrokerState,
+    access: &Access<'_>,
     request: &DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    if let Err(error) = access.cluster() {
+        return DescribeLogDirsResponse::default().with_error_code(error.code());
+    }
     let wanted = wanted(request);
     let mut results: Vec<_> = state
         .manager

@@ -4,23 +4,33 @@ use std::collections::HashSet;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::ProducerEntry;
+use alluvium_segment::validate_topic;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
+use crate::access::Access;
 use crate::error::ApiError;
 use crate::replicas::{Replicas, TopicRef};
 
 pub(super) fn handle(
     replicas: &Replicas,
+    access: &Access<'_>,
     request: &DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     // Each partition is described once, which bounds the response by the broker's own state.
     let mut seen = HashSet::new();
     let topics = request.topics.iter().map(|topic| {
+        let checked = match validate_topic(&topic.name) {
+            Ok(()) => access.topic(&topic.name),
+            Err(_) => Err(ResponseError::InvalidTopicException),
+        };
         let partitions = topic.partition_indexes.iter().filter_map(|&index| {
-            let producers = match replicas.find(TopicRef::Name(&topic.name), index) {
+            let producers = match checked
+                .and_then(|()| replicas.find(TopicRef::Name(&topic.name), index))
+            {
                 Ok(found) if !seen.insert((found.topic_id, index)) => return None,
                 Ok(found) => found.log.active_producers().map_err(|error| ApiError::from(&error)),
                 Err(error) => Err(error.into()),

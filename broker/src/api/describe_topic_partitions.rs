@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use alluvium_metadata::MetadataImage;
+use alluvium_metadata::{MetadataImage, ResourceType};
 use alluvium_segment::validate_topic;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
 
-use super::metadata::TOPIC_OPERATIONS;
+use crate::access::Access;
 use crate::topic::is_internal;
 
 /// Kafka's default `max.request.partition.size.limit`.
@@ -24,24 +24,47 @@ const MAX_PARTITIONS: usize = 2000;
 
 /// Describes one page. `all` names every topic, and `image` is empty on a standalone broker.
 pub(super) fn respond<'a>(
+    access: &Access<'_>,
     request: &'a DescribeTopicPartitionsRequest,
     all: impl Iterator<Item = &'a str>,
     describe: impl Fn(&str) -> Option<MetadataResponseTopic>,
     image: &MetadataImage,
 ) -> DescribeTopicPartitionsResponse {
-    let cursor = request.cursor.as_ref();
-    let (first, first_index) = cursor.map_or(("", 0), |it| (&**it.topic_name, it.partition_index));
+    let (first, first_index) = start(request);
     let listed = request.topics.iter().map(|it| &**it.name);
     let wants_all = request.topics.is_empty();
-    let names: BTreeSet<_> = if wants_all { all.collect() } else { listed.clone().collect() };
-    let mut response = DescribeTopicPartitionsResponse::default();
-    if first_index < 0 || (cursor.is_some() && !wants_all && !names.contains(first)) {
+    let visible = all.filter(|name| access.allows(ResourceType::Topic, name));
+    let mut names: BTreeSet<_> =
+        if wants_all { visible.collect() } else { listed.clone().collect() };
+    if first_index < 0 || (request.cursor.is_some() && !wants_all && !names.contains(first)) {
         let invalid = listed.map(|name| failed(name, ResponseError::InvalidRequest));
-        return response.with_topics(invalid.collect());
+        return DescribeTopicPartitionsResponse::default().with_topics(invalid.collect());
     }
+    names.retain(|name| *name >= first);
+    let denied: Vec<_> =
+        names.extract_if(.., |name| !wants_all && access.topic(name).is_err()).collect();
+    let mut response = page(request, &names, describe, image);
+    for topic in &mut response.topics {
+        let name = topic.name.as_deref().map_or("", |it| &**it);
+        topic.topic_authorized_operations = access.operations(ResourceType::Topic, name);
+    }
+    let deny = |name| failed(name, ResponseError::TopicAuthorizationFailed).with_is_internal(false);
+    response.topics.extend(denied.into_iter().map(deny));
+    response
+}
+
+/// Describes `names`, which start at the cursor, up to the partition limit.
+fn page(
+    request: &DescribeTopicPartitionsRequest,
+    names: &BTreeSet<&str>,
+    describe: impl Fn(&str) -> Option<MetadataResponseTopic>,
+    image: &MetadataImage,
+) -> DescribeTopicPartitionsResponse {
+    let ((first, first_index), wants_all) = (start(request), request.topics.is_empty());
+    let mut response = DescribeTopicPartitionsResponse::default();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let mut left = limit.clamp(1, MAX_PARTITIONS);
-    for &name in names.range(first..) {
+    for &name in names {
         let next =
             |index| Cursor::default().with_topic_name(wire(name)).with_partition_index(index);
         if left == 0 {
@@ -52,8 +75,7 @@ pub(super) fn respond<'a>(
                 Ok(()) => ResponseError::UnknownTopicOrPartition,
                 Err(_) => ResponseError::InvalidTopicException,
             };
-            let topic = failed(name, error).with_topic_authorized_operations(TOPIC_OPERATIONS);
-            response.topics.extend((!wants_all).then_some(topic));
+            response.topics.extend((!wants_all).then(|| failed(name, error)));
             continue;
         };
         found.partitions.retain(|it| name != first || it.partition_index >= first_index);
@@ -66,6 +88,11 @@ pub(super) fn respond<'a>(
         }
     }
     response
+}
+
+/// Returns the topic and the partition at which the page starts.
+fn start(request: &DescribeTopicPartitionsRequest) -> (&str, i32) {
+    request.cursor.as_ref().map_or(("", 0), |it| (&**it.topic_name, it.partition_index))
 }
 
 fn convert(name: &str, topic: MetadataResponseTopic, image: &MetadataImage) -> Topic {
@@ -88,7 +115,6 @@ fn convert(name: &str, topic: MetadataResponseTopic, image: &MetadataImage) -> T
         .with_topic_id(topic.topic_id)
         .with_is_internal(topic.is_internal)
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(TOPIC_OPERATIONS)
 }
 
 fn failed(name: &str, error: ResponseError) -> Topic {

@@ -5,6 +5,7 @@ use alluvium_record_format::Uuid;
 use alluvium_replication::ReplicationError;
 use kafka_protocol::ResponseError;
 
+use crate::access::Access;
 use crate::error::ApiError;
 use crate::replicas::TopicRef;
 use crate::state::{BrokerState, Mode};
@@ -22,12 +23,15 @@ pub(super) struct Served<'a> {
 /// Runs `query` on a partition that this broker leads in the client's epoch. As in Kafka, a
 /// debugging client (replica ID -2) may also query a follower.
 pub(super) fn query<T>(
-    state: &BrokerState,
+    (state, access): (&BrokerState, &Access<'_>),
     (topic, index): (&str, i32),
     known: i32,
     replica_id: i32,
     query: impl FnOnce(Served<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
+    if !access.allows_cluster() {
+        access.topic(topic)?;
+    }
     let replicas = match &state.mode {
         Mode::Cluster { replicas, .. } => replicas,
         Mode::Standalone(own) => {

@@ -7,9 +7,12 @@ mod offset_fetch;
 
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiKey, ConsumerGroupHeartbeatResponse};
+use kafka_protocol::messages::{
+    ApiKey, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
 
 use super::{codes, decode, encode, find_coordinator};
+use crate::access::Access;
 use crate::cluster::java_brokers;
 use crate::groups::Outcome;
 use crate::net::{Disconnect, Header, Peer, Reply};
@@ -21,7 +24,7 @@ pub(super) async fn handle(
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
-    let (groups, version) = (&state.groups, header.version);
+    let (groups, access, version) = (&state.groups, &peer.access, header.version);
     macro_rules! serve {
         ($handler:path, $($argument:expr),*) => {{
             let request = decode(header, frame)?;
@@ -37,21 +40,35 @@ pub(super) async fn handle(
             serve!(membership::join, groups, peer, version, &client_id)
         }
         ApiKey::SyncGroup => serve!(membership::sync, groups, peer),
-        ApiKey::Heartbeat => serve!(membership::heartbeat, groups),
-        ApiKey::LeaveGroup => serve!(membership::leave, groups, version),
-        ApiKey::OffsetCommit => serve!(offset_commit::handle, state),
-        ApiKey::OffsetFetch => serve!(offset_fetch::handle, state, version),
-        ApiKey::ListGroups => serve!(admin::list, groups),
-        ApiKey::DescribeGroups => serve!(admin::describe, groups, version),
-        ApiKey::DeleteGroups => serve!(admin::delete, groups),
-        ApiKey::OffsetDelete => serve!(admin::delete_offsets, state),
-        ApiKey::ConsumerGroupHeartbeat => encode(header, version, &reject_consumer_protocol(state)),
+        ApiKey::Heartbeat => serve!(membership::heartbeat, groups, access),
+        ApiKey::LeaveGroup => serve!(membership::leave, groups, access, version),
+        ApiKey::OffsetCommit => serve!(offset_commit::handle, state, access),
+        ApiKey::OffsetFetch => serve!(offset_fetch::handle, state, access, version),
+        ApiKey::ListGroups => serve!(admin::list, groups, access),
+        ApiKey::DescribeGroups => serve!(admin::describe, groups, access, version),
+        ApiKey::DeleteGroups => serve!(admin::delete, groups, access),
+        ApiKey::OffsetDelete => serve!(admin::delete_offsets, state, access),
+        ApiKey::ConsumerGroupHeartbeat => encode(
+            header,
+            version,
+            &reject_consumer_protocol(state, access, &decode(header, frame)?),
+        ),
         key => Err(Disconnect::Unsupported { key: key as i16, version }),
     }
 }
 
 /// Rejects a KIP-848 client. The API is advertised because librdkafka otherwise retries forever.
-fn reject_consumer_protocol(state: &BrokerState) -> ConsumerGroupHeartbeatResponse {
+fn reject_consumer_protocol(
+    state: &BrokerState,
+    access: &Access<'_>,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    if let Err(error) =
+        access.group(&request.group_id).and_then(|()| topics.try_for_each(|it| access.topic(it)))
+    {
+        return ConsumerGroupHeartbeatResponse::default().with_error_code(error.code());
+    }
     // A Java broker takes over the group, so the client only has to look it up again.
     let error = match state.cluster() {
         Some(it) if java_brokers(&it.image()).next().is_some() => ResponseError::NotCoordinator,

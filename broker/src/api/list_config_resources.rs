@@ -4,16 +4,18 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
+use crate::access::Access;
 use crate::state::{BrokerState, Mode};
 
-const TOPIC: i8 = 2;
+pub(super) const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
+pub(super) const GROUP: i8 = 32;
 
 pub(super) fn handle(
     state: &BrokerState,
+    access: &Access<'_>,
     version: i16,
     request: &ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
@@ -22,6 +24,9 @@ pub(super) fn handle(
         _ => &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC],
     };
     let (wanted, mut response) = (&request.resource_types, ListConfigResourcesResponse::default());
+    if let Err(error) = access.cluster() {
+        return response.with_error_code(error.code());
+    }
     if !wanted.iter().all(|kind| known.contains(kind)) {
         return response.with_error_code(ResponseError::UnsupportedVersion.code());
     }

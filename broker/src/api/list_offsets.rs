@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::epoch::{self, Served};
 use super::fetch::{MAX_WAIT, isolation};
 use super::{codes, decode, encode, schema_version};
+use crate::access::Access;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::{TopicRef, visible_end};
@@ -44,14 +45,18 @@ pub(super) async fn handle(
     if let Some(tiering) = &state.tiering {
         let limit = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
         let limit = limit.map_or(tiering.settings.lookup_timeout, Duration::from_millis);
-        let search = search_tiered(state, tiering, &request, &mut searched);
+        let search = search_tiered((state, &peer.access), tiering, &request, &mut searched);
         tokio::select! {
             _ = timeout(limit.min(MAX_WAIT), search) => {}
             reason = peer.gone() => return Err(reason),
         }
     }
     let respond = || {
-        encode(header, schema_version(header), &respond(state, header.version, &request, searched))
+        encode(
+            header,
+            schema_version(header),
+            &respond((state, &peer.access), header.version, &request, searched),
+        )
     };
     state.permits.request.run(respond).await
 }
@@ -63,7 +68,7 @@ fn keys(topic: &ListOffsetsTopic) -> impl Iterator<Item = (TopicRef<'_>, i32)> {
 /// Searches the tiered partitions concurrently, without holding a permit or a leader's lock. Stores
 /// each result under the partition's position in the request.
 async fn search_tiered(
-    state: &BrokerState,
+    context: (&BrokerState, &Access<'_>),
     tiering: &Arc<Tiering>,
     request: &ListOffsetsRequest,
     searched: &mut HashMap<usize, Searched>,
@@ -75,7 +80,7 @@ async fn search_tiered(
         let tiered = |it: Served<'_>| {
             Ok(Tiering::affects(it.log, timestamp).then_some((it.topic_id, index)))
         };
-        let found = epoch::query(state, (&topic.name, index), -1, request.replica_id.0, tiered);
+        let found = epoch::query(context, (&topic.name, index), -1, request.replica_id.0, tiered);
         let Ok(Some(key)) = found else { continue };
         if keys.insert(key) {
             let tiering = Arc::clone(tiering);
@@ -90,7 +95,7 @@ async fn search_tiered(
 }
 
 fn respond(
-    state: &BrokerState,
+    context: (&BrokerState, &Access<'_>),
     version: i16,
     request: &ListOffsetsRequest,
     mut searched: HashMap<usize, Searched>,
@@ -101,7 +106,7 @@ fn respond(
         let partitions = topic.partitions.iter().zip(&mut searched).map(|(partition, searched)| {
             let name = (topic.name.as_str(), partition.partition_index);
             let found = epoch::query(
-                state,
+                context,
                 name,
                 partition.current_leader_epoch,
                 request.replica_id.0,

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use alluvium_metadata::MetadataImage;
+use alluvium_metadata::{MetadataImage, ResourceType};
 use alluvium_record_format::Uuid;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
@@ -18,18 +18,12 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::{codes, decode, describe_topic_partitions, encode};
+use crate::access::{Access, NO_OPERATIONS};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::state::BrokerState;
 use crate::store::{TopicError, Topics};
 use crate::topic::{NewTopic, OFFSETS_TOPIC, Topic, leader_epoch};
-
-/// Bit set of all cluster operations. There is no authorizer, so all are allowed.
-pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
-/// Bit set of all topic operations.
-pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-/// Sentinel for a client that did not request authorized operations.
-pub(super) const NO_OPERATIONS: i32 = i32::MIN;
 
 /// Describes the requested topics. A request that creates a topic queues with the admin requests,
 /// so that its disk wait does not delay other Metadata requests.
@@ -86,42 +80,49 @@ fn describe(
             .map(|topic| look_up(state, topics, topic, request.allow_auto_topic_creation))
             .collect::<Vec<_>>(),
     };
-    respond(state, version, request, topics)
+    respond(state, &peer.access, version, request, topics)
         .with_controller_id(broker.node_id)
         .with_brokers(vec![broker])
 }
 
 pub(super) fn describe_page(
     state: &BrokerState,
+    access: &Access<'_>,
     topics: &Topics,
     request: &DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let (all, image) = (topics.all(), MetadataImage::default());
     let describe = |name: &str| topics.by_name(name).map(|topic| found(state, &topic));
-    describe_topic_partitions::respond(request, all.iter().map(|it| &*it.name), describe, &image)
+    describe_topic_partitions::respond(
+        access,
+        request,
+        all.iter().map(|it| &*it.name),
+        describe,
+        &image,
+    )
 }
 
 /// Builds a response without its brokers.
 pub(super) fn respond(
     state: &BrokerState,
+    access: &Access<'_>,
     version: i16,
     request: &MetadataRequest,
     mut topics: Vec<MetadataResponseTopic>,
 ) -> MetadataResponse {
     let with_operations = request.include_topic_authorized_operations;
     for topic in &mut topics {
+        let is_denied = topic.error_code == ResponseError::TopicAuthorizationFailed.code();
+        let name = topic.name.as_ref().filter(|_| with_operations && !is_denied);
         topic.topic_authorized_operations =
-            if with_operations { TOPIC_OPERATIONS } else { NO_OPERATIONS };
+            name.map_or(NO_OPERATIONS, |it| access.operations(ResourceType::Topic, it));
         // The topic name is not nullable before version 12.
         if version < 12 && topic.name.is_none() {
             topic.name = Some(TopicName::default());
         }
     }
-    let cluster_operations = if request.include_cluster_authorized_operations {
-        CLUSTER_OPERATIONS
-    } else {
-        NO_OPERATIONS
-    };
+    let cluster_operations =
+        access.cluster_operations(request.include_cluster_authorized_operations);
     MetadataResponse::default()
         .with_cluster_id(Some(StrBytes::from_string(state.identity.cluster_id.clone())))
         .with_topics(topics)

@@ -9,18 +9,21 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use super::{codes, epoch};
+use crate::access::Access;
 use crate::state::BrokerState;
 
 pub(super) fn handle(
     state: &BrokerState,
+    access: &Access<'_>,
     request: &OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let name = (topic.topic.as_str(), partition.partition);
-            let found = epoch::query(state, name, partition.current_leader_epoch, -1, |served| {
-                Ok(end_of(served.log, partition))
-            });
+            let found =
+                epoch::query((state, access), name, partition.current_leader_epoch, -1, |served| {
+                    Ok(end_of(served.log, partition))
+                });
             let (code, (epoch, end)) = match found {
                 Ok(found) => (codes::NONE, found.unwrap_or((-1, -1))),
                 Err(api_error) => (api_error.code, (-1, -1)),

@@ -29,12 +29,14 @@ pub(super) async fn handle(
     frame: Frame,
 ) -> Result<Reply, Disconnect> {
     let (mut appends, mut count) = (Appends::new(), 0);
+    let checked = peer.access.cluster().map_err(ApiError::from);
     for marker in read(header, &frame.bytes)? {
         let topics = appends.entry(marker.producer_id).or_default();
         for (topic, indexes) in &marker.topics {
             let results = topics.entry((*topic).to_owned()).or_default();
             for &index in indexes {
-                results.push((index, state.usage.busy(|| marker.append(replicas, topic, index))));
+                let append = |()| state.usage.busy(|| marker.append(replicas, topic, index));
+                results.push((index, checked.clone().and_then(append)));
                 tokio::task::consume_budget().await;
             }
             count += indexes.len();

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_metadata::Requester;
 use anyhow::{Context, bail};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, TopicName};
 
 use super::internal_topics::is_active;
-use super::{CLIENT_ID, Cluster, Connection, INTERNAL_TOPICS, java_brokers};
+use super::{CLIENT_ID, Cluster, INTERNAL_TOPICS, java_brokers};
 use crate::topic::OFFSETS_TOPIC;
 
 const MAX_IN_FLIGHT: usize = 1000;
@@ -20,16 +21,17 @@ const PAUSE: Duration = Duration::from_secs(1);
 const ANY_KEY: &str = "alluvium:AAAAAAAAAAAAAAAAAAAAAQ:0";
 
 impl Cluster {
-    /// Starts creating a topic, unless that is already in progress.
+    /// Starts creating a topic, unless that is already in progress. The controller checks the
+    /// permissions of `client`, or else of this broker.
     #[doc(alias = "AutoTopicCreationManager")]
-    pub(crate) fn auto_create(self: &Arc<Self>, topic: &str) {
+    pub(crate) fn auto_create(self: &Arc<Self>, topic: &str, client: Option<Requester>) {
         let mut creating = self.creating.lock();
         if creating.len() >= MAX_IN_FLIGHT || !creating.insert(topic.to_owned()) {
             return;
         }
         let (cluster, topic) = (Arc::clone(self), topic.to_owned());
         tokio::spawn(async move {
-            if let Err(error) = cluster.create(&topic).await {
+            if let Err(error) = cluster.create(&topic, client).await {
                 tracing::warn!(topic, "cannot create the topic: {error:#}");
             }
             tokio::time::sleep(PAUSE).await;
@@ -37,7 +39,7 @@ impl Cluster {
         });
     }
 
-    async fn create(&self, name: &str) -> anyhow::Result<()> {
+    async fn create(&self, name: &str, client: Option<Requester>) -> anyhow::Result<()> {
         let has_java = java_brokers(&self.image()).next().is_some();
         let new = match (0..).zip(INTERNAL_TOPICS).find(|(_, internal)| *internal == name) {
             None if name == crate::topic::METADATA_TOPIC => {
@@ -57,7 +59,11 @@ impl Cluster {
             .with_replication_factor(new.replication_factor)
             .with_configs(configs.collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-        for topic in self.forwarder.admin(7, &request).await?.topics {
+        let response = match client {
+            Some(client) => self.forwarder.call_as(&client, 7, &request).await?,
+            None => self.forwarder.call(7, &request).await?,
+        };
+        for topic in response.topics {
             match ResponseError::try_from_code(topic.error_code) {
                 None | Some(ResponseError::TopicAlreadyExists) => {}
                 Some(error) => bail!("{error:?}: {}", topic.error_message.unwrap_or_default()),
@@ -74,7 +80,14 @@ impl Cluster {
         let request = FindCoordinatorRequest::default()
             .with_key_type(key_type)
             .with_coordinator_keys(vec![ANY_KEY.into()]);
-        Connection::open(&address, CLIENT_ID).await?.call(6, &request, TIMEOUT).await?;
+        let response = self.connect(&address, CLIENT_ID).await?.call(6, &request, TIMEOUT).await?;
+        let mut errors = response
+            .coordinators
+            .iter()
+            .filter_map(|it| ResponseError::try_from_code(it.error_code));
+        if let Some(error) = errors.find(|it| !it.is_retriable()) {
+            bail!("the Java broker responded with {}", crate::error::code_name(error.code()));
+        }
         Ok(())
     }
 }

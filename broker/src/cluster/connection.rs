@@ -2,15 +2,23 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::time::Duration;
 
+use alluvium_auth::sasl::{ClientExchange, Login};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
+use kafka_protocol::messages::{
+    ApiKey, RequestHeader, ResponseHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::TlsConnector;
+
+use crate::security::{ClientSecurity, TLS_READ_BYTES};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -22,8 +30,10 @@ pub(crate) enum CallError {
     Io(#[from] io::Error),
     #[error("timed out")]
     TimedOut,
-    #[error("the response is not in Kafka's plaintext protocol, or exceeds 256 MiB")]
+    #[error("the response is not in this listener's security protocol, or exceeds 256 MiB")]
     Frame,
+    #[error("SASL authentication with {mechanism} failed: {reason}")]
+    Authentication { mechanism: &'static str, reason: String },
     #[error(transparent)]
     Codec(#[from] anyhow::Error),
     #[error("the request was rejected with {}", crate::error::code_name(.0.code()))]
@@ -35,10 +45,18 @@ pub(crate) fn check(code: i16) -> Result<(), CallError> {
     ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(CallError::Rejected(error)))
 }
 
+/// A TCP or TLS stream.
+trait Socket: AsyncRead + AsyncWrite + Unpin + Send + Sync + std::fmt::Debug {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync + std::fmt::Debug> Socket for T {}
+
 /// A connection with one request in flight. Drop it after an error or a cancelled call.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    socket: TcpStream,
+    socket: Box<dyn Socket>,
+    pub(super) local_addr: SocketAddr,
+    /// The credentials, and the time from which the SASL session must be renewed.
+    renewal: Option<(Login, Instant)>,
     client_id: StrBytes,
     correlation_id: i32,
     /// Reused once the caller has dropped the previous response.
@@ -46,17 +64,43 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects to `host:port`.
-    pub(crate) async fn open(address: &str, client_id: &str) -> Result<Self, CallError> {
-        let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-        let socket = socket.map_err(|_elapsed| CallError::TimedOut)??;
-        socket.set_nodelay(true)?;
-        let client_id = StrBytes::from_string(client_id.to_owned());
-        Ok(Self { socket, client_id, correlation_id: 0, buffer: BytesMut::new() })
+    /// Connects to `host:port`, and authenticates.
+    pub(super) async fn open(
+        security: &ClientSecurity,
+        address: &str,
+        client_id: &str,
+    ) -> Result<Self, CallError> {
+        let opened = timeout(CONNECT_TIMEOUT, connect(security, address)).await;
+        let (socket, local_addr) = opened.map_err(|_elapsed| CallError::TimedOut)??;
+        let (client_id, buffer) = (StrBytes::from_string(client_id.to_owned()), BytesMut::new());
+        let mut connection =
+            Self { socket, local_addr, renewal: None, client_id, correlation_id: 0, buffer };
+        if let Some(login) = &security.login {
+            connection.authenticate(login.clone()).await?;
+        }
+        Ok(connection)
     }
 
-    pub(super) fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
+    /// Runs a SASL exchange. Its own calls start no other, because `renewal` is unset.
+    async fn authenticate(&mut self, login: Login) -> Result<(), CallError> {
+        let (mechanism, start) = (login.mechanism().name(), Instant::now());
+        let failed = |reason: String| CallError::Authentication { mechanism, reason };
+        let request = SaslHandshakeRequest::default().with_mechanism(mechanism.into());
+        let response = self.call(1, &request, CONNECT_TIMEOUT).await?;
+        check(response.error_code).map_err(|error| failed(error.to_string()))?;
+        let mut next = Some(ClientExchange::start(&login).map_err(|it| failed(it.to_string()))?);
+        let mut lifetime_ms = 0;
+        while let Some((exchange, message)) = next {
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+            let response = self.call(1, &request, CONNECT_TIMEOUT).await?;
+            check(response.error_code).map_err(|error| failed(error.to_string()))?;
+            lifetime_ms = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
+            next = exchange.step(&response.auth_bytes).map_err(|it| failed(it.to_string()))?;
+        }
+        // Kafka's clients also renew after 85% of the lifetime.
+        let due = start.checked_add(Duration::from_millis(lifetime_ms).mul_f64(0.85));
+        self.renewal = due.filter(|_| lifetime_ms > 0).map(|due| (login, due));
+        Ok(())
     }
 
     /// Sends a request and decodes its response.
@@ -81,6 +125,9 @@ impl Connection {
         body: &[u8],
         limit: Duration,
     ) -> Result<Bytes, CallError> {
+        if let Some((login, _)) = self.renewal.take_if(|(_, due)| Instant::now() >= *due) {
+            self.renew(login).await?;
+        }
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = header(key as i16, version)
             .with_correlation_id(self.correlation_id)
@@ -97,8 +144,17 @@ impl Connection {
         Ok(response)
     }
 
+    /// Boxes the recursive call.
+    fn renew(
+        &mut self,
+        login: Login,
+    ) -> Pin<Box<dyn Future<Output = Result<(), CallError>> + Send + '_>> {
+        Box::pin(self.authenticate(login))
+    }
+
     async fn round_trip(&mut self, frame: &[u8]) -> Result<Bytes, CallError> {
         self.socket.write_all(frame).await?;
+        self.socket.flush().await?;
         // Start at the front of the allocation, so that responses reuse cached memory.
         let _is_reclaimed = self.buffer.try_reclaim(self.buffer.capacity() + 1);
         self.fill(8).await?;
@@ -120,6 +176,22 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+async fn connect(
+    security: &ClientSecurity,
+    address: &str,
+) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    let local = socket.local_addr()?;
+    let Some(config) = security.tls() else { return Ok((Box::new(socket), local)) };
+    let host = address.rsplit_once(':').map_or(address, |it| it.0).trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    let stream =
+        TlsConnector::from(config).connect(name, BufReader::with_capacity(TLS_READ_BYTES, socket));
+    let failed = |error: io::Error| io::Error::new(error.kind(), format!("TLS handshake: {error}"));
+    Ok((Box::new(stream.await.map_err(failed)?), local))
 }
 
 /// Encodes a request with its header, as the content of an envelope.

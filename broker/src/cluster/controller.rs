@@ -1,15 +1,17 @@
 //! Requests to the active controller, which the metadata observer locates.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_metadata::Requester;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
-    AllocateProducerIdsRequest, AlterPartitionRequest, ApiVersionsResponse,
-    AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
-    DefaultPrincipalData, EnvelopeRequest,
+    AllocateProducerIdsRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest,
+    ApiVersionsResponse, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
+    BrokerRegistrationRequest, CreateTopicsRequest, CreateTopicsResponse, DefaultPrincipalData,
+    ElectLeadersRequest, EnvelopeRequest,
 };
 use kafka_protocol::protocol::{Encodable, Request};
 use parking_lot::Mutex;
@@ -18,6 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::connection::{check, enclose, unwrap};
 use super::{CLIENT_ID, CallError, Connection, RETRY_BACKOFF};
+use crate::security::ClientSecurity;
 
 const MAX_CONNECTIONS: usize = 16;
 
@@ -48,18 +51,27 @@ macro_rules! controller_requests {
 
 controller_requests!(
     AllocateProducerIdsRequest,
+    AlterPartitionReassignmentsRequest,
     AlterPartitionRequest,
     AssignReplicasToDirsRequest,
     BrokerHeartbeatRequest,
     BrokerRegistrationRequest,
+    ElectLeadersRequest,
     EnvelopeRequest
 );
+
+impl ControllerRequest for CreateTopicsRequest {
+    fn error_code(response: &CreateTopicsResponse) -> i16 {
+        response.topics.first().map_or(0, |topic| topic.error_code)
+    }
+}
 
 /// A pool of connections that follows the active controller.
 #[doc(alias = "NodeToControllerChannelManager")]
 #[derive(Debug)]
 pub(crate) struct Controller {
     active: watch::Receiver<Option<Arc<Active>>>,
+    pub(super) security: Arc<ClientSecurity>,
     idle: Mutex<Vec<(String, Connection)>>,
     permits: Semaphore,
     /// The time limit of a call. Each attempt gets half of it.
@@ -67,13 +79,23 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(super) fn new(active: watch::Receiver<Option<Arc<Active>>>, limit: Duration) -> Self {
-        Self { active, idle: Mutex::default(), permits: Semaphore::new(MAX_CONNECTIONS), limit }
+    pub(super) fn new(
+        active: watch::Receiver<Option<Arc<Active>>>,
+        security: Arc<ClientSecurity>,
+        limit: Duration,
+    ) -> Self {
+        Self {
+            active,
+            security,
+            idle: Mutex::default(),
+            permits: Semaphore::new(MAX_CONNECTIONS),
+            limit,
+        }
     }
 
     /// Returns a channel with its own connections.
     pub(super) fn separate(&self, limit: Duration) -> Self {
-        Self::new(self.active.clone(), limit)
+        Self::new(self.active.clone(), Arc::clone(&self.security), limit)
     }
 
     pub(crate) fn active(&self) -> Option<Arc<Active>> {
@@ -118,7 +140,7 @@ impl Controller {
         let idle = self.idle.lock().pop().filter(|(to, _)| *to == address);
         let mut connection = match idle {
             Some((_, connection)) => connection,
-            None => Connection::open(&address, CLIENT_ID).await?,
+            None => Connection::open(&self.security, &address, CLIENT_ID).await?,
         };
         let response = connection.call(version, request, self.limit / 2).await?;
         self.idle.lock().push((address, connection));
@@ -129,15 +151,19 @@ impl Controller {
     }
 
     /// Forwards a client's request in an envelope. Both messages include their headers.
-    pub(crate) async fn forward(&self, request: Bytes, client: IpAddr) -> Result<Bytes, CallError> {
+    pub(crate) async fn forward(
+        &self,
+        request: Bytes,
+        client: &Requester,
+    ) -> Result<Bytes, CallError> {
         let mut principal = BytesMut::new();
         principal.put_i16(0); // schema version
         let user = DefaultPrincipalData::default().with_type("User".into());
-        user.with_name("ANONYMOUS".into()).encode(&mut principal, 0)?;
+        user.with_name(client.name().to_owned().into()).encode(&mut principal, 0)?;
         let envelope = EnvelopeRequest::default()
             .with_request_data(request)
             .with_request_principal(Some(principal.freeze()))
-            .with_client_host_address(match client {
+            .with_client_host_address(match client.address() {
                 IpAddr::V4(ip) => Bytes::copy_from_slice(&ip.octets()),
                 IpAddr::V6(ip) => Bytes::copy_from_slice(&ip.octets()),
             });
@@ -146,13 +172,13 @@ impl Controller {
         response.response_data.ok_or(CallError::Frame)
     }
 
-    /// Sends an admin request on the broker's own behalf.
-    pub(crate) async fn admin<Q: Request>(
+    /// Sends a request with a client's permissions.
+    pub(super) async fn call_as<Q: Request>(
         &self,
+        client: &Requester,
         version: i16,
         request: &Q,
     ) -> Result<Q::Response, CallError> {
-        let own = self.active().map_or(Ipv4Addr::LOCALHOST.into(), |it| it.local_ip);
-        unwrap::<Q>(version, self.forward(enclose(version, request)?, own).await?)
+        unwrap::<Q>(version, self.forward(enclose(version, request)?, client).await?)
     }
 }

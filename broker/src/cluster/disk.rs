@@ -14,6 +14,11 @@ use anyhow::{bail, ensure};
 use super::{Cluster, Defaults, missing_logs};
 use crate::settings::Settings;
 
+/// Returns the cluster ID of the first formatted directory. Loading the logs reports any error.
+pub(super) fn cluster_id(dirs: &[PathBuf]) -> Option<String> {
+    dirs.iter().find_map(|dir| MetaProperties::read(&Io::new(), dir).ok()??.cluster_id)
+}
+
 impl Cluster {
     /// Loads the logs. The caller must not start retention or compaction.
     pub(crate) fn load_logs(

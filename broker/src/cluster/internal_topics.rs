@@ -201,7 +201,7 @@ async fn elect(cluster: &Cluster, topic: &'static str, indexes: Vec<i32>) -> Res
     let topic = TopicPartitions::default().with_topic(TopicName(topic.into()));
     let request = ElectLeadersRequest::default()
         .with_topic_partitions(Some(vec![topic.with_partitions(indexes)]));
-    check(cluster.forwarder.admin(2, &request).await?.error_code)
+    check(cluster.forwarder.call(2, &request).await?.error_code)
 }
 
 async fn reassign(cluster: &Cluster, topic: &'static str, moves: &[Move]) -> Result<(), CallError> {
@@ -224,7 +224,7 @@ async fn reassign(cluster: &Cluster, topic: &'static str, moves: &[Move]) -> Res
     let topic = ReassignableTopic::default().with_name(TopicName(topic.into()));
     let request = AlterPartitionReassignmentsRequest::default()
         .with_topics(vec![topic.with_partitions(partitions.collect())]);
-    let response = cluster.forwarder.admin(0, &request).await?;
+    let response = cluster.forwarder.call(0, &request).await?;
     check(response.error_code)?;
     response.responses.iter().flat_map(|it| &it.partitions).try_for_each(|it| check(it.error_code))
 }

@@ -107,7 +107,8 @@ async fn register(
 fn registration(cluster: &Cluster, manager: &LogManager) -> BrokerRegistrationRequest {
     let listeners = cluster.settings.listeners.iter().map(|it| {
         Listener::default()
-            .with_name(it.name.clone().into())
+            .with_name(it.channel.name.clone().into())
+            .with_security_protocol(it.channel.protocol as i16)
             .with_host(it.host.clone().into())
             .with_port(it.port)
     });

@@ -5,18 +5,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use alluvium_log_manager::LogManager;
+use alluvium_metadata::Configs;
 use anyhow::{Context, bail};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, block_in_place};
 use tokio::time::timeout;
 
 use super::controller::Controller;
 use super::observer::Observer;
-use super::{Cluster, Phase, internal_topics, lifecycle};
+use super::{Cluster, Phase, configs, disk, internal_topics, lifecycle};
 use crate::identity::random_uuid;
-use crate::settings::ClusterSettings;
+use crate::security::ClientSecurity;
+use crate::settings::{ClusterSettings, Settings};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const FORWARD_TIMEOUT: Duration = Duration::from_mins(1);
@@ -38,15 +40,26 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Catches up with the cluster's metadata and checks it, without changing the cluster.
-    pub(crate) async fn observe(mut settings: ClusterSettings) -> anyhow::Result<Self> {
+    pub(crate) async fn observe(
+        mut settings: ClusterSettings,
+        broker: &Settings,
+    ) -> anyhow::Result<Self> {
+        let load = |(channel, key): (&_, _), dynamic: &_| {
+            block_in_place(|| ClientSecurity::load(&broker.security, channel, key, dynamic))
+        };
+        let security = load(settings.outbound()[0], &Configs::new())?;
+        let on_disk = block_in_place(|| disk::cluster_id(&broker.logs.log_dirs()));
+        settings.cluster_id = on_disk.or(settings.cluster_id);
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (control, (guard, dropped)) = (runtime.handle().clone(), oneshot::channel());
         let thread = std::thread::Builder::new().name("cluster-control".into());
         thread.spawn(move || runtime.block_on(dropped).ok())?;
 
-        let (mut observer, failure) = (Observer::new(settings.clone()), Failure::default());
-        let controller = Controller::new(observer.active.subscribe(), REQUEST_TIMEOUT);
-        let mut metadata = observer.metadata.subscribe();
+        let mut observer = Observer::new(settings.clone(), Arc::clone(&security));
+        let controller = Controller::new(observer.active.subscribe(), security, REQUEST_TIMEOUT);
+        let (mut metadata, last_error) =
+            (observer.metadata.subscribe(), Arc::clone(&observer.last_error));
+        let failure = Failure::default();
         let (refused, reported) = (failure.clone(), failure.clone());
         control.spawn(supervise(reported, async move {
             // Record the reason before the other tasks see the observer's channels close.
@@ -62,14 +75,18 @@ impl Membership {
             let tried: Vec<_> = settings.controllers.iter().map(|it| it.1.as_str()).collect();
             format!(
                 "no metadata from {} within `initial.broker.registration.timeout.ms`; check that \
-                 the quorum is running, and that these are controller listeners without TLS or SASL",
-                tried.join(", ")
+                 the quorum is running, and that these are {} controller listeners ({})",
+                tried.join(", "),
+                settings.controller.protocol.name(),
+                last_error.lock()
             )
         })?;
         for listener in settings.listeners.iter_mut().filter(|it| it.host.is_empty()) {
             listener.host = active.local_ip.to_string();
         }
+        let dynamic = configs::dynamic(&metadata.borrow().image, settings.node_id);
         let cluster = Arc::new(Cluster {
+            inter_broker: load(settings.outbound()[1], &dynamic)?,
             node_id: settings.node_id,
             cluster_id: active.cluster_id.clone(),
             incarnation_id: random_uuid()?,

@@ -21,6 +21,7 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, DescribeAclsRequest, DescribeClusterRequest, FetchRequest,
     FetchSnapshotRequest, TopicName,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,6 +30,7 @@ use super::controller::Active;
 use super::replay::{End, Replay};
 use super::support::{self, Refusal};
 use super::{CLIENT_ID, CallError, Connection, RETRY_BACKOFF};
+use crate::security::ClientSecurity;
 use crate::settings::ClusterSettings;
 
 const MAX_WAIT_MS: u16 = 500;
@@ -61,6 +63,9 @@ enum Ended {
 #[derive(Debug)]
 pub(super) struct Observer {
     settings: ClusterSettings,
+    security: Arc<ClientSecurity>,
+    /// The reason that the last connection ended.
+    pub(super) last_error: Arc<Mutex<String>>,
     pub(super) active: watch::Sender<Option<Arc<Active>>>,
     pub(super) metadata: watch::Sender<Metadata>,
     replay: Replay,
@@ -71,10 +76,12 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    pub(super) fn new(settings: ClusterSettings) -> Self {
+    pub(super) fn new(settings: ClusterSettings, security: Arc<ClientSecurity>) -> Self {
         Self {
             limit: settings.quorum_timeout + Duration::from_millis(MAX_WAIT_MS.into()),
             settings,
+            security,
+            last_error: Arc::default(),
             active: watch::Sender::default(),
             metadata: watch::Sender::default(),
             replay: Replay::default(),
@@ -96,6 +103,7 @@ impl Observer {
                 Err(Ended::Refused(refusal)) => return refusal,
                 Err(error) if self.hint.is_none() && Instant::now() >= next_warning => {
                     tracing::warn!(controller = address, %error, "cannot fetch metadata; retrying");
+                    *self.last_error.lock() = format!("{address}: {error}");
                     next_warning = Instant::now() + WARNING_INTERVAL;
                 }
                 Err(error) => tracing::debug!(controller = address, %error, "metadata fetch"),
@@ -105,16 +113,18 @@ impl Observer {
     }
 
     async fn follow(&mut self, address: &str) -> Result<Infallible, Ended> {
-        let opened = timeout(self.limit, Connection::open(address, CLIENT_ID)).await;
+        let opened =
+            timeout(self.limit, Connection::open(&self.security, address, CLIENT_ID)).await;
         let mut connection = opened.map_err(|_elapsed| CallError::TimedOut)??;
         let controller = Arc::new(self.handshake(&mut connection, address).await?);
         let fetch =
             controller.versions.api_keys.iter().find(|it| it.api_key == ApiKey::Fetch as i16);
         let version = fetch.map_or(0, |it| it.max_version).clamp(17, 18);
         let mut high_watermark = -1;
-        let mut unannounced = Some(controller);
+        let (cluster_id, mut unannounced) = (controller.cluster_id.clone(), Some(controller));
         loop {
-            let fetched = self.fetch(&mut connection, version, high_watermark).await?;
+            let fetched =
+                self.fetch(&mut connection, (version, &cluster_id), high_watermark).await?;
             if let Some(controller) = unannounced.take() {
                 self.announce(controller);
             }
@@ -149,31 +159,44 @@ impl Observer {
         if !versions.api_keys.iter().any(|it| it.api_key == ApiKey::BrokerHeartbeat as i16) {
             return Err(CallError::from(anyhow!("this is not a controller listener")).into());
         }
-        let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(ANY)
-            .with_pattern_type_filter(ANY)
-            .with_operation(ANY)
-            .with_permission_type(ANY);
-        let acls = check(connection.call(2, &request, self.limit).await?.error_code);
-        match acls {
-            Err(CallError::Rejected(ResponseError::SecurityDisabled)) => {}
-            Ok(()) | Err(CallError::Rejected(ResponseError::ClusterAuthorizationFailed)) => {
-                return Err(Refusal::Authorizer.into());
-            }
-            Err(other) => return Err(other.into()),
+        if self.settings.authorizer.is_none() {
+            self.check_no_authorizer(connection).await?;
         }
         let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLERS);
         let cluster = connection.call(1, &request, self.limit).await?;
-        check(cluster.error_code)?;
-        let cluster_id = cluster.cluster_id.to_string();
+        let cluster_id = match check(cluster.error_code) {
+            // This needs more permissions than a broker does. Each fetch verifies the ID instead.
+            Err(CallError::Rejected(ResponseError::ClusterAuthorizationFailed)) => {
+                let known = self.active.borrow().as_ref().map(|it| it.cluster_id.clone());
+                known
+                    .or_else(|| self.settings.cluster_id.clone())
+                    .ok_or(Refusal::HiddenClusterId)?
+            }
+            result => result.map(|()| cluster.cluster_id.to_string())?,
+        };
         if self.active.borrow().as_ref().is_some_and(|it| it.cluster_id != cluster_id) {
             return Err(CallError::Rejected(ResponseError::InconsistentClusterId).into());
         }
         for feature in &versions.finalized_features {
             support::check_feature(&feature.name, feature.max_version_level)?;
         }
-        let local_ip = connection.local_addr().map_err(CallError::from)?.ip();
+        let local_ip = connection.local_addr.ip();
         Ok(Active { address: address.to_owned(), cluster_id, local_ip, versions })
+    }
+
+    async fn check_no_authorizer(&self, connection: &mut Connection) -> Result<(), Ended> {
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY)
+            .with_pattern_type_filter(ANY)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        match check(connection.call(2, &request, self.limit).await?.error_code) {
+            Err(CallError::Rejected(ResponseError::SecurityDisabled)) => Ok(()),
+            Ok(()) | Err(CallError::Rejected(ResponseError::ClusterAuthorizationFailed)) => {
+                Err(Refusal::Authorizer.into())
+            }
+            Err(other) => Err(other.into()),
+        }
     }
 
     /// Redirects the controller channels. Calls in flight restart only if the address changed.
@@ -188,7 +211,7 @@ impl Observer {
     async fn fetch(
         &mut self,
         connection: &mut Connection,
-        version: i16,
+        (version, cluster_id): (i16, &str),
         high_watermark: i64,
     ) -> Result<PartitionData, CallError> {
         let end = self.replay.end();
@@ -200,6 +223,7 @@ impl Observer {
             .with_high_watermark(if version >= 18 { high_watermark } else { i64::MAX });
         let topic = FetchTopic::default().with_topic_id(uuid::Uuid::from_u128(1));
         let request = FetchRequest::default()
+            .with_cluster_id(Some(cluster_id.to_owned().into()))
             .with_max_wait_ms(MAX_WAIT_MS.into())
             .with_max_bytes(MAX_FETCH_BYTES)
             .with_topics(vec![topic.with_partitions(vec![partition])]);
@@ -267,7 +291,7 @@ impl Observer {
         }
         let mut next = self.metadata.borrow().clone();
         if *next.image != *image {
-            support::check_cluster(image, self.settings.node_id)?;
+            support::check_cluster(image, self.settings.authorizer.is_some())?;
             next.image = Arc::new(image.clone());
         }
         let removed = std::mem::take(&mut self.replay.removed);

@@ -16,18 +16,18 @@ pub(crate) const FEATURES: [(&str, i16, i16); 7] = [
     ("transaction.version", 0, 2),
 ];
 
-/// Kafka's `SecurityProtocol` ID for `SASL_PLAINTEXT`. `SASL_SSL` follows it.
-const FIRST_SASL_PROTOCOL: i16 = 2;
-
 /// The reason for not joining a cluster, or for leaving it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("the controller has an authorizer, and this broker cannot enforce ACLs")]
+    #[error("the controller has an authorizer, but this broker has no `authorizer.class.name`")]
     Authorizer,
-    #[error("the cluster has ACLs, which this broker cannot enforce")]
+    #[error("the cluster has ACLs, but this broker has no `authorizer.class.name`")]
     Acls,
-    #[error("listener {listener} of broker {broker} uses SASL, which this broker cannot enforce")]
-    Sasl { broker: i32, listener: String },
+    #[error(
+        "the controller does not reveal the cluster id to this broker's principal; set \
+         `cluster.id`, or add the principal to the controllers' `super.users`"
+    )]
+    HiddenClusterId,
     #[error("the cluster's `{name}` is {level}, but this broker supports {min} to {max}")]
     Level { name: String, level: i16, min: i16, max: i16 },
     #[error("the cluster enables the feature `{0}`, which this broker does not know")]
@@ -38,17 +38,10 @@ pub(super) enum Refusal {
     Diverged,
 }
 
-pub(super) fn check_cluster(image: &MetadataImage, node_id: i32) -> Result<(), Refusal> {
+pub(super) fn check_cluster(image: &MetadataImage, has_authorizer: bool) -> Result<(), Refusal> {
     image.features().try_for_each(|(name, level)| check_feature(name, level))?;
-    if image.has_acls() {
+    if image.has_acls() && !has_authorizer {
         return Err(Refusal::Acls);
-    }
-    // This broker is about to replace its own registration.
-    for broker in image.brokers().filter(|it| it.id != node_id) {
-        let mut endpoints = broker.endpoints.iter();
-        if let Some(sasl) = endpoints.find(|it| it.security_protocol >= FIRST_SASL_PROTOCOL) {
-            return Err(Refusal::Sasl { broker: broker.id, listener: sasl.name.clone() });
-        }
     }
     match image.skipped_records() {
         0 => Ok(()),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use tokio::sync::watch;
 
 use super::{Disconnect, Readers, Stream};
+use crate::access::Access;
 use crate::tiered::RemoteReads;
 
 /// The connection that a request arrived on.
@@ -13,6 +14,8 @@ pub(crate) struct Peer<'a> {
     pub(crate) stream: &'a Stream,
     /// The local address that the client connected to.
     pub(crate) local: SocketAddr,
+    /// The client and its permissions for this request.
+    pub(crate) access: Access<'a>,
     pub(crate) stopping: watch::Receiver<bool>,
     pub(crate) readers: &'a Readers,
     pub(crate) remote: &'a RemoteReads,

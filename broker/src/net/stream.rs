@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use alluvium_zerocopy_net::{SendError, SocketSender};
-use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWriteExt, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::Reply;
@@ -14,9 +14,7 @@ use super::Reply;
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
-    #[cfg(feature = "tls")]
-    Tls(Box<tokio_rustls::server::TlsStream<TcpStream>>),
-    #[cfg(feature = "tls")]
+    Tls(Box<tokio_rustls::server::TlsStream<BufReader<TcpStream>>>),
     KernelTls(Box<alluvium_zerocopy_net::kernel_tls::KernelTlsStream>),
 }
 
@@ -25,11 +23,19 @@ impl Stream {
     pub(crate) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
-            #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.get_ref().0,
-            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.get_ref().0.get_ref(),
             Self::KernelTls(stream) => stream.socket(),
         }
+    }
+
+    /// Returns the client's certificate, if the TLS handshake verified one.
+    pub(crate) fn peer_certificate(&self) -> Option<&[u8]> {
+        let certificate = match self {
+            Self::Plain(_) => None,
+            Self::Tls(stream) => stream.get_ref().1.peer_certificates()?.first(),
+            Self::KernelTls(stream) => stream.peer_certificate(),
+        };
+        certificate.map(AsRef::as_ref)
     }
 
     /// Sends the rest of a response. Slices use `sendfile`, or a buffer with userspace TLS.
@@ -42,9 +48,7 @@ impl Stream {
     ) -> Result<(), SendError> {
         match self {
             Self::Plain(socket) => sender.send_async(&*socket, &mut reply.0).await,
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => sender.send_wrapped_async(&mut **stream, &mut reply.0).await,
-            #[cfg(feature = "tls")]
             Self::KernelTls(stream) => sender.send_async(&**stream, &mut reply.0).await,
         }
     }
@@ -53,9 +57,7 @@ impl Stream {
     pub(crate) async fn shutdown(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(socket) => socket.shutdown().await,
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => stream.shutdown().await,
-            #[cfg(feature = "tls")]
             Self::KernelTls(stream) => stream.shutdown().await,
         }
     }
@@ -63,8 +65,8 @@ impl Stream {
     /// Waits until the client has closed the connection and no unread bytes remain.
     pub(crate) async fn closed(&self) {
         let has_data = match self {
-            #[cfg(feature = "tls")]
             Self::KernelTls(stream) => stream.has_data().await,
+            Self::Tls(stream) if !stream.get_ref().0.buffer().is_empty() => Ok(true),
             _ => self.socket().peek(&mut [0]).await.map(|len| len > 0),
         };
         if has_data.unwrap_or(false) {
@@ -81,9 +83,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_read(context, out),
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_read(context, out),
-            #[cfg(feature = "tls")]
             Self::KernelTls(stream) => Pin::new(stream).poll_read(context, out),
         }
     }

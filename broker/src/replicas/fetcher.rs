@@ -163,7 +163,7 @@ impl Fetcher<'_> {
             .inter_broker_address(self.leader)
             .context("the leader has no inter-broker listener")?;
         let client_id = format!("broker-{}-fetcher", self.cluster.node_id);
-        Ok(Connection::open(&address, &client_id).await?)
+        Ok(self.cluster.connect(&address, &client_id).await?)
     }
 
     /// Returns the response body, or `None` if the request was abandoned for a new partition.

@@ -111,7 +111,15 @@ impl Partition {
                 last_fetched_epoch,
                 log_start_offset: Offset::new(at.log_start_offset),
             };
-            effect = leader.follower_fetch(id, broker_epoch, &position)?;
+            effect = leader.follower_fetch(id, broker_epoch, &position).map_err(|error| {
+                // Kafka rejects an unassigned follower like this if it sends no epoch.
+                let is_unassigned = error.code() == ResponseError::UnknownLeaderEpoch.code();
+                if is_unassigned && at.current_leader_epoch < 0 {
+                    ReplicationError::NotLeader
+                } else {
+                    error
+                }
+            })?;
             self.publish();
         } else {
             effect.diverging_epoch = leader.diverging_epoch(offset, last_fetched_epoch)?;

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Replicas;
-use crate::cluster::{CallError, Connection, TRANSACTIONS_TOPIC};
+use crate::cluster::{CallError, Cluster, Connection, TRANSACTIONS_TOPIC};
 use crate::error::{ApiError, chain};
 
 const VERSION: i16 = 5;
@@ -102,7 +102,7 @@ impl Transaction<'_> {
         let address = coordinator.and_then(|id| replicas.cluster.inter_broker_address(id));
         let address = address.ok_or("the coordinator is not available")?;
         let pool = replicas.coordinators.pool(&address);
-        let response = timeout(CALL_TIMEOUT, pool.call(&address, request)).await;
+        let response = timeout(CALL_TIMEOUT, pool.call(&replicas.cluster, &address, request)).await;
         response
             .map_err(|_elapsed| "the coordinator did not respond")?
             .map_err(|error| chain(&error))
@@ -168,6 +168,7 @@ impl Coordinators {
 impl Pool {
     async fn call(
         &self,
+        cluster: &Cluster,
         address: &str,
         request: &AddPartitionsToTxnRequest,
     ) -> Result<AddPartitionsToTxnResponse, CallError> {
@@ -176,7 +177,7 @@ impl Pool {
             let idle = self.idle.lock().pop();
             let (mut connection, is_new) = match idle {
                 Some(connection) => (connection, false),
-                None => (Connection::open(address, "alluvium-transactions").await?, true),
+                None => (cluster.connect(address, "alluvium-transactions").await?, true),
             };
             match connection.call(VERSION, request, CALL_TIMEOUT).await {
                 Ok(response) => {

@@ -8,10 +8,13 @@ use kafka_protocol::messages::ApiKey;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::login::Login;
 use super::pipeline::Pipeline;
+use crate::access::Access;
 use crate::api::replicated::{self, PendingProduce, Session};
 use crate::net::{
-    Disconnect, Frame, FrameReader, Header, Peer, Readers, Reply, Reservation, Stream, Timeouts,
+    Disconnect, Frame, FrameReader, Header, Offered, Peer, Readers, Reply, Reservation, Stream,
+    Timeouts,
 };
 use crate::state::{BrokerState, Mode};
 use crate::tiered::RemoteReads;
@@ -27,10 +30,22 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Serves a connection until either side closes it.
 pub(super) async fn serve(
     state: Arc<BrokerState>,
+    (mut login, mechanisms): (Login, &[Offered]),
     mut stream: Stream,
-    stopping: watch::Receiver<bool>,
+    mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
-    let result = serve_requests(state, &mut stream, stopping).await;
+    let mut reader = FrameReader::default();
+    let served = async {
+        if !mechanisms.is_empty() {
+            let link = (&mut stream, &mut reader);
+            tokio::select! {
+                result = Box::pin(login.authenticate(&state, mechanisms, link, None)) => result?,
+                _ = stopping.wait_for(|stopping| *stopping) => return Ok(()),
+            }
+        }
+        serve_requests(state, (login, mechanisms), (&mut stream, reader), stopping).await
+    };
+    let result = served.await;
     // Sends the TLS `close_notify`. The client may be gone, so a failure is harmless.
     timeout(CLOSE_TIMEOUT, stream.shutdown()).await.ok();
     result
@@ -38,17 +53,16 @@ pub(super) async fn serve(
 
 async fn serve_requests(
     state: Arc<BrokerState>,
-    stream: &mut Stream,
+    (mut login, mechanisms): (Login, &[Offered]),
+    (stream, mut reader): (&mut Stream, FrameReader),
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
-    let (mut reader, mut sender) = (FrameReader::default(), SocketSender::new());
+    let mut sender = SocketSender::new();
     let (readers, remote) = (&Readers::new(state.settings.read_ahead), &RemoteReads::default());
-    let timeouts = Timeouts {
-        idle: Duration::from_millis(state.settings.max_idle_ms),
-        stall: Duration::from_millis(state.settings.stall_ms),
-    };
-    let max_bytes = state.settings.max_request_bytes;
+    let [idle, stall] =
+        [state.settings.max_idle_ms, state.settings.stall_ms].map(Duration::from_millis);
+    let (timeouts, max_bytes) = (Timeouts { idle, stall }, state.settings.max_request_bytes);
     let mut turn_bytes = 0_usize;
     let (mut pipeline, mut session) = (Pipeline::default(), None);
     let mut stop = stopping.clone();
@@ -63,8 +77,7 @@ async fn serve_requests(
                     break;
                 }
             }
-            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, timeouts.stall)
-                .await?;
+            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, stall).await?;
         }
         let next = tokio::select! {
             next = reader.read(stream, &state.budget, max_bytes, &timeouts) => next?,
@@ -84,14 +97,19 @@ async fn serve_requests(
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
             }
-            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, timeouts.stall)
-                .await?;
+            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, stall).await?;
         }
-        let peer = Peer { stream, local, stopping: stopping.clone(), readers, remote };
+        if login.is_renewed_by(header.key)? {
+            Box::pin(login.authenticate(&state, mechanisms, (stream, &mut reader), Some(frame)))
+                .await?;
+            continue;
+        }
+        let access = Access::new(state.cluster().map(Arc::as_ref), &login.requester, header.key);
+        let peer = Peer { stream, local, access, stopping: stopping.clone(), readers, remote };
         let (reply, share) =
             dispatch(&state, &peer, &header, frame, &mut pipeline, &mut session).await?;
         if let Some(reply) = reply {
-            send(stream, &mut sender, reply, timeouts.stall).await?;
+            send(stream, &mut sender, reply, stall).await?;
         }
         // Release only after sending, to apply backpressure to clients that do not read responses.
         drop(share);
@@ -116,7 +134,9 @@ async fn dispatch(
         Mode::Cluster { cluster, .. } if cluster.has_failed() => Err(Disconnect::Stopping),
         Mode::Cluster { replicas, .. } if header.key == ApiKey::Produce => {
             observe::requested(header.key);
-            pipeline.push(PendingProduce::start(state, replicas, header, &mut frame.bytes).await?);
+            let start =
+                PendingProduce::start(state, replicas, &peer.access, header, &mut frame.bytes);
+            pipeline.push(start.await?);
             frame.release(&state.budget);
             Ok((None, None))
         }
@@ -133,7 +153,7 @@ async fn dispatch(
 }
 
 /// Sends a response. Fails if no bytes can be sent for the duration of `stall`.
-async fn send(
+pub(super) async fn send(
     stream: &mut Stream,
     sender: &mut SocketSender,
     mut reply: Reply,

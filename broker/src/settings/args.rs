@@ -48,17 +48,17 @@ pub struct Args {
     /// Create an empty log for each partition that no log directory has, giving up its records.
     #[arg(long, conflicts_with = "cluster")]
     pub recreate_lost_partitions: bool,
-    /// PEM file with the TLS certificate chain.
-    #[cfg(feature = "tls")]
+    /// JAAS file with a `KafkaServer` section, as in Java's `java.security.auth.login.config`.
+    #[arg(long, value_name = "FILE")]
+    pub jaas_config: Option<PathBuf>,
+    /// PEM file with the TLS certificate chain; overrides the key store, and enables TLS.
     #[arg(long, value_name = "FILE", requires = "tls_key", conflicts_with = "cluster")]
     pub tls_cert: Option<PathBuf>,
     /// PEM file with the TLS private key.
-    #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
     /// When to let the kernel encrypt, so that TLS fetches use `sendfile`.
-    #[cfg(feature = "tls")]
-    #[arg(long, value_name = "MODE", default_value = "auto", requires = "tls_cert")]
+    #[arg(long, value_name = "MODE", default_value = "auto")]
     pub kernel_tls: KernelTlsMode,
 }
 

@@ -4,14 +4,14 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use alluvium_log_manager::ServerProperties;
+use alluvium_metadata::Authorizer;
 
-use super::listeners::{Listener, Listeners, check_listener, client_listeners, host_and_port};
-use super::{Args, Settings, SettingsError, integer, is_enabled, list, positive};
+use super::listeners::{self, DEFAULT_NAME, INTER_BROKER, Listener, Listeners, host_and_port};
+use super::{Args, Channel, Settings, SettingsError, integer, is_enabled, list, positive};
 use crate::topic::Overrides;
 
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const VOTERS: &str = "controller.quorum.voters";
-const INTER_BROKER: &str = "inter.broker.listener.name";
 
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterSettings {
@@ -20,7 +20,11 @@ pub(crate) struct ClusterSettings {
     /// The node id, if known, and `host:port` of at least one controller.
     pub(crate) controllers: Vec<(Option<i32>, String)>,
     pub(crate) listeners: Vec<Endpoint>,
-    pub(crate) inter_broker_listener: String,
+    pub(crate) inter_broker: Channel,
+    pub(crate) controller: Channel,
+    pub(crate) authorizer: Option<Authorizer>,
+    /// The cluster ID in the config or on disk, in case the controller does not reveal its own.
+    pub(crate) cluster_id: Option<String>,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) registration_timeout: Duration,
     /// The time after which an unresponsive controller is abandoned.
@@ -34,7 +38,7 @@ pub(crate) struct ClusterSettings {
 /// A listener and its advertised address.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
-    pub(crate) name: String,
+    pub(crate) channel: Channel,
     pub(crate) bind: SocketAddr,
     /// Empty to advertise the address from which the broker reaches the controller.
     pub(crate) host: String,
@@ -51,10 +55,20 @@ pub(crate) struct TopicTemplate {
 }
 
 impl ClusterSettings {
+    /// Returns the channels to the controllers and to other brokers, each with the key that names
+    /// its SASL mechanism.
+    pub(crate) const fn outbound(&self) -> [(&Channel, &'static str); 2] {
+        [
+            (&self.controller, "sasl.mechanism.controller.protocol"),
+            (&self.inter_broker, "sasl.mechanism.inter.broker.protocol"),
+        ]
+    }
+
     pub(super) fn read(
         config: &ServerProperties,
         args: &Args,
         settings: &Settings,
+        configured: &Listeners<'_>,
     ) -> Result<Self, SettingsError> {
         let node_id = settings
             .node_id
@@ -65,12 +79,12 @@ impl ClusterSettings {
             let expected = "`broker`, because this broker cannot replace a controller";
             return Err(SettingsError::value("process.roles", roles, expected));
         }
-        check_controller_listener(config)?;
-        let listeners = endpoints(config, args)?;
-        let inter_broker = given(INTER_BROKER).unwrap_or("PLAINTEXT").to_ascii_uppercase();
-        if !listeners.iter().any(|it| it.name == inter_broker) {
-            return Err(SettingsError::value(INTER_BROKER, &inter_broker, "a name in `listeners`"));
-        }
+        let listeners = endpoints(configured, args)?;
+        let name = configured.inter_broker.as_ref().map_or(DEFAULT_NAME, |it| &it.name);
+        let inter_broker =
+            listeners.iter().map(|it| &it.channel).find(|it| it.name == name).cloned();
+        let inter_broker = inter_broker
+            .ok_or_else(|| SettingsError::value(INTER_BROKER, name, "a name in `listeners`"))?;
         let ms =
             |key, default| integer(config, key, default).map(|ms| Duration::from_millis(ms.into()));
         let offsets = settings.groups.offsets_topic();
@@ -79,7 +93,10 @@ impl ClusterSettings {
             rack: given("broker.rack").map(str::to_owned),
             controllers: controllers(config, node_id)?,
             listeners,
-            inter_broker_listener: inter_broker,
+            inter_broker,
+            controller: listeners::controller(config)?,
+            authorizer: super::security::authorizer(config)?,
+            cluster_id: settings.cluster_id.clone(),
             heartbeat_interval: ms("broker.heartbeat.interval.ms", 2000)?,
             registration_timeout: ms("initial.broker.registration.timeout.ms", 60_000)?,
             quorum_timeout: ms("controller.quorum.request.timeout.ms", 2000)?,
@@ -135,34 +152,21 @@ fn controllers(
     Ok(all)
 }
 
-/// Checks the listener that brokers use to reach the controllers. If unmapped, it is plaintext.
-fn check_controller_listener(config: &ServerProperties) -> Result<(), SettingsError> {
-    let key = "controller.listener.names";
-    let name = list(config.get(key).unwrap_or_default()).next().unwrap_or("CONTROLLER");
-    let mut map = list(config.get("listener.security.protocol.map").unwrap_or_default());
-    let is_mapped =
-        map.any(|it| it.split_once(':').is_some_and(|it| it.0.trim().eq_ignore_ascii_case(name)));
-    if is_mapped { check_listener(config, key, name, false) } else { Ok(()) }
-}
-
 /// Returns every listener. `--listen` and `--advertise` override the first.
-fn endpoints(config: &ServerProperties, args: &Args) -> Result<Vec<Endpoint>, SettingsError> {
-    let Listeners { served, closed: others, .. } = Listeners::read(config, false)?;
-    let advertised = client_listeners(config, "advertised.listeners", false)?;
+fn endpoints(listeners: &Listeners<'_>, args: &Args) -> Result<Vec<Endpoint>, SettingsError> {
     let (mut listen, mut advertise) = (args.listen, args.advertise.clone());
     let mut all: Vec<Endpoint> = Vec::new();
-    for listener in [served].into_iter().chain(others) {
-        let name = listener.name.to_ascii_uppercase();
+    for listener in listeners.all() {
+        let channel = listener.channel.clone();
         let own = listen.map_or_else(|| listener.address.to_owned(), |it| it.to_string());
         let bind = listen.take().map_or_else(|| resolve(listener), Ok)?;
-        let configured = advertised.iter().find(|it| it.name.eq_ignore_ascii_case(&name));
-        let address = advertise.take().or(configured.map(|it| it.address.to_owned()));
+        let address = advertise.take().or(listeners.advertised(&channel).map(str::to_owned));
         let (host, port) = host_and_port("advertised.listeners", &address.unwrap_or(own))?;
         let host = host.trim_matches(['[', ']']);
         let host = if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) { "" } else { host };
         if all
             .iter()
-            .any(|it| it.name == name || (it.bind.port() == bind.port() && bind.port() != 0))
+            .any(|it| it.channel == channel || (it.bind.port() == bind.port() && bind.port() != 0))
         {
             return Err(SettingsError::value(
                 "listeners",
@@ -170,12 +174,12 @@ fn endpoints(config: &ServerProperties, args: &Args) -> Result<Vec<Endpoint>, Se
                 "distinct names and ports",
             ));
         }
-        all.push(Endpoint { name, bind, host: host.to_owned(), port });
+        all.push(Endpoint { channel, bind, host: host.to_owned(), port });
     }
     Ok(all)
 }
 
-fn resolve(listener: Listener<'_>) -> Result<SocketAddr, SettingsError> {
+fn resolve(listener: &Listener<'_>) -> Result<SocketAddr, SettingsError> {
     let by_name = || listener.address.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6);
     let resolved = listener.socket_addr().ok().or_else(by_name);
     resolved.ok_or_else(|| {

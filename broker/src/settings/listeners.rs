@@ -1,19 +1,21 @@
-//! Selects the listener to serve and checks the security protocol of every client listener.
+//! Parses the listeners, and finds the security protocol of each.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use alluvium_log_manager::ServerProperties;
 
-use super::{SettingsError, list};
+use super::{Channel, Protocol, SettingsError, list};
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-const DEFAULT_NAME: &str = "PLAINTEXT";
+pub(super) const INTER_BROKER: &str = "inter.broker.listener.name";
+const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+pub(super) const DEFAULT_NAME: &str = "PLAINTEXT";
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
 
 /// One `NAME://HOST:PORT` entry.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Listener<'a> {
-    pub(super) name: &'a str,
+    pub(super) channel: Channel,
     pub(super) address: &'a str,
 }
 
@@ -22,36 +24,63 @@ pub(super) struct Listener<'a> {
 pub(super) struct Listeners<'a> {
     /// The first client listener.
     pub(super) served: Listener<'a>,
-    /// The remaining client listeners, which stay closed.
-    pub(super) closed: Vec<Listener<'a>>,
-    pub(super) advertised: Option<Listener<'a>>,
+    /// The remaining client listeners, which stay closed in standalone mode.
+    pub(super) others: Vec<Listener<'a>>,
+    pub(super) advertised: Vec<Listener<'a>>,
+    /// The inter-broker listener, if the config names one.
+    pub(super) inter_broker: Option<Channel>,
+    /// `security.protocol`, a client's key that is sometimes meant for the broker.
+    misplaced: Option<Channel>,
 }
 
 impl<'a> Listeners<'a> {
-    /// Parses the listeners, and fails if one needs security that the broker does not provide.
-    pub(super) fn read(config: &'a ServerProperties, has_tls: bool) -> Result<Self, SettingsError> {
-        let mut listeners = client_listeners(config, "listeners", has_tls)?.into_iter();
+    pub(super) fn read(config: &'a ServerProperties) -> Result<Self, SettingsError> {
+        let mut listeners = client_listeners(config, "listeners")?.into_iter();
         let served = match (listeners.next(), config.get("listeners")) {
             (Some(first), _) => first,
             (None, Some(text)) => {
                 return Err(SettingsError::value("listeners", text, "a non-controller listener"));
             }
-            (None, None) => {
-                check_listener(config, PROTOCOL_MAP, DEFAULT_NAME, has_tls)?;
-                Listener { name: DEFAULT_NAME, address: DEFAULT_ADDRESS }
-            }
+            (None, None) => Listener {
+                channel: channel(config, PROTOCOL_MAP, DEFAULT_NAME)?,
+                address: DEFAULT_ADDRESS,
+            },
         };
-        let given = |key| config.get(key).filter(|value| !value.is_empty());
-        if let Some(name) = given("inter.broker.listener.name") {
-            check_listener(config, "inter.broker.listener.name", name, has_tls)?;
-        }
-        for key in ["security.inter.broker.protocol", "security.protocol"] {
-            given(key).map_or(Ok(()), |protocol| check_protocol(key, protocol, has_tls))?;
-        }
-        let all = client_listeners(config, "advertised.listeners", has_tls)?;
-        let matching = all.iter().find(|it| it.name.eq_ignore_ascii_case(served.name));
-        let advertised = matching.or(all.first()).copied();
-        Ok(Self { served, closed: listeners.collect(), advertised })
+        let named = |key| {
+            let name = config.get(key).filter(|value| !value.is_empty());
+            name.map(|name| channel(config, key, name)).transpose()
+        };
+        let inter_broker = match (named(INTER_BROKER)?, named(INTER_BROKER_PROTOCOL)?) {
+            (Some(listener), Some(other)) if listener.protocol != other.protocol => {
+                let expected = "no value, or the protocol of `inter.broker.listener.name`";
+                return Err(SettingsError::value(INTER_BROKER_PROTOCOL, &other.name, expected));
+            }
+            (listener, other) => listener.or(other),
+        };
+        let advertised = client_listeners(config, "advertised.listeners")?;
+        Ok(Self {
+            served,
+            others: listeners.collect(),
+            advertised,
+            inter_broker,
+            misplaced: named("security.protocol")?,
+        })
+    }
+
+    /// Returns the listeners of `listeners`.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Listener<'a>> {
+        [&self.served].into_iter().chain(&self.others)
+    }
+
+    /// Returns every client listener that the config mentions.
+    pub(super) fn mentioned(&self) -> impl Iterator<Item = &Channel> {
+        let listed = self.all().chain(&self.advertised).map(|it| &it.channel);
+        listed.chain(&self.inter_broker).chain(&self.misplaced)
+    }
+
+    /// Returns the advertised address of a listener.
+    pub(super) fn advertised(&self, channel: &Channel) -> Option<&'a str> {
+        self.advertised.iter().find(|it| it.channel == *channel).map(|it| it.address)
     }
 }
 
@@ -77,15 +106,27 @@ pub(super) fn host_and_port(key: &'static str, text: &str) -> Result<(String, u1
     parsed.ok_or_else(|| SettingsError::value(key, text, "HOST:PORT"))
 }
 
-pub(super) fn is_controller(config: &ServerProperties, name: &str) -> bool {
-    let names = config.get("controller.listener.names").unwrap_or("CONTROLLER");
-    list(names).any(|controller| controller.eq_ignore_ascii_case(name))
+fn controller_names(config: &ServerProperties) -> impl Iterator<Item = &str> {
+    list(config.get("controller.listener.names").unwrap_or("CONTROLLER"))
 }
 
-pub(super) fn client_listeners<'a>(
+pub(super) fn is_controller(config: &ServerProperties, name: &str) -> bool {
+    controller_names(config).any(|controller| controller.eq_ignore_ascii_case(name))
+}
+
+/// Returns the listener on which brokers reach the controllers. If unmapped, it is plaintext.
+pub(super) fn controller(config: &ServerProperties) -> Result<Channel, SettingsError> {
+    let name = controller_names(config).next().unwrap_or("CONTROLLER");
+    let protocol = match mapped(config, name)? {
+        Some(text) => known_protocol("controller.listener.names", text)?,
+        None => protocol(name).unwrap_or_default(),
+    };
+    Ok(Channel { name: name.to_ascii_uppercase(), protocol })
+}
+
+fn client_listeners<'a>(
     config: &'a ServerProperties,
     key: &'static str,
-    has_tls: bool,
 ) -> Result<Vec<Listener<'a>>, SettingsError> {
     let mut listeners = Vec::new();
     for entry in list(config.get(key).unwrap_or_default()) {
@@ -93,42 +134,41 @@ pub(super) fn client_listeners<'a>(
         let (name, address) =
             split.ok_or_else(|| SettingsError::value(key, entry, "NAME://HOST:PORT"))?;
         if !is_controller(config, name) {
-            check_listener(config, key, name, has_tls)?;
-            listeners.push(Listener { name, address });
+            listeners.push(Listener { channel: channel(config, key, name)?, address });
         }
     }
     Ok(listeners)
 }
 
-/// Checks a listener's mapped protocol. An unmapped name must itself be a protocol.
-pub(super) fn check_listener(
-    config: &ServerProperties,
-    key: &str,
-    name: &str,
-    has_tls: bool,
-) -> Result<(), SettingsError> {
-    let mut is_mapped = false;
+/// Looks up a listener's protocol. An unmapped name must itself be a protocol.
+fn channel(config: &ServerProperties, key: &str, name: &str) -> Result<Channel, SettingsError> {
+    let protocol = known_protocol(key, mapped(config, name)?.unwrap_or(name))?;
+    Ok(Channel { name: name.to_ascii_uppercase(), protocol })
+}
+
+fn mapped<'a>(config: &'a ServerProperties, name: &str) -> Result<Option<&'a str>, SettingsError> {
+    let mut found = None;
     for entry in list(config.get(PROTOCOL_MAP).unwrap_or_default()) {
         let split = entry.split_once(':').filter(|(_, protocol)| !protocol.contains(':'));
         let (mapped, protocol) =
             split.ok_or_else(|| SettingsError::value(PROTOCOL_MAP, entry, "NAME:PROTOCOL"))?;
-        if mapped.trim().eq_ignore_ascii_case(name) {
-            check_protocol(key, protocol.trim(), has_tls)?;
-            is_mapped = true;
+        let protocol = protocol.trim();
+        if mapped.trim().eq_ignore_ascii_case(name)
+            && found.replace(protocol).is_some_and(|it| it != protocol)
+        {
+            return Err(SettingsError::value(PROTOCOL_MAP, entry, "one protocol for each name"));
         }
     }
-    if is_mapped { Ok(()) } else { check_protocol(key, name, has_tls) }
+    Ok(found)
 }
 
-fn check_protocol(key: &str, protocol: &str, has_tls: bool) -> Result<(), SettingsError> {
-    let reason = match protocol.to_ascii_uppercase().as_str() {
-        "PLAINTEXT" => return Ok(()),
-        "SSL" if has_tls => return Ok(()),
-        "SSL" => "SSL requires standalone mode, --tls-cert, --tls-key and the `tls` feature".into(),
-        sasl @ ("SASL_PLAINTEXT" | "SASL_SSL") => {
-            format!("{sasl} requires SASL, which is not implemented; use PLAINTEXT or SSL")
-        }
-        _ => format!("`{protocol}` is not a security protocol; check `{PROTOCOL_MAP}`"),
-    };
-    Err(SettingsError::Unsupported { key: key.to_owned(), reason })
+fn protocol(text: &str) -> Option<Protocol> {
+    Protocol::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(text))
+}
+
+fn known_protocol(key: &str, text: &str) -> Result<Protocol, SettingsError> {
+    protocol(text).ok_or_else(|| SettingsError::Unsupported {
+        key: key.to_owned(),
+        reason: format!("`{text}` is not a security protocol; check `{PROTOCOL_MAP}`"),
+    })
 }

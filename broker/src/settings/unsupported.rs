@@ -5,103 +5,125 @@
 
 use alluvium_log_manager::ServerProperties;
 
-use self::Rule::{Inert, KeyMaterial, Only};
+use self::Rule::{Inert, Needs, Only};
 use super::listeners::is_controller;
-use super::{SettingsError, list};
+use super::{Protocol, SettingsError, list};
 
 #[derive(Clone, Copy, Debug)]
 enum Rule {
     /// Only tunes a feature that another key has to enable.
     Inert,
-    /// Superseded by `--tls-cert` and `--tls-key`, and an error without them.
-    KeyMaterial,
-    /// Accepts only this value (a sorted list). Any other needs the named feature.
+    /// Is implemented, but accepts only this value (a sorted list) unless the feature is in use.
+    Needs(&'static str, Feature),
+    /// Accepts only this value. Any other needs the named feature.
     Only(&'static str, &'static str),
 }
 
-const SASL: &str = "SASL authentication";
-const ACLS: &str = "authorization";
+/// A feature that other settings enable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Feature {
+    Tls,
+    Sasl,
+    Authorizer,
+    Cluster,
+}
+
 const PLUGINS: &str = "loading Java plugins";
-const TLS_TUNING: &str = "changing the TLS defaults";
 const QUOTAS: &str = "connection throttling";
-const REPLICATION: &str = "replication without --cluster";
+const UNKNOWN: &str = "this security setting";
 const UNLIMITED: &str = "2147483647";
 const DEFAULT_PRINCIPAL_BUILDER: &str =
     "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
 
-/// Key prefixes and their rules. The first match applies, and each security namespace ends with a
+/// Keys or prefixes, and their rules. The first match applies, and each security namespace ends with a
 /// catch-all, so that a misspelled or newer key in it is rejected too.
 ///
 /// Source: `KafkaConfig.configDef` in Kafka 4.4.0.
 const RULES: &[(&str, Rule)] = &[
-    ("authorizer.", Only("", ACLS)),
-    ("super.users", Only("", ACLS)),
-    ("allow.everyone.if.no.acl.found", Only("true", ACLS)),
+    ("authorizer.class.name", Needs("", Feature::Cluster)),
+    ("authorizer.", Only("", PLUGINS)),
+    ("super.users", Needs("", Feature::Authorizer)),
+    ("allow.everyone.if.no.acl.found", Needs("true", Feature::Authorizer)),
     ("principal.builder.", Only(DEFAULT_PRINCIPAL_BUILDER, PLUGINS)),
     ("alter.config.policy.", Only("", PLUGINS)),
     ("create.topic.policy.", Only("", PLUGINS)),
     ("client.quota.callback.", Only("", PLUGINS)),
     ("security.providers", Only("", PLUGINS)),
-    ("connections.max.reauth.ms", Only("0", SASL)),
+    ("connections.max.reauth.ms", Needs("0", Feature::Sasl)),
     ("delegation.token.expiry.", Inert),
     ("delegation.token.max.", Inert),
-    ("delegation.token.", Only("", SASL)),
-    ("sasl.enabled.mechanisms", Only("GSSAPI", SASL)),
-    ("sasl.mechanism.controller.protocol", Inert),
-    ("sasl.mechanism.inter.broker.protocol", Only("GSSAPI", SASL)),
-    ("sasl.kerberos.service.name", Only("", SASL)),
+    ("delegation.token.", Only("", "authentication with delegation tokens")),
+    ("sasl.client.callback.handler.class", Only("", PLUGINS)),
+    ("sasl.enabled.mechanisms", Needs("GSSAPI", Feature::Sasl)),
+    ("sasl.jaas.config", Needs("", Feature::Sasl)),
+    ("sasl.kerberos.service.name", Needs("", Feature::Sasl)),
     ("sasl.kerberos.", Inert),
+    ("sasl.login.callback.handler.class", Only("", PLUGINS)),
+    ("sasl.login.class", Only("", PLUGINS)),
     ("sasl.login.", Inert),
-    ("sasl.oauthbearer.jwks.endpoint.url", Only("", SASL)),
+    ("sasl.mechanism.controller.protocol", Inert),
+    ("sasl.mechanism.inter.broker.protocol", Needs("GSSAPI", Feature::Sasl)),
+    // A client's key, which broker configs often have.
+    ("sasl.mechanism", Needs("", Feature::Sasl)),
+    ("sasl.oauthbearer.jwks.endpoint.url", Needs("", Feature::Sasl)),
     ("sasl.oauthbearer.", Inert),
+    ("sasl.server.callback.handler.class", Only("", PLUGINS)),
     ("sasl.server.max.receive.size", Inert),
-    ("sasl.", Only("", SASL)),
-    ("ssl.client.auth", Only("none", "client certificate authentication")),
-    ("ssl.enabled.protocols", Only("TLSv1.2,TLSv1.3", TLS_TUNING)),
-    ("ssl.protocol", Only("TLSv1.3", TLS_TUNING)),
+    ("sasl.", Only("", UNKNOWN)),
     ("ssl.allow.", Inert),
+    ("ssl.cipher.suites", Needs("", Feature::Tls)),
+    ("ssl.client.auth", Needs("none", Feature::Tls)),
+    ("ssl.enabled.protocols", Needs("TLSv1.2,TLSv1.3", Feature::Tls)),
     ("ssl.endpoint.identification.algorithm", Inert),
+    ("ssl.engine.factory.class", Only("", PLUGINS)),
+    ("ssl.key.password", Needs("", Feature::Tls)),
     ("ssl.keymanager.algorithm", Inert),
     ("ssl.keystore.type", Inert),
+    ("ssl.keystore.", Needs("", Feature::Tls)),
     ("ssl.principal.mapping.rules", Inert),
+    ("ssl.protocol", Inert),
+    ("ssl.provider", Only("", PLUGINS)),
+    ("ssl.secure.random.implementation", Inert),
     ("ssl.trustmanager.algorithm", Inert),
     ("ssl.truststore.type", Inert),
-    ("ssl.key.password", KeyMaterial),
-    ("ssl.keystore.", KeyMaterial),
-    ("ssl.truststore.", KeyMaterial),
-    ("ssl.", Only("", TLS_TUNING)),
+    ("ssl.truststore.", Needs("", Feature::Tls)),
+    ("ssl.", Only("", UNKNOWN)),
     ("max.connection.creation.rate", Only(UNLIMITED, QUOTAS)),
     ("max.connections.per.ip", Only(UNLIMITED, QUOTAS)),
-    ("default.replication.factor", Only("1", REPLICATION)),
+    ("default.replication.factor", Needs("1", Feature::Cluster)),
     ("cordoned.log.dirs", Only("", "cordoning")),
 ];
 
-/// Fails on the first setting that asks for protection that the broker does not provide.
+/// Fails on the first setting that asks for protection that the broker does not provide. `names`
+/// are the client listeners.
 pub(super) fn check(
     config: &ServerProperties,
-    has_tls: bool,
-    is_cluster: bool,
+    used: &[Feature],
+    names: &[&str],
 ) -> Result<(), SettingsError> {
-    for (key, value) in config.iter().filter(|(_, value)| !value.is_empty()) {
-        let reason = match rule(config, key) {
-            Some(Only(_, REPLICATION)) if is_cluster => continue,
-            Some(KeyMaterial) if !has_tls => {
-                "Java key stores are not supported; pass PEM files with --tls-cert and --tls-key, \
-                 in a build with the `tls` feature"
-                    .to_owned()
+    for (key, value) in config.iter() {
+        let short = match key.strip_prefix("listener.name.").and_then(|it| it.split_once('.')) {
+            Some((name, _)) if is_controller(config, name) => continue,
+            // Another broker's listener, in a config that they share.
+            Some((name, _))
+                if used.contains(&Feature::Cluster)
+                    && !names.iter().any(|it| it.eq_ignore_ascii_case(name)) =>
+            {
+                continue;
             }
-            Some(Only(accepted, feature)) if !is_same_list(value, accepted) => {
-                format!("{feature} is not implemented; remove the setting to run without it")
-            }
-            _ => continue,
+            Some((_, short)) => short,
+            None => key,
         };
-        return Err(SettingsError::Unsupported { key: key.to_owned(), reason });
+        // A login class runs only on a SASL listener.
+        if used.contains(&Feature::Sasl) || !short.contains("sasl.login.") {
+            check_value(key, short, value, used)?;
+        }
     }
     match config.get("process.roles") {
         Some(roles) if is_same_list(roles, "controller") => {
             Err(SettingsError::value("process.roles", roles, "a list that includes `broker`"))
         }
-        Some(roles) if !is_cluster && is_same_list(roles, "broker") => {
+        Some(roles) if !used.contains(&Feature::Cluster) && is_same_list(roles, "broker") => {
             tracing::warn!(
                 "running standalone despite `process.roles=broker`; use --cluster to join"
             );
@@ -111,15 +133,47 @@ pub(super) fn check(
     }
 }
 
-/// Finds the rule for a key, which may have a `listener.name.NAME.[MECHANISM.]` prefix.
-fn rule(config: &ServerProperties, key: &str) -> Option<Rule> {
-    let find = |key: &str| RULES.iter().find(|(prefix, _)| key.starts_with(prefix)).map(|it| it.1);
-    let Some(scoped) = key.strip_prefix("listener.name.") else { return find(key) };
-    let (listener, key) = scoped.split_once('.')?;
-    if is_controller(config, listener) {
-        return None;
+/// Checks a key that applies to a channel, which may be a controller's or have dynamic configs.
+pub(super) fn check_scoped(
+    key: &str,
+    short: &str,
+    value: &str,
+    protocol: Protocol,
+) -> Result<(), SettingsError> {
+    match protocol {
+        Protocol::Plaintext => Ok(()),
+        _ => check_value(key, short, value, &[Feature::Tls, Feature::Sasl]),
     }
-    find(key).or_else(|| find(key.split_once('.')?.1))
+}
+
+/// Checks the value of `key`, which is `short` without a `listener.name.NAME.` prefix.
+fn check_value(key: &str, short: &str, value: &str, used: &[Feature]) -> Result<(), SettingsError> {
+    let find = |key: &str| {
+        let is_prefix =
+            |(name, rule): &(&str, Rule)| name.ends_with('.') || matches!(rule, Only(..));
+        RULES
+            .iter()
+            .find(|it| key == it.0 || (is_prefix(it) && key.starts_with(it.0)))
+            .map(|it| it.1)
+    };
+    let without_mechanism = || find(short.split_once('.').filter(|_| short != key)?.1);
+    let reason = match find(short).or_else(without_mechanism).filter(|_| !value.is_empty()) {
+        Some(Needs(accepted, _) | Only(accepted, _)) if is_same_list(value, accepted) => {
+            return Ok(());
+        }
+        Some(Needs(_, feature)) if !used.contains(&feature) => match feature {
+            Feature::Tls => "no listener uses TLS; check `listeners`, or remove the setting",
+            Feature::Sasl => "no listener uses SASL; check `listeners`, or remove the setting",
+            Feature::Authorizer => "it has no effect without `authorizer.class.name`",
+            Feature::Cluster => "it requires --cluster; remove the setting to run standalone",
+        }
+        .to_owned(),
+        Some(Only(_, feature)) => {
+            format!("{feature} is not implemented; remove the setting to run without it")
+        }
+        _ => return Ok(()),
+    };
+    Err(SettingsError::Unsupported { key: key.to_owned(), reason })
 }
 
 fn is_same_list(value: &str, sorted: &str) -> bool {

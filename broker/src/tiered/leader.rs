@@ -54,7 +54,7 @@ impl LeaderClient {
         let (address, epoch) = locate(cluster, topic, index)
             .with_context(|| format!("partition {index} has no leader"))?;
         let client_id = format!("broker-{}-tiering", cluster.node_id);
-        let connection = Connection::open(&address, &client_id).await.context(address)?;
+        let connection = cluster.connect(&address, &client_id).await.context(address)?;
         Ok(Self { connection, topic: TopicName(topic.to_owned().into()), index, epoch })
     }
 

@@ -109,7 +109,7 @@ impl MetadataTopic {
 
     fn shard_or_create(&self, id: &PartitionId) -> anyhow::Result<Arc<Shard>> {
         self.shard(id).with_context(|| {
-            self.cluster.auto_create(METADATA_TOPIC);
+            self.cluster.auto_create(METADATA_TOPIC, None);
             "the topic does not exist yet"
         })
     }

@@ -39,6 +39,12 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::DescribeTopicPartitions => &DESCRIBE_TOPIC_PARTITIONS,
         ApiKey::DescribeUserScramCredentials => &DESCRIBE_USER_SCRAM_CREDENTIALS,
         ApiKey::ListConfigResources => &LIST_CONFIG_RESOURCES,
+        ApiKey::ConsumerGroupHeartbeat => &groups::CONSUMER_GROUP_HEARTBEAT,
+        ApiKey::AddOffsetsToTxn => &ADD_OFFSETS_TO_TXN,
+        ApiKey::EndTxn => &END_TXN,
+        ApiKey::DescribeAcls => &DESCRIBE_ACLS,
+        ApiKey::SaslHandshake => &SASL_HANDSHAKE,
+        ApiKey::SaslAuthenticate => &SASL_AUTHENTICATE,
         _ => return None,
     })
 }
@@ -172,13 +178,26 @@ const DESCRIBE_LOG_DIRS: Shape = Shape {
 };
 
 /// Up to version 3. Later versions are answered without decoding.
+const TOPIC_PARTITIONS: Kind =
+    Kind::Array(&Kind::Struct(&[always(Kind::Text), always(Kind::Array(&I32))]));
+
 const ADD_PARTITIONS_TO_TXN: Shape = Shape {
     flexible_from: 3,
     fields: &[
-        always(Kind::Text),
-        always(I64),
-        always(I16),
-        always(Kind::Array(&Kind::Struct(&[always(Kind::Text), always(Kind::Array(&I32))]))),
+        since(
+            4,
+            Kind::Array(&Kind::Struct(&[
+                always(Kind::Text),
+                always(I64),
+                always(I16),
+                always(BOOL),
+                always(TOPIC_PARTITIONS),
+            ])),
+        ),
+        between(0, 3, Kind::Text),
+        between(0, 3, I64),
+        between(0, 3, I16),
+        between(0, 3, TOPIC_PARTITIONS),
     ],
 };
 
@@ -249,3 +268,30 @@ const INCREMENTAL_ALTER_CONFIGS: Shape = Shape {
 
 const DESCRIBE_CLUSTER: Shape =
     Shape { flexible_from: 0, fields: &[always(BOOL), since(1, I8), since(2, BOOL)] };
+
+const ADD_OFFSETS_TO_TXN: Shape = Shape {
+    flexible_from: 3,
+    fields: &[always(Kind::Text), always(I64), always(I16), always(Kind::Text)],
+};
+
+const END_TXN: Shape = Shape {
+    flexible_from: 3,
+    fields: &[always(Kind::Text), always(I64), always(I16), always(BOOL)],
+};
+
+const DESCRIBE_ACLS: Shape = Shape {
+    flexible_from: 2,
+    fields: &[
+        always(I8),
+        always(Kind::Text),
+        always(I8),
+        always(Kind::Text),
+        always(Kind::Text),
+        always(I8),
+        always(I8),
+    ],
+};
+
+const SASL_HANDSHAKE: Shape = Shape { flexible_from: i16::MAX, fields: &[always(Kind::Text)] };
+
+const SASL_AUTHENTICATE: Shape = Shape { flexible_from: 2, fields: &[always(Kind::Bytes)] };

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use alluvium_broker::{Args, Broker, Settings};
 use alluvium_log_manager::{Node, UnknownConfig};
-use alluvium_metadata::{Message, Struct, schemas};
+use alluvium_metadata::{Message, schemas};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{CleanShutdown, PartitionMetadata};
 use clap::Parser;
@@ -124,11 +124,8 @@ fn the_broker_abandons_a_frozen_controller() {
 
 #[test]
 fn an_unsupported_cluster_is_refused_at_startup_and_left_while_running() {
-    let sasl = Struct::new().with("SecurityProtocol", 3_i16);
-    let sasl = Message::new(&schemas::REGISTER_BROKER_RECORD).with("EndPoints", vec![sasl]);
     for (record, reason) in [
         (Message::new(&schemas::ACCESS_CONTROL_ENTRY_RECORD), "ACLs"),
-        (sasl, "SASL"),
         (feature("metadata.version", 34), "`metadata.version` is 34"),
         (feature("future.version", 1), "future.version"),
     ] {

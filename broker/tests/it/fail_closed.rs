@@ -124,21 +124,22 @@ fn occupied_port_and_wrong_node_id_leave_the_disk_untouched() {
     disk.assert_refused("new,d", &["node.id=2"], "belongs to node 1");
 }
 
-#[cfg(feature = "tls")]
 #[test]
-fn ssl_listener_works_with_pem_files_but_not_with_stricter_settings() {
+fn ssl_listener_works_with_pem_files_but_not_with_unenforceable_settings() {
     let disk = Disk::new();
     let [cert, key] = ["cert", "key"].map(|it| format!("--tls-{it}={}.pem", disk.path(it)));
     let ssl = [&cert, &key, "listeners=SSL://127.0.0.1:0", "ssl.keystore.location=unused.jks"];
     disk.assert_refused("d", &ssl, "cert.pem");
     let certificate = crate::tls::Certificate::new(disk.path("").as_ref());
-    for stricter in [
-        "listeners=SASL_SSL://127.0.0.1:0",
-        "listener.name.ssl.ssl.client.auth=required",
-        "ssl.enabled.protocols=TLSv1.3",
-        "ssl.cipher.suites=TLS_AES_256_GCM_SHA384",
+    for (stricter, expected) in [
+        ("listeners=SASL_SSL://127.0.0.1:0", "GSSAPI is not implemented"),
+        ("listener.name.ssl.ssl.client.auth=required", "requires a trust store"),
+        ("ssl.client.auth.mode=required", "is not implemented"),
+        ("ssl.enabled.protocols=TLSv1.1", "expected TLSv1.2 or TLSv1.3"),
+        ("ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA", "no listed suite"),
+        ("ssl.engine.factory.class=a.Factory", "is not implemented"),
     ] {
-        disk.assert_refused("d", &[&ssl[..], &[stricter]].concat(), "is not implemented");
+        disk.assert_refused("d", &[&ssl[..], &[stricter]].concat(), expected);
     }
     let broker = disk.start("d", &ssl);
     let mut client = crate::client::Client::over(certificate.connect(broker.addr));

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 /// The top-level modules, lowest first. Each may import only those before it.
-const LAYERS: &str = "error wire topic identity blocking settings groups cluster replicas tiered \
-                      store net state publisher observe api server broker entry_points lib main";
+const LAYERS: &str = "error wire topic identity blocking settings security groups cluster \
+                      replicas access tiered store net state publisher observe api server broker \
+                      entry_points lib main";
 
 #[test]
 fn no_module_imports_a_higher_one() {

@@ -22,9 +22,9 @@ mod produce;
 mod read_ahead;
 mod replication;
 mod restart;
+mod secured;
 mod slow_disk;
 mod state_files;
 mod tiered;
-#[cfg(feature = "tls")]
 mod tls;
 mod zero_copy;

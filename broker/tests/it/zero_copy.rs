@@ -37,7 +37,6 @@ fn a_plaintext_fetch_uses_sendfile() {
     assert!(copied * 100 <= received, "{moved:?} of {received}");
 }
 
-#[cfg(feature = "tls")]
 #[test]
 fn a_tls_fetch_copies_unless_the_kernel_encrypts() {
     let folder = tempfile::tempdir().unwrap();

@@ -6,4 +6,5 @@ pub mod files;
 pub mod indexes;
 pub mod loading;
 pub mod logs;
+pub mod security;
 pub mod writing;

@@ -1,19 +1,22 @@
 //! Describes configs from the metadata image, and validates broker configs before forwarding.
 
-use alluvium_metadata::{Configs, MetadataImage};
+use alluvium_metadata::{Configs, MetadataImage, ResourceType};
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, ApiKey, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, alter_configs_response, incremental_alter_configs_response,
 };
+use tokio::task::block_in_place;
 
 use super::min_isr::{self, Change};
+use crate::access::Access;
 use crate::api::configs::{self, ConfigEntry, Resource, Source};
 use crate::api::{decode, encode};
 use crate::cluster::{Cluster, Defaults, check_dynamic};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Reply};
+use crate::settings::is_security_key;
 use crate::state::BrokerState;
 
 /// Kafka's `ConfigType` ID for a key whose type the broker does not know.
@@ -57,42 +60,94 @@ fn overlay(all: &mut Vec<ConfigEntry>, overrides: &Configs, source: Source) {
     all.sort_by(|one, other| one.key.cmp(&other.key));
 }
 
+/// A resource of an `AlterConfigs` or `IncrementalAlterConfigs` request.
+struct Altered<'a> {
+    kind: Option<Resource>,
+    name: &'a str,
+    /// Each key, with its value unless it is deleted.
+    changes: Vec<(&'a str, Option<&'a str>)>,
+    /// Whether the request deletes the keys that it omits.
+    replaces_all: bool,
+}
+
+impl Altered<'_> {
+    /// Runs the checks that the controller leaves to the broker.
+    fn check(
+        &self,
+        state: &BrokerState,
+        image: &MetadataImage,
+        access: &Access<'_>,
+    ) -> Result<(), ApiError> {
+        let invalid = |reason| ApiError::new(ResponseError::InvalidConfig, reason);
+        let Some(kind) = self.kind else { return Ok(()) };
+        for (key, value) in self.changes.iter().filter(|_| kind == Resource::Broker) {
+            value.map_or(Ok(()), |value| check_dynamic(key, value)).map_err(invalid)?;
+        }
+        // The remaining errors describe partitions and files. The controller denies other clients.
+        let is_allowed = match kind {
+            Resource::Topic => access.allows(ResourceType::Topic, self.name),
+            Resource::Broker => access.allows_cluster(),
+        };
+        if !is_allowed {
+            return Ok(());
+        }
+        if kind == Resource::Broker {
+            self.check_stores(state, image).map_err(|error| invalid(format!("{error:#}")))?;
+        }
+        let named =
+            self.changes.iter().find(|it| it.0 == min_isr::KEY).map(|it| Change::Named(it.1));
+        let change = named.or(self.replaces_all.then_some(Change::Omitted));
+        change.map_or(Ok(()), |change| min_isr::check(image, (kind, self.name), change))
+    }
+
+    /// Fails if this broker's listeners could not load their TLS stores after the change.
+    fn check_stores(&self, state: &BrokerState, image: &MetadataImage) -> anyhow::Result<()> {
+        let id = state.identity.node_id;
+        if self.name != id.to_string() || !self.changes.iter().any(|it| is_security_key(it.0)) {
+            return Ok(());
+        }
+        let mut own =
+            if self.replaces_all { Configs::new() } else { image.broker_configs(id).clone() };
+        for &(key, value) in &self.changes {
+            own.remove(key);
+            own.extend(value.map(|value| (key.to_owned(), value.to_owned())));
+        }
+        let dynamic = image.cluster_configs().clone().into_iter().chain(own).collect();
+        block_in_place(|| state.listeners.iter().try_for_each(|it| it.check(&dynamic)))
+    }
+}
+
 /// Returns a response that rejects the whole request, if it is malformed, sets an invalid broker
 /// config or would strand a partition.
 pub(super) fn validate(
-    image: &MetadataImage,
+    state: &BrokerState,
+    cluster: &Cluster,
+    access: &Access<'_>,
     header: &Header,
     frame: &BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     macro_rules! validate {
         ($request:ty, $response:ty, $module:ident, $has_value:expr) => {{
             let request: $request = decode(header, &mut frame.clone())?;
-            let resources = request.resources.iter();
-            let malformed = resources.clone().find_map(|resource| {
-                let changes = resource.configs.iter().map(|it| {
-                    (&*it.name, Some(it).filter($has_value).is_some_and(|it| it.value.is_none()))
-                });
-                configs::check_changes(changes).err()
-            });
-            let invalid = (resources.clone())
-                .filter(|it| Resource::from_kafka(it.resource_type) == Some(Resource::Broker))
-                .flat_map(|it| &it.configs)
-                .filter($has_value)
-                .find_map(|it| check_dynamic(&it.name, it.value.as_deref()?).err())
-                .map(|reason| ApiError::new(ResponseError::InvalidConfig, reason));
-            let stranding = resources.clone().find_map(|it| {
-                let change = match it.configs.iter().find(|it| &*it.name == min_isr::KEY) {
-                    Some(it) if Some(it).filter($has_value).is_none() => Change::Named(None),
-                    Some(it) => Change::Named(it.value.as_deref()),
-                    None if header.key == ApiKey::AlterConfigs => Change::Omitted,
-                    None => return None,
+            let image = cluster.image();
+            let checked = request.resources.iter().try_for_each(|resource| {
+                let configs = resource.configs.iter().map(|it| (it, Some(it).filter($has_value)));
+                let lacking = configs
+                    .clone()
+                    .map(|(it, set)| (&*it.name, set.is_some() && it.value.is_none()));
+                configs::check_changes(lacking)?;
+                let changes = configs.map(|(it, set)| (&*it.name, set.and(it.value.as_deref())));
+                let altered = Altered {
+                    kind: Resource::from_kafka(resource.resource_type),
+                    name: &resource.resource_name,
+                    changes: changes.collect(),
+                    replaces_all: header.key == ApiKey::AlterConfigs,
                 };
-                let resource = Resource::from_kafka(it.resource_type)?;
-                min_isr::check(image, (resource, &it.resource_name), change).err()
+                altered.check(state, &image, access)
             });
-            let Some(mut error) = malformed.or(invalid).or(stranding) else { return Ok(None) };
+            let Err(mut error) = checked else { return Ok(None) };
             // The message quotes the value, so only the first resource carries it.
-            let results = resources.map(|it| {
+            let results = request.resources.iter().map(|it| {
                 $module::AlterConfigsResourceResponse::default()
                     .with_error_code(error.code)
                     .with_error_message(Some(error.message.take().unwrap_or_default().into()))

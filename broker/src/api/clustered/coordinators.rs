@@ -10,8 +10,9 @@ use kafka_protocol::messages::{
 use tokio::time::timeout;
 
 use super::metadata::View;
+use crate::access::Access;
 use crate::api::find_coordinator::{entry, respond};
-use crate::cluster::{Cluster, INTERNAL_TOPICS, java_brokers};
+use crate::cluster::{Cluster, INTERNAL_TOPICS, TRANSACTIONS_TOPIC, java_brokers};
 use crate::error::ApiError;
 use crate::topic::OFFSETS_TOPIC;
 
@@ -32,13 +33,18 @@ pub(super) fn find(
 fn locate(view: &View<'_>, key_type: i8, key: &str) -> Result<Coordinator, ApiError> {
     let topic = usize::try_from(key_type).ok().and_then(|index| INTERNAL_TOPICS.get(index));
     let topic = *topic.ok_or(ResponseError::InvalidRequest)?;
+    match topic {
+        OFFSETS_TOPIC => view.access.group(key),
+        TRANSACTIONS_TOPIC => view.access.transaction(key),
+        _ => view.access.cluster(),
+    }?;
     if topic != OFFSETS_TOPIC && java_brokers(&view.image).next().is_none() {
         // librdkafka retries every error here except an authorization failure.
         let message = "transactions and share groups need a Java broker in the cluster";
         return Err(ApiError::new(ResponseError::ClusterAuthorizationFailed, message));
     }
     if view.image.topic(topic).is_none() {
-        view.cluster.auto_create(topic);
+        view.cluster.auto_create(topic, None);
     }
     let id = view.cluster.coordinator(topic, key).ok_or(ResponseError::CoordinatorNotAvailable)?;
     let endpoint = view.alive(id).ok_or(ResponseError::CoordinatorNotAvailable)?;
@@ -50,11 +56,16 @@ fn locate(view: &View<'_>, key_type: i8, key: &str) -> Result<Coordinator, ApiEr
 
 pub(super) async fn init_producer_id(
     cluster: &Cluster,
+    access: &Access<'_>,
     request: &InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let response = InitProducerIdResponse::default();
-    let error = if request.transactional_id.is_some() {
-        ResponseError::NotCoordinator
+    let error = if let Some(id) = &request.transactional_id {
+        access.transaction(id).err().unwrap_or(ResponseError::NotCoordinator)
+    } else if !access.allows_any_topic()
+        && let Err(error) = access.cluster()
+    {
+        error
     } else if let Ok(Ok(id)) = timeout(ALLOCATION_TIMEOUT, cluster.next_producer_id()).await {
         return response.with_producer_id(id.into());
     } else {

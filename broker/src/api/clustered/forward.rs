@@ -8,8 +8,9 @@ use super::configs;
 use crate::api::{SupportedApi, served};
 use crate::cluster::Cluster;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
+use crate::state::BrokerState;
 
-/// The forwarded APIs. As in Kafka, a plaintext connection cannot manage delegation tokens.
+/// The forwarded APIs. Those for delegation tokens are missing, because no listener accepts one.
 pub(super) const KEYS: [ApiKey; 17] = [
     ApiKey::AddRaftVoter,
     ApiKey::AlterClientQuotas,
@@ -30,25 +31,33 @@ pub(super) const KEYS: [ApiKey; 17] = [
     ApiKey::UpdateFeatures,
 ];
 
+// Fails to compile if a forwarded API has no authorization rule.
+const _: () = {
+    let mut index = 0;
+    while index < KEYS.len() {
+        served(KEYS[index], 0, 0);
+        index += 1;
+    }
+};
+
 pub(super) fn apis() -> impl Iterator<Item = SupportedApi> {
     KEYS.into_iter().map(|key| served(key, key.valid_versions().min, key.valid_versions().max))
 }
 
 /// Relays the controller's response. Without one, disconnects so that the client retries.
 pub(super) async fn handle(
+    state: &BrokerState,
     cluster: &Cluster,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
-    if let Some(rejection) = configs::validate(&cluster.image(), header, frame)? {
+    if let Some(rejection) = configs::validate(state, cluster, &peer.access, header, frame)? {
         return Ok(rejection);
     }
     let (key, version) = (header.key, header.version);
-    let client =
-        peer.stream.socket().peer_addr().map_err(|source| Disconnect::Socket { source })?;
     let failed = |source| Disconnect::Forward { key, source };
-    let forwarded = cluster.forwarder.forward(frame.split().freeze(), client.ip());
+    let forwarded = cluster.forwarder.forward(frame.split().freeze(), peer.access.requester);
     let mut response = tokio::select! {
         response = forwarded => response.map_err(failed)?,
         reason = peer.gone() => return Err(reason),

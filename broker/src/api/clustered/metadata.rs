@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use alluvium_metadata::{BrokerEndpoint, BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use alluvium_metadata::{
+    BrokerEndpoint, BrokerImage, MetadataImage, PartitionImage, ResourceType, TopicImage,
+};
 use alluvium_record_format::Uuid;
 use alluvium_segment::validate_topic;
 use kafka_protocol::ResponseError;
@@ -17,6 +19,7 @@ use kafka_protocol::messages::{
     DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse, TopicName,
 };
 
+use crate::access::Access;
 use crate::api::metadata::{deduplicate, name_of, respond, wanted};
 use crate::api::{codes, describe_cluster, describe_topic_partitions};
 use crate::cluster::plan::has_online_dir;
@@ -26,6 +29,7 @@ use crate::state::BrokerState;
 /// The cluster as the clients of one listener see it.
 pub(super) struct View<'a> {
     pub(super) cluster: &'a Arc<Cluster>,
+    pub(super) access: &'a Access<'a>,
     pub(super) image: Arc<MetadataImage>,
     pub(super) local: SocketAddr,
     /// The version of the request.
@@ -41,7 +45,13 @@ impl View<'_> {
         let version = self.version;
         let may_create = request.allow_auto_topic_creation && state.settings.auto_create_topics;
         let topics = match wanted(version, request) {
-            None => self.image.topics().map(|topic| self.topic(topic)).collect(),
+            None => {
+                let visible = self
+                    .image
+                    .topics()
+                    .filter(|it| self.access.allows(ResourceType::Topic, it.name()));
+                visible.map(|topic| self.topic(topic)).collect()
+            }
             Some(all) => deduplicate(all).map(|it| self.look_up(it, may_create)).collect(),
         };
         let brokers = self.brokers(false).map(|(broker, endpoint)| {
@@ -51,7 +61,7 @@ impl View<'_> {
                 .with_port(endpoint.port.into())
                 .with_rack(broker.rack.clone().map(Into::into))
         });
-        respond(state, version, request, topics)
+        respond(state, self.access, version, request, topics)
             .with_brokers(brokers.collect())
             .with_controller_id(self.admin_broker())
     }
@@ -62,7 +72,7 @@ impl View<'_> {
     ) -> DescribeTopicPartitionsResponse {
         let (image, all) = (&self.image, self.image.topics().map(TopicImage::name));
         let describe = |name: &str| image.topic(name).map(|topic| self.topic(topic));
-        describe_topic_partitions::respond(request, all, describe, image)
+        describe_topic_partitions::respond(self.access, request, all, describe, image)
     }
 
     pub(super) fn describe_cluster(
@@ -78,6 +88,7 @@ impl View<'_> {
                 .with_rack(broker.rack.clone().map(Into::into))
         });
         describe_cluster::respond(
+            self.access,
             request,
             &self.cluster.cluster_id,
             self.admin_broker(),
@@ -105,23 +116,33 @@ impl View<'_> {
     fn look_up(&self, wanted: &MetadataRequestTopic, may_create: bool) -> MetadataResponseTopic {
         let name = name_of(wanted);
         let by_id = || self.image.topic_by_id(Uuid::from_bytes(wanted.topic_id.into_bytes()));
-        if let Some(topic) = name.map_or_else(by_id, |name| self.image.topic(name)) {
-            return self.topic(topic);
-        }
-        let error = match name {
-            None => ResponseError::UnknownTopicId,
-            Some(name) if validate_topic(name).is_err() => ResponseError::InvalidTopicException,
-            Some(name) => {
-                if may_create {
-                    self.cluster.auto_create(name);
-                }
-                ResponseError::UnknownTopicOrPartition
-            }
+        let found = name.map_or_else(by_id, |name| self.image.topic(name));
+        let checked =
+            found.map(TopicImage::name).or(name.map(|it| &***it)).map(|it| self.access.topic(it));
+        let error = match (checked, found, name) {
+            (Some(Err(error)), ..) => error,
+            (_, Some(topic), _) => return self.topic(topic),
+            (_, None, None) => ResponseError::UnknownTopicId,
+            (_, None, Some(name)) => self.create(name, may_create),
         };
         MetadataResponseTopic::default()
             .with_name(name.cloned())
             .with_topic_id(wanted.topic_id)
             .with_error_code(error.code())
+    }
+
+    /// Starts creating a missing topic if that is requested, and returns its error.
+    fn create(&self, name: &str, is_requested: bool) -> ResponseError {
+        if is_requested && !self.access.may_create(name) {
+            return ResponseError::TopicAuthorizationFailed;
+        }
+        if validate_topic(name).is_err() {
+            return ResponseError::InvalidTopicException;
+        }
+        if is_requested {
+            self.cluster.auto_create(name, Some(self.access.requester.clone()));
+        }
+        ResponseError::UnknownTopicOrPartition
     }
 
     fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {

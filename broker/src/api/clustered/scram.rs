@@ -11,10 +11,20 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 
+use crate::access::Access;
+
 pub(super) fn describe(
     image: &MetadataImage,
+    access: &Access<'_>,
     request: &DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
+    if let Err(error) = access.cluster() {
+        let denied = DescribeUserScramCredentialsResult::default().with_error_code(error.code());
+        let results = request.users.iter().flatten().map(|_| denied.clone());
+        return DescribeUserScramCredentialsResponse::default()
+            .with_error_code(error.code())
+            .with_results(results.collect());
+    }
     let mut known = BTreeMap::<_, Vec<_>>::new();
     for (user, mechanism, iterations) in image.scram_credentials() {
         let info = CredentialInfo::default().with_mechanism(mechanism).with_iterations(iterations);

@@ -33,17 +33,31 @@ pub(crate) async fn handle(
 ) -> Result<Reply, Disconnect> {
     let mut request = Request::read(header, &frame.bytes)?;
     frame.release(&state.budget);
+    let is_posing = request.client().is_follower() && peer.access.cluster().is_err();
+    if is_posing && request.session_epoch == 0 {
+        // The sessions that are reserved for followers are not for this client.
+        request.session_epoch = -1;
+    }
     let mut session = match session_for(replicas, &request, cached) {
         Ok(session) => session,
         Err(error) => return Ok(response::refused(header, error.code())),
     };
+    session.adopt(peer.access.acls());
     let listed = request.topics.iter().flat_map(FetchTopic::keys);
     replicas.await_leadership(listed).await;
     (request.topics, request.forgotten) = Default::default();
     let share = replicas.limits.admit_wait(if session.id == 0 { session.slots.len() } else { 0 });
     let deadline = deadline_after(if share.is_some() { request.max_wait_ms } else { 0 });
-    let mut job =
-        Job { state, replicas, peer, header, request: &request, deadline, is_arrival: true };
+    let mut job = Job {
+        state,
+        replicas,
+        peer,
+        header,
+        request: &request,
+        deadline,
+        is_arrival: true,
+        is_posing,
+    };
     loop {
         session.collect_changes();
         let reply = if session.queue.len() > 10 * WIDE {
@@ -98,6 +112,8 @@ struct Job<'a> {
     deadline: Instant,
     /// Whether this is the request's first read, which reports a follower's progress.
     is_arrival: bool,
+    /// Whether the client claims to be a follower, without the permission.
+    is_posing: bool,
 }
 
 /// The result of reading the queued slots once.
@@ -156,11 +172,18 @@ impl Job<'_> {
         watcher: (&Arc<Changes>, usize),
         pass: &mut Pass,
     ) -> Result<Found, ApiError> {
-        let outcome = self.try_read(slot, watcher, pass);
+        let allowed = match self.request.client() {
+            _ if self.is_posing => Err(ResponseError::TopicAuthorizationFailed),
+            Client::Follower { .. } => Ok(()),
+            Client::Consumer { .. } => self.peer.access.topic_ref(slot.topic.as_ref()),
+        };
+        let outcome =
+            allowed.map_err(ApiError::from).and_then(|()| self.try_read(slot, watcher, pass));
         if outcome.is_err() {
             // The replica may have been replaced, so the next read resolves it again.
             slot.watch = None;
             pass.is_final = true;
+            allowed?;
             // Report a deleted topic as unknown.
             self.replicas.find(slot.topic.as_ref(), slot.position.partition)?;
         }

@@ -133,14 +133,18 @@ fn partition(
     if version >= 5 {
         writer.i64(offset_of(|found| found.log_start_offset.get()));
     }
-    let is_unknown = |error: &ApiError| {
-        [ResponseError::UnknownTopicOrPartition, ResponseError::UnknownTopicId]
-            .iter()
-            .any(|it| it.code() == error.code)
+    let is_unresolved = |error: &ApiError| {
+        [
+            ResponseError::UnknownTopicOrPartition,
+            ResponseError::UnknownTopicId,
+            ResponseError::TopicAuthorizationFailed,
+        ]
+        .iter()
+        .any(|it| it.code() == error.code)
     };
     match outcome {
         // Kafka sends an empty list with these errors, and null with the others.
-        Err(error) if is_unknown(error) => writer.count(Some(0)),
+        Err(error) if is_unresolved(error) => writer.count(Some(0)),
         _ => aborted(&mut writer, found),
     }
     if version >= 11 {

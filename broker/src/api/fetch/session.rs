@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use alluvium_metadata::Acls;
 use kafka_protocol::ResponseError;
 
 use super::request::{Request, TopicKey};
@@ -21,6 +22,8 @@ pub(crate) struct Session {
     next_epoch: i32,
     client: Client,
     uses_topic_ids: bool,
+    /// The ACLs at the last request.
+    acls: Option<Acls>,
     pub(super) slots: Vec<Option<Slot>>,
     free: Vec<usize>,
     by_key: HashMap<(TopicKey, i32), usize>,
@@ -51,6 +54,7 @@ impl Session {
             next_epoch: 1,
             client: request.client(),
             uses_topic_ids: request.uses_topic_ids(),
+            acls: None,
             slots: Vec::new(),
             free: Vec::new(),
             by_key: HashMap::new(),
@@ -84,6 +88,13 @@ impl Session {
         self.update(request);
         self.forget(request);
         if self.reserve(replicas) { Ok(self) } else { Err(ResponseError::FetchSessionIdNotFound) }
+    }
+
+    /// Queues every slot if the ACLs changed, so that an idle partition reports a revocation.
+    pub(super) fn adopt(&mut self, acls: Option<&Acls>) {
+        if std::mem::replace(&mut self.acls, acls.cloned()).as_ref() != acls {
+            (0..self.slots.len()).for_each(|at| enqueue(&mut self.slots, &mut self.queue, at));
+        }
     }
 
     /// Queues the slots whose partitions changed.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use alluvium_metadata::ResourceType;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
@@ -15,13 +16,15 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::{code, topic_id};
+use crate::access::Access;
 use crate::groups::Coordinator;
 use crate::state::BrokerState;
 
-/// Bit set of all group operations. There is no authorizer, so all are allowed.
-const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
-
-pub(super) async fn list(groups: &Coordinator, request: ListGroupsRequest) -> ListGroupsResponse {
+pub(super) async fn list(
+    groups: &Coordinator,
+    access: &Access<'_>,
+    request: ListGroupsRequest,
+) -> ListGroupsResponse {
     let filter = |names: &[StrBytes]| {
         let names: HashSet<_> = names.iter().map(|it| it.trim().to_ascii_lowercase()).collect();
         move |name: &str| names.is_empty() || names.contains(&name.to_ascii_lowercase())
@@ -31,16 +34,25 @@ pub(super) async fn list(groups: &Coordinator, request: ListGroupsRequest) -> Li
     let response = ListGroupsResponse::default().with_error_code(code(&listed));
     let mut listed = listed.unwrap_or_default();
     listed.retain(|group| has_state(&group.group_state) && has_type(&group.group_type));
+    if !access.allows_cluster() {
+        listed.retain(|group| access.allows(ResourceType::Group, &group.group_id));
+    }
     response.with_groups(listed)
 }
 
 pub(super) async fn describe(
     groups: &Coordinator,
+    access: &Access<'_>,
     version: i16,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let (mut described, deadline) = (Vec::new(), groups.deadline());
     for id in distinct(request.groups) {
+        if let Err(error) = access.group(&id) {
+            described
+                .push(DescribedGroup::default().with_group_id(id).with_error_code(error.code()));
+            continue;
+        }
         let dead = DescribedGroup::default().with_group_state("Dead".into());
         let mut group = match groups.with(&id, deadline, |shard, _| shard.describe(&id)).await {
             Ok(group) => group,
@@ -50,8 +62,8 @@ pub(super) async fn describe(
                 .with_error_message(Some(format!("Group {:.255} not found.", id.as_str()).into())),
             Err(error) => DescribedGroup::default().with_error_code(error.code()),
         };
-        if request.include_authorized_operations {
-            group.authorized_operations = GROUP_OPERATIONS;
+        if request.include_authorized_operations && group.error_code == 0 {
+            group.authorized_operations = access.operations(ResourceType::Group, &id);
         }
         described.push(group.with_group_id(id));
     }
@@ -60,11 +72,16 @@ pub(super) async fn describe(
 
 pub(super) async fn delete(
     groups: &Coordinator,
+    access: &Access<'_>,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let (mut writes, mut results, deadline) = (Vec::new(), Vec::new(), groups.deadline());
     for id in distinct(request.groups_names) {
-        let write = groups.with(&id, deadline, |shard, _| shard.delete(&id)).await;
+        let write = async {
+            access.group(&id)?;
+            groups.with(&id, deadline, |shard, _| shard.delete(&id)).await
+        }
+        .await;
         writes.push((DeletableGroupResult::default().with_group_id(id), write));
     }
     for (result, write) in writes {
@@ -75,9 +92,16 @@ pub(super) async fn delete(
 
 pub(super) async fn delete_offsets(
     state: &BrokerState,
+    access: &Access<'_>,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
-    let key = |topic: &str, index| topic_id(state, topic, index).map(|_| (topic.to_owned(), index));
+    if let Err(error) = access.group(&request.group_id) {
+        return OffsetDeleteResponse::default().with_error_code(error.code());
+    }
+    let key = |topic: &str, index| {
+        access.topic(topic)?;
+        topic_id(state, topic, index).map(|_| (topic.to_owned(), index))
+    };
     let mut keys = BTreeSet::new();
     for topic in &request.topics {
         keys.extend(topic.partitions.iter().flat_map(|it| key(&topic.name, it.partition_index)));

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{
 };
 
 use super::code;
+use crate::access::Access;
 use crate::groups::{Caller, Coordinator, Deferred, Join, Outcome, Shard};
 use crate::identity::random_uuid;
 use crate::net::Peer;
@@ -28,6 +29,9 @@ pub(super) async fn join(
     client_id: &str,
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
+    if let Err(error) = peer.access.group(&request.group_id) {
+        return JoinGroupResponse::default().with_error_code(error.code());
+    }
     let joined = async {
         let member_id = &member_id(&request, client_id)?;
         let address = peer.stream.socket().peer_addr();
@@ -58,6 +62,9 @@ pub(super) async fn sync(
     peer: &Peer<'_>,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
+    if let Err(error) = peer.access.group(&request.group_id) {
+        return SyncGroupResponse::default().with_error_code(error.code());
+    }
     let sync = |shard: &mut Shard, now| shard.sync(&request, now);
     let deferred = groups.with(&request.group_id, groups.deadline(), sync).await;
     drop(request);
@@ -77,8 +84,12 @@ async fn wait<T>(peer: &Peer<'_>, deferred: Outcome<Deferred<T>>) -> Outcome<T> 
 
 pub(super) async fn heartbeat(
     groups: &Coordinator,
+    access: &Access<'_>,
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
+    if let Err(error) = access.group(&request.group_id) {
+        return HeartbeatResponse::default().with_error_code(error.code());
+    }
     let HeartbeatRequest { group_id, member_id, group_instance_id, .. } = &request;
     let instance_id = group_instance_id.as_deref();
     let caller = Caller { member_id, instance_id, generation: request.generation_id };
@@ -92,9 +103,13 @@ pub(super) async fn heartbeat(
 
 pub(super) async fn leave(
     groups: &Coordinator,
+    access: &Access<'_>,
     version: i16,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
+    if let Err(error) = access.group(&request.group_id) {
+        return LeaveGroupResponse::default().with_error_code(error.code());
+    }
     let LeaveGroupRequest { group_id, member_id, mut members, .. } = request;
     if version < 3 {
         members.push(MemberIdentity::default().with_member_id(member_id));

@@ -8,18 +8,25 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::{code, codes, topic_id};
+use crate::access::Access;
 use crate::groups::{Caller, Commit, Coordinator, MAX_STRING_BYTES, Outcome, PartitionKey};
 use crate::state::BrokerState;
 
 pub(super) async fn handle(
     state: &BrokerState,
+    access: &Access<'_>,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let (mut commits, mut topics) = (Vec::new(), Vec::new());
+    let group = access.group(&request.group_id);
     for topic in &request.topics {
+        let allowed = group.and_then(|()| access.topic(&topic.name));
         let mut response = OffsetCommitResponseTopic::default().with_name(topic.name.clone());
         for partition in &topic.partitions {
-            let (index, commit) = (partition.partition_index, check(state, &topic.name, partition));
+            let (index, commit) = (
+                partition.partition_index,
+                allowed.and_then(|()| check(state, &topic.name, partition)),
+            );
             let result = OffsetCommitResponsePartition::default().with_partition_index(index);
             response.partitions.push(result.with_error_code(code(&commit)));
             commits.extend(commit.map(|commit| ((topic.name.to_string(), index), commit)));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 
+use alluvium_metadata::ResourceType;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -11,6 +12,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
 use super::{code, topic_id};
+use crate::access::Access;
 use crate::groups::{Commit, Coordinator, Outcome, PartitionKey, text};
 use crate::state::BrokerState;
 
@@ -20,17 +22,18 @@ type Topics = Vec<OffsetFetchResponseTopics>;
 /// Answers each group and partition once, so that repeats cannot multiply the response size.
 pub(super) async fn handle(
     state: &BrokerState,
+    access: &Access<'_>,
     version: i16,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if version < 8 {
-        return single_group(state, version, request).await;
+        return single_group(state, access, version, request).await;
     }
     let (mut groups, mut seen, deadline) = (Vec::new(), HashSet::new(), state.groups.deadline());
     for group in &request.groups {
         if seen.insert(&group.group_id) {
             let (id, wanted) = (&group.group_id, group.topics.as_deref());
-            let topics = fetch(state, id, wanted, request.require_stable, deadline).await;
+            let topics = fetch((state, access), id, wanted, request.require_stable, deadline).await;
             let group = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
             groups
                 .push(group.with_error_code(code(&topics)).with_topics(topics.unwrap_or_default()));
@@ -41,6 +44,7 @@ pub(super) async fn handle(
 
 async fn single_group(
     state: &BrokerState,
+    access: &Access<'_>,
     version: i16,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
@@ -53,7 +57,8 @@ async fn single_group(
         topics.collect()
     });
     let (id, deadline) = (&request.group_id, state.groups.deadline());
-    let found = fetch(state, id, wanted.as_deref(), request.require_stable, deadline).await;
+    let found =
+        fetch((state, access), id, wanted.as_deref(), request.require_stable, deadline).await;
     let error_code = code(&found);
     // Version 1 reports errors only per partition.
     let failed = wanted.filter(|_| version < 2).unwrap_or_default();
@@ -65,7 +70,7 @@ async fn single_group(
                 .with_committed_offset(it.committed_offset)
                 .with_committed_leader_epoch(it.committed_leader_epoch)
                 .with_metadata(it.metadata)
-                .with_error_code(error_code)
+                .with_error_code(if error_code == 0 { it.error_code } else { error_code })
         });
         OffsetFetchResponseTopic::default()
             .with_name(topic.name)
@@ -75,12 +80,13 @@ async fn single_group(
 }
 
 async fn fetch(
-    state: &BrokerState,
+    (state, access): (&BrokerState, &Access<'_>),
     group: &str,
     wanted: Option<&[OffsetFetchRequestTopics]>,
     requires_stable: bool,
     deadline: Instant,
 ) -> Outcome<Topics> {
+    access.group(group)?;
     if requires_stable
         && let Some(barrier) =
             state.groups.with(group, deadline, |shard, _| Ok(shard.barrier_of(group))).await?
@@ -92,7 +98,17 @@ async fn fetch(
         let offsets = shard.offsets(group).unwrap_or(&none);
         Ok(wanted.map_or_else(|| all(state, offsets), |wanted| select(state, offsets, wanted)))
     });
-    found.await
+    let mut topics = found.await?;
+    if wanted.is_none() {
+        topics.retain(|topic| access.allows(ResourceType::Topic, &topic.name));
+    }
+    for topic in &mut topics {
+        let Err(error) = access.topic(&topic.name) else { continue };
+        for found in &mut topic.partitions {
+            *found = partition(found.partition_index, None).with_error_code(error.code());
+        }
+    }
+    Ok(topics)
 }
 
 fn select(state: &BrokerState, offsets: &Offsets, wanted: &[OffsetFetchRequestTopics]) -> Topics {

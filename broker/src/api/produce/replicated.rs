@@ -21,6 +21,7 @@ use super::{
     Failure, FirstBatch, LARGE, Request, TopicData, accepted, check_records, check_topic,
     first_batch, verify,
 };
+use crate::access::Access;
 use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
 use crate::api::replicated::deadline_after;
@@ -58,13 +59,14 @@ impl PendingProduce {
     pub(crate) async fn start(
         state: &BrokerState,
         replicas: &Replicas,
+        access: &Access<'_>,
         header: &Header,
         frame: &mut [u8],
     ) -> Result<Option<Self>, Disconnect> {
         let request = Request::read(header, frame)?;
         let listed = request.topics.iter().flat_map(TopicData::keys);
         replicas.await_leadership(listed).await;
-        let mut writes = plan(replicas, header, &request, frame);
+        let mut writes = plan(replicas, access, header, &request, frame);
         verify::transaction(state, replicas, header, &request, frame, &mut writes).await;
         // Unknown topic names are kept for the response, so long ones count too.
         let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
@@ -197,8 +199,18 @@ impl PendingProduce {
 }
 
 /// Resolves the partitions and runs the checks that precede an append.
-fn plan(replicas: &Replicas, header: &Header, request: &Request, frame: &[u8]) -> Vec<Write> {
-    let check = |topic: &TopicData, index, records: &[u8]| {
+fn plan(
+    replicas: &Replicas,
+    access: &Access<'_>,
+    header: &Header,
+    request: &Request,
+    frame: &[u8],
+) -> Vec<Write> {
+    // Transactional records without an ID are rejected during verification.
+    let id = request.transactional_id.as_ref().filter(|_| is_transactional(request, frame));
+    let transaction = id.map_or(Ok(()), |id| access.transaction(id));
+    let check = |topic: &TopicData, allowed: Result<(), ResponseError>, index, records: &[u8]| {
+        allowed?;
         request.check_acks()?;
         let partition = replicas.find(topic.as_ref(), index)?;
         check_topic(partition.name.topic())?;
@@ -206,13 +218,23 @@ fn plan(replicas: &Replicas, header: &Header, request: &Request, frame: &[u8]) -
     };
     let mut writes = Vec::new();
     for (position, topic) in request.topics.iter().enumerate() {
+        let allowed = transaction.and_then(|()| access.topic_ref(topic.as_ref()));
         writes.extend(topic.partitions.iter().map(|data| {
             let records = data.records.clone().unwrap_or_default();
-            let target = check(topic, data.index, &frame[records.clone()]);
+            let target = check(topic, allowed, data.index, &frame[records.clone()]);
             Write { topic: position, index: data.index, records, target, guard: None }
         }));
     }
     writes
+}
+
+fn is_transactional(request: &Request, frame: &[u8]) -> bool {
+    let mut records =
+        request.topics.iter().flat_map(|it| &it.partitions).filter_map(|it| it.records.clone());
+    records.any(|range| {
+        BatchHeader::parse(&frame[range], Position::new(0))
+            .is_ok_and(|it| it.attributes().is_transactional())
+    })
 }
 
 /// Acknowledges a rejected batch if the log already has it. Otherwise returns `error`.

@@ -1,10 +1,9 @@
 //! Field layouts of the group requests.
 
 use super::Kind::{Array, Bytes, Struct, Text};
-use super::{BOOL, I32, I64, Kind, Shape, always, between, since};
+use super::{BOOL, I32, I64, Kind, Shape, TOPIC_PARTITIONS, UUID, always, between, since};
 
 const NAMED_BYTES: Kind = Array(&Struct(&[always(Text), always(Bytes)]));
-const TOPIC_PARTITIONS: Kind = Array(&Struct(&[always(Text), always(Array(&I32))]));
 
 pub(super) const OFFSET_COMMIT: Shape = Shape {
     flexible_from: 8,
@@ -88,3 +87,19 @@ pub(super) const DELETE_GROUPS: Shape = Shape { flexible_from: 2, fields: &[alwa
 
 pub(super) const OFFSET_DELETE: Shape =
     Shape { flexible_from: i16::MAX, fields: &[always(Text), always(TOPIC_PARTITIONS)] };
+
+pub(super) const CONSUMER_GROUP_HEARTBEAT: Shape = Shape {
+    flexible_from: 0,
+    fields: &[
+        always(Text),
+        always(Text),
+        always(I32),
+        always(Text),
+        always(Text),
+        always(I32),
+        always(Array(&Text)),
+        since(1, Text),
+        always(Text),
+        always(Array(&Struct(&[always(UUID), always(Array(&I32))]))),
+    ],
+};

@@ -38,7 +38,7 @@ fn a_broker_without_the_inter_broker_listener_is_named() {
     let other = Message::new(&schemas::REGISTER_BROKER_RECORD).with("BrokerId", 2);
     quorum.commit([other.with("Fenced", false)]);
     let reason = refusal(settings(&quorum, 1, disk.path(), &[]));
-    assert_names(&reason, "broker 2 has no plaintext listener named PLAINTEXT");
+    assert_names(&reason, "broker 2 has no listener named PLAINTEXT");
 }
 
 #[test]

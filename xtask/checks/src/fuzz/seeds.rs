@@ -13,6 +13,16 @@ const MAX_BYTES: usize = 16_000;
 /// The number of entries per segment that become separate seeds.
 const ENTRIES_PER_FILE: usize = 12;
 
+/// Seeds for the targets that parse text.
+const TEXTS: [(&str, &str); 6] = [
+    ("security_config", "KafkaServer { a.Module required /* b */ user_c=\"d\\101\"; };"),
+    ("security_config", "RULE:^CN=(?<name>.*?),OU=(.*)$/$1@${name}/L,DEFAULT\nCN=a,OU=b"),
+    ("security_config", "127.0.0.0/8"),
+    ("sasl", "n,a=app,n=app,r=abc\nc=biws,r=abcdef,p=c2FsdA=="),
+    ("sasl", "r=abcdef,s=c2FsdA==,i=1\nv=c2FsdA=="),
+    ("sasl", "app\0app\0password"),
+];
+
 /// Writes the seeds into one directory per target.
 pub(super) fn put(corpus: &Path) -> Result<()> {
     let seeds = Seeds { corpus };
@@ -29,7 +39,14 @@ pub(super) fn put(corpus: &Path) -> Result<()> {
             None => {}
         }
     }
-    Ok(())
+    for name in ["key.jks", "key.pem"] {
+        let store = fs::read(workspace::root().join("broker/auth/tests/stores").join(name))?;
+        seeds.put("security_config", name, &store)?;
+    }
+    let mut texts = TEXTS.iter().enumerate();
+    texts.try_for_each(|(at, (target, text))| {
+        seeds.put(target, &format!("text-{at}"), text.as_bytes())
+    })
 }
 
 fn golden_files() -> Result<Vec<PathBuf>> {

@@ -1,0 +1,86 @@
+//! Selects a mechanism's login modules, and the credentials with which the broker connects.
+
+use std::fmt;
+
+use super::Mechanism;
+use crate::jaas::{self, LoginModule, Sections};
+use crate::{Config, ConfigError};
+
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+
+fn key(mechanism: Mechanism) -> String {
+    format!("{}.sasl.jaas.config", mechanism.name().to_ascii_lowercase())
+}
+
+/// Returns a listener's login modules for a mechanism, from its config or else from a JAAS file.
+///
+/// Source: `JaasContext.loadServerContext` in Kafka.
+///
+/// # Errors
+///
+/// Fails on invalid syntax, and if there is no module or one of an unknown class.
+pub fn login_modules(
+    (listener, config): (&str, &Config),
+    mechanism: Mechanism,
+    file: &Sections,
+) -> Result<Vec<LoginModule>, ConfigError> {
+    let error = |reason: &dyn fmt::Display| ConfigError::new(key(mechanism), reason);
+    let mut modules = if let Some(text) = config.get(&key(mechanism)) {
+        vec![jaas::parse_module(text).map_err(|it| error(&it))?]
+    } else {
+        let own = file.get(&format!("{}.KafkaServer", listener.to_ascii_lowercase()));
+        own.or_else(|| file.get("KafkaServer")).cloned().unwrap_or_default()
+    };
+    let is_known = |it: &LoginModule| [PLAIN_MODULE, SCRAM_MODULE].contains(&it.class.as_str());
+    if !modules.iter().all(is_known) {
+        return Err(error(&format!("only {PLAIN_MODULE} and {SCRAM_MODULE} are implemented")));
+    }
+    if modules.iter().any(|it| it.options.get("tokenauth").is_some_and(|it| it == "true")) {
+        return Err(error(&"delegation tokens are not implemented"));
+    }
+    let class = if mechanism == Mechanism::Plain { PLAIN_MODULE } else { SCRAM_MODULE };
+    modules.retain(|it| it.class == class);
+    if modules.is_empty() {
+        return Err(error(&format!(
+            "SASL requires a {class}, here or in the file of --jaas-config"
+        )));
+    }
+    Ok(modules)
+}
+
+/// The credentials with which the broker authenticates to another node.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Login {
+    pub(super) mechanism: Mechanism,
+    pub(super) user: String,
+    pub(super) password: String,
+}
+
+impl Login {
+    /// Reads the options `username` and `password` of the first module that has both.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no module has both.
+    pub fn new(mechanism: Mechanism, modules: &[LoginModule]) -> Result<Self, ConfigError> {
+        let found = modules.iter().find_map(|module| {
+            let option = |name| module.options.get(name).filter(|it| !it.is_empty()).cloned();
+            Some(Self { mechanism, user: option("username")?, password: option("password")? })
+        });
+        let reason = "connecting to other nodes requires the options `username` and `password`";
+        found.ok_or_else(|| ConfigError::new(key(mechanism), reason))
+    }
+
+    /// Returns the mechanism.
+    #[must_use]
+    pub const fn mechanism(&self) -> Mechanism {
+        self.mechanism
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").field("mechanism", &self.mechanism).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,233 @@
+//! Key stores and trust stores in the formats PEM, PKCS12 and JKS.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use p12_keystore::{KeyStoreEntry, Pkcs12ImportPolicy};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const JKS_DIGEST_BYTES: usize = 20;
+const DER_SEQUENCE: u8 = 0x30;
+
+/// The reason that a store cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The content has an unknown format.
+    #[error("the format is not PEM, PKCS12 or JKS; convert it with `keytool -importkeystore`")]
+    Format,
+    /// The store ends early or has an invalid structure.
+    #[error("the store is incomplete or corrupt")]
+    Corrupt,
+    /// The integrity check failed.
+    #[error("the store's password is wrong or missing, or the store is corrupt")]
+    Password,
+    /// The private key cannot be decrypted.
+    #[error("the private key cannot be decrypted; check `ssl.key.password`")]
+    KeyPassword,
+    /// The private key has an obsolete encryption.
+    #[error(
+        "the private key does not use PBES2; convert it with `openssl pkcs8 -topk8 -v2 aes256`"
+    )]
+    KeyEncryption,
+    /// The `jks` crate supports only Latin-1 passwords.
+    #[error("a JKS password must be Latin-1; convert the store to PKCS12")]
+    WidePassword,
+    /// A PKCS12 store cannot be decoded.
+    #[error("{0}")]
+    Pkcs12(p12_keystore::error::Error),
+}
+
+/// The passwords of a store.
+#[derive(Clone, Copy, Default)]
+#[expect(clippy::exhaustive_structs, reason = "the formats have no other password")]
+pub struct Passwords<'a> {
+    /// Protects the store. Without it, a JKS store's integrity is not checked, as in Java.
+    pub store: Option<&'a str>,
+    /// Protects a PEM or JKS private key. Defaults to the store's password.
+    pub key: Option<&'a str>,
+}
+
+impl fmt::Debug for Passwords<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Passwords").finish_non_exhaustive()
+    }
+}
+
+/// The content of a store.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Store {
+    /// The private key with the first alias, unless only certificates were requested.
+    pub key: Option<PrivateKeyDer<'static>>,
+    /// That key's certificate, followed by its issuers.
+    pub chain: Vec<CertificateDer<'static>>,
+    /// The certificates that Java trusts when this is a trust store.
+    pub trusted: Vec<CertificateDer<'static>>,
+}
+
+impl Store {
+    /// Parses a store. Like Java, this detects the format from the content.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an unknown format, corruption or a wrong password.
+    pub fn parse(
+        bytes: &[u8],
+        passwords: Passwords<'_>,
+        with_key: bool,
+    ) -> Result<Self, StoreError> {
+        let mut store = Self::default();
+        if bytes.starts_with(&JKS_MAGIC) {
+            store.read_jks(bytes, passwords, with_key)?;
+        } else if bytes.windows(11).any(|it| it == b"-----BEGIN ") {
+            store.read_pem(&String::from_utf8_lossy(bytes), passwords, with_key)?;
+        } else if bytes.first() == Some(&DER_SEQUENCE) {
+            store.read_pkcs12(bytes, passwords, with_key)?;
+        } else {
+            return Err(StoreError::Format);
+        }
+        Ok(store)
+    }
+
+    /// Reads PEM blocks. A properties file joins their lines, which other parsers reject.
+    fn read_pem(
+        &mut self,
+        text: &str,
+        passwords: Passwords<'_>,
+        with_key: bool,
+    ) -> Result<(), StoreError> {
+        for block in text.split("-----BEGIN ").skip(1) {
+            let (label, rest) = block.split_once("-----").ok_or(StoreError::Corrupt)?;
+            let (body, _) = rest.split_once("-----END ").ok_or(StoreError::Corrupt)?;
+            let is_key = label.ends_with("PRIVATE KEY") && with_key && self.key.is_none();
+            if is_key && body.contains("Proc-Type:") {
+                return Err(StoreError::KeyEncryption);
+            }
+            let body: String = body.split_whitespace().collect();
+            let der = || STANDARD.decode(&body).map_err(|_quotes_input| StoreError::Corrupt);
+            match label {
+                "CERTIFICATE" => self.chain.push(der()?.into()),
+                "ENCRYPTED PRIVATE KEY" if is_key => {
+                    let der = der()?;
+                    let info = pkcs8::EncryptedPrivateKeyInfoRef::try_from(&der[..]);
+                    let info = info.map_err(|_unknown| StoreError::KeyEncryption)?;
+                    let key = info.decrypt(passwords.key.or(passwords.store).unwrap_or_default());
+                    self.set_key(key.map_err(|_failed| StoreError::KeyPassword)?.as_bytes())?;
+                }
+                _ if is_key => self.set_key(&der()?)?,
+                _ => {}
+            }
+        }
+        self.trusted.clone_from(&self.chain);
+        Ok(())
+    }
+
+    fn read_pkcs12(
+        &mut self,
+        bytes: &[u8],
+        passwords: Passwords<'_>,
+        with_key: bool,
+    ) -> Result<(), StoreError> {
+        let password = passwords.store.unwrap_or_default();
+        let store =
+            p12_keystore::KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict);
+        let store = store.map_err(|error| match error {
+            p12_keystore::error::Error::MacError(_) => StoreError::Password,
+            other => StoreError::Pkcs12(other),
+        })?;
+        let convert = |it: &p12_keystore::Certificate| CertificateDer::from(it.as_der().to_vec());
+        for (_, entry) in store.entries() {
+            match entry {
+                KeyStoreEntry::Certificate(certificate) => self.trusted.push(convert(certificate)),
+                KeyStoreEntry::PrivateKeyChain(it) => {
+                    self.trusted.extend(it.certs().first().map(convert));
+                }
+                KeyStoreEntry::Secret(_) => {}
+            }
+        }
+        if let Some((_, entry)) = store.private_key_chain().filter(|_| with_key) {
+            self.chain = entry.certs().iter().map(convert).collect();
+            self.set_key(entry.key().as_der())?;
+        }
+        Ok(())
+    }
+
+    fn read_jks(
+        &mut self,
+        bytes: &[u8],
+        passwords: Passwords<'_>,
+        with_key: bool,
+    ) -> Result<(), StoreError> {
+        let latin1 = |password: Option<&str>| {
+            let bytes = password.unwrap_or_default().chars().map(u8::try_from);
+            bytes.collect::<Result<Vec<_>, _>>().map_err(|_wide| StoreError::WidePassword)
+        };
+        check_jks_lengths(bytes).ok_or(StoreError::Corrupt)?;
+        let options = jks::KeyStoreOptions {
+            ordered_aliases: true,
+            case_exact_aliases: true,
+            ..Default::default()
+        };
+        let mut store = jks::KeyStore::with_options(options);
+        match store.load(bytes, &latin1(passwords.store)?) {
+            Err(jks::KeyStoreError::InvalidDigest) if passwords.store.is_some() => {
+                return Err(StoreError::Password);
+            }
+            // The entries are loaded before the digest is checked.
+            Ok(()) | Err(jks::KeyStoreError::InvalidDigest) => {}
+            Err(_) => return Err(StoreError::Corrupt),
+        }
+        for alias in store.aliases() {
+            let trusted = store.get_trusted_certificate_entry(&alias);
+            self.trusted.extend(trusted.map(|it| it.certificate.content.into()));
+            let Ok(chain) = store.get_private_key_entry_certificate_chain(&alias) else { continue };
+            let chain: Vec<_> =
+                chain.into_iter().map(|it| CertificateDer::from(it.content)).collect();
+            self.trusted.extend(chain.first().cloned());
+            if with_key && self.key.is_none() {
+                let entry = store
+                    .get_private_key_entry(&alias, &latin1(passwords.key.or(passwords.store))?);
+                self.set_key(&entry.map_err(|_failed| StoreError::KeyPassword)?.private_key)?;
+                self.chain = chain;
+            }
+        }
+        Ok(())
+    }
+
+    fn set_key(&mut self, der: &[u8]) -> Result<(), StoreError> {
+        self.key =
+            Some(PrivateKeyDer::try_from(der).map_err(|_unknown| StoreError::Corrupt)?.clone_key());
+        Ok(())
+    }
+}
+
+/// Checks that every length fits the store, because the `jks` crate allocates before it reads.
+fn check_jks_lengths(mut rest: &[u8]) -> Option<()> {
+    fn number(rest: &mut &[u8], width: usize) -> Option<usize> {
+        Some(rest.split_off(..width)?.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)))
+    }
+    fn skip_field(rest: &mut &[u8], width: usize) -> Option<()> {
+        let len = number(rest, width)?;
+        rest.split_off(..len).map(drop)
+    }
+    let rest = &mut rest;
+    rest.split_off(..JKS_MAGIC.len())?;
+    let has_types = number(rest, 4)? == 2;
+    for _ in 0..number(rest, 4)? {
+        let has_key = number(rest, 4)? == 1;
+        skip_field(rest, 2)?; // alias
+        rest.split_off(..8)?; // creation time
+        let certificates =
+            if has_key { skip_field(rest, 4).and_then(|()| number(rest, 4))? } else { 1 };
+        for _ in 0..certificates {
+            if has_types {
+                skip_field(rest, 2)?;
+            }
+            skip_field(rest, 4)?;
+        }
+    }
+    (rest.len() >= JKS_DIGEST_BYTES).then_some(())
+}

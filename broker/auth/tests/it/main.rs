@@ -1,0 +1,6 @@
+//! Tests of the formats and exchanges.
+
+mod jaas;
+mod principal;
+mod sasl;
+mod tls;

@@ -1,0 +1,86 @@
+//! SASL exchanges.
+
+use std::sync::Arc;
+
+use alluvium_auth::jaas::parse_module;
+use alluvium_auth::sasl::{ClientExchange, Login, Mechanism, Progress, ServerExchange, Users};
+
+fn server(mechanism: Mechanism) -> ServerExchange {
+    let module = parse_module(r#"a.Module required user_app="pässword" "user_a,b=c"=other;"#);
+    let users = Users::new(mechanism, &[module.unwrap()]).unwrap();
+    ServerExchange::start(mechanism, Arc::new(users), None).unwrap()
+}
+
+fn client(mechanism: Mechanism, user: &str, password: &str) -> (ClientExchange, Vec<u8>) {
+    let module =
+        parse_module(&format!("a.Module required username='{user}' password='{password}';"));
+    ClientExchange::start(&Login::new(mechanism, &[module.unwrap()]).unwrap()).unwrap()
+}
+
+fn authenticate(mechanism: Mechanism, user: &str, password: &str) -> Option<String> {
+    let (mut server, (mut client, mut message)) =
+        (server(mechanism), client(mechanism, user, password));
+    loop {
+        match server.step(&message).ok()? {
+            (response, Progress::Running(next)) => {
+                (server, (client, message)) = (*next, client.step(&response).unwrap().unwrap());
+            }
+            (response, Progress::Authenticated(name)) => {
+                assert!(client.step(&response).unwrap().is_none());
+                return Some(name);
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_users_own_password_authenticates() {
+    for mechanism in Mechanism::ALL {
+        assert_eq!(authenticate(mechanism, "app", "pässword").as_deref(), Some("app"));
+        assert_eq!(authenticate(mechanism, "a,b=c", "other").as_deref(), Some("a,b=c"));
+        for (user, password) in [("app", "other"), ("app", "päss"), ("App", "pässword")] {
+            assert_eq!(authenticate(mechanism, user, password), None, "{mechanism:?}");
+        }
+    }
+}
+
+#[test]
+fn a_user_cannot_act_for_another() {
+    let step = |message: &str| server(Mechanism::Plain).step(message.as_bytes()).is_ok();
+    assert!(step("app\0app\0pässword") && !step("admin\0app\0pässword"));
+}
+
+#[test]
+fn short_fields_fail_without_a_panic() {
+    let mechanism = Mechanism::ScramSha256;
+    let first = client(mechanism, "app", "x").1;
+    for message in [
+        "",
+        "n",
+        "n,,",
+        "n,a,n=app,r=x",
+        "n,,n",
+        "n,,n=app,",
+        "n,,n=app,r",
+        "p=x,,n=app,r=x",
+        "c=biws,r,p",
+    ] {
+        assert!(server(mechanism).step(message.as_bytes()).is_err(), "{message}");
+        assert!(client(mechanism, "app", "x").0.step(message.as_bytes()).is_err(), "{message}");
+        let (_, Progress::Running(second)) = server(mechanism).step(&first).unwrap() else {
+            panic!()
+        };
+        assert!(second.step(message.as_bytes()).is_err(), "{message}");
+    }
+}
+
+#[test]
+fn a_client_limits_the_iterations_and_verifies_the_server() {
+    for (iterations, is_accepted) in [(4096, true), (u32::MAX, false)] {
+        let (client, first) = client(Mechanism::ScramSha256, "app", "x");
+        let nonce = String::from_utf8(first).unwrap().split_once(",r=").unwrap().1.to_owned();
+        let next = client.step(format!("r={nonce}x,s=c2FsdA==,i={iterations}").as_bytes());
+        assert_eq!(next.is_ok(), is_accepted);
+        assert!(next.and_then(|it| it.unwrap().0.step(b"v=c2FsdA==")).is_err());
+    }
+}

@@ -1,0 +1,121 @@
+//! TLS state that is rebuilt when its configs or the content of its stores change.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use alluvium_auth::{Config, ConfigError, tls};
+use alluvium_metadata::Configs;
+use anyhow::Result;
+use parking_lot::Mutex;
+
+use crate::settings::{Channel, SecuritySettings, unusable};
+
+/// Builds the state from a channel's configs and the previous state.
+type Build<T> = Box<dyn Fn(&Config, Option<&T>) -> Result<T> + Send + Sync>;
+
+/// The configs and the stores' bytes, or the reason that the configs are unusable. Comparing the
+/// content notices every way to replace a file, such as the swapped symlinks of a mounted secret.
+type Inputs = Result<(Config, Vec<Option<Vec<u8>>>), String>;
+
+pub(crate) struct Reloading<T> {
+    source: Source,
+    build: Build<T>,
+    /// The inputs of the last attempt, so that each failure is logged once.
+    inputs: Mutex<Inputs>,
+    current: Mutex<Arc<T>>,
+}
+
+struct Source {
+    settings: SecuritySettings,
+    channel: Channel,
+    /// The certificate chain and the private key that replace the key store.
+    pem: Option<(PathBuf, PathBuf)>,
+}
+
+impl<T> Reloading<T> {
+    /// Builds the first state. Returns `None` if the channel has no TLS.
+    pub(crate) fn new(
+        settings: &SecuritySettings,
+        channel: Channel,
+        pem: Option<(PathBuf, PathBuf)>,
+        dynamic: &Configs,
+        build: impl Fn(&Config, Option<&T>) -> Result<T> + Send + Sync + 'static,
+    ) -> Result<Option<Self>> {
+        if !channel.protocol.has_tls() {
+            return Ok(None);
+        }
+        let (source, build): (_, Build<T>) =
+            (Source { settings: settings.clone(), channel, pem }, Box::new(build));
+        let inputs = Mutex::new(source.inputs(dynamic));
+        let current = Mutex::new(Arc::new(source.build(&build, dynamic, None)?));
+        Ok(Some(Self { source, build, inputs, current }))
+    }
+
+    pub(crate) fn current(&self) -> Arc<T> {
+        Arc::clone(&self.current.lock())
+    }
+
+    /// Builds a state without using it.
+    pub(crate) fn check(&self, dynamic: &Configs) -> Result<()> {
+        self.source.build(&self.build, dynamic, Some(&self.current())).map(drop)
+    }
+
+    /// Rebuilds the state if its inputs changed. After a failure, the previous state remains.
+    pub(crate) fn reload(&self, dynamic: &Configs) {
+        let (inputs, mut previous) = (self.source.inputs(dynamic), self.inputs.lock());
+        if *previous == inputs {
+            return;
+        }
+        *previous = inputs;
+        match self.source.build(&self.build, dynamic, Some(&self.current())) {
+            Ok(state) => {
+                *self.current.lock() = Arc::new(state);
+                tracing::info!(listener = self.source.channel.name, "reloaded the TLS stores");
+            }
+            Err(error) => tracing::warn!("keeping the previous TLS stores: {error:#}"),
+        }
+    }
+}
+
+impl Source {
+    fn config(&self, dynamic: &Configs) -> Result<Config> {
+        let config = self.settings.scoped(&self.channel, dynamic)?;
+        let Some((chain, key)) = &self.pem else { return Ok(config) };
+        let read = |flag, path: &Path| {
+            let bytes = tls::read_file(flag, &path.to_string_lossy());
+            bytes.map(|it| String::from_utf8_lossy(&it).into_owned())
+        };
+        let config = config.with(tls::KEY_STORE, "").with(tls::CHAIN, read("--tls-cert", chain)?);
+        Ok(config.with(tls::KEY, read("--tls-key", key)?))
+    }
+
+    fn inputs(&self, dynamic: &Configs) -> Inputs {
+        let config = self.config(dynamic).map_err(|error| error.to_string())?;
+        let files = tls::files(&config).map(|path| tls::read_file("", path).ok()).collect();
+        Ok((config, files))
+    }
+
+    fn build<T>(&self, build: &Build<T>, dynamic: &Configs, previous: Option<&T>) -> Result<T> {
+        build(&self.config(dynamic)?, previous).map_err(|error| {
+            match (error.downcast::<ConfigError>(), &self.pem) {
+                (Ok(error), Some((chain, key))) if error.key == tls::KEY => {
+                    anyhow::anyhow!(
+                        "cannot use {} with {}: {}",
+                        chain.display(),
+                        key.display(),
+                        error.reason
+                    )
+                }
+                (Ok(error), _) => unusable(Some(&self.channel), error).into(),
+                (Err(other), _) => other,
+            }
+        })
+    }
+}
+
+impl<T> fmt::Debug for Reloading<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reloading").field("channel", &self.source.channel).finish_non_exhaustive()
+    }
+}

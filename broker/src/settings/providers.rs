@@ -1,0 +1,64 @@
+//! Resolves the references to secrets in files that Kafka's config providers define.
+
+use std::path::Path;
+
+use alluvium_auth::{ConfigError, tls};
+use alluvium_log_manager::ServerProperties;
+use alluvium_recovery::Properties;
+
+use super::SettingsError;
+use super::security::unusable;
+
+/// Replaces each `${PROVIDER:PATH:NAME}` in the value of `key`.
+///
+/// An unresolved reference is an error, because it would become a guessable password.
+pub(super) fn resolve(
+    config: &ServerProperties,
+    key: &str,
+    mut text: &str,
+) -> Result<String, SettingsError> {
+    let mut resolved = String::new();
+    while let Some((before, rest)) = text.split_once("${")
+        && let Some((reference, after)) = rest.split_once('}')
+    {
+        resolved += before;
+        let class = |provider: &str| {
+            config.get(&format!("config.providers.{}.class", provider.to_ascii_lowercase()))
+        };
+        match reference.split_once(':') {
+            Some((provider, rest)) => {
+                let value = read(class(provider).unwrap_or_default(), key, rest);
+                resolved += &value.map_err(|error| unusable(None, error))?;
+            }
+            None => resolved.extend(["${", reference, "}"]),
+        }
+        text = after;
+    }
+    Ok(resolved + text)
+}
+
+fn read(class: &str, key: &str, reference: &str) -> Result<String, ConfigError> {
+    let error = |reason: String| ConfigError::new(key, reason);
+    match (
+        class.strip_prefix("org.apache.kafka.common.config.provider."),
+        reference.split_once(':'),
+    ) {
+        (Some("FileConfigProvider"), Some((path, name))) => {
+            let file = Properties::read(Path::new(path));
+            // A parse error could quote the file.
+            let file =
+                file.map_err(|_other| error(format!("cannot read {path} as a properties file")))?;
+            let value = file.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+            value.ok_or_else(|| error(format!("{path} has no key `{name}`")))
+        }
+        (Some("DirectoryConfigProvider"), Some((dir, name))) => {
+            let bytes = tls::read_file(key, &format!("{dir}/{name}"))?;
+            String::from_utf8(bytes).map_err(|_other| error(format!("{dir}/{name} is not UTF-8")))
+        }
+        _ => Err(error(
+            "a `${...}` reference names an unset variable, or a provider other than Kafka's file, \
+             directory and environment providers; check `config.providers`"
+                .to_owned(),
+        )),
+    }
+}

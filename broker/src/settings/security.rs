@@ -1,0 +1,213 @@
+//! The security settings: each listener's protocol, TLS and SASL configs, and the authorizer.
+
+use std::time::Duration;
+
+use alluvium_auth::jaas::{self, LoginModule, Sections};
+use alluvium_auth::sasl::{Login, Mechanism, login_modules};
+use alluvium_auth::{Config, ConfigError, tls};
+use alluvium_log_manager::ServerProperties;
+use alluvium_metadata::{Authorizer, Configs};
+
+use super::{Args, SettingsError, providers, unsupported};
+
+const AUTHORIZER: &str = "authorizer.class.name";
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const REAUTH: &str = "connections.max.reauth.ms";
+/// Kafka's default for every mechanism key.
+const DEFAULT_MECHANISM: &str = "GSSAPI";
+
+/// A security protocol. The discriminants are Kafka's IDs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    #[default]
+    Plaintext = 0,
+    Ssl = 1,
+    SaslPlaintext = 2,
+    SaslSsl = 3,
+}
+
+impl Protocol {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    pub(crate) const fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    pub(crate) const fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+/// A listener's name and protocol, on this broker or on the nodes that it connects to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Channel {
+    pub(crate) name: String,
+    pub(crate) protocol: Protocol,
+}
+
+/// A mechanism that a listener offers.
+#[derive(Debug)]
+pub(crate) struct Offer {
+    pub(crate) mechanism: Mechanism,
+    pub(crate) modules: Vec<LoginModule>,
+    /// The time after which a client must authenticate again.
+    pub(crate) lifetime: Option<Duration>,
+}
+
+/// The source of every listener's security configs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SecuritySettings {
+    config: ServerProperties,
+    jaas: Sections,
+}
+
+/// Returns whether a key configures TLS or SASL, with or without a prefix.
+pub(crate) fn is_security_key(key: &str) -> bool {
+    key.split('.').any(|part| ["ssl", "sasl"].contains(&part)) || key.ends_with(REAUTH)
+}
+
+impl SecuritySettings {
+    pub(super) fn read(config: &ServerProperties, args: &Args) -> Result<Self, SettingsError> {
+        let read = |path: &std::path::PathBuf| {
+            let (flag, path) = ("--jaas-config", path.to_string_lossy());
+            let text = String::from_utf8(tls::read_file(flag, &path)?);
+            let text =
+                text.map_err(|_other| ConfigError::new(flag, format!("{path} is not UTF-8")))?;
+            jaas::parse_file(&text)
+                .map_err(|error| ConfigError::new(flag, format!("{path}: {error}")))
+        };
+        let jaas =
+            args.jaas_config.as_ref().map(read).transpose().map_err(|it| unusable(None, it))?;
+        Ok(Self { config: config.clone(), jaas: jaas.unwrap_or_default() })
+    }
+
+    /// Returns the configs of a channel. Listener-prefixed keys override the others, and dynamic
+    /// configs override static ones.
+    pub(crate) fn scoped(
+        &self,
+        channel: &Channel,
+        dynamic: &Configs,
+    ) -> Result<Config, SettingsError> {
+        let dynamic = dynamic
+            .iter()
+            .filter(|it| is_security_key(it.0))
+            .map(|(key, value)| (&**key, value.trim()));
+        let prefix = format!("listener.name.{}.", channel.name.to_ascii_lowercase());
+        let (mut shared, mut own) = (Vec::new(), Vec::new());
+        for (key, value) in self.config.iter().chain(dynamic).filter(|it| is_security_key(it.0)) {
+            let (list, short) = match key.strip_prefix(&prefix) {
+                Some(short) => (&mut own, short),
+                // As in Kafka, a SASL listener requests certificates only by its own key.
+                None if key == tls::CLIENT_AUTH && channel.protocol.has_sasl() => continue,
+                None if key.starts_with("listener.name.") => continue,
+                None => (&mut shared, key),
+            };
+            unsupported::check_scoped(key, short, value, channel.protocol)?;
+            list.push((short, providers::resolve(&self.config, key, value)?));
+        }
+        Ok(shared.into_iter().chain(own).collect())
+    }
+
+    /// Returns the mechanisms that a listener offers, given its configs.
+    pub(crate) fn offers(
+        &self,
+        channel: &Channel,
+        config: &Config,
+    ) -> Result<Vec<Offer>, SettingsError> {
+        let mut names: Vec<_> = config.list(MECHANISMS).collect();
+        names.extend(names.is_empty().then_some(DEFAULT_MECHANISM));
+        let offer = |name| {
+            let mechanism = Mechanism::parse(MECHANISMS, name)?;
+            let own = format!("{}.{REAUTH}", mechanism.name().to_ascii_lowercase());
+            let ms = config.get(&own).or_else(|| config.get(REAUTH)).unwrap_or("0").parse::<i64>();
+            let ms = ms.map_err(|_other| ConfigError::new(REAUTH, "expected milliseconds"))?;
+            Ok(Offer {
+                mechanism,
+                modules: login_modules((&channel.name, config), mechanism, &self.jaas)?,
+                lifetime: u64::try_from(ms).ok().filter(|it| *it > 0).map(Duration::from_millis),
+            })
+        };
+        let offers = names.into_iter().filter(|_| channel.protocol.has_sasl()).map(offer);
+        offers.collect::<Result<_, _>>().map_err(|it| unusable(Some(channel), it))
+    }
+
+    /// Returns the credentials for connecting to a channel, with the mechanism that `key` names.
+    pub(crate) fn login(
+        &self,
+        channel: &Channel,
+        config: &Config,
+        key: &str,
+    ) -> Result<Option<Login>, SettingsError> {
+        let login = || {
+            let mechanism = Mechanism::parse(key, config.get(key).unwrap_or(DEFAULT_MECHANISM))?;
+            Login::new(mechanism, &login_modules((&channel.name, config), mechanism, &self.jaas)?)
+        };
+        channel
+            .protocol
+            .has_sasl()
+            .then(login)
+            .transpose()
+            .map_err(|it| unusable(Some(channel), it))
+    }
+
+    /// Checks a listener's settings, without reading its stores.
+    pub(super) fn check(
+        &self,
+        channel: &Channel,
+        has_pem_flags: bool,
+    ) -> Result<(), SettingsError> {
+        let config = self.scoped(channel, &Configs::new())?;
+        self.offers(channel, &config)?;
+        let has_key =
+            has_pem_flags || config.get(tls::KEY_STORE).or_else(|| config.get(tls::KEY)).is_some();
+        if channel.protocol.has_tls() && !has_key {
+            let reason = "TLS requires a key store, or --tls-cert and --tls-key in standalone mode";
+            return Err(unusable(Some(channel), ConfigError::new(tls::KEY_STORE, reason)));
+        }
+        Ok(())
+    }
+}
+
+/// Converts an error in the configs of `channel`.
+pub(crate) fn unusable(channel: Option<&Channel>, error: ConfigError) -> SettingsError {
+    let ConfigError { key, mut reason, .. } = error;
+    if let Some(Channel { name, protocol }) = channel {
+        reason = format!("listener {name} ({}): {reason}", protocol.name());
+    }
+    SettingsError::Unsupported { key, reason }
+}
+
+/// Returns the configured authorizer, if any.
+pub(super) fn authorizer(config: &ServerProperties) -> Result<Option<Authorizer>, SettingsError> {
+    let refuse = |key, reason| Err(unusable(None, ConfigError::new(key, reason)));
+    match config.get(AUTHORIZER).unwrap_or_default() {
+        "" => return Ok(None),
+        STANDARD_AUTHORIZER => {}
+        _ => return refuse(AUTHORIZER, format!("only {STANDARD_AUTHORIZER} is implemented")),
+    }
+    let users =
+        providers::resolve(config, "super.users", config.get("super.users").unwrap_or_default())?;
+    let users: Vec<_> = users.split(';').map(str::trim).filter(|it| !it.is_empty()).collect();
+    if let Some(user) = users.iter().find(|it| !it.contains(':')) {
+        return refuse(
+            "super.users",
+            format!("expected User:NAME, separated by `;`, not `{user}`"),
+        );
+    }
+    // As in Kafka, every other value denies.
+    let is_open = config
+        .get("allow.everyone.if.no.acl.found")
+        .is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    Ok(Some(Authorizer::new(users).allow_without_acls(is_open)))
+}

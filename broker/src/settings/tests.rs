@@ -1,0 +1,87 @@
+//! Tests of reading the settings.
+
+use super::*;
+
+fn read(pairs: &[&str]) -> Result<Settings, SettingsError> {
+    let set = pairs.iter().map(|&pair| pair.to_owned()).collect();
+    Settings::read(&Args { data: Some("/d".into()), set, ..Args::default() })
+}
+
+#[test]
+fn only_the_log_directory_is_required() {
+    let settings = read(&[]).unwrap();
+    assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/d")]);
+    assert_eq!(settings.listen.to_string(), "127.0.0.1:9092");
+    assert!(Settings::read(&Args::default()).is_err());
+}
+
+#[test]
+fn server_properties_keys_are_applied() {
+    let settings = read(&[
+        "listeners=PLAINTEXT://:19092,CONTROLLER://:9093",
+        "advertised.listeners=PLAINTEXT://example.org:29092",
+        "node.id=3",
+        "num.partitions=4",
+        "auto.create.topics.enable=false",
+        "log.retention.hours=1",
+    ])
+    .unwrap();
+    assert_eq!(settings.listen.to_string(), "0.0.0.0:19092");
+    assert_eq!(settings.advertise, Some(("example.org".to_owned(), 29092)));
+    assert_eq!((settings.node_id, settings.partition_count), (Some(3), 4));
+    assert!(!settings.auto_create_topics);
+    assert_eq!(settings.logs.log_defaults().retention_ms(), Some(3_600_000));
+}
+
+#[test]
+fn flags_override_the_file_and_a_missing_file_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("server.properties");
+    let text = "# Kafka's\nlog.dirs=/file\nnum.partitions = 4\nnode.id=3\n";
+    std::fs::write(&path, text).unwrap();
+    let mut args = Args { config: Some(path), ..Args::default() };
+    let settings = Settings::read(&args).unwrap();
+    assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/file")]);
+    assert_eq!((settings.node_id, settings.partition_count), (Some(3), 4));
+
+    args.set = vec!["num.partitions=5".to_owned()];
+    args.data = Some("/flag".into());
+    let settings = Settings::read(&args).unwrap();
+    assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/flag")]);
+    assert_eq!((settings.node_id, settings.partition_count), (Some(3), 5));
+
+    args.config = Some(folder.path().join("absent"));
+    let refused = Settings::read(&args).unwrap_err().to_string();
+    assert!(refused.contains("absent"), "{refused}");
+}
+
+#[test]
+fn node_zero_an_unset_queue_limit_and_mixed_case_booleans_are_accepted() {
+    let settings = read(&[
+        "node.id=0",
+        "queued.max.request.bytes=-1",
+        "auto.create.topics.enable=False",
+        "log.cleaner.enable=False",
+    ])
+    .unwrap();
+    assert_eq!((settings.node_id, settings.max_in_flight_bytes), (Some(0), 256 << 20));
+    assert!(!settings.auto_create_topics && !settings.logs.cleaner_enable());
+}
+
+#[test]
+fn a_bad_value_names_its_key() {
+    for (pair, key) in [
+        ("num.partitions=0", "num.partitions"),
+        ("auto.create.topics.enable=maybe", "auto.create.topics.enable"),
+        ("listeners=nonsense", "listeners"),
+        ("listeners=PLAINTEXT://x.example:1", "listeners"),
+        ("log.segment.bytes=1", "`log.segment.bytes` is 1"),
+        ("connections.max.idle.ms=soon", "connections.max.idle.ms"),
+        ("group.max.session.timeout.ms=1", "group.min.session.timeout.ms"),
+        ("offsets.topic.compression.codec=5", "offsets.topic.compression.codec"),
+        ("nonsense", "--set"),
+    ] {
+        let refused = read(&[pair]).unwrap_err().to_string();
+        assert!(refused.contains(key), "{pair}: {refused}");
+    }
+}

@@ -1,0 +1,6 @@
+//! Parses JAAS configs, principal mapping rules, subjects, stores and ACL hosts.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|data: &[u8]| alluvium_fuzz::security::config(data));
