@@ -1,6 +1,7 @@
 //! Configurations, disks and cluster features that the broker must refuse, naming the reason.
 
 use std::fs;
+use std::process::ExitStatus;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -88,7 +89,12 @@ fn acls(cluster: &mut Cluster) -> Result<()> {
         ensure!(response["results"][0]["errorCode"] == 0, "CreateAcls returned {response}");
         Ok(())
     })?;
-    (1..=3).try_for_each(|id| exits(cluster, id, "ACL"))?;
+    for id in 1..=3 {
+        // A running broker notices either the authorizer or the ACL first.
+        check_status(id, cluster.node(id).wait_exit()?)?;
+        names_reason(cluster, id, "has an authorizer")
+            .or_else(|_| names_reason(cluster, id, "the cluster has ACLs"))?;
+    }
     cluster.add(7, Kind::Alluvium)?;
     refuses_to_join(cluster, 7, "has an authorizer")?;
     // The ACL stays in the metadata log, where the authorizers of Java brokers would read it.
@@ -101,15 +107,15 @@ fn acls(cluster: &mut Cluster) -> Result<()> {
 
 fn refuses_to_join(cluster: &mut Cluster, id: i32, reason: &str) -> Result<()> {
     cluster.spawn(id)?;
-    exits(cluster, id, reason)?;
+    check_status(id, cluster.node(id).wait_exit()?)?;
+    names_reason(cluster, id, reason)?;
     ensure!(!cluster.node(id).is_ready(), "broker {id} served before it exited");
     Ok(())
 }
 
-fn exits(cluster: &mut Cluster, id: i32, reason: &str) -> Result<()> {
-    let status = cluster.node(id).wait_exit()?;
+fn check_status(id: i32, status: ExitStatus) -> Result<()> {
     ensure!(matches!(status.code(), Some(1 | 2)), "broker {id} ended with {status}");
-    names_reason(cluster, id, reason)
+    Ok(())
 }
 
 fn names_reason(cluster: &mut Cluster, id: i32, reason: &str) -> Result<()> {
