@@ -40,13 +40,13 @@ pub struct MetadataImage {
     scram_credentials: Arc<BTreeMap<(String, i8), ScramCredential>>,
     /// The configs of groups and client metrics, by resource type and name.
     other_configs: Arc<BTreeMap<i8, BTreeMap<String, Configs>>>,
-    /// Entity and quota key.
-    client_quotas: BTreeSet<(QuotaEntity, String)>,
+    /// The bits of each value, by entity and quota key.
+    client_quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, u64>>>,
     skipped_records: u64,
 }
 
 /// Entity names by entity type. `None` names the default entity.
-type QuotaEntity = BTreeMap<String, Option<String>>;
+pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
 impl MetadataImage {
     /// Returns the topic with this name.
@@ -170,6 +170,15 @@ impl MetadataImage {
     #[must_use]
     pub fn has_client_quotas(&self) -> bool {
         !self.client_quotas.is_empty()
+    }
+
+    /// Returns each entity that has a client quota, with its keys and values.
+    pub fn client_quotas(
+        &self,
+    ) -> impl Iterator<Item = (&QuotaEntity, impl Iterator<Item = (&str, f64)>)> {
+        self.client_quotas.iter().map(|(entity, values)| {
+            (entity, values.iter().map(|(key, bits)| (key.as_str(), f64::from_bits(*bits))))
+        })
     }
 
     /// Returns the number of records that could not be applied, so the image may be incomplete.

@@ -35,7 +35,7 @@ pub use error::{FieldError, MetadataError};
 pub use groups::{CommittedOffset, Group, GroupType, GroupsImage, ShareOffset, group_partition};
 pub use image::{
     Acl, Acls, BrokerEndpoint, BrokerImage, Configs, ImageBuilder, MetadataImage, PartitionImage,
-    ScramCredential, TopicImage,
+    QuotaEntity, ScramCredential, TopicImage,
 };
 pub use internal_log::{Decoded, InternalLog};
 pub use message::Message;

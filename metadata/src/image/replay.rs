@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
 
-use super::{Acl, BrokerImage, MetadataImage, PartitionImage, ScramCredential, TopicImage};
+use super::{
+    Acl, BrokerImage, MetadataImage, PartitionImage, QuotaEntity, ScramCredential, TopicImage,
+};
 use crate::kraft::{BROKER_RESOURCE, TOPIC_RESOURCE};
 use crate::{Message, MetadataError, Struct};
 
@@ -153,12 +155,15 @@ impl MetadataImage {
     fn set_quota(&mut self, record: &Message) -> Result {
         let parts = record.get::<Vec<&Struct>>("Entity")?.into_iter();
         let entity = parts.map(|part| Ok((part.get("EntityType")?, part.get("EntityName")?)));
-        let quota = (entity.collect::<Result<_>>()?, record.get("Key")?);
-        if record.get("Remove")? {
-            self.client_quotas.remove(&quota);
-        } else {
-            self.client_quotas.insert(quota);
-        }
+        let (entity, key): (QuotaEntity, String) =
+            (entity.collect::<Result<_>>()?, record.get("Key")?);
+        let value =
+            (!record.get::<bool>("Remove")?).then_some(record.get::<f64>("Value")?.to_bits());
+        let quotas = Arc::make_mut(&mut self.client_quotas);
+        let mut values = quotas.remove(&entity).unwrap_or_default();
+        values.remove(&key);
+        values.extend(value.map(|bits| (key, bits)));
+        quotas.extend((!values.is_empty()).then_some((entity, values)));
         Ok(())
     }
 
