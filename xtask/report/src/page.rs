@@ -17,7 +17,11 @@ pub(crate) struct Page<'a> {
 }
 
 /// The runs that are saved in separate files: the prefix of their names, and their machine line.
-const RUNS: [(&str, &str); 2] = [("cluster-", "Cluster machine:"), ("", "Machine:")];
+const RUNS: [(&str, &str); 3] = [
+    ("cluster-secured-", "Secured cluster machine:"),
+    ("cluster-", "Cluster machine:"),
+    ("", "Machine:"),
+];
 
 /// Fills in the figures of one run. Fails unless the page and the run list the same benchmarks.
 pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Page<'a>> {
