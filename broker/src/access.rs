@@ -38,7 +38,7 @@ pub(crate) const fn rule(key: ApiKey) -> Option<Rule> {
         Api::DescribeConfigs => {
             &[(Cluster, DescribeConfigs), (Group, DescribeConfigs), (Topic, DescribeConfigs)]
         }
-        Api::ListConfigResources => &[(Cluster, DescribeConfigs)],
+        Api::DescribeClientQuotas | Api::ListConfigResources => &[(Cluster, DescribeConfigs)],
         Api::DescribeAcls
         | Api::DescribeCluster
         | Api::DescribeLogDirs

@@ -30,6 +30,8 @@ use crate::wire::Malformed;
 pub(crate) enum Disconnect {
     #[error("request size {size} is out of range (0..={max}); see `socket.request.max.bytes`")]
     FrameSize { size: i64, max: u32 },
+    #[error("the client started TLS on a listener without it; check its `security.protocol`")]
+    UnexpectedTls,
     #[error("timed out reading a request")]
     Stalled,
     #[error("idle for longer than `connections.max.idle.ms`")]

@@ -27,6 +27,13 @@ impl Config {
         self
     }
 
+    /// Removes the keys that do not start with `prefix`.
+    #[must_use]
+    pub fn only(mut self, prefix: &str) -> Self {
+        self.0.retain(|key, _| key.starts_with(prefix));
+        self
+    }
+
     /// Returns the items of a comma-separated value.
     pub fn list(&self, key: &str) -> impl Iterator<Item = &str> {
         self.raw(key).unwrap_or_default().split(',').map(str::trim).filter(|it| !it.is_empty())

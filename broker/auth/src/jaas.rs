@@ -2,16 +2,19 @@
 //!
 //! Source: `JaasConfig` in Kafka, and `java.io.StreamTokenizer`.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::iter::Peekable;
-use std::str::Chars;
 use std::vec::IntoIter;
 
 /// A syntax error. It quotes nothing, because any token may be a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid JAAS config: expected {0}")]
-pub struct SyntaxError(&'static str);
+#[error("invalid JAAS config: expected {expected} in line {line}")]
+pub struct SyntaxError {
+    expected: &'static str,
+    line: usize,
+}
 
 /// A login module's class and options.
 #[derive(Clone, PartialEq, Eq)]
@@ -40,7 +43,11 @@ pub type Sections = BTreeMap<String, Vec<LoginModule>>;
 pub fn parse_module(text: &str) -> Result<LoginModule, SyntaxError> {
     let mut tokens = tokenize(text)?;
     let module = module(&mut tokens)?;
-    tokens.next().map_or(Ok(module), |_| Err(SyntaxError("only one login module")))
+    if tokens.rest.peek().is_some() {
+        Err(tokens.error("only one login module"))
+    } else {
+        Ok(module)
+    }
 }
 
 /// Parses a file with sections such as `KafkaServer { … };`.
@@ -51,16 +58,17 @@ pub fn parse_module(text: &str) -> Result<LoginModule, SyntaxError> {
 pub fn parse_file(text: &str) -> Result<Sections, SyntaxError> {
     let (mut tokens, mut sections) =
         (tokenize(text.trim_start_matches('\u{feff}'))?, Sections::new());
-    while tokens.peek().is_some() {
-        let (name, mut modules) = (word(&mut tokens, "a section name")?, Vec::new());
-        symbol(&mut tokens, '{', "`{` after the section name")?;
-        while tokens.next_if_eq(&Token::Symbol('}')).is_none() {
+    while tokens.rest.peek().is_some() {
+        let (name, mut modules) = (tokens.word("a section name")?, Vec::new());
+        if sections.contains_key(&name) {
+            return Err(tokens.error("a new section name"));
+        }
+        tokens.expect('{', "`{` after the section name")?;
+        while !tokens.skip('}') {
             modules.push(module(&mut tokens)?);
         }
-        symbol(&mut tokens, ';', "`;` after the section")?;
-        if sections.insert(name, modules).is_some() {
-            return Err(SyntaxError("distinct section names"));
-        }
+        tokens.expect(';', "`;` after the section")?;
+        sections.insert(name, modules);
     }
     Ok(sections)
 }
@@ -72,69 +80,96 @@ enum Token {
     Symbol(char),
 }
 
-type Tokens = Peekable<IntoIter<Token>>;
+struct Tokens {
+    /// The remaining tokens, each with its line.
+    rest: Peekable<IntoIter<(Token, usize)>>,
+    /// The line of the last token that was taken.
+    line: usize,
+}
+
+impl Tokens {
+    fn take(&mut self, is_wanted: impl Fn(&Token) -> bool) -> Option<Token> {
+        let (token, line) = self.rest.next_if(|it| is_wanted(&it.0))?;
+        self.line = line;
+        Some(token)
+    }
+
+    fn skip(&mut self, symbol: char) -> bool {
+        self.take(|it| *it == Token::Symbol(symbol)).is_some()
+    }
+
+    fn expect(&mut self, symbol: char, expected: &'static str) -> Result<(), SyntaxError> {
+        if self.skip(symbol) { Ok(()) } else { Err(self.error(expected)) }
+    }
+
+    fn word(&mut self, expected: &'static str) -> Result<String, SyntaxError> {
+        match self.take(|it| matches!(it, Token::Text(_))) {
+            Some(Token::Text(text)) => Ok(text),
+            _ => Err(self.error(expected)),
+        }
+    }
+
+    const fn error(&self, expected: &'static str) -> SyntaxError {
+        SyntaxError { expected, line: self.line }
+    }
+}
 
 fn module(tokens: &mut Tokens) -> Result<LoginModule, SyntaxError> {
     const FLAG: &str = "`required` after the login module's class";
-    let class = word(tokens, "a login module's class")?;
-    let flag = word(tokens, FLAG)?.to_ascii_lowercase();
+    let class = tokens.word("a login module's class")?;
+    let flag = tokens.word(FLAG)?.to_ascii_lowercase();
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
-        return Err(SyntaxError(FLAG));
+        return Err(tokens.error(FLAG));
     }
     let mut options = BTreeMap::new();
-    while tokens.next_if_eq(&Token::Symbol(';')).is_none() {
-        let key = word(tokens, "an option, or `;` after the last one")?;
-        symbol(tokens, '=', "`=` after an option's name; quote names and values with symbols")?;
-        options.insert(key, word(tokens, "an option's value")?);
+    while !tokens.skip(';') {
+        let key = tokens.word("an option, `;` or quotes around a value with symbols")?;
+        tokens.expect('=', "`=` after an option's name")?;
+        options.insert(key, tokens.word("an option's value")?);
     }
     Ok(LoginModule { class, options })
 }
 
-fn word(tokens: &mut Tokens, expected: &'static str) -> Result<String, SyntaxError> {
-    match tokens.next() {
-        Some(Token::Text(text)) => Ok(text),
-        _ => Err(SyntaxError(expected)),
-    }
-}
-
-fn symbol(tokens: &mut Tokens, symbol: char, expected: &'static str) -> Result<(), SyntaxError> {
-    tokens.next_if_eq(&Token::Symbol(symbol)).map(drop).ok_or(SyntaxError(expected))
-}
-
 fn tokenize(text: &str) -> Result<Tokens, SyntaxError> {
     let is_word = |c: &char| c.is_ascii_alphanumeric() || "-_$.".contains(*c) || !c.is_ascii();
-    let (mut chars, mut tokens) = (text.chars().peekable(), Vec::new());
+    let line = Cell::new(1);
+    let count_lines = |c: &char| line.set(line.get() + usize::from(*c == '\n'));
+    let (mut chars, mut tokens) = (text.chars().inspect(count_lines).peekable(), Vec::new());
     while let Some(c) = chars.next() {
+        let line = line.get();
         match c {
             ..=' ' => {}
             '/' if chars.next_if_eq(&'*').is_some() => {
-                while chars.find(|it| *it == '*').is_some() && chars.next_if_eq(&'/').is_none() {}
+                while chars.any(|it| it == '*') && chars.next_if_eq(&'/').is_none() {}
             }
             '/' => while chars.next_if(|it| !matches!(it, '\r' | '\n')).is_some() {},
-            '"' | '\'' => tokens.push(Token::Text(quoted(&mut chars, c)?)),
+            '"' | '\'' => {
+                let text = quoted(&mut chars, c)
+                    .ok_or(SyntaxError { expected: "a closing quote", line })?;
+                tokens.push((Token::Text(text), line));
+            }
             _ if is_word(&c) => {
                 let rest = std::iter::from_fn(|| chars.next_if(is_word));
-                tokens.push(Token::Text(std::iter::once(c).chain(rest).collect()));
+                tokens.push((Token::Text(std::iter::once(c).chain(rest).collect()), line));
             }
-            _ => tokens.push(Token::Symbol(c)),
+            _ => tokens.push((Token::Symbol(c), line)),
         }
     }
-    Ok(tokens.into_iter().peekable())
+    Ok(Tokens { rest: tokens.into_iter().peekable(), line: 1 })
 }
 
-fn quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, SyntaxError> {
+fn quoted(chars: &mut Peekable<impl Iterator<Item = char>>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {
-        text.push(match chars.next().filter(|it| !matches!(it, '\r' | '\n')) {
-            Some(c) if c == quote => return Ok(text),
-            Some('\\') => escaped(chars).ok_or(SyntaxError("a closing quote"))?,
-            Some(c) => c,
-            None => return Err(SyntaxError("a closing quote")),
+        text.push(match chars.next().filter(|it| !matches!(it, '\r' | '\n'))? {
+            c if c == quote => return Some(text),
+            '\\' => escaped(chars)?,
+            c => c,
         });
     }
 }
 
-fn escaped(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
+fn escaped(chars: &mut Peekable<impl Iterator<Item = char>>) -> Option<char> {
     Some(match chars.next()? {
         'a' => '\x07',
         'b' => '\x08',

@@ -29,7 +29,7 @@ pub enum StoreError {
     KeyPassword,
     /// The private key has an obsolete encryption.
     #[error(
-        "the private key does not use PBES2; convert it with `openssl pkcs8 -topk8 -v2 aes256`"
+        "the private key is not encrypted with AES; convert it with `openssl pkcs8 -topk8 -v2 aes256`"
     )]
     KeyEncryption,
     /// The `jks` crate supports only Latin-1 passwords.

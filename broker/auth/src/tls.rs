@@ -2,6 +2,7 @@
 
 mod trust;
 
+use std::error::Error;
 use std::fs::File;
 use std::io::Read;
 use std::sync::Arc;
@@ -10,9 +11,10 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    ClientConfig, ConfigBuilder, ConfigSide, InconsistentKeys, ServerConfig, WantsVerifier,
-    WantsVersions,
+    ClientConfig, ClientConnection, ConfigBuilder, ConfigSide, Connection, InconsistentKeys,
+    ServerConfig, ServerConnection, WantsVerifier, WantsVersions,
 };
+use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
 use self::trust::Trust;
 use crate::principal::{self, Mapper};
@@ -118,6 +120,74 @@ pub fn client(config: &Config) -> Result<ClientConfig, ConfigError> {
     })
 }
 
+/// Checks with a handshake in memory that two nodes with this config accept each other.
+///
+/// Source: `SslFactory.SslEngineValidator` in Kafka.
+///
+/// # Errors
+///
+/// Fails if the config is unusable, or its trust store does not trust its key store.
+pub fn check_peers(config: &Config) -> Result<(), ConfigError> {
+    let (server, client) =
+        (server(config)?.config, client(&config.clone().with(IDENTIFICATION, ""))?);
+    let handshake = || -> Result<(), Box<dyn Error>> {
+        let client = ClientConnection::new(Arc::new(client), "peer".try_into()?)?;
+        let mut sides: [Connection; 2] =
+            [client.into(), ServerConnection::new(Arc::new(server))?.into()];
+        while sides[0].wants_write() {
+            let mut bytes = Vec::new();
+            while sides[0].write_tls(&mut bytes)? > 0 {}
+            let mut rest = &bytes[..];
+            while !rest.is_empty() {
+                sides[1].read_tls(&mut rest)?;
+                sides[1].process_new_packets()?;
+            }
+            sides.reverse();
+        }
+        Ok(())
+    };
+    handshake().map_err(|error| {
+        ConfigError::new(TRUST_STORE, format!("brokers would reject each other: {error}"))
+    })
+}
+
+/// A node's own certificate.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Identity {
+    /// The subject.
+    pub subject: String,
+    /// The end of the validity period.
+    pub expires: String,
+    /// Whether that time has passed.
+    pub is_expired: bool,
+}
+
+/// Describes the key store's certificate, if there is a usable one.
+#[must_use]
+pub fn describe(config: &Config) -> Option<Identity> {
+    let der = key_store(config).ok()??.0.chain.into_iter().next()?;
+    let end = X509Certificate::from_der(&der).ok()?.1.validity().not_after;
+    Some(Identity {
+        subject: principal::subject(&der)?,
+        expires: end.to_string(),
+        is_expired: end < ASN1Time::now(),
+    })
+}
+
+/// Returns the next step after a handshake error, if the error alone does not suggest it.
+#[must_use]
+pub fn advice(error: &dyn Error) -> &'static str {
+    let text = error.to_string();
+    if text.contains("UnsupportedCertVersion") {
+        "; reissue the peer's certificate as X.509 version 3, with a subject alternative name"
+    } else if text.contains("InvalidContentType") {
+        "; the peer does not use TLS, so check its security protocol"
+    } else {
+        ""
+    }
+}
+
 impl Mapper {
     /// Returns the principal's name for a client's verified certificate, if it presented one.
     ///
@@ -188,32 +258,32 @@ fn load<'a>(
         .map_err(|error| ConfigError::new(key, format!("{prefix}{error}")))
 }
 
-fn identity(
-    config: &Config,
-    provider: &CryptoProvider,
-) -> Result<Option<Arc<SingleCertAndKey>>, ConfigError> {
+fn key_store(config: &Config) -> Result<Option<(Store, &'static str)>, ConfigError> {
     let passwords = Passwords {
         store: config.get("ssl.keystore.password"),
         key: config.get("ssl.key.password"),
     };
-    let Some((store, name)) = load(config, (KEY_STORE, &[KEY, CHAIN]), passwords)? else {
-        return Ok(None);
+    load(config, (KEY_STORE, &[KEY, CHAIN]), passwords)
+}
+
+fn identity(
+    config: &Config,
+    provider: &CryptoProvider,
+) -> Result<Option<Arc<SingleCertAndKey>>, ConfigError> {
+    let Some((store, name)) = key_store(config)? else { return Ok(None) };
+    let error = |reason: &str| match config.get(KEY_STORE) {
+        Some(path) => ConfigError::new(name, format!("{path}: {reason}")),
+        None => ConfigError::new(name, reason),
     };
     let Some(key) = store.key.filter(|_| !store.chain.is_empty()) else {
-        return Err(ConfigError::new(name, "expected a private key and its certificate"));
+        return Err(error("expected a private key and its certificate"));
     };
     let reason = "the private key must be RSA with at least 2048 bits, P-256, P-384 or Ed25519";
-    let key = provider
-        .key_provider
-        .load_private_key(key)
-        .map_err(|_other| ConfigError::new(name, reason))?;
+    let key = provider.key_provider.load_private_key(key).map_err(|_other| error(reason))?;
     let identity = CertifiedKey::new(store.chain, key);
     // Other errors come from a certificate of version 1, which Java and OpenSSL peers accept.
     if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
-        return Err(ConfigError::new(
-            name,
-            "the first certificate does not belong to the private key",
-        ));
+        return Err(error("the first certificate does not belong to the private key"));
     }
     Ok(Some(Arc::new(identity.into())))
 }

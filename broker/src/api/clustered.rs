@@ -6,6 +6,7 @@ mod coordinators;
 mod forward;
 mod metadata;
 mod min_isr;
+mod quotas;
 mod scram;
 mod transactions;
 mod versions;
@@ -31,6 +32,7 @@ const CLUSTER_APIS: &[SupportedApi] = &[
     served(ApiKey::WriteTxnMarkers, 1, 2),
     served(ApiKey::TxnOffsetCommit, 0, 5),
     served(ApiKey::DescribeAcls, 1, 3),
+    served(ApiKey::DescribeClientQuotas, 0, 1),
     served(ApiKey::DescribeUserScramCredentials, 0, 0),
     served(ApiKey::DescribeProducers, 0, 0),
     served(ApiKey::ListTransactions, 0, 2),
@@ -68,6 +70,10 @@ pub(super) async fn handle(
         }
         ApiKey::DescribeAcls => {
             state.permits.request.run(|| typed(header, frame, |q| acls::describe(access, &q))).await
+        }
+        ApiKey::DescribeClientQuotas => {
+            let work = || typed(header, frame, |q| quotas::describe(&cluster.image(), access, &q));
+            state.permits.request.run(work).await
         }
         ApiKey::FindCoordinator => {
             let work = || typed(header, frame, |q| coordinators::find(&view(), version, q));

@@ -60,7 +60,17 @@ impl ConfigEntry {
             || ["log.", "compression.", "message.max."].iter().any(|it| key.starts_with(it))
             || key.ends_with(".replication.throttled.rate");
         let is_secret = ["ssl.", "sasl.", "password", "secret"].iter().any(|it| key.contains(it));
-        matches!(self.source, Source::DynamicBroker | Source::DynamicCluster)
+        let is_setting = [
+            ".location",
+            "store.type",
+            ".client.auth",
+            ".cipher.suites",
+            ".enabled.protocols",
+            ".enabled.mechanisms",
+        ];
+        let is_setting = is_secret && is_setting.iter().any(|it| key.ends_with(it));
+        !is_setting
+            && matches!(self.source, Source::DynamicBroker | Source::DynamicCluster)
             && (is_secret || !is_known)
     }
 }

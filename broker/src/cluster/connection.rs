@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use alluvium_auth::sasl::{ClientExchange, Login};
+use alluvium_auth::tls;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
@@ -32,8 +33,10 @@ pub(crate) enum CallError {
     TimedOut,
     #[error("the response is not in this listener's security protocol, or exceeds 256 MiB")]
     Frame,
-    #[error("SASL authentication with {mechanism} failed: {reason}")]
-    Authentication { mechanism: &'static str, reason: String },
+    #[error(
+        "{mechanism} authentication as {user:?} failed: {reason}; check the listener's JAAS config"
+    )]
+    Authentication { mechanism: &'static str, user: String, reason: String },
     #[error(transparent)]
     Codec(#[from] anyhow::Error),
     #[error("the request was rejected with {}", crate::error::code_name(.0.code()))]
@@ -84,7 +87,11 @@ impl Connection {
     /// Runs a SASL exchange. Its own calls start no other, because `renewal` is unset.
     async fn authenticate(&mut self, login: Login) -> Result<(), CallError> {
         let (mechanism, start) = (login.mechanism().name(), Instant::now());
-        let failed = |reason: String| CallError::Authentication { mechanism, reason };
+        let failed = |reason: String| CallError::Authentication {
+            mechanism,
+            user: login.user().to_owned(),
+            reason,
+        };
         let request = SaslHandshakeRequest::default().with_mechanism(mechanism.into());
         let response = self.call(1, &request, CONNECT_TIMEOUT).await?;
         check(response.error_code).map_err(|error| failed(error.to_string()))?;
@@ -190,7 +197,9 @@ async fn connect(
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let stream =
         TlsConnector::from(config).connect(name, BufReader::with_capacity(TLS_READ_BYTES, socket));
-    let failed = |error: io::Error| io::Error::new(error.kind(), format!("TLS handshake: {error}"));
+    let failed = |error: io::Error| {
+        io::Error::new(error.kind(), format!("TLS handshake: {error}{}", tls::advice(&error)))
+    };
     Ok((Box::new(stream.await.map_err(failed)?), local))
 }
 

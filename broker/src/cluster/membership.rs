@@ -18,7 +18,7 @@ use super::observer::Observer;
 use super::{Cluster, Phase, configs, disk, internal_topics, lifecycle};
 use crate::identity::random_uuid;
 use crate::security::ClientSecurity;
-use crate::settings::{ClusterSettings, Settings};
+use crate::settings::{ClusterSettings, Settings, is_security_key};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const FORWARD_TIMEOUT: Duration = Duration::from_mins(1);
@@ -85,6 +85,7 @@ impl Membership {
             listener.host = active.local_ip.to_string();
         }
         let dynamic = configs::dynamic(&metadata.borrow().image, settings.node_id);
+        block_in_place(|| check_dynamic(&settings, broker, &dynamic))?;
         let cluster = Arc::new(Cluster {
             inter_broker: load(settings.outbound()[1], &dynamic)?,
             node_id: settings.node_id,
@@ -141,6 +142,25 @@ impl Membership {
         let registered = Some(self.cluster.broker_epoch()).filter(|epoch| *epoch >= 0);
         registered.or(self.cluster.previous_epoch.get().copied())
     }
+}
+
+/// Checks the dynamic security configs, so that an error names them as its possible source.
+fn check_dynamic(
+    cluster: &ClusterSettings,
+    broker: &Settings,
+    dynamic: &Configs,
+) -> anyhow::Result<()> {
+    let keys: Vec<_> = dynamic.keys().filter(|key| is_security_key(key)).collect();
+    if keys.is_empty() {
+        return Ok(());
+    }
+    broker.security.check_dynamic(cluster, dynamic, false).with_context(|| {
+        format!(
+            "the dynamic configs {keys:?} override the config file; remove one with `kafka-configs.sh \
+             --bootstrap-controller HOST:PORT --alter --broker {} --delete-config KEY`",
+            cluster.node_id
+        )
+    })
 }
 
 impl Cluster {

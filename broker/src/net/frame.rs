@@ -73,6 +73,8 @@ impl FrameReader {
         let Some(size) = self.read_length(stream, timeouts).await? else { return Ok(None) };
         let size = match u32::try_from(size) {
             Ok(size) if size <= max_bytes => size,
+            // The header of a TLS handshake record.
+            Ok(size) if size >> 16 == 0x1603 => return Err(Disconnect::UnexpectedTls),
             _ => return Err(Disconnect::FrameSize { size: i64::from(size), max: max_bytes }),
         };
         let wanted = usize::try_from(size).unwrap_or(usize::MAX);
@@ -118,7 +120,11 @@ impl FrameReader {
         let mut here = std::mem::take(&mut self.ahead_len);
         if here == 0 {
             let first = timeout(timeouts.idle, stream.read(&mut length)).await;
-            here = first.map_err(|_elapsed| Disconnect::Idle)?.map_err(socket)?;
+            here = match first.map_err(|_elapsed| Disconnect::Idle)? {
+                // Many TLS clients close without `close_notify`, which is harmless between frames.
+                Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => 0,
+                read => read.map_err(socket)?,
+            };
             if here == 0 {
                 return Ok(None);
             }

@@ -85,15 +85,13 @@ impl ListenerSecurity {
         let Some(tls) = &self.tls else { return Ok((Stream::Plain(socket), ANONYMOUS.to_owned())) };
         let (acceptor, mapper) = &*tls.current();
         let failed = |source| Disconnect::Tls { source };
-        let stream = acceptor.accept(socket).await.map_err(failed)?;
+        let advised = |error: io::Error| {
+            io::Error::new(error.kind(), format!("{error}{}", tls::advice(&error)))
+        };
+        let stream = acceptor.accept(socket).await.map_err(advised).map_err(failed)?;
         // SASL names the client, even if it has a certificate.
         let certificate = stream.peer_certificate().filter(|_| self.mechanisms.is_empty());
         let name = mapper.principal(certificate).map_err(|it| failed(io::Error::other(it)))?;
         Ok((stream, name))
-    }
-
-    /// Fails if the listener could not load its TLS state with these dynamic configs.
-    pub(crate) fn check(&self, dynamic: &Configs) -> Result<()> {
-        self.tls.iter().try_for_each(|tls| tls.check(dynamic))
     }
 }

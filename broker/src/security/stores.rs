@@ -47,7 +47,21 @@ impl<T> Reloading<T> {
         }
         let (source, build): (_, Build<T>) =
             (Source { settings: settings.clone(), channel, pem }, Box::new(build));
-        let inputs = Mutex::new(source.inputs(dynamic));
+        let inputs = source.inputs(dynamic);
+        if let Some(it) = inputs
+            .as_ref()
+            .ok()
+            .and_then(|(config, _)| tls::describe(config))
+            .filter(|it| it.is_expired)
+        {
+            tracing::warn!(
+                listener = source.channel.name,
+                it.subject,
+                it.expires,
+                "the certificate has expired"
+            );
+        }
+        let inputs = Mutex::new(inputs);
         let current = Mutex::new(Arc::new(source.build(&build, dynamic, None)?));
         Ok(Some(Self { source, build, inputs, current }))
     }
@@ -56,22 +70,29 @@ impl<T> Reloading<T> {
         Arc::clone(&self.current.lock())
     }
 
-    /// Builds a state without using it.
-    pub(crate) fn check(&self, dynamic: &Configs) -> Result<()> {
-        self.source.build(&self.build, dynamic, Some(&self.current())).map(drop)
-    }
-
     /// Rebuilds the state if its inputs changed. After a failure, the previous state remains.
     pub(crate) fn reload(&self, dynamic: &Configs) {
         let (inputs, mut previous) = (self.source.inputs(dynamic), self.inputs.lock());
         if *previous == inputs {
             return;
         }
+        let identity = inputs.as_ref().ok().and_then(|(config, _)| tls::describe(config));
         *previous = inputs;
+        let listener = &self.source.channel.name;
+        if let Some(tls::Identity { subject, expires, is_expired: true, .. }) = &identity {
+            tracing::warn!(
+                listener,
+                subject,
+                expires,
+                "keeping the previous TLS stores: the certificate has expired"
+            );
+            return;
+        }
         match self.source.build(&self.build, dynamic, Some(&self.current())) {
             Ok(state) => {
                 *self.current.lock() = Arc::new(state);
-                tracing::info!(listener = self.source.channel.name, "reloaded the TLS stores");
+                let (subject, expires) = identity.map(|it| (it.subject, it.expires)).unzip();
+                tracing::info!(listener, subject, expires, "reloaded the TLS stores");
             }
             Err(error) => tracing::warn!("keeping the previous TLS stores: {error:#}"),
         }
@@ -80,7 +101,7 @@ impl<T> Reloading<T> {
 
 impl Source {
     fn config(&self, dynamic: &Configs) -> Result<Config> {
-        let config = self.settings.scoped(&self.channel, dynamic)?;
+        let config = self.settings.scoped(&self.channel, dynamic)?.only("ssl.");
         let Some((chain, key)) = &self.pem else { return Ok(config) };
         let read = |flag, path: &Path| {
             let bytes = tls::read_file(flag, &path.to_string_lossy());

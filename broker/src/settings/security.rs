@@ -8,7 +8,7 @@ use alluvium_auth::{Config, ConfigError, tls};
 use alluvium_log_manager::ServerProperties;
 use alluvium_metadata::{Authorizer, Configs};
 
-use super::{Args, SettingsError, providers, unsupported};
+use super::{Args, ClusterSettings, SettingsError, providers, unsupported};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -159,6 +159,31 @@ impl SecuritySettings {
             .then(login)
             .transpose()
             .map_err(|it| unusable(Some(channel), it))
+    }
+
+    /// Checks that a cluster member could start with these dynamic configs. With `is_new`, also
+    /// checks that brokers with them would trust each other.
+    pub(crate) fn check_dynamic(
+        &self,
+        cluster: &ClusterSettings,
+        dynamic: &Configs,
+        is_new: bool,
+    ) -> Result<(), SettingsError> {
+        let [_, (inter_broker, mechanism_key)] = cluster.outbound();
+        for channel in cluster.listeners.iter().map(|it| &it.channel) {
+            let config = self.scoped(channel, dynamic)?;
+            self.offers(channel, &config)?;
+            if channel == inter_broker {
+                self.login(channel, &config, mechanism_key)?;
+            }
+            let checked = match channel.protocol.has_tls() {
+                true if is_new && channel == inter_broker => tls::check_peers(&config),
+                true => tls::server(&config).map(drop),
+                false => Ok(()),
+            };
+            checked.map_err(|error| unusable(Some(channel), error))?;
+        }
+        Ok(())
     }
 
     /// Checks a listener's settings, without reading its stores.

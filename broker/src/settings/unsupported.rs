@@ -35,8 +35,8 @@ const UNLIMITED: &str = "2147483647";
 const DEFAULT_PRINCIPAL_BUILDER: &str =
     "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
 
-/// Keys or prefixes, and their rules. The first match applies, and each security namespace ends with a
-/// catch-all, so that a misspelled or newer key in it is rejected too.
+/// Keys or prefixes, and their rules. The first match applies, and each security namespace ends
+/// with a catch-all, so that a misspelled or newer key in it is rejected too.
 ///
 /// Source: `KafkaConfig.configDef` in Kafka 4.4.0.
 const RULES: &[(&str, Rule)] = &[

@@ -43,6 +43,7 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::AddOffsetsToTxn => &ADD_OFFSETS_TO_TXN,
         ApiKey::EndTxn => &END_TXN,
         ApiKey::DescribeAcls => &DESCRIBE_ACLS,
+        ApiKey::DescribeClientQuotas => &DESCRIBE_CLIENT_QUOTAS,
         ApiKey::SaslHandshake => &SASL_HANDSHAKE,
         ApiKey::SaslAuthenticate => &SASL_AUTHENTICATE,
         _ => return None,
@@ -295,3 +296,11 @@ const DESCRIBE_ACLS: Shape = Shape {
 const SASL_HANDSHAKE: Shape = Shape { flexible_from: i16::MAX, fields: &[always(Kind::Text)] };
 
 const SASL_AUTHENTICATE: Shape = Shape { flexible_from: 2, fields: &[always(Kind::Bytes)] };
+
+const DESCRIBE_CLIENT_QUOTAS: Shape = Shape {
+    flexible_from: 1,
+    fields: &[
+        always(Kind::Array(&Kind::Struct(&[always(Kind::Text), always(I8), always(Kind::Text)]))),
+        always(BOOL),
+    ],
+};

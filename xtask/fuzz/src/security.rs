@@ -12,7 +12,7 @@ use alluvium_metadata::{
 };
 
 /// The server compares only digests of the password, so the fuzzer cannot learn it.
-const MODULE: &str = "a.Module required username=app password=x user_app=qp6NwWbB4rZk0vUe2hTy;";
+const MODULE: &str = "a.Module required username=app password=x user_app=a-long-password-4096;";
 
 /// Gives the input to every parser of configs. For rules, the second line is the subject.
 pub fn config(data: &[u8]) {

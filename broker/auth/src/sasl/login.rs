@@ -72,6 +72,12 @@ impl Login {
         found.ok_or_else(|| ConfigError::new(key(mechanism), reason))
     }
 
+    /// Returns the user's name.
+    #[must_use]
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
     /// Returns the mechanism.
     #[must_use]
     pub const fn mechanism(&self) -> Mechanism {

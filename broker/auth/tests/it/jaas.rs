@@ -34,5 +34,7 @@ fn a_file_has_sections_of_modules() {
         "\u{feff}KafkaServer {\r\n a.A required x=\"1\";\r\n a.B optional;\r\n};\r\nClient {};";
     let sections = parse_file(text).unwrap();
     assert_eq!([sections["KafkaServer"].len(), sections["Client"].len()], [2, 0]);
+    let error = parse_file("A {\n a.A required\n x=1\n};").unwrap_err().to_string();
+    assert!(error.ends_with("in line 3"), "{error}");
     assert!(parse_file("A {}; A {};").is_err() && parse_file("A { a.A required;").is_err());
 }

@@ -171,3 +171,17 @@ fn protocols_and_suites_are_restricted_and_bad_settings_name_their_key() {
         assert_eq!(tls::server(&only(key, value)).unwrap_err().key, key);
     }
 }
+
+#[test]
+fn peers_with_one_config_must_trust_each_other() {
+    let (ca, mut params) = (ca("ca"), params("broker", &[]));
+    assert_eq!(
+        tls::check_peers(&node(&params, &ca, &ca).with(tls::CLIENT_AUTH, "required")),
+        Ok(())
+    );
+    let error = tls::check_peers(&node(&params, &ca, &self::ca("other"))).unwrap_err();
+    assert!(error.reason.contains("UnknownIssuer"), "{error}");
+    assert!(!tls::describe(&node(&params, &ca, &ca)).unwrap().is_expired);
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    assert!(tls::describe(&node(&params, &ca, &ca)).unwrap().is_expired);
+}

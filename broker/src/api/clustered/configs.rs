@@ -16,7 +16,7 @@ use crate::api::{decode, encode};
 use crate::cluster::{Cluster, Defaults, check_dynamic};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Reply};
-use crate::settings::is_security_key;
+use crate::settings::{Settings, SettingsError, is_security_key};
 use crate::state::BrokerState;
 
 /// Kafka's `ConfigType` ID for a key whose type the broker does not know.
@@ -92,7 +92,7 @@ impl Altered<'_> {
             return Ok(());
         }
         if kind == Resource::Broker {
-            self.check_stores(state, image).map_err(|error| invalid(format!("{error:#}")))?;
+            self.check_security(state, image).map_err(|error| invalid(error.to_string()))?;
         }
         let named =
             self.changes.iter().find(|it| it.0 == min_isr::KEY).map(|it| Change::Named(it.1));
@@ -100,8 +100,12 @@ impl Altered<'_> {
         change.map_or(Ok(()), |change| min_isr::check(image, (kind, self.name), change))
     }
 
-    /// Fails if this broker's listeners could not load their TLS stores after the change.
-    fn check_stores(&self, state: &BrokerState, image: &MetadataImage) -> anyhow::Result<()> {
+    /// Fails if this broker could not use its security settings after the change.
+    fn check_security(
+        &self,
+        state: &BrokerState,
+        image: &MetadataImage,
+    ) -> Result<(), SettingsError> {
         let id = state.identity.node_id;
         if self.name != id.to_string() || !self.changes.iter().any(|it| is_security_key(it.0)) {
             return Ok(());
@@ -113,7 +117,10 @@ impl Altered<'_> {
             own.extend(value.map(|value| (key.to_owned(), value.to_owned())));
         }
         let dynamic = image.cluster_configs().clone().into_iter().chain(own).collect();
-        block_in_place(|| state.listeners.iter().try_for_each(|it| it.check(&dynamic)))
+        let Settings { security, cluster, .. } = &state.settings;
+        block_in_place(|| {
+            cluster.iter().try_for_each(|it| security.check_dynamic(it, &dynamic, true))
+        })
     }
 }
 

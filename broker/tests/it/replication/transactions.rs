@@ -2,7 +2,9 @@
 
 use std::io::Write;
 
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
@@ -163,16 +165,20 @@ fn coordinator_apis_are_advertised_and_redirect_the_producer() {
     let mut client = cluster.broker.client();
     let apis = client.call(0, &ApiVersionsRequest::default()).api_keys;
     assert!((24..=28).all(|key| apis.iter().any(|api| api.api_key == key)));
-    let topic = AddPartitionsToTxnTopic::default().with_partitions(vec![0]);
+    let topic = AddPartitionsToTxnTopic::default().with_name(name("t")).with_partitions(vec![0]);
+    let transaction = AddPartitionsToTxnTransaction::default().with_topics(vec![topic.clone()]);
+    let batched = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
     let add = AddPartitionsToTxnRequest::default().with_v3_and_below_topics(vec![topic]);
     let topic = TxnOffsetCommitRequestTopic::default()
+        .with_name(name("t"))
         .with_partitions(vec![TxnOffsetCommitRequestPartition::default()]);
     let commit = TxnOffsetCommitRequest::default().with_topics(vec![topic]);
     for version in 0..=5 {
         let added = client.call(version.min(3), &add).results_by_topic_v3_and_below;
+        let verified = client.call(version.max(4), &batched).results_by_transaction;
         let codes = [
             added[0].results_by_partition[0].partition_error_code,
-            client.call(version.max(4), &AddPartitionsToTxnRequest::default()).error_code,
+            verified[0].topic_results[0].results_by_partition[0].partition_error_code,
             client.call(version.min(4), &AddOffsetsToTxnRequest::default()).error_code,
             client.call(version, &EndTxnRequest::default()).error_code,
             client.call(version, &commit).topics[0].partitions[0].error_code,

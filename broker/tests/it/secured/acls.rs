@@ -4,16 +4,17 @@
 use alluvium_auth::sasl::Mechanism;
 use alluvium_metadata::{Acl, Message, Operation, ResourceType, Struct, schemas};
 use alluvium_record_format::Uuid;
+use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
-    MetadataRequest, OffsetFetchRequest,
+    DeleteGroupsRequest, DescribeClientQuotasRequest, DescribeGroupsRequest,
+    FindCoordinatorRequest, ListGroupsRequest, MetadataRequest, OffsetFetchRequest,
 };
 use tempfile::{TempDir, tempdir};
 use testkit::eventually;
 
 use super::{connect, listener, login, refs};
-use crate::client::{TestBroker, batch, fetch, name};
+use crate::client::{TestBroker, alter_config, batch, fetch, name};
 use crate::cluster::{refusal, settings};
 use crate::controller::Quorum;
 use crate::groups::{commit, commit_request, group};
@@ -134,4 +135,47 @@ fn another_brokers_listener_matters_only_if_this_broker_has_it_too() {
     register("KERBEROS");
     let shared = "listener.name.kerberos.gssapi.sasl.login.class=a.Login";
     assert!(TestBroker::with_settings(settings(&quorum, 1, disk.path(), &[shared])).stop());
+}
+
+#[test]
+fn an_unusable_dynamic_security_config_is_rejected_or_named_at_startup() {
+    const KEY: &str = "listener.name.client.plain.sasl.jaas.config";
+    let (broker, quorum, disk) = start();
+    let mut request = alter_config("1", KEY, 0, Some("s3cret"));
+    request.resources[0].resource_type = 4;
+    assert_eq!(connect(&broker, "admin").call(1, &request).responses[0].error_code, 40);
+    assert!(broker.stop());
+    quorum.commit([Message::broker_config(Some(1), KEY, Some("s3cret"))]);
+    let extra = listener("SASL_PLAINTEXT", &AUTHORIZER);
+    let reason = refusal(settings(&quorum, 1, disk.path(), &refs(&extra)));
+    assert!(
+        reason.contains(KEY) && reason.contains("--delete-config") && !reason.contains("s3cret"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn client_quotas_are_described_by_filter() {
+    let (broker, quorum, _disk) = start();
+    quorum.commit([Some("app"), None].map(|name| {
+        let entity = Struct::new().with("EntityType", "user").with("EntityName", name);
+        Message::new(&schemas::CLIENT_QUOTA_RECORD)
+            .with("Entity", vec![entity])
+            .with("Key", "producer_byte_rate")
+            .with("Value", 5.0)
+    }));
+    let describe = |user, match_type, name: Option<&'static str>| {
+        let part =
+            ComponentData::default().with_entity_type("user".into()).with_match_type(match_type);
+        let request = DescribeClientQuotasRequest::default()
+            .with_components(vec![part.with_match(name.map(Into::into))]);
+        let response = connect(&broker, user).call(1, &request);
+        (response.error_code, response.entries.unwrap_or_default().len())
+    };
+    eventually(|| describe("admin", 2, None) == (0, 2));
+    assert_eq!(
+        [Some("app"), Some("other"), None].map(|it| describe("admin", 0, it)),
+        [(0, 1), (0, 0), (42, 0)]
+    );
+    assert_eq!([describe("admin", 1, None), describe("app", 2, None)], [(0, 1), (31, 0)]);
 }

@@ -183,6 +183,10 @@ pub(super) const METADATA_CASES: &[Case] = &[
             it.pick(&[(4, &*broker), (4, ""), (8, &broker), (16, "metrics"), (32, it.groups[0])]);
         json!({"resources": [{"resourceType": kind, "resourceName": name}]})
     }),
+    ("DescribeClientQuotas", Scope::ALL, |it| {
+        let kind = it.pick(&["user", "client-id"]);
+        json!({"components": [{"entityType": kind, "matchType": 2, "match": null}], "strict": false})
+    }),
     ("ListConfigResources", Scope::ALL, |_| json!({"resourceTypes": [2]})),
     (
         "DescribeLogDirs",
