@@ -4,7 +4,7 @@ use alluvium_log_manager::{BrokerConfig, CleanupPolicy, ConfigError, LogConfig, 
 use alluvium_metadata::{Configs, MetadataImage};
 
 use super::support::topic_refusal;
-use crate::settings::{Settings, with_broker_defaults};
+use crate::settings::{Settings, is_security_key, with_broker_defaults};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -63,9 +63,11 @@ impl Defaults {
     }
 }
 
-/// Returns the cluster-wide dynamic configs, overridden by this broker's.
+/// Returns the cluster-wide dynamic configs, overridden by this broker's. As in Kafka, cluster-wide
+/// security configs are ignored.
 pub(crate) fn dynamic(image: &MetadataImage, node_id: i32) -> Configs {
     let mut configs = image.cluster_configs().clone();
+    configs.retain(|key, _| !is_security_key(key));
     configs.extend(image.broker_configs(node_id).clone());
     configs
 }

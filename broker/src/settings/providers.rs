@@ -1,13 +1,13 @@
 //! Resolves the references to secrets in files that Kafka's config providers define.
 
-use std::path::Path;
+use std::path::{Component, Path};
 
 use alluvium_auth::{ConfigError, tls};
 use alluvium_log_manager::ServerProperties;
 use alluvium_recovery::Properties;
 
-use super::SettingsError;
 use super::security::unusable;
+use super::{SettingsError, list};
 
 /// Replaces each `${PROVIDER:PATH:NAME}` in the value of `key`.
 ///
@@ -22,12 +22,9 @@ pub(super) fn resolve(
         && let Some((reference, after)) = rest.split_once('}')
     {
         resolved += before;
-        let class = |provider: &str| {
-            config.get(&format!("config.providers.{}.class", provider.to_ascii_lowercase()))
-        };
         match reference.split_once(':') {
             Some((provider, rest)) => {
-                let value = read(class(provider).unwrap_or_default(), key, rest);
+                let value = read(config, &provider.to_ascii_lowercase(), key, rest);
                 resolved += &value.map_err(|error| unusable(None, error))?;
             }
             None => resolved.extend(["${", reference, "}"]),
@@ -37,13 +34,27 @@ pub(super) fn resolve(
     Ok(resolved + text)
 }
 
-fn read(class: &str, key: &str, reference: &str) -> Result<String, ConfigError> {
+fn read(
+    config: &ServerProperties,
+    provider: &str,
+    key: &str,
+    reference: &str,
+) -> Result<String, ConfigError> {
     let error = |reason: String| ConfigError::new(key, reason);
+    let class = config.get(&format!("config.providers.{provider}.class")).unwrap_or_default();
+    let allowed_key = format!("config.providers.{provider}.param.allowed.paths");
+    let check = |path: &str| {
+        if is_allowed(config.get(&allowed_key).unwrap_or_default(), Path::new(path)) {
+            return Ok(());
+        }
+        Err(error(format!("{path} is outside `{allowed_key}`, or contains `..`")))
+    };
     match (
         class.strip_prefix("org.apache.kafka.common.config.provider."),
         reference.split_once(':'),
     ) {
         (Some("FileConfigProvider"), Some((path, name))) => {
+            check(path)?;
             let file = Properties::read(Path::new(path));
             // A parse error could quote the file.
             let file =
@@ -52,8 +63,10 @@ fn read(class: &str, key: &str, reference: &str) -> Result<String, ConfigError> 
             value.ok_or_else(|| error(format!("{path} has no key `{name}`")))
         }
         (Some("DirectoryConfigProvider"), Some((dir, name))) => {
-            let bytes = tls::read_file(key, &format!("{dir}/{name}"))?;
-            String::from_utf8(bytes).map_err(|_other| error(format!("{dir}/{name} is not UTF-8")))
+            let path = format!("{dir}/{name}");
+            check(&path)?;
+            let bytes = tls::read_file(key, &path)?;
+            String::from_utf8(bytes).map_err(|_other| error(format!("{path} is not UTF-8")))
         }
         _ => Err(error(
             "a `${...}` reference names an unset variable, or a provider other than Kafka's file, \
@@ -61,4 +74,10 @@ fn read(class: &str, key: &str, reference: &str) -> Result<String, ConfigError> 
                 .to_owned(),
         )),
     }
+}
+
+/// Returns whether a provider may read `path`. An empty list allows every path.
+fn is_allowed(allowed: &str, path: &Path) -> bool {
+    let has_parent_step = path.components().any(|it| it == Component::ParentDir);
+    allowed.is_empty() || (!has_parent_step && list(allowed).any(|it| path.starts_with(it)))
 }

@@ -103,6 +103,16 @@ impl SecuritySettings {
             .iter()
             .filter(|it| is_security_key(it.0))
             .map(|(key, value)| (&**key, value.trim()));
+        // Errors quote the other values, so a remote client could read a secret through one.
+        let is_secret = |key: &str| {
+            [".password", ".jaas.config", tls::KEY, tls::CHAIN, ".certificates"]
+                .iter()
+                .any(|it| key.ends_with(it))
+        };
+        if let Some((key, _)) = dynamic.clone().find(|it| it.1.contains("${") && !is_secret(it.0)) {
+            let reason = "dynamically, only passwords, PEM text and JAAS configs can use `${...}`";
+            return Err(unusable(None, ConfigError::new(key, reason)));
+        }
         let prefix = format!("listener.name.{}.", channel.name.to_ascii_lowercase());
         let (mut shared, mut own) = (Vec::new(), Vec::new());
         for (key, value) in self.config.iter().chain(dynamic).filter(|it| is_security_key(it.0)) {

@@ -167,11 +167,17 @@ fn users_come_from_a_jaas_file_or_a_config_provider() {
         &refs(&standalone("SASL_PLAINTEXT", &[&provided])),
         "config.providers",
     );
+    let allow = |path| format!("config.providers.vault.param.allowed.paths={}", disk.path(path));
+    for value in [provided.clone(), provided.replace("/secrets", "/secret/../secrets")] {
+        let settings = standalone("SASL_PLAINTEXT", &[&value, provider, &allow("secret")]);
+        disk.assert_refused("d", &refs(&settings), "allowed.paths");
+    }
     for extra in [
-        [&*format!("{key}="), &format!("--jaas-config={}", disk.path("jaas"))],
-        [&provided, provider],
+        &[&*format!("{key}="), &format!("--jaas-config={}", disk.path("jaas"))][..],
+        &[&provided, provider],
+        &[&provided, provider, &allow("secrets")],
     ] {
-        let broker = disk.start("d", &refs(&standalone("SASL_PLAINTEXT", &extra)));
+        let broker = disk.start("d", &refs(&standalone("SASL_PLAINTEXT", extra)));
         assert_eq!(connect(&broker, "app").metadata("t").error_code, 0);
         assert!(broker.stop());
     }

@@ -16,7 +16,7 @@ use crate::api::{decode, encode};
 use crate::cluster::{Cluster, Defaults, check_dynamic};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Reply};
-use crate::settings::{Settings, SettingsError, is_security_key};
+use crate::settings::{Settings, is_security_key};
 use crate::state::BrokerState;
 
 /// Kafka's `ConfigType` ID for a key whose type the broker does not know.
@@ -92,7 +92,7 @@ impl Altered<'_> {
             return Ok(());
         }
         if kind == Resource::Broker {
-            self.check_security(state, image).map_err(|error| invalid(error.to_string()))?;
+            self.check_security(state, image).map_err(invalid)?;
         }
         let named =
             self.changes.iter().find(|it| it.0 == min_isr::KEY).map(|it| Change::Named(it.1));
@@ -101,13 +101,15 @@ impl Altered<'_> {
     }
 
     /// Fails if this broker could not use its security settings after the change.
-    fn check_security(
-        &self,
-        state: &BrokerState,
-        image: &MetadataImage,
-    ) -> Result<(), SettingsError> {
+    fn check_security(&self, state: &BrokerState, image: &MetadataImage) -> Result<(), String> {
         let id = state.identity.node_id;
-        if self.name != id.to_string() || !self.changes.iter().any(|it| is_security_key(it.0)) {
+        let mut changed = self.changes.iter().filter(|it| is_security_key(it.0));
+        if self.name.is_empty() {
+            return changed.find(|it| it.1.is_some()).map_or(Ok(()), |(key, _)| {
+                Err(format!("`{key}` cannot be a cluster-wide default; specify a broker ID"))
+            });
+        }
+        if self.name != id.to_string() || changed.next().is_none() {
             return Ok(());
         }
         let mut own =
@@ -116,11 +118,9 @@ impl Altered<'_> {
             own.remove(key);
             own.extend(value.map(|value| (key.to_owned(), value.to_owned())));
         }
-        let dynamic = image.cluster_configs().clone().into_iter().chain(own).collect();
         let Settings { security, cluster, .. } = &state.settings;
-        block_in_place(|| {
-            cluster.iter().try_for_each(|it| security.check_dynamic(it, &dynamic, true))
-        })
+        let check = |it| security.check_dynamic(it, &own, true);
+        block_in_place(|| cluster.iter().try_for_each(check)).map_err(|error| error.to_string())
     }
 }
 

@@ -155,6 +155,40 @@ fn an_unusable_dynamic_security_config_is_rejected_or_named_at_startup() {
 }
 
 #[test]
+fn a_cluster_wide_security_config_is_rejected_or_ignored() {
+    const KEY: &str = "listener.name.client.sasl.enabled.mechanisms";
+    let (broker, quorum, disk) = start();
+    let mut request = alter_config("", KEY, 0, Some("GSSAPI"));
+    request.resources[0].resource_type = 4;
+    let response = connect(&broker, "admin").call(1, &request).responses.remove(0);
+    assert!(response.error_message.unwrap().contains("specify a broker ID"));
+    assert!(broker.stop());
+    quorum.commit([Message::broker_config(None, KEY, Some("GSSAPI"))]);
+    let extra = listener("SASL_PLAINTEXT", &AUTHORIZER);
+    let broker = TestBroker::with_settings(settings(&quorum, 1, disk.path(), &refs(&extra)));
+    assert_eq!(connect(&broker, "app").metadata("t").error_code, 29);
+}
+
+#[test]
+fn a_dynamic_config_cannot_reveal_a_provided_secret() {
+    let (quorum, disk, dir) = (Quorum::start(), tempdir().unwrap(), tempdir().unwrap());
+    std::fs::write(dir.path().join("app"), "s3cret").unwrap();
+    let provider = "config.providers.dir.class=\
+                    org.apache.kafka.common.config.provider.DirectoryConfigProvider";
+    let extra = listener("SASL_PLAINTEXT", &[provider]);
+    let broker = TestBroker::with_settings(settings(&quorum, 1, disk.path(), &refs(&extra)));
+    let value = format!("${{dir:{}:app}}", dir.path().display());
+    for key in ["sasl.enabled.mechanisms", "plain.sasl.jaas.config"] {
+        let mut request =
+            alter_config("1", &format!("listener.name.client.{key}"), 0, Some(&value));
+        request.resources[0].resource_type = 4;
+        let response = connect(&broker, "admin").call(1, &request).responses.remove(0);
+        let reason = response.error_message.unwrap();
+        assert!(reason.contains(key) && !reason.contains("s3cret"), "{reason}");
+    }
+}
+
+#[test]
 fn client_quotas_are_described_by_filter() {
     let (broker, quorum, _disk) = start();
     quorum.commit([Some("app"), None].map(|name| {
