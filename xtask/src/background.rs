@@ -1,4 +1,4 @@
-//! Runs tasks at low priority, on the CPU time that other CI stages leave idle.
+//! Runs compile-only tasks at low priority, on the CPU time that other CI stages leave idle.
 
 use std::io::{self, Write};
 use std::process::Output;

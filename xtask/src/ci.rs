@@ -46,17 +46,16 @@ const COMPILE_ONLY: [Stage; 5] = [
     ("macos", "macos"),
 ];
 
-/// The fault stages without a time budget. They run in the background of [`FAULTS`].
-const COUNTED_FAULTS: [Stage; 2] = [("shortages", "shortages"), ("mutants", "crash --mutants")];
-
-/// The fault stages with a time budget. Only background stages share the CPU with them.
-const FAULTS: [Stage; 9] = [
+/// The stages that inject faults. They have time budgets, so they do not share the CPU.
+const FAULTS: [Stage; 11] = [
     ("faults", "cluster --faults 5"),
     ("faults", "cluster --faults 3 --native"),
     ("kill", "kill --budget 15"),
+    ("shortages", "shortages"),
     ("power-cut", "power-cut"),
     ("crash", "crash --budget 30 --kafka 80"),
     ("crash", "crash --store --budget 25"),
+    ("mutants", "crash --mutants"),
     ("inject", "inject --budget 30 --seed 1"),
     // This seed selects standalone logs.
     ("inject", "inject --budget 30 --seed 2"),
@@ -69,7 +68,8 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     fs::create_dir_all(workspace::scratch())?;
     fs::write(xtask::errors_file(), "")?;
     style_stages(&mut stages, flags.full);
-    let compile_only = start_all(if flags.full { &COMPILE_ONLY } else { &[] })?;
+    let compile_only = COMPILE_ONLY.iter().filter(|it| flags.full && missing(it.0).is_none());
+    let background = Background::start(compile_only.clone().map(|it| it.1).collect())?;
     if !flags.quick {
         let mut test = workspace::cargo();
         test.args(["test", "--workspace", "--all-features", "--no-fail-fast", "--quiet"]);
@@ -80,12 +80,12 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     }
     if flags.full {
         run_all(&mut stages, &SLOW);
-        finish_all(&mut stages, &COMPILE_ONLY, &compile_only);
-        let counted = start_all(&COUNTED_FAULTS)?;
+        for (name, task) in compile_only {
+            stages.run(name, &format!("cargo xtask {task}"), || background.finish_next());
+        }
         run_all(&mut stages, &FAULTS);
-        finish_all(&mut stages, &COUNTED_FAULTS, &counted);
     } else {
-        for (name, task) in SLOW.iter().chain(&COMPILE_ONLY).chain(&FAULTS).chain(&COUNTED_FAULTS) {
+        for (name, task) in SLOW.iter().chain(&COMPILE_ONLY).chain(&FAULTS) {
             stages.skip(name, &format!("needs --full, or: cargo xtask {task}"));
         }
     }
@@ -110,19 +110,6 @@ fn run_all(stages: &mut Stages, list: &[Stage]) {
         match missing(name) {
             Some(reason) => stages.skip(name, &reason),
             None => stages.run(name, &format!("cargo xtask {task}"), || run_task(task)),
-        }
-    }
-}
-
-fn start_all(list: &[Stage]) -> Result<Background> {
-    Background::start(list.iter().filter(|it| missing(it.0).is_none()).map(|it| it.1).collect())
-}
-
-fn finish_all(stages: &mut Stages, list: &[Stage], background: &Background) {
-    for (name, task) in list {
-        match missing(name) {
-            Some(reason) => stages.skip(name, &reason),
-            None => stages.run(name, &format!("cargo xtask {task}"), || background.finish_next()),
         }
     }
 }
