@@ -77,7 +77,7 @@ impl Mechanism {
 #[non_exhaustive]
 pub struct Failed;
 
-/// Finds the keys of a user, who is `None` if unknown.
+/// Returns a user's keys, or `None` for an unknown user.
 pub type ScramLookup = Arc<dyn Fn(&str) -> Option<ScramKeys> + Send + Sync>;
 
 /// The server side of one exchange.
