@@ -6,7 +6,7 @@ use std::ops::Range;
 use alluvium_record_format::{BatchSettings, EndTxnMarker, Offset, TxnOutcome};
 
 use crate::encode::encode;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, Result};
 use crate::log::{Condition, Log};
 use crate::producers::{Producer, marker_batch};
 use crate::record::Record;
@@ -96,9 +96,9 @@ impl Transaction {
         self.has_failed = true;
         encode(&self.log.raw().config(), settings.transactional(true), records, |batch, count| {
             let written = write(&self.log, batch);
-            let is_refused =
-                |it: &Error| matches!(it.kind(), ErrorKind::Conflict | ErrorKind::Full);
-            self.needs_marker |= count > 0 && !written.as_ref().is_err_and(is_refused);
+            // A marker without records would move the end offset after the failure is reported.
+            let is_unwritten = |it: &Error| !it.must_reopen() && !self.may_be_open();
+            self.needs_marker |= count > 0 && !written.as_ref().is_err_and(is_unwritten);
             let offsets = written?;
             if count > 0 {
                 self.last_offset = offsets.end - 1;
@@ -107,6 +107,13 @@ impl Transaction {
             self.has_failed = false;
             Ok(offsets.start)
         })
+    }
+
+    /// Returns `false` if the log is known to have no record of this transaction.
+    fn may_be_open(&self) -> bool {
+        let Ok(producers) = self.log.raw.active_producers() else { return true };
+        let own = producers.iter().find(|it| it.producer_id == self.producer.id);
+        own.is_some_and(|it| it.current_txn_first_offset.is_some())
     }
 
     /// Returns the entry of the state log that commits the transaction, if it has records.

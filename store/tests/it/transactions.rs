@@ -71,3 +71,20 @@ fn the_next_write_aborts_a_transaction_whose_marker_failed() {
     retry.commit().unwrap();
     assert_eq!(values(&log), ["a"]);
 }
+
+#[test]
+fn a_transaction_whose_first_append_failed_never_writes_a_marker() {
+    let (_dir, store, log) = open();
+    let (config, mut transaction) = (log.raw().config(), log.transaction());
+    // Every write fails once the record is encoded, as on a full disk.
+    let fail_writes = || {
+        log.raw().set_config(config.to_builder().max_message_bytes(1).build().unwrap());
+        Record::unkeyed("x")
+    };
+    transaction.append(std::iter::once_with(fail_writes)).unwrap_err();
+    drop(transaction);
+    log.raw().set_config(config);
+    assert_eq!(log.append_at(log.end_offset(), [Record::unkeyed("a")]).unwrap(), 0);
+    store.run_maintenance().unwrap();
+    assert_eq!(log.end_offset(), 1);
+}
