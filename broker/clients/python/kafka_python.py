@@ -5,7 +5,8 @@ import time
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import NewPartitions, NewTopic
-from kafka.errors import MessageSizeTooLargeError, OffsetOutOfRangeError, TopicAlreadyExistsError
+from kafka.errors import (KafkaConnectionError, MessageSizeTooLargeError, NodeNotReadyError,
+                          OffsetOutOfRangeError, TopicAlreadyExistsError)
 
 from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, stdin_is_open
 
@@ -123,7 +124,12 @@ def member(bootstrap: str, group: str, topic: str) -> None:
                            auto_commit_interval_ms=500)
     client.subscribe([topic])
     while stdin_is_open():
-        for messages in client.poll(1000).values():
+        try:
+            polled = client.poll(1000)
+        except (KafkaConnectionError, NodeNotReadyError):
+            # While no broker is up, the coordinator lookup raises the metadata refresh's error.
+            continue
+        for messages in polled.values():
             for message in messages:
                 print(message.partition, message.value.decode(), flush=True)
     client.close()
