@@ -7,20 +7,21 @@ use tracing::warn;
 
 use crate::path::CopyReason;
 
-/// The minimum interval between warnings with the same kind of reason.
+/// The minimum interval between warnings about a rejected `sendfile`.
 const INTERVAL: Duration = Duration::from_mins(1);
 
 static WARNED: LazyLock<[Mutex<RateLimit>; 2]> = LazyLock::new(Default::default);
 
 /// Logs that a socket or file fell back to copying, subject to the rate limit.
 pub(crate) fn zero_copy_lost(reason: CopyReason) {
-    let kind = match reason {
+    let (kind, interval) = match reason {
         CopyReason::Asked | CopyReason::Unsupported => return,
-        CopyReason::Wrapped => 0,
-        CopyReason::Refused(_) => 1,
+        // Every connection of a userspace TLS listener is wrapped, so one warning is enough.
+        CopyReason::Wrapped => (0, Duration::MAX),
+        CopyReason::Refused(_) => (1, INTERVAL),
     };
     let now = Instant::now();
-    let due = WARNED[kind].lock().unwrap_or_else(PoisonError::into_inner).due(now);
+    let due = WARNED[kind].lock().unwrap_or_else(PoisonError::into_inner).due(now, interval);
     if let Some(suppressed) = due {
         warn!(%reason, unsaid = suppressed, "zero-copy is unavailable; falling back to copying");
     }
@@ -35,8 +36,8 @@ struct RateLimit {
 
 impl RateLimit {
     /// Returns the number of suppressed warnings if the next one is due.
-    fn due(&mut self, now: Instant) -> Option<u64> {
-        let recent = self.last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL);
+    fn due(&mut self, now: Instant, interval: Duration) -> Option<u64> {
+        let recent = self.last.is_some_and(|last| now.saturating_duration_since(last) < interval);
         if recent {
             self.suppressed += 1;
             return None;
@@ -54,10 +55,10 @@ mod tests {
     fn a_warning_is_logged_once_a_minute_and_counts_what_it_suppressed() {
         let start = Instant::now();
         let mut limit = RateLimit::default();
-        assert_eq!(limit.due(start), Some(0));
-        assert_eq!(limit.due(start + Duration::from_secs(1)), None);
-        assert_eq!(limit.due(start + Duration::from_secs(59)), None);
-        assert_eq!(limit.due(start + Duration::from_mins(1)), Some(2));
-        assert_eq!(limit.due(start + Duration::from_secs(61)), None);
+        assert_eq!(limit.due(start, INTERVAL), Some(0));
+        assert_eq!(limit.due(start + Duration::from_secs(1), INTERVAL), None);
+        assert_eq!(limit.due(start + Duration::from_secs(59), INTERVAL), None);
+        assert_eq!(limit.due(start + Duration::from_mins(1), INTERVAL), Some(2));
+        assert_eq!(limit.due(start + Duration::from_secs(61), INTERVAL), None);
     }
 }
