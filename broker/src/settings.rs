@@ -391,8 +391,8 @@ fn static_config(args: &Args) -> Result<ServerProperties, SettingsError> {
     }
     let data = args.data.as_deref().map(Path::to_string_lossy);
     pairs.extend(data.as_deref().map(|dir| ("log.dirs", dir)));
-    let config: ServerProperties =
-        pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect();
+    let pairs = pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
+    let config = providers::resolve_static(&pairs.collect());
     match config.get("log.dirs").or_else(|| config.get("log.dir")) {
         None => Err(SettingsError::value("--data", "missing", "a log directory")),
         Some(dirs) if data.is_none() && dirs.contains("${") => {

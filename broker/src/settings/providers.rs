@@ -1,4 +1,4 @@
-//! Resolves the references to secrets in files that Kafka's config providers define.
+//! Resolves the references to files that Kafka's config providers define.
 
 use std::path::{Component, Path};
 
@@ -6,8 +6,24 @@ use alluvium_auth::{ConfigError, tls};
 use alluvium_log_manager::ServerProperties;
 use alluvium_recovery::Properties;
 
-use super::security::unusable;
+use super::security::{is_security_key, unusable};
 use super::{SettingsError, list};
+
+/// Resolves every config except the TLS and SASL ones, which each reload resolves again.
+///
+/// An unresolved value stays as written, because the broker may not use its key.
+pub(super) fn resolve_static(config: &ServerProperties) -> ServerProperties {
+    let resolved = |key, text: &str| {
+        if is_security_key(key) {
+            return text.to_owned();
+        }
+        resolve(config, key, text).unwrap_or_else(|error| {
+            tracing::warn!("keeping a config value as written: {error}");
+            text.to_owned()
+        })
+    };
+    config.iter().map(|(key, text)| (key, resolved(key, text))).collect()
+}
 
 /// Replaces each `${PROVIDER:PATH:NAME}` in the value of `key`.
 ///
@@ -15,23 +31,13 @@ use super::{SettingsError, list};
 pub(super) fn resolve(
     config: &ServerProperties,
     key: &str,
-    mut text: &str,
+    text: &str,
 ) -> Result<String, SettingsError> {
-    let mut resolved = String::new();
-    while let Some((before, rest)) = text.split_once("${")
-        && let Some((reference, after)) = rest.split_once('}')
-    {
-        resolved += before;
-        match reference.split_once(':') {
-            Some((provider, rest)) => {
-                let value = read(config, &provider.to_ascii_lowercase(), key, rest);
-                resolved += &value.map_err(|error| unusable(None, error))?;
-            }
-            None => resolved.extend(["${", reference, "}"]),
-        }
-        text = after;
-    }
-    Ok(resolved + text)
+    let mut errors = Vec::new();
+    let resolved = ServerProperties::substitute(text, |provider, rest| {
+        read(config, &provider.to_ascii_lowercase(), key, rest).map_err(|it| errors.push(it)).ok()
+    });
+    errors.into_iter().next().map_or(Ok(resolved), |error| Err(unusable(None, error)))
 }
 
 fn read(

@@ -85,3 +85,23 @@ fn a_bad_value_names_its_key() {
         assert!(refused.contains(key), "{pair}: {refused}");
     }
 }
+
+#[test]
+fn any_value_can_come_from_a_config_provider() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("rack"), "zone-b\n").unwrap();
+    std::fs::write(dir.path().join("node"), "id=7\nhost=broker7\n").unwrap();
+    let (dir, package) = (dir.path().display(), "org.apache.kafka.common.config.provider");
+    let settings = read(&[
+        &format!("config.providers.file.class={package}.FileConfigProvider"),
+        &format!("config.providers.dir.class={package}.DirectoryConfigProvider"),
+        &format!("broker.rack=${{dir:{dir}:rack}}"),
+        &format!("node.id=${{file:{dir}/node:id}}"),
+        &format!("advertised.listeners=PLAINTEXT://${{file:{dir}/node:host}}:9092"),
+        "plugin.license=${vault:license}",
+    ])
+    .unwrap();
+    assert_eq!(settings.static_config().get("broker.rack"), Some("zone-b"));
+    assert_eq!(settings.static_config().get("plugin.license"), Some("${vault:license}"));
+    assert_eq!((settings.node_id, settings.advertise), (Some(7), Some(("broker7".into(), 9092))));
+}

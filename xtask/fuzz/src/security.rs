@@ -7,6 +7,7 @@ use alluvium_auth::jaas;
 use alluvium_auth::principal::{self, Mapper};
 use alluvium_auth::sasl::{ClientExchange, Login, Mechanism, Progress, ServerExchange, Users};
 use alluvium_auth::stores::{Passwords, Store};
+use alluvium_log_manager::ServerProperties;
 use alluvium_metadata::{
     Acl, Authorizer, ImageBuilder, Message, Operation, Requester, ResourceType, schemas,
 };
@@ -30,6 +31,14 @@ pub fn config(data: &[u8]) {
         drop(Store::parse(data, Passwords { store: None, key: Some("key-pass") }, true));
     }
     host(rules);
+    references(&text);
+}
+
+/// Checks that the scan for `${...}` references loses no text.
+fn references(text: &str) {
+    assert_eq!(ServerProperties::substitute(text, |_, _| None), text);
+    let rewrite = |provider: &str, rest: &str| Some(format!("${{{provider}:{rest}}}"));
+    assert_eq!(ServerProperties::substitute(text, rewrite), text);
 }
 
 fn host(host: &str) {

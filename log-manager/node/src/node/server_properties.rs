@@ -55,6 +55,35 @@ impl ServerProperties {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
+    /// Replaces each `${PROVIDER:REST}` in `text` with the result of `resolve(PROVIDER, REST)`.
+    ///
+    /// For `None`, the reference stays as written. Replacements are not scanned again.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_node::ServerProperties;
+    ///
+    /// let upper = |provider: &str, rest: &str| (provider == "upper").then(|| rest.to_uppercase());
+    /// assert_eq!(ServerProperties::substitute("${upper:a} ${b:c} ${d}", upper), "A ${b:c} ${d}");
+    /// ```
+    pub fn substitute(
+        mut text: &str,
+        mut resolve: impl FnMut(&str, &str) -> Option<String>,
+    ) -> String {
+        let mut result = String::new();
+        while let Some((before, rest)) = text.split_once("${")
+            && let Some((reference, after)) = rest.split_once('}')
+        {
+            match reference.split_once(':').and_then(|(provider, rest)| resolve(provider, rest)) {
+                Some(value) => result.extend([before, &value]),
+                None => result.extend([before, "${", reference, "}"]),
+            }
+            text = after;
+        }
+        result + text
+    }
+
     fn listed_dirs(&self) -> impl Iterator<Item = &str> {
         let list = self.get("log.dirs").or_else(|| self.get("log.dir")).unwrap_or_default();
         list.split(',').map(str::trim).filter(|dir| !dir.is_empty())
@@ -82,20 +111,7 @@ impl ServerProperties {
         candidates.find(|path| !dir.is_empty() && path.is_dir())
     }
 
-    fn expand(&self, mut text: &str) -> String {
-        let mut expanded = String::new();
-        while let Some((before, rest)) = text.split_once("${")
-            && let Some((reference, after)) = rest.split_once('}')
-        {
-            expanded.push_str(before);
-            expanded += &self.variable(reference).unwrap_or_else(|| format!("${{{reference}}}"));
-            text = after;
-        }
-        expanded + text
-    }
-
-    fn variable(&self, reference: &str) -> Option<String> {
-        let (provider, name) = reference.split_once(':')?;
+    fn variable(&self, provider: &str, name: &str) -> Option<String> {
         let class = self.get(&format!("config.providers.{provider}.class"));
         let is_env = class.map_or(provider == "env", |it| it.ends_with(".EnvVarConfigProvider"));
         std::env::var(name.trim_start_matches(':')).ok().filter(|_| is_env)
@@ -107,7 +123,8 @@ impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for ServerProperties {
         let trim =
             |(key, value): (K, V)| (key.as_ref().trim().into(), value.as_ref().trim().into());
         let raw = Self { path: None, values: pairs.into_iter().map(trim).collect() };
-        let values = raw.iter().map(|(key, value)| (key.to_owned(), raw.expand(value))).collect();
+        let expand = |text| Self::substitute(text, |provider, name| raw.variable(provider, name));
+        let values = raw.iter().map(|(key, value)| (key.to_owned(), expand(value))).collect();
         Self { path: None, values }
     }
 }
