@@ -59,13 +59,16 @@ impl Cluster {
             .with_replication_factor(new.replication_factor)
             .with_configs(configs.collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-        let response = match client {
-            Some(client) => self.forwarder.call_as(&client, 7, &request).await?,
+        let response = match &client {
+            Some(client) => self.forwarder.call_as(client, 7, &request).await?,
             None => self.forwarder.call(7, &request).await?,
         };
         for topic in response.topics {
             match ResponseError::try_from_code(topic.error_code) {
                 None | Some(ResponseError::TopicAlreadyExists) => {}
+                Some(ResponseError::TopicAuthorizationFailed) if client.is_none() => {
+                    bail!("this broker's principal lacks `Create` on the cluster")
+                }
                 Some(error) => bail!("{error:?}: {}", topic.error_message.unwrap_or_default()),
             }
         }
@@ -85,9 +88,15 @@ impl Cluster {
             .coordinators
             .iter()
             .filter_map(|it| ResponseError::try_from_code(it.error_code));
-        if let Some(error) = errors.find(|it| !it.is_retriable()) {
-            bail!("the Java broker responded with {}", crate::error::code_name(error.code()));
+        match errors.find(|it| !it.is_retriable()) {
+            None => Ok(()),
+            Some(
+                ResponseError::GroupAuthorizationFailed
+                | ResponseError::TransactionalIdAuthorizationFailed,
+            ) => bail!("this broker's principal lacks `Describe` on groups and transactional IDs"),
+            Some(error) => {
+                bail!("the Java broker responded with {}", crate::error::code_name(error.code()))
+            }
         }
-        Ok(())
     }
 }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use alluvium_metadata::{BrokerImage, MetadataImage, TopicImage};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -13,7 +14,7 @@ use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, TopicName,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::connection::check;
 use super::{CallError, Cluster, Phase};
@@ -26,6 +27,8 @@ pub(crate) const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 
 /// The time for a reassignment to appear in the metadata before it is requested again.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// The longest wait after the controller has denied a move.
+const DENIED_RETRY: Duration = Duration::from_mins(1);
 
 /// The reassignment of one partition.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,18 +65,34 @@ pub(super) async fn run(cluster: &Cluster) -> anyhow::Result<()> {
         // One broker acts for all, so that their requests do not replace each other.
         let first = image.brokers().find(|it| it.is_alluvium() && is_active(it));
         let is_first = first.is_some_and(|it| it.id == cluster.node_id);
-        let mut is_settled = true;
+        let (mut is_settled, mut is_denied) = (true, false);
         for topic in INTERNAL_TOPICS.into_iter().filter(|_| is_first) {
             let Some(state) = image.topic(topic) else { continue };
             let (moves, electable) = (plan(&image, state), electable(&image, state));
             is_settled &= moves.is_empty() && electable.is_empty();
             let elected = elect(cluster, topic, electable).await;
-            if let Err(error) = reassign(cluster, topic, &moves).await.and(elected) {
-                tracing::warn!(topic, %error, "cannot move an internal topic; retrying");
+            match reassign(cluster, topic, &moves).await.and(elected) {
+                Ok(()) => {}
+                Err(CallError::Rejected(ResponseError::ClusterAuthorizationFailed)) => {
+                    tracing::warn!(
+                        topic,
+                        "cannot move an internal topic; grant this broker's principal `Alter` on \
+                         the cluster"
+                    );
+                    is_denied = true;
+                }
+                Err(error) => {
+                    tracing::warn!(topic, %error, "cannot move an internal topic; retrying")
+                }
             }
         }
+        let changed = metadata.wait_for(|it| !std::sync::Arc::ptr_eq(&it.image, &image));
         if is_settled {
-            metadata.wait_for(|it| !std::sync::Arc::ptr_eq(&it.image, &image)).await?;
+            changed.await?;
+        } else if is_denied {
+            // A new ACL changes the image. The controller's `super.users` does not.
+            sleep(SETTLE_TIME).await;
+            timeout(DENIED_RETRY, changed).await.ok().transpose()?;
         } else {
             sleep(SETTLE_TIME).await;
         }
