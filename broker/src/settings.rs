@@ -3,10 +3,12 @@
 mod args;
 mod backends;
 mod cluster;
+pub(crate) mod dynamic;
 mod groups;
 mod listeners;
 mod providers;
 mod security;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod tiered;
@@ -14,11 +16,11 @@ mod unsupported;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerProperties};
 use alluvium_metadata::Configs;
-use alluvium_recovery::{Damage, FileError, Properties};
+use alluvium_recovery::Damage;
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
 pub(crate) use self::cluster::ClusterSettings;
@@ -211,7 +213,7 @@ impl Settings {
     /// Fails on the first invalid setting, and with [`SettingsError::Unsupported`] on a security or
     /// safety setting that the broker does not implement.
     pub fn read(args: &Args) -> Result<Self, SettingsError> {
-        let config = static_config(args)?;
+        let (config, capitalized) = sources::read(args)?;
         let (logs, unknown) = BrokerConfig::from_properties(config.iter())
             .map_err(|source| SettingsError::Logs { source })?;
         let own = [GroupSettings::MAX_GROUPS, GroupSettings::MAX_MEMORY];
@@ -229,6 +231,7 @@ impl Settings {
         settings.apply_static(&config)?;
         if args.cluster {
             let cluster = ClusterSettings::read(&config, args, &settings, &listeners)?;
+            security::check_case(&cluster, &capitalized)?;
             for (channel, key) in cluster.outbound() {
                 let scoped = settings.security.scoped(channel, &Configs::new())?;
                 settings.security.login(channel, &scoped, key)?;
@@ -331,11 +334,11 @@ impl Settings {
             integer(config, "min.insync.replicas", self.min_in_sync_replicas)?;
         self.max_connections = integer(config, "max.connections", self.max_connections)?;
         let listeners = Listeners::read(config)?;
-        let name = listeners.served.channel.name.to_ascii_lowercase();
-        if let Some(text) = config.get(&format!("listener.name.{name}.max.connections")) {
+        if let Some(text) = config.get(&(listeners.served.channel.prefix() + "max.connections")) {
             self.max_connections = self.max_connections.min(positive("max.connections", text)?);
         }
         listeners.mentioned().try_for_each(|it| self.security.check(it, self.tls.is_some()))?;
+        listeners.check_misplaced(self.tls.is_some())?;
         let controller = is_cluster.then(|| listeners::controller(config)).transpose()?;
         let protocols =
             || listeners.all().map(|it| &it.channel).chain(&controller).map(|it| it.protocol);
@@ -379,35 +382,6 @@ impl Settings {
         }
         Ok(())
     }
-}
-
-/// Merges the config file, `--set` and `--data`. Keys are case-insensitive.
-fn static_config(args: &Args) -> Result<ServerProperties, SettingsError> {
-    let file = args.config.as_deref().map(read_file).transpose()?.unwrap_or_default();
-    let mut pairs: Vec<_> = file.iter().collect();
-    for pair in &args.set {
-        let split = pair.split_once('=');
-        pairs.push(split.ok_or_else(|| SettingsError::value("--set", pair, "KEY=VALUE"))?);
-    }
-    let data = args.data.as_deref().map(Path::to_string_lossy);
-    pairs.extend(data.as_deref().map(|dir| ("log.dirs", dir)));
-    let pairs = pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
-    let config = providers::resolve_static(&pairs.collect());
-    match config.get("log.dirs").or_else(|| config.get("log.dir")) {
-        None => Err(SettingsError::value("--data", "missing", "a log directory")),
-        Some(dirs) if data.is_none() && dirs.contains("${") => {
-            Err(SettingsError::value("log.dirs", dirs, "no unresolved `${...}` reference"))
-        }
-        Some(_) => Ok(config),
-    }
-}
-
-fn read_file(path: &Path) -> Result<Properties, SettingsError> {
-    Properties::read(path).map_err(|error| match error {
-        FileError::Corrupt { path, source, .. } => SettingsError::Damaged { path, source },
-        FileError::Io { path, source, .. } => SettingsError::Read { path, source },
-        other => SettingsError::Read { path: path.into(), source: io::Error::other(other) },
-    })
 }
 
 /// Splits a comma-separated list.

@@ -149,10 +149,25 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     })
 }
 
+/// Escapes a hyphen after a class, as in `[\w-.]`. Java takes it literally, not as a range.
+fn escape_hyphens(pattern: &str) -> String {
+    let (mut out, mut chars) = (String::new(), pattern.chars().peekable());
+    while let Some(c) = chars.next() {
+        out.push(c);
+        if let Some(escaped) = chars.next_if(|_| c == '\\') {
+            out.push(escaped);
+            if "dDsSwW".contains(escaped) && chars.peek() == Some(&'-') {
+                out.push('\\');
+            }
+        }
+    }
+    out
+}
+
 impl Rule {
     fn new(pattern: &str, replacement: &str, case: Option<char>) -> Result<Self, ConfigError> {
         let compile = |text: &str| {
-            Regex::new(text)
+            Regex::new(&escape_hyphens(text))
                 .map_err(|it| ConfigError::new(Mapper::KEY, format!("`{pattern}`: {it}")))
         };
         let (pattern, whole) = (compile(pattern)?, compile(&format!(r"\A(?:{pattern})\z"))?);

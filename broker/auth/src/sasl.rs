@@ -196,6 +196,14 @@ fn step<V: Validation>(
     Ok((output, state.is_finished()))
 }
 
+/// Returns whether a SCRAM client's first message has fields after the nonce.
+///
+/// Such an exchange fails, because `rsasl` leaves them out of the signed text.
+#[must_use]
+pub fn has_scram_extensions(message: &[u8]) -> bool {
+    matches!(message, [b'n' | b'y', b',', ..]) && message.split(|it| *it == b',').count() > 4
+}
+
 /// Checks the outline of a SCRAM message, because `rsasl` panics on a field shorter than `x=`.
 fn is_scram_message(message: &[u8]) -> bool {
     let header =

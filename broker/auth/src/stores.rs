@@ -28,9 +28,7 @@ pub enum StoreError {
     #[error("the private key cannot be decrypted; check `ssl.key.password`")]
     KeyPassword,
     /// The private key has an obsolete encryption.
-    #[error(
-        "the private key is not encrypted with AES; convert it with `openssl pkcs8 -topk8 -v2 aes256`"
-    )]
+    #[error("the private key is not encrypted with AES; convert it with `openssl pkcs12 -export`")]
     KeyEncryption,
     /// The `jks` crate supports only Latin-1 passwords.
     #[error("a JKS password must be Latin-1; convert the store to PKCS12")]

@@ -35,6 +35,20 @@ const PROTOCOLS: &str = "ssl.enabled.protocols";
 const SUITES: &str = "ssl.cipher.suites";
 const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
 
+/// The keys that Kafka applies without a restart. Source: `SslConfigs.RECONFIGURABLE_CONFIGS`.
+pub const STORE_KEYS: [&str; 10] = [
+    KEY_STORE,
+    KEY,
+    CHAIN,
+    "ssl.key.password",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    TRUST_STORE,
+    TRUSTED,
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
 /// The size limit of a store. A JDK's trust store has about 200 KiB.
 const MAX_STORE_BYTES: u64 = 16 << 20;
 
@@ -147,7 +161,8 @@ pub fn check_peers(config: &Config) -> Result<(), ConfigError> {
         Ok(())
     };
     handshake().map_err(|error| {
-        ConfigError::new(TRUST_STORE, format!("brokers would reject each other: {error}"))
+        let reason = format!("brokers would reject each other: {}", explain(&*error));
+        ConfigError::new(TRUST_STORE, reason)
     })
 }
 
@@ -175,16 +190,25 @@ pub fn describe(config: &Config) -> Option<Identity> {
     })
 }
 
-/// Returns the next step after a handshake error, if the error alone does not suggest it.
+/// Describes a handshake error, with the next step if the error alone does not suggest it.
 #[must_use]
-pub fn advice(error: &dyn Error) -> &'static str {
+pub fn explain(error: &dyn Error) -> String {
+    /// Each name in rustls's errors, with the property that the new certificate needs.
+    const REMEDIES: [(&str, &str); 6] = [
+        ("UnsupportedCertVersion", "as X.509 version 3, with a subject alternative name"),
+        ("CaUsedAsEndEntity", "with `CA:FALSE`, or add it to the trust store"),
+        ("UnsupportedSignatureAlgorithm", "with SHA-256, from an RSA, P-256 or P-384 CA"),
+        ("UnsupportedCriticalExtension", "without critical policies or custom critical extensions"),
+        ("NameConstraintViolation", "within its CA's constraints, which cannot use `dirName`"),
+        ("InvalidPurpose", "with the key usage `digitalSignature`"),
+    ];
     let text = error.to_string();
-    if text.contains("UnsupportedCertVersion") {
-        "; reissue the peer's certificate as X.509 version 3, with a subject alternative name"
-    } else if text.contains("InvalidContentType") {
-        "; the peer does not use TLS, so check its security protocol"
-    } else {
-        ""
+    match REMEDIES.iter().find(|it| text.contains(it.0)) {
+        Some((name, remedy)) => format!("invalid peer certificate: {name}; reissue it {remedy}"),
+        None if text.contains("InvalidContentType") => {
+            format!("{text}; the peer does not use TLS, so check its security protocol")
+        }
+        None => text,
     }
 }
 

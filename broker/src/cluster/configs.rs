@@ -4,7 +4,7 @@ use alluvium_log_manager::{BrokerConfig, CleanupPolicy, ConfigError, LogConfig, 
 use alluvium_metadata::{Configs, MetadataImage};
 
 use super::support::topic_refusal;
-use crate::settings::{Settings, is_security_key, with_broker_defaults};
+use crate::settings::{Settings, dynamic, with_broker_defaults};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -63,13 +63,13 @@ impl Defaults {
     }
 }
 
-/// Returns the cluster-wide dynamic configs, overridden by this broker's. As in Kafka, cluster-wide
-/// security configs are ignored.
+/// Returns the cluster-wide dynamic configs, overridden by this broker's. Leaves out the security
+/// configs that Kafka ignores.
 pub(crate) fn dynamic(image: &MetadataImage, node_id: i32) -> Configs {
-    let mut configs = image.cluster_configs().clone();
-    configs.retain(|key, _| !is_security_key(key));
-    configs.extend(image.broker_configs(node_id).clone());
-    configs
+    let shared = image.cluster_configs().iter().filter(|it| dynamic::refusal(it.0, true).is_none());
+    let own = image.broker_configs(node_id).iter();
+    let own = own.filter(|it| dynamic::refusal(it.0, false).is_none());
+    shared.chain(own).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// Validates a dynamic log setting. The controller leaves that to the forwarding broker.

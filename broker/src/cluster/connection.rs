@@ -198,7 +198,7 @@ async fn connect(
     let stream =
         TlsConnector::from(config).connect(name, BufReader::with_capacity(TLS_READ_BYTES, socket));
     let failed = |error: io::Error| {
-        io::Error::new(error.kind(), format!("TLS handshake: {error}{}", tls::advice(&error)))
+        io::Error::new(error.kind(), format!("TLS handshake: {}", tls::explain(&error)))
     };
     Ok((Box::new(stream.await.map_err(failed)?), local))
 }

@@ -68,6 +68,7 @@ impl ListenerSecurity {
             });
         }
         let mode = settings.kernel_tls;
+        let is_inter_broker = settings.cluster.iter().any(|it| it.inter_broker == channel);
         let tls = Reloading::new(security, channel, pem, dynamic, move |config, previous| {
             let tls::Server { config, mapper, .. } = tls::server(config)?;
             let previous: Option<&(TlsAcceptor, Mapper)> = previous;
@@ -77,6 +78,7 @@ impl ListenerSecurity {
             };
             Ok((acceptor, mapper))
         })?;
+        let tls = if is_inter_broker { tls.map(Reloading::between_nodes) } else { tls };
         Ok(Self { tls, mechanisms })
     }
 
@@ -85,9 +87,7 @@ impl ListenerSecurity {
         let Some(tls) = &self.tls else { return Ok((Stream::Plain(socket), ANONYMOUS.to_owned())) };
         let (acceptor, mapper) = &*tls.current();
         let failed = |source| Disconnect::Tls { source };
-        let advised = |error: io::Error| {
-            io::Error::new(error.kind(), format!("{error}{}", tls::advice(&error)))
-        };
+        let advised = |error: io::Error| io::Error::new(error.kind(), tls::explain(&error));
         let stream = acceptor.accept(socket).await.map_err(advised).map_err(failed)?;
         // SASL names the client, even if it has a certificate.
         let certificate = stream.peer_certificate().filter(|_| self.mechanisms.is_empty());

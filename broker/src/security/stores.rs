@@ -9,6 +9,7 @@ use alluvium_metadata::Configs;
 use anyhow::Result;
 use parking_lot::Mutex;
 
+use crate::settings::dynamic::is_live;
 use crate::settings::{Channel, SecuritySettings, unusable};
 
 /// Builds the state from a channel's configs and the previous state.
@@ -31,6 +32,10 @@ struct Source {
     channel: Channel,
     /// The certificate chain and the private key that replace the key store.
     pem: Option<(PathBuf, PathBuf)>,
+    /// The dynamic configs at startup, except for those that a reload applies.
+    fixed: Configs,
+    /// Whether the trust store must trust the key store.
+    checks_peers: bool,
 }
 
 impl<T> Reloading<T> {
@@ -45,8 +50,10 @@ impl<T> Reloading<T> {
         if !channel.protocol.has_tls() {
             return Ok(None);
         }
-        let (source, build): (_, Build<T>) =
-            (Source { settings: settings.clone(), channel, pem }, Box::new(build));
+        let (settings, mut fixed) = (settings.clone(), dynamic.clone());
+        fixed.retain(|key, _| !is_live(key));
+        let source = Source { settings, channel, pem, fixed, checks_peers: false };
+        let build: Build<T> = Box::new(build);
         let inputs = source.inputs(dynamic);
         if let Some(it) = inputs
             .as_ref()
@@ -64,6 +71,14 @@ impl<T> Reloading<T> {
         let inputs = Mutex::new(inputs);
         let current = Mutex::new(Arc::new(source.build(&build, dynamic, None)?));
         Ok(Some(Self { source, build, inputs, current }))
+    }
+
+    /// Marks a link between nodes. If nodes with the first stores trust each other, a reload must
+    /// keep it so.
+    pub(crate) fn between_nodes(mut self) -> Self {
+        let first = self.inputs.get_mut().as_ref();
+        self.source.checks_peers = first.is_ok_and(|(config, _)| tls::check_peers(config).is_ok());
+        self
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
@@ -101,7 +116,9 @@ impl<T> Reloading<T> {
 
 impl Source {
     fn config(&self, dynamic: &Configs) -> Result<Config> {
-        let config = self.settings.scoped(&self.channel, dynamic)?.only("ssl.");
+        let live = dynamic.iter().filter(|it| is_live(it.0));
+        let applied = live.chain(&self.fixed).map(|(key, value)| (key.clone(), value.clone()));
+        let config = self.settings.scoped(&self.channel, &applied.collect())?.only("ssl.");
         let Some((chain, key)) = &self.pem else { return Ok(config) };
         let read = |flag, path: &Path| {
             let bytes = tls::read_file(flag, &path.to_string_lossy());
@@ -118,7 +135,11 @@ impl Source {
     }
 
     fn build<T>(&self, build: &Build<T>, dynamic: &Configs, previous: Option<&T>) -> Result<T> {
-        build(&self.config(dynamic)?, previous).map_err(|error| {
+        let config = self.config(dynamic)?;
+        if self.checks_peers {
+            tls::check_peers(&config).map_err(|error| unusable(Some(&self.channel), error))?;
+        }
+        build(&config, previous).map_err(|error| {
             match (error.downcast::<ConfigError>(), &self.pem) {
                 (Ok(error), Some((chain, key))) if error.key == tls::KEY => {
                     anyhow::anyhow!(

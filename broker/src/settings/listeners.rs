@@ -6,7 +6,8 @@ use alluvium_log_manager::ServerProperties;
 
 use super::{Channel, Protocol, SettingsError, list};
 
-const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const CLIENT_PROTOCOL: &str = "security.protocol";
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 pub(super) const INTER_BROKER: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 pub(super) const DEFAULT_NAME: &str = "PLAINTEXT";
@@ -63,7 +64,7 @@ impl<'a> Listeners<'a> {
             others: listeners.collect(),
             advertised,
             inter_broker,
-            misplaced: named("security.protocol")?,
+            misplaced: named(CLIENT_PROTOCOL)?,
         })
     }
 
@@ -75,7 +76,23 @@ impl<'a> Listeners<'a> {
     /// Returns every client listener that the config mentions.
     pub(super) fn mentioned(&self) -> impl Iterator<Item = &Channel> {
         let listed = self.all().chain(&self.advertised).map(|it| &it.channel);
-        listed.chain(&self.inter_broker).chain(&self.misplaced)
+        listed.chain(&self.inter_broker)
+    }
+
+    /// Fails if `security.protocol` asks for protection that no listener has.
+    pub(super) fn check_misplaced(&self, has_pem_flags: bool) -> Result<(), SettingsError> {
+        match self.misplaced.as_ref().map(|it| it.protocol) {
+            None | Some(Protocol::Plaintext) => Ok(()),
+            Some(Protocol::Ssl) if has_pem_flags => Ok(()),
+            Some(protocol) if self.all().any(|it| it.channel.protocol == protocol) => Ok(()),
+            Some(protocol) => Err(SettingsError::Unsupported {
+                key: CLIENT_PROTOCOL.to_owned(),
+                reason: format!(
+                    "no listener uses {}; check `listeners`, or remove this client setting",
+                    protocol.name()
+                ),
+            }),
+        }
     }
 
     /// Returns the advertised address of a listener.

@@ -12,8 +12,10 @@ use super::{Args, ClusterSettings, SettingsError, providers, unsupported};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
-const REAUTH: &str = "connections.max.reauth.ms";
+pub(super) const REAUTH: &str = "connections.max.reauth.ms";
 /// Kafka's default for every mechanism key.
 const DEFAULT_MECHANISM: &str = "GSSAPI";
 
@@ -54,6 +56,13 @@ impl Protocol {
 pub(crate) struct Channel {
     pub(crate) name: String,
     pub(crate) protocol: Protocol,
+}
+
+impl Channel {
+    /// Returns the prefix of the keys that apply only to this listener.
+    pub(super) fn prefix(&self) -> String {
+        format!("listener.name.{}.", self.name.to_ascii_lowercase())
+    }
 }
 
 /// A mechanism that a listener offers.
@@ -113,7 +122,7 @@ impl SecuritySettings {
             let reason = "dynamically, only passwords, PEM text and JAAS configs can use `${...}`";
             return Err(unusable(None, ConfigError::new(key, reason)));
         }
-        let prefix = format!("listener.name.{}.", channel.name.to_ascii_lowercase());
+        let prefix = channel.prefix();
         let (mut shared, mut own) = (Vec::new(), Vec::new());
         for (key, value) in self.config.iter().chain(dynamic).filter(|it| is_security_key(it.0)) {
             let (list, short) = match key.strip_prefix(&prefix) {
@@ -214,11 +223,30 @@ impl SecuritySettings {
     }
 }
 
+/// Fails if a secured cluster member has a security key with capitals. Kafka ignores such a key, so
+/// applying it could admit clients that the Java brokers refuse.
+pub(super) fn check_case(cluster: &ClusterSettings, keys: &[String]) -> Result<(), SettingsError> {
+    let mut channels = cluster.listeners.iter().map(|it| &it.channel).chain([&cluster.controller]);
+    if cluster.authorizer.is_none() && channels.all(|it| it.protocol == Protocol::Plaintext) {
+        return Ok(());
+    }
+    let found = keys.iter().find(|key| {
+        let key = key.to_ascii_lowercase();
+        is_security_key(&key) || [AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE].contains(&&*key)
+    });
+    let reason = "Kafka ignores a key with capitals; remove it, or use lower case on every node";
+    found.map_or(Ok(()), |key| Err(unusable(None, ConfigError::new(key, reason))))
+}
+
 /// Converts an error in the configs of `channel`.
 pub(crate) fn unusable(channel: Option<&Channel>, error: ConfigError) -> SettingsError {
-    let ConfigError { key, mut reason, .. } = error;
-    if let Some(Channel { name, protocol }) = channel {
+    let ConfigError { mut key, mut reason, .. } = error;
+    if let Some(channel @ Channel { name, protocol }) = channel {
         reason = format!("listener {name} ({}): {reason}", protocol.name());
+        // This key exists only with a prefix.
+        if key.ends_with(".sasl.jaas.config") {
+            key.insert_str(0, &channel.prefix());
+        }
     }
     SettingsError::Unsupported { key, reason }
 }
@@ -232,17 +260,12 @@ pub(super) fn authorizer(config: &ServerProperties) -> Result<Option<Authorizer>
         _ => return refuse(AUTHORIZER, format!("only {STANDARD_AUTHORIZER} is implemented")),
     }
     let users =
-        providers::resolve(config, "super.users", config.get("super.users").unwrap_or_default())?;
+        providers::resolve(config, SUPER_USERS, config.get(SUPER_USERS).unwrap_or_default())?;
     let users: Vec<_> = users.split(';').map(str::trim).filter(|it| !it.is_empty()).collect();
     if let Some(user) = users.iter().find(|it| !it.contains(':')) {
-        return refuse(
-            "super.users",
-            format!("expected User:NAME, separated by `;`, not `{user}`"),
-        );
+        return refuse(SUPER_USERS, format!("expected User:NAME, separated by `;`, not `{user}`"));
     }
     // As in Kafka, every other value denies.
-    let is_open = config
-        .get("allow.everyone.if.no.acl.found")
-        .is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let is_open = config.get(ALLOW_EVERYONE).is_some_and(|it| it.eq_ignore_ascii_case("true"));
     Ok(Some(Authorizer::new(users).allow_without_acls(is_open)))
 }

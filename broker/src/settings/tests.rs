@@ -105,3 +105,38 @@ fn any_value_can_come_from_a_config_provider() {
     assert_eq!(settings.static_config().get("plugin.license"), Some("${vault:license}"));
     assert_eq!((settings.node_id, settings.advertise), (Some(7), Some(("broker7".into(), 9092))));
 }
+
+/// Returns the key that stops a cluster member with a TLS listener, given one more setting.
+fn refused_with_tls(setting: &str) -> Option<String> {
+    let set = [
+        "node.id=1",
+        "controller.quorum.voters=9@127.0.0.1:9093",
+        "listeners=INNER://127.0.0.1:0",
+        "listener.security.protocol.map=INNER:SSL",
+        "inter.broker.listener.name=INNER",
+        "listener.name.inner.ssl.keystore.location=key.p12",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        setting,
+    ];
+    let (data, set) = (Some("/d".into()), set.map(String::from).into());
+    match Settings::read(&Args { data, set, cluster: true, ..Args::default() }).err()? {
+        SettingsError::Unsupported { key, .. } => Some(key),
+        other => panic!("{setting}: {other}"),
+    }
+}
+
+#[test]
+fn a_key_that_kafka_ignores_is_refused_unless_it_is_harmless() {
+    for setting in ["security.protocol=SSL", "ssl.key.credentials=file", "Num.Partitions=2"] {
+        assert_eq!(refused_with_tls(setting), None);
+    }
+    for setting in [
+        "listener.name.INNER.ssl.client.auth=none",
+        "Super.Users=User:app",
+        "Allow.Everyone.If.No.Acl.Found=true",
+        "security.protocol=SASL_SSL",
+        "ssl.truststore.path=ca.pem",
+    ] {
+        assert_eq!(refused_with_tls(setting).as_deref(), setting.split('=').next());
+    }
+}

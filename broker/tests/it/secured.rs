@@ -1,6 +1,7 @@
 //! SASL, certificate reloading and ACLs.
 
 mod acls;
+mod mutual_tls;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -239,4 +240,16 @@ fn a_replaced_key_store_is_served_and_a_corrupt_one_is_not() {
     eventually(|| is_served(&new));
     assert!(!is_served(&old));
     assert_eq!(open.metadata("t").error_code, 0);
+}
+
+#[test]
+fn a_scram_extension_is_refused_by_name() {
+    let disk = Disk::new();
+    let broker = disk.start("d", &refs(&standalone("SASL_PLAINTEXT", &[])));
+    let mut client = broker.client();
+    assert_eq!(handshake(&mut client, 1, "SCRAM-SHA-512"), 0);
+    let first = "n,,n=app,r=nonce,tokenauth=false".into();
+    let response = client.call(2, &SaslAuthenticateRequest::default().with_auth_bytes(first));
+    assert_eq!(response.error_code, 58);
+    assert!(response.error_message.unwrap().contains("SCRAM extensions"));
 }

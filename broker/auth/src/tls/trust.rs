@@ -9,8 +9,11 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
+};
+use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, KeyUsage, X509Certificate};
 
 use crate::ConfigError;
 
@@ -54,6 +57,23 @@ impl Trust {
         };
         self.certificates.contains(certificate) && is_valid() == Some(true)
     }
+}
+
+/// Checks that the peer's key may sign a handshake, and returns the issuers whose keys may sign
+/// certificates. Unlike Java, rustls ignores the `keyUsage` extension.
+fn check_key_usage<'a>(
+    certificate: &[u8],
+    issuers: &[CertificateDer<'a>],
+) -> Result<Vec<CertificateDer<'a>>, Error> {
+    let allows = |der: &[u8], usage: fn(&KeyUsage) -> bool| {
+        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        Some(parsed.key_usage().ok()?.is_none_or(|it| usage(it.value)))
+    };
+    if !allows(certificate, KeyUsage::digital_signature).ok_or(CertificateError::BadEncoding)? {
+        return Err(CertificateError::InvalidPurpose.into());
+    }
+    let signers = issuers.iter().filter(|it| allows(it, KeyUsage::key_cert_sign) == Some(true));
+    Ok(signers.cloned().collect())
 }
 
 /// Returns whether the most specific CN names the host. It counts only without any DNS name.
@@ -116,7 +136,7 @@ impl ServerCertVerifier for Trust {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
                 &self.roots,
-                issuers,
+                &check_key_usage(certificate, issuers)?,
                 now,
                 self.algorithms.all,
             )?;
@@ -148,7 +168,7 @@ impl ClientCertVerifier for Trust {
         if self.is_pinned(certificate, now) {
             return Ok(ClientCertVerified::assertion());
         }
-        self.clients.verify_client_cert(certificate, issuers, now)
+        self.clients.verify_client_cert(certificate, &check_key_usage(certificate, issuers)?, now)
     }
 
     verify_signatures!();

@@ -27,6 +27,7 @@ fn the_first_matching_rule_names_the_principal() {
         ("RULE:CN=App\\/(\\d),.*/\\$$10$2/", Some("$10$2")),
         ("RULE:(.*)/$1!/", Some("CN=App/1,OU=Ops!!")),
         ("RULE:CN=App/$0/", None),
+        (r"RULE:CN=([\w-.]+)\d-?.*/a/,RULE:CN=([\w-.]+).*/$1/", Some("App")),
         ("", None),
     ] {
         let name = Mapper::parse(rules).unwrap().name("CN=App/1,OU=Ops");

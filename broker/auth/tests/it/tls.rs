@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use alluvium_auth::stores::{Passwords, Store, StoreError};
 use alluvium_auth::{Config, tls};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose,
+};
 use rustls::{ClientConnection, Connection, ServerConnection};
 
 /// Stores of one key for `CN=localhost`, written by `keytool` 17 and OpenSSL 3. The store password
@@ -184,4 +186,41 @@ fn peers_with_one_config_must_trust_each_other() {
     assert!(!tls::describe(&node(&params, &ca, &ca)).unwrap().is_expired);
     params.not_after = rcgen::date_time_ymd(2020, 1, 1);
     assert!(tls::describe(&node(&params, &ca, &ca)).unwrap().is_expired);
+}
+
+#[test]
+fn a_key_is_trusted_only_for_its_declared_usage() {
+    use KeyUsagePurpose::{DigitalSignature, KeyCertSign, KeyEncipherment};
+    let root = ca("root");
+    let verifier = node(&params("broker", &[]), &root, &root).with(tls::CLIENT_AUTH, "required");
+    for (of_issuer, of_peer, expected) in [
+        (KeyCertSign, DigitalSignature, None),
+        (DigitalSignature, DigitalSignature, Some("InvalidCertificate(UnknownIssuer)")),
+        (KeyCertSign, KeyEncipherment, Some("InvalidCertificate(InvalidPurpose)")),
+    ] {
+        let (mut issuer, mut peer) = (params("issuer", &[]), params("broker", &[]));
+        issuer.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        peer.is_ca = IsCa::ExplicitNoCa;
+        (issuer.key_usages, peer.key_usages) = (vec![of_issuer], vec![of_peer]);
+        let issuer = Ca::signed_by(issuer, KeyPair::generate().unwrap(), &root).unwrap();
+        let peer = node(&peer, &issuer, &root);
+        let chain = format!("{}{}", peer.get(tls::CHAIN).unwrap(), issuer.pem());
+        let peer = peer.with(tls::CHAIN, chain);
+        assert_eq!(handshake(&peer, "broker", &verifier).err().as_deref(), expected);
+        assert_eq!(handshake(&verifier, "broker", &peer).err().as_deref(), expected);
+    }
+}
+
+#[test]
+fn a_certificate_that_only_java_accepts_is_refused_with_a_remedy() {
+    let (ca, mut params) = (ca("ca"), params("broker", &[]));
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let node = node(&params, &ca, &ca);
+    let reason = tls::check_peers(&node).unwrap_err().reason;
+    assert!(
+        reason.ends_with("reissue it with `CA:FALSE`, or add it to the trust store"),
+        "{reason}"
+    );
+    let pinning = node.clone().with("ssl.truststore.certificates", node.get(tls::CHAIN).unwrap());
+    assert_eq!(tls::check_peers(&pinning), Ok(()));
 }

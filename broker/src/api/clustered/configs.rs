@@ -16,7 +16,7 @@ use crate::api::{decode, encode};
 use crate::cluster::{Cluster, Defaults, check_dynamic};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Reply};
-use crate::settings::{Settings, is_security_key};
+use crate::settings::{Settings, dynamic, is_security_key};
 use crate::state::BrokerState;
 
 /// Kafka's `ConfigType` ID for a key whose type the broker does not know.
@@ -103,13 +103,17 @@ impl Altered<'_> {
     /// Fails if this broker could not use its security settings after the change.
     fn check_security(&self, state: &BrokerState, image: &MetadataImage) -> Result<(), String> {
         let id = state.identity.node_id;
-        let mut changed = self.changes.iter().filter(|it| is_security_key(it.0));
-        if self.name.is_empty() {
-            return changed.find(|it| it.1.is_some()).map_or(Ok(()), |(key, _)| {
-                Err(format!("`{key}` cannot be a cluster-wide default; specify a broker ID"))
-            });
+        let is_own = self.name == id.to_string();
+        for &(key, value) in self.changes.iter().filter(|it| it.1.is_some()) {
+            if let Some(reason) = dynamic::refusal(key, self.name.is_empty()) {
+                return Err(format!("`{key}` {reason}"));
+            }
+            let is_new = state.settings.static_config().get(key) != value;
+            if is_own && is_new && dynamic::LISTENER_KEYS.contains(&key) {
+                return Err(format!("`{key}` is static on this broker; edit its file and restart"));
+            }
         }
-        if self.name != id.to_string() || changed.next().is_none() {
+        if !is_own || !self.changes.iter().any(|it| is_security_key(it.0)) {
             return Ok(());
         }
         let mut own =
@@ -118,6 +122,7 @@ impl Altered<'_> {
             own.remove(key);
             own.extend(value.map(|value| (key.to_owned(), value.to_owned())));
         }
+        own.retain(|key, _| dynamic::refusal(key, false).is_none());
         let Settings { security, cluster, .. } = &state.settings;
         let check = |it| security.check_dynamic(it, &own, true);
         block_in_place(|| cluster.iter().try_for_each(check)).map_err(|error| error.to_string())
