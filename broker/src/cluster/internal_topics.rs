@@ -82,7 +82,7 @@ pub(super) async fn run(cluster: &Cluster) -> anyhow::Result<()> {
                     is_denied = true;
                 }
                 Err(error) => {
-                    tracing::warn!(topic, %error, "cannot move an internal topic; retrying")
+                    tracing::warn!(topic, %error, "cannot move an internal topic; retrying");
                 }
             }
         }
