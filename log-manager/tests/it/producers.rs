@@ -306,6 +306,27 @@ fn the_snapshot_of_a_roll_is_durable_before_the_recovery_point_passes_it() {
     }
 }
 
+/// A crash between two renames makes a later segment the first. Without its snapshot, recovery can
+/// load an older one, and reopen a transaction whose marker is deleted.
+#[test]
+fn retention_syncs_the_snapshot_of_every_segment_that_a_crash_can_leave_first() {
+    let (disk, log) = Disk::with_log();
+    for sequence in 0..3 {
+        append(&log, &sequenced(1, sequence, &[NOW.get()]));
+        log.roll().unwrap();
+    }
+    log.update_high_watermark(log.log_end_offset()).unwrap();
+    log.delete_records(Some(Offset::new(2))).unwrap();
+    disk.faults.take_calls();
+    assert_eq!(log.delete_old_segments().unwrap(), 2);
+    let calls = disk.faults.take_calls();
+    let rename = calls.iter().position(|it| it.starts_with("rename") && it.contains("0.log"));
+    for base in [1, 2] {
+        let sync = format!("sync {base:020}.snapshot");
+        assert!(calls[..rename.unwrap()].contains(&sync), "{sync} in {calls:?}");
+    }
+}
+
 /// Recovery keeps files that are already correct, but they may never have been synced. Losing them
 /// to a later power failure would expose an aborted transaction.
 #[test]

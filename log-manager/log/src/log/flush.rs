@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use alluvium_node::StoredConfig;
 use alluvium_record_format::Offset;
-use alluvium_recovery::{SnapshotStore, sync_directory};
+use alluvium_recovery::sync_directory;
 use alluvium_segment::SegmentError;
 use tracing::Span;
 use tracing::field::Empty;
@@ -175,9 +175,8 @@ impl Shared {
     fn sync_snapshots(&self) -> Result<bool, LogError> {
         let mut writer = self.writer.lock();
         let offsets = std::mem::take(&mut writer.unsynced_snapshots);
-        let there = offsets.iter().filter(|offset| writer.snapshots.offsets().contains(offset));
-        let paths = there.map(|offset| writer.snapshots.path(*offset));
-        let mut snapshots: Vec<_> = paths.collect();
+        // This includes the segments that retention is deleting: a crash can leave any one first.
+        let mut snapshots: Vec<_> = offsets.iter().map(|it| writer.snapshots.path(*it)).collect();
         drop(writer);
         if snapshots.is_empty() {
             return Ok(false);

@@ -197,7 +197,6 @@ impl Writer {
             self.increment_log_start(shared, new_start, effects)?;
         }
         let snapshots = self.snapshots.take(going.iter().map(|segment| segment.base_offset()));
-        self.unsynced_snapshots.retain(|offset| *offset >= new_start);
         Ok(Expired { segments: going, snapshots })
     }
 }
