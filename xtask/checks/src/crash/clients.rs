@@ -105,11 +105,21 @@ impl Workload {
         }
     }
 
-    /// Ends a transaction with transaction version 1, or version 2, which bumps the producer epoch.
+    /// Appends a transactional batch, and aborts its transaction.
+    pub(super) fn abort_transaction(&mut self, log: &Log) -> Result<()> {
+        let id = 1;
+        self.append_by(log, Some(self.producer(log, id).next(id, Kind::Transactional)))?;
+        self.append_marker(log, self.producer(log, id).next(id, Kind::Abort))
+    }
+
     fn end_transaction(&mut self, log: &Log, id: i64, producer: &Producer) -> Result<()> {
         let kind = if self.rng.one_in(2) { Kind::Commit } else { Kind::Abort };
+        self.append_marker(log, producer.next(id, kind))
+    }
+
+    /// Appends a marker with transaction version 1, or version 2, which bumps the producer epoch.
+    fn append_marker(&mut self, log: &Log, mut writer: Writer) -> Result<()> {
         let version = if self.rng.one_in(2) { 1 } else { 2 };
-        let mut writer = producer.next(id, kind);
         writer.epoch += version - 1;
         let mut batch = marker_batch(writer, NOW)?;
         self.announce_append(log, (0, 1), self.epoch, Some(writer))?;

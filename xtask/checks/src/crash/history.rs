@@ -38,6 +38,8 @@ pub(crate) struct LogHistory {
     flushed: i64,
     /// Records below this offset may be deleted.
     start: i64,
+    /// The highest log start offset at the end of an earlier run.
+    earlier_start: i64,
     /// Records below this offset must stay deleted.
     gone: i64,
     /// Records below this offset may be removed by compaction.
@@ -155,6 +157,12 @@ impl LogHistory {
         self.start
     }
 
+    /// Returns the offset from which the leader epochs must be known. As in Kafka, a kill before
+    /// the log start checkpoint brings deleted records back, but not their epochs.
+    pub(super) fn epochs_start(&self) -> i64 {
+        self.start.max(self.earlier_start)
+    }
+
     /// Returns all flushed batches, deleted or not, followed by the unflushed ones in `found`.
     ///
     /// Fails if `found` has a batch in the flushed range that was never written.
@@ -246,6 +254,7 @@ impl LogHistory {
         };
         ensure!(is_right, "the log reopened with end {end}, expected {least} or a roll at {most}");
         (self.end, self.gap_start) = (end, self.gap_start.filter(|_| end == most));
+        self.earlier_start = self.epochs_start();
         Ok(())
     }
 

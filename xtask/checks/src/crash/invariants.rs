@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use alluvium_log_manager::{AppendError, Appended, ErrorCode, LeaderRequest, Log};
+use alluvium_log_manager::{AppendError, Appended, ErrorCode, Isolation, LeaderRequest, Log};
 use alluvium_record_format::{Codec, LeaderEpoch, Offset};
 use alluvium_recovery::ProducerEntry;
 use anyhow::{Context, Result, bail, ensure};
@@ -24,12 +24,40 @@ pub(super) fn check(
 ) -> Result<BTreeMap<i64, Producer>> {
     let all = model.written_batches(&contents.batches)?;
     let forgotten = model.start().max(log.log_start_offset().get());
+    check_epochs(log, &contents.batches, forgotten.max(model.epochs_start()))?;
     let check = |all| {
         let view = View { log, all, forgotten };
         view.check_all(contents).with_context(|| view.describe())
     };
     let complete = model.with_deleted_batches(&all);
-    check(&all).or_else(|_incomplete| check(&complete))
+    let known = check(&all).or_else(|_incomplete| check(&complete))?;
+    check_listed_aborts(log, &model.written_batches(&[])?, contents, forgotten)?;
+    Ok(known)
+}
+
+/// Checks that a fetch lists every flushed abort. Unlike the log's reader, which also follows the
+/// markers, a Kafka consumer depends on the transaction index alone.
+fn check_listed_aborts(
+    log: &Log,
+    flushed: &[FoundBatch],
+    contents: &Contents,
+    start: i64,
+) -> Result<()> {
+    let visible = start..log.last_stable_offset().get();
+    for &Found { offset, .. } in contents.records.iter().filter(|it| visible.contains(&it.offset)) {
+        let writer = flushed.iter().find(|batch| batch.last == offset).and_then(|it| it.writer);
+        if let Some(Writer { id, kind: Kind::Transactional, .. }) = writer
+            && producers::outcome(flushed, id, offset) == Some(Kind::Abort)
+        {
+            let listed = log.read(Offset::new(offset), 1, Isolation::TxnCommitted, true)?.aborted;
+            let mut own = listed.iter().flatten().filter(|it| it.producer_id.get() == id);
+            ensure!(
+                own.any(|it| it.first_offset.get() <= offset),
+                "offset {offset} of producer {id} is aborted, but a fetch lists {listed:?}"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the epoch cache matches every retained batch and has no entry at or past the log
@@ -65,7 +93,6 @@ struct View<'a> {
 
 impl View<'_> {
     fn check_all(&self, contents: &Contents) -> Result<BTreeMap<i64, Producer>> {
-        check_epochs(self.log, &contents.batches, self.forgotten)?;
         // With the high watermark at the end, only open transactions limit the last stable offset.
         self.log.update_high_watermark(self.log.log_end_offset())?;
         let known = self.check_producers()?;

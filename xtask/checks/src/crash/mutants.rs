@@ -26,9 +26,6 @@ const STATES: u64 = 512;
 /// The number of traces per mutant.
 const TRACES: usize = 24;
 
-/// The rarest fault, and how many traces of seed 1 miss it. It tries those last, to save time.
-const RAREST: (&str, usize) = ("unsynced-leftovers", 10);
-
 /// Runs every mutant, and fails if one survives.
 pub(super) fn explore(seed: u64) -> Result<()> {
     let program = build()?;
@@ -74,9 +71,7 @@ pub(super) fn explore(seed: u64) -> Result<()> {
 fn found(program: &Path, name: &str, seed: u64) -> Result<(u64, Option<Failure>)> {
     let mut states = 0;
     // Several mutants are in the manager, which a standalone workload does not use.
-    let mut seeds: Vec<_> = (seed..).filter(|seed| !is_standalone(*seed)).take(TRACES).collect();
-    seeds.rotate_left(if name == RAREST.0 { RAREST.1 } else { 0 });
-    for seed in seeds {
+    for seed in (seed..).filter(|seed| !is_standalone(*seed)).take(TRACES) {
         let events: Vec<Event> = recorded_by(program, seed, Some(name))?;
         let mut explorer = Explorer::new(&events, seed)?;
         let failure = explorer.check_at_least(STATES)?;

@@ -89,6 +89,8 @@ fn run_all(workload: &mut Workload, root: &Path) -> Result<()> {
         }
         if run_index + 1 == RUNS || workload.rng.one_in(2) {
             workload.stop(&mut logs)?;
+        } else {
+            workload.leave_unflushed_segment(&mut logs)?;
         }
         drop(logs);
         workload.report_indexes()?;
@@ -381,6 +383,14 @@ impl Workload {
         manager.promote_future(&partition)?;
         self.mark("moved moved-0")?;
         self.report_indexes()
+    }
+
+    /// Seals a segment with an aborted transaction. The kill that follows precedes its flush, so
+    /// the next run must sync files that it did not write.
+    fn leave_unflushed_segment(&mut self, logs: &mut Logs) -> Result<()> {
+        let log = logs.get_or_create("moved")?;
+        self.abort_transaction(&log)?;
+        self.roll(&log)
     }
 
     fn stop(&mut self, logs: &mut Logs) -> Result<()> {
