@@ -18,7 +18,7 @@ type Stage = (&'static str, &'static str);
 const FIXTURES: [Stage; 3] =
     [("conformance", "conformance"), ("replay", "replay"), ("compaction", "replay-compaction")];
 
-/// The stages of `--full` that share the CPU with [`COMPILE_ONLY`].
+/// The stages of `--full` that follow the fixtures.
 const SLOW: [Stage; 15] = [
     ("lint", "lint"),
     ("docs", "docs"),
@@ -46,8 +46,8 @@ const COMPILE_ONLY: [Stage; 5] = [
     ("macos", "macos"),
 ];
 
-/// The stages that inject faults. They have time budgets, so they do not share the CPU.
-const FAULTS: [Stage; 11] = [
+/// The stages that inject faults. They have time budgets, so they run one at a time.
+const FAULTS: [Stage; 10] = [
     ("faults", "cluster --faults 5"),
     ("faults", "cluster --faults 3 --native"),
     ("kill", "kill --budget 15"),
@@ -59,8 +59,10 @@ const FAULTS: [Stage; 11] = [
     ("inject", "inject --budget 30 --seed 1"),
     // This seed selects standalone logs.
     ("inject", "inject --budget 30 --seed 2"),
-    ("fuzz", "fuzz --smoke"),
 ];
+
+/// The stages that need the output of [`COMPILE_ONLY`].
+const LAST: [Stage; 1] = [("fuzz", "fuzz --smoke")];
 
 /// Runs all selected stages, even after a failure, and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
@@ -80,12 +82,13 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     }
     if flags.full {
         run_all(&mut stages, &SLOW);
+        run_all(&mut stages, &FAULTS);
         for (name, task) in compile_only {
             stages.run(name, &format!("cargo xtask {task}"), || background.finish_next());
         }
-        run_all(&mut stages, &FAULTS);
+        run_all(&mut stages, &LAST);
     } else {
-        for (name, task) in SLOW.iter().chain(&COMPILE_ONLY).chain(&FAULTS) {
+        for (name, task) in SLOW.iter().chain(&FAULTS).chain(&COMPILE_ONLY).chain(&LAST) {
             stages.skip(name, &format!("needs --full, or: cargo xtask {task}"));
         }
     }

@@ -17,10 +17,12 @@ pub(crate) fn run() -> Result<()> {
     );
     // The other crates only forward the cloud features, and each would recompile the HTTP client.
     hack.args(["--exclude-features", "cloud,s3,gcs,azure"]);
+    // Each set of features would compile the C libraries again.
+    workspace::skip_host_c_libraries(&mut hack)?;
     workspace::run(hack.args(["--exclude-all-features", "--quiet"]))?;
     for feature in ["s3", "gcs", "azure"] {
         let check = ["check", "--quiet", "--package", "alluvium-tiered", "--features", feature];
-        workspace::run(workspace::cargo().args(check))?;
+        workspace::run(workspace::skip_host_c_libraries(workspace::cargo().args(check))?)?;
     }
     without_std()
 }

@@ -38,10 +38,13 @@ pub(crate) fn run() -> Result<()> {
 /// Builds the integration tests of `zerocopy-net` and the broker, and returns their paths.
 fn build_tests() -> Result<Vec<PathBuf>> {
     let mut cargo = workspace::cargo();
-    cargo.args(["test", "-p", "alluvium-zerocopy-net", "-p", "alluvium-broker", "--all-features"]);
+    // Selecting the whole workspace reuses the executables of the `test` stage.
+    cargo.args(["test", "--workspace", "--all-features"]);
     cargo.args(["--test", "it", "--no-run", "--message-format", "json-render-diagnostics"]);
-    let tests: Vec<_> =
-        workspace::test_executables(&mut cargo)?.into_iter().map(|it| it.1).collect();
+    let manifests = ["zerocopy-net/Cargo.toml", "broker/Cargo.toml"];
+    let mut tests = workspace::test_executables(&mut cargo)?;
+    tests.retain(|it| manifests.iter().any(|manifest| it.0.ends_with(manifest)));
+    let tests: Vec<_> = tests.into_iter().map(|it| it.1).collect();
     ensure!(tests.len() == 2, "expected two test executables, found {tests:?}");
     Ok(tests)
 }

@@ -19,6 +19,7 @@ pub(crate) fn tools() -> Result<()> {
         clippy.args(["clippy", "--quiet", targets, "--manifest-path"]);
         clippy.arg(format!("xtask/{name}/Cargo.toml"));
         clippy.arg("--target-dir").arg(workspace::target().join("lint-tools"));
+        workspace::skip_host_c_libraries(&mut clippy)?;
         workspace::run(clippy.args(["--", "-D", "warnings"]))?;
     }
     Ok(())

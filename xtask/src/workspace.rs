@@ -94,6 +94,13 @@ pub fn skip_c_libraries(cargo: &mut Command, triple: &str) {
     }
 }
 
+/// Like [`skip_c_libraries`], for this machine's target.
+pub fn skip_host_c_libraries(cargo: &mut Command) -> Result<&mut Command> {
+    let host = output(command("rustc").args(["--print", "host-tuple"]))?;
+    skip_c_libraries(cargo, String::from_utf8_lossy(&host).trim());
+    Ok(cargo)
+}
+
 /// Returns a command that runs in the repository root.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);

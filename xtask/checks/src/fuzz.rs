@@ -49,7 +49,7 @@ pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
         }
         None => every,
     };
-    let fuzzer = Fuzzer::ready(&chosen)?;
+    let fuzzer = Fuzzer::ready(&chosen, if is_long { "release" } else { "smoke" })?;
     if flags.build_only {
         return Ok(());
     }
@@ -97,7 +97,7 @@ struct Fuzzer {
 }
 
 impl Fuzzer {
-    fn ready(targets: &[String]) -> Result<Self> {
+    fn ready(targets: &[String], profile: &str) -> Result<Self> {
         let work = workspace::scratch().join("fuzz");
         let build = workspace::target().join("fuzz");
         let mut cargo = workspace::cargo();
@@ -108,12 +108,12 @@ impl Fuzzer {
             .env("CARGO_TARGET_DIR", &build);
         cargo.env_remove("CARGO_ENCODED_RUSTFLAGS");
         cargo
-            .args(["build", "--release", "--quiet", "--manifest-path"])
+            .args(["build", "--profile", profile, "--quiet", "--manifest-path"])
             .arg(home().join("Cargo.toml"));
         cargo.args(["--target", TRIPLE]);
         cargo.args(targets.iter().flat_map(|target| ["--bin", target]));
         workspace::run(&mut cargo)?;
-        let fuzzer = Self { work, programs: build.join(TRIPLE).join("release") };
+        let fuzzer = Self { work, programs: build.join(TRIPLE).join(profile) };
         fuzzer.fill_corpus()?;
         Ok(fuzzer)
     }

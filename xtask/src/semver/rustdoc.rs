@@ -62,8 +62,7 @@ pub(super) fn generate(root: &Path, target: &Path, with_hidden: bool) -> Result<
         format!("-Zunstable-options --output-format json --cap-lints allow{hidden}"),
     );
     doc.args(["doc", "--quiet", "--no-deps", "--all-features", "--lib"]);
-    let host = workspace::output(workspace::command("rustc").args(["--print", "host-tuple"]))?;
-    workspace::skip_c_libraries(&mut doc, String::from_utf8_lossy(&host).trim());
+    workspace::skip_host_c_libraries(&mut doc)?;
     workspace::run(doc.args(packages.iter().flat_map(|package| ["--package", &package.name])))?;
     let mut crates = Crates::new();
     for package in packages {
