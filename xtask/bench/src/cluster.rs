@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use xtask::{flags, workspace};
 use xtask_rig::cluster::{Kind, Programs};
-use xtask_rig::kafka::SHIPPED_OPTIONS;
 
 use self::side::{Setup, Side};
 use super::contest::{Contest, Turn};
@@ -62,7 +61,7 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         .clone()
         .map_or_else(|| workspace::build_with(profile, "alluvium-broker"), Ok)?;
     let mut programs = Programs::ready(Some(&broker))?;
-    programs.jvm_options = &SHIPPED_OPTIONS;
+    programs.is_measured = true;
     let flags = flags::Bench {
         out: flags.out.clone().or_else(|| Some(workspace::scratch().join("cluster.jsonl"))),
         only: flags.only.clone(),

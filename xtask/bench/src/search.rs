@@ -142,7 +142,7 @@ fn dump(partition: &Path, flags: &str) -> Result<(u64, Option<u32>)> {
 
 /// Counts a key's records with Kafka's tool.
 fn grep(kafka: &Kafka, partition: &Path, key: &str) -> Result<u64> {
-    let mut java = kafka.java("org.apache.kafka.tools.DumpLogSegments");
+    let mut java = kafka.measured_java("org.apache.kafka.tools.DumpLogSegments");
     java.args(["--print-data-log", "--files"]).arg(partition.join("00000000000000000000.log"));
     let mut java = java.stdout(Stdio::piped()).spawn()?;
     let pipe = java.stdout.take().context("stdout is not piped")?;

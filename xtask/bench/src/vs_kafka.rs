@@ -48,7 +48,7 @@ const BENCHES: &[(&str, RunWith<Harness>)] = &[
 /// Runs the selected comparisons.
 pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
     let start = || {
-        let storage = Responder::start(&mut Kafka::ready()?.java("harness.Storage"))?;
+        let storage = Responder::start(&mut Kafka::ready()?.measured_java("harness.Storage"))?;
         Ok(Harness { bench: bench.clone(), storage, dir: LogDir::new("vs-kafka")? })
     };
     results.measure_with(start, BENCHES)

@@ -2,10 +2,12 @@
 
 mod broker;
 mod client;
+mod jvm;
 mod relay;
 mod tool;
 
 use std::env;
+use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +15,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use fs_err as fs;
 
-pub use self::broker::{JVM_OPTIONS, SHIPPED_OPTIONS};
+pub use self::broker::SHIPPED_OPTIONS;
 pub use self::client::{Client, Seen};
 pub use self::relay::Relay;
 pub use self::tool::{DumpTool, Printed};
@@ -26,6 +28,8 @@ pub const VERSION: &str = "4.4.0";
 #[derive(Clone, Debug)]
 pub struct Kafka {
     class_path: String,
+    /// The class data sharing archive of the jars.
+    archive: Option<PathBuf>,
     /// The user and group ID that the JVMs run as, if not the current ones.
     user: Option<u32>,
 }
@@ -55,20 +59,32 @@ impl Kafka {
             workspace::run(&mut javac)?;
             fs::write(stamp, inputs)?;
         }
-        Ok(Self { class_path: format!("{}:{jars}", classes.display()), user: None })
+        let class_path = format!("{jars}:{}", classes.display());
+        let kafka = Self { class_path, archive: None, user: None };
+        let archive = std::path::absolute(workspace::scratch().join("kafka-classes.jsa"))?;
+        if !archive.exists() {
+            kafka.archive_classes(&jars, &archive)?;
+        }
+        Ok(Self { archive: Some(archive), ..kafka })
     }
 
     /// Returns a Kafka that runs as `user` from a copy of the class path in `dir`. Requires root.
     pub fn run_as(&self, user: u32, dir: &Path) -> Result<Self> {
-        for (entry, name) in self.class_path.split(':').zip(["classes", "jars"]) {
+        for (entry, name) in self.class_path.split(':').zip(["jars", "classes"]) {
             copy_tree(Path::new(entry.trim_end_matches('*')), &dir.join(name))?;
         }
         workspace::run(workspace::command("chmod").args(["-R", "a+rX"]).arg(dir))?;
-        Ok(Self { class_path: format!("{0}/classes:{0}/jars/*", dir.display()), user: Some(user) })
+        let class_path = format!("{0}/jars/*:{0}/classes", dir.display());
+        Ok(Self { class_path, archive: None, user: Some(user) })
     }
 
     /// Returns a command that runs the class `main` and logs only errors.
     pub fn java(&self, main: &str) -> Command {
+        self.java_with(&self.short_lived_options("error"), main)
+    }
+
+    /// Like [`java`](Self::java), with the default compilers and collector, for a benchmark.
+    pub fn measured_java(&self, main: &str) -> Command {
         self.java_with(&["-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"], main)
     }
 
@@ -77,7 +93,7 @@ impl Kafka {
         &self.class_path
     }
 
-    fn java_with(&self, options: &[&str], main: &str) -> Command {
+    fn java_with(&self, options: &[impl AsRef<OsStr>], main: &str) -> Command {
         let mut java = workspace::command("java");
         if let Some(user) = self.user {
             java.uid(user).gid(user).current_dir(env::temp_dir());

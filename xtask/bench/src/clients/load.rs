@@ -86,7 +86,7 @@ impl<'a> Load<'a> {
     /// Runs Kafka's Java producer with `acks=1` on a single partition.
     pub(super) fn produce(&self, topic: &str, records: &Records) -> Result<Produced> {
         let Some(bytes) = records.bytes else { return self.produce_corpus(topic, records) };
-        let mut java = self.kafka.java("org.apache.kafka.tools.ProducerPerformance");
+        let mut java = self.kafka.measured_java("org.apache.kafka.tools.ProducerPerformance");
         java.args(["--topic", topic, "--num-records", &records.count.to_string()]);
         java.args(["--record-size", &bytes.to_string()]);
         java.args(["--warmup-records", &(records.count / 4).to_string()]);
@@ -104,7 +104,7 @@ impl<'a> Load<'a> {
         }
         let mut file = tempfile::NamedTempFile::new()?;
         file.write_all(&text).context("cannot write the corpus")?;
-        let mut java = self.kafka.java("harness.CorpusProducer");
+        let mut java = self.kafka.measured_java("harness.CorpusProducer");
         java.args([&self.bootstrap, topic]).arg(file.path()).arg(records.count.to_string());
         let out = workspace::output(java.arg(records.per_second.unwrap_or(0.0).to_string()))?;
         let out = String::from_utf8_lossy(&out);

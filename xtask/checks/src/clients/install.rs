@@ -48,15 +48,6 @@ pub(super) const LISTED: [Listed; 8] = [
 
 const FRANZ_GO: Listed = Listed { name: "franz-go", lacks: &[] };
 
-/// The command for a small, short-lived JVM.
-pub(super) const JAVA: [&str; 5] = [
-    "java",
-    "-Xmx256m",
-    "-XX:+UseSerialGC",
-    "-XX:TieredStopAtLevel=1",
-    "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
-];
-
 /// A client in the test matrix.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Listed {
@@ -106,7 +97,7 @@ impl Installed {
             "librdkafka" => python(&dir, "librdkafka.py"),
             "kafka-python" => python(&dir, "kafka_python.py"),
             "aiokafka" => python(&dir, "aiokafka_client.py"),
-            "kafka-clients" => java(&dir, kafka.class_path()),
+            "kafka-clients" => java(&dir, kafka),
             "franz-go" | "kafka-go" => go(&dir, listed.name),
             "kafkajs" => js(&dir),
             _ => kcat(),
@@ -171,15 +162,16 @@ fn python(scratch: &Path, program: &str) -> Result<Vec<String>> {
     Ok(vec![text(&python), text(&sources.join(program))])
 }
 
-fn java(scratch: &Path, class_path: &str) -> Result<Vec<String>> {
-    let classes = scratch.join("java");
+fn java(scratch: &Path, kafka: &Kafka) -> Result<Vec<String>> {
+    let (classes, class_path) = (scratch.join("java"), kafka.class_path());
     fs::create_dir_all(&classes)?;
     let mut javac = Command::new("javac");
     javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
     javac.args(["-nowarn", "-cp", class_path, "-d"]).arg(&classes);
     workspace::run(javac.args(workspace::entries(&sources().join("java"))?))?;
-    let class_path = format!("{}:{class_path}", classes.display());
-    Ok(JAVA.into_iter().chain(["-cp", &class_path, "Client"]).map(str::to_owned).collect())
+    let class_path = format!("{class_path}:{}", classes.display());
+    let main = ["-cp", &class_path, "Client"].map(String::from);
+    Ok([&["java".to_owned()][..], &kafka.short_lived_options("error"), &main].concat())
 }
 
 fn go(scratch: &Path, program: &str) -> Result<Vec<String>> {

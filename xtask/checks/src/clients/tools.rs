@@ -7,7 +7,6 @@ use anyhow::{Context, Result, ensure};
 use xtask::workspace;
 use xtask_rig::kafka::Kafka;
 
-use super::install;
 use super::suite::{Checks, Suite};
 
 /// Kafka's tools as class, arguments and expected output. `@` is the bootstrap address.
@@ -112,7 +111,7 @@ fn run(suite: Suite<'_>, kafka: &Kafka, tools: &[(&str, &str, &str)]) -> Checks 
 /// Runs a tool with two lines of input and a time limit, and returns its output.
 pub(super) fn output(kafka: &Kafka, class: &str, args: &[&str]) -> Result<String> {
     let mut command = workspace::command("timeout");
-    command.arg("120").args(install::JAVA).args(["-cp", kafka.class_path(), class]).args(args);
+    command.args(["120", "java"]).args(kafka.java(class).get_args()).args(args);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("cannot start java")?;
     let mut input = child.stdin.take().context("no pipe")?;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use xtask::workspace;
 use xtask_rig::cluster::{CONTROLLER, Cluster, Kind, Programs, TEST_PROPERTIES};
-use xtask_rig::kafka::{Client, JVM_OPTIONS};
+use xtask_rig::kafka::Client;
 use xtask_rig::wait::eventually;
 
 use super::BROKER;
@@ -73,10 +73,9 @@ impl Site {
         cluster.node(CONTROLLER).properties = "remote.log.storage.system.enable=true".into();
         cluster.node(BROKER).log_dirs.push(dir.join("second-disk"));
         for (name, class) in TOOLS {
-            let (options, jars) = (JVM_OPTIONS[..5].join(" "), programs.kafka.class_path());
-            let quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
-            let script =
-                format!("#!/bin/sh\nexec java {options} {quiet} -cp '{jars}' {class} \"$@\"\n");
+            let options = programs.kafka.short_lived_options("error").join("' '");
+            let jars = programs.kafka.class_path();
+            let script = format!("#!/bin/sh\nexec java '{options}' -cp '{jars}' {class} \"$@\"\n");
             fs::write(dir.join("bin").join(name), script)?;
             fs::set_permissions(dir.join("bin").join(name), PermissionsExt::from_mode(0o755))?;
         }

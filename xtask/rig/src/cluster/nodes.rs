@@ -12,7 +12,7 @@ use super::driver::Driver;
 use super::node::{Kind, Node};
 use super::security::Security;
 use crate::broker::Broker;
-use crate::kafka::{JVM_OPTIONS, Kafka};
+use crate::kafka::{Kafka, SHIPPED_OPTIONS};
 
 /// The node ID of the first controller. Further controllers follow it.
 pub const CONTROLLER: i32 = 101;
@@ -42,8 +42,8 @@ pub struct Programs {
     pub kafka: Kafka,
     /// The `alluvium-broker` executable.
     pub broker: PathBuf,
-    /// The JVM options of Java brokers.
-    pub jvm_options: &'static [&'static str],
+    /// Whether Java brokers get the JVM options that Kafka ships with.
+    pub is_measured: bool,
 }
 
 impl Programs {
@@ -51,7 +51,7 @@ impl Programs {
     pub fn ready(broker: Option<&Path>) -> Result<Self> {
         let broker = broker.map_or_else(Broker::build, |it| Ok(path::absolute(it)?))?;
         ensure!(broker.is_file(), "the broker executable {} does not exist", broker.display());
-        Ok(Self { kafka: Kafka::ready()?, broker, jvm_options: &JVM_OPTIONS })
+        Ok(Self { kafka: Kafka::ready()?, broker, is_measured: false })
     }
 
     fn command(&self, node: &Node, config: &Path) -> Command {
@@ -63,7 +63,11 @@ impl Programs {
         }
         let class_path = [&[self.kafka.class_path().to_owned()], &node.class_path[..]].concat();
         let mut java = Command::new("java");
-        java.args(if node.kind == Kind::Java { self.jvm_options } else { &JVM_OPTIONS });
+        if self.is_measured && node.kind == Kind::Java {
+            java.args(SHIPPED_OPTIONS);
+        } else {
+            java.args(self.kafka.short_lived_options("info"));
+        }
         java.arg("-Dorg.slf4j.simpleLogger.showDateTime=true");
         java.arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS");
         java.args(["-cp", &class_path.join(":"), "kafka.Kafka"]).arg(config);

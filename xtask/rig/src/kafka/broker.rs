@@ -1,5 +1,6 @@
 //! Runs a single-node Kafka broker on free ports.
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::time::Instant;
 
@@ -8,17 +9,6 @@ use fs_err as fs;
 
 use super::Kafka;
 use crate::broker::{Broker, free_ports};
-
-/// A short-lived JVM starts faster with only the C1 compiler, the serial collector and no
-/// bytecode verification.
-pub const JVM_OPTIONS: [&str; 6] = [
-    "-XX:+UnlockDiagnosticVMOptions",
-    "-XX:-BytecodeVerificationRemote",
-    "-Xmx512m",
-    "-XX:+UseSerialGC",
-    "-XX:TieredStopAtLevel=1",
-    "-Dorg.slf4j.simpleLogger.defaultLogLevel=info",
-];
 
 /// The options of `kafka-server-start.sh` and `kafka-run-class.sh`.
 pub const SHIPPED_OPTIONS: [&str; 7] = [
@@ -39,7 +29,8 @@ impl Kafka {
     ///
     /// Output goes to `log`. The property lines in `extra` override the defaults.
     pub fn start_broker(&self, data: &Path, log: &Path, extra: &str) -> Result<Broker> {
-        self.spawn(data, log, &format!("{SHORT_DELAYS}{extra}"), &JVM_OPTIONS)?.0.ready()
+        let options = self.short_lived_options("info");
+        self.spawn(data, log, &format!("{SHORT_DELAYS}{extra}"), &options)?.0.ready()
     }
 
     /// Formats `data` and spawns a broker with Kafka's default config and JVM options. Returns
@@ -48,17 +39,17 @@ impl Kafka {
         self.spawn(data, log, "", &SHIPPED_OPTIONS)
     }
 
-    fn spawn(
+    pub(super) fn spawn(
         &self,
         data: &Path,
         log: &Path,
         extra: &str,
-        options: &[&str],
+        options: &[impl AsRef<OsStr>],
     ) -> Result<(Broker, Instant)> {
         let ([port, controller], properties) = (free_ports()?, log.with_extension("properties"));
         fs::write(&properties, properties_text(data, port, controller, extra))?;
         if !data.join("meta.properties").exists() {
-            let mut format = self.java_with(&JVM_OPTIONS, "kafka.tools.StorageTool");
+            let mut format = self.java("kafka.tools.StorageTool");
             format.args(["format", "-t", CLUSTER_ID, "-c"]).arg(&properties);
             let out = format.output().context("cannot start Kafka's storage tool")?;
             ensure!(out.status.success(), "cannot format {}: {out:?}", data.display());

@@ -45,13 +45,7 @@ impl Client {
 
     /// Starts another class that has the same line protocol.
     pub fn start_class(kafka: &Kafka, main: &str, bootstrap: &str) -> Result<Self> {
-        let options = [
-            "-Xmx512m",
-            "-XX:+UseSerialGC",
-            "-XX:TieredStopAtLevel=1",
-            "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
-        ];
-        let mut java = kafka.java_with(&options, main);
+        let mut java = kafka.java_with(&kafka.short_lived_options("off"), main);
         Responder::start(java.arg(bootstrap)).map(Self)
     }
 
