@@ -8,6 +8,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
@@ -161,8 +162,25 @@ pub fn check_peers(config: &Config) -> Result<(), ConfigError> {
         Ok(())
     };
     handshake().map_err(|error| {
-        let reason = format!("brokers would reject each other: {}", explain(&*error));
-        ConfigError::new(TRUST_STORE, reason)
+        let reason = format!(
+            "with this key store and trust store, brokers would reject each other: {}",
+            explain(&*error)
+        );
+        ConfigError::new(KEY_STORE, reason)
+    })
+}
+
+/// Checks that the key store's certificate is valid for a host name or an IP address.
+///
+/// # Errors
+///
+/// Fails if it is not, or if the key store is unusable.
+pub fn check_name(config: &Config, host: &str) -> Result<(), ConfigError> {
+    let name = host.trim_matches(['[', ']']).try_into().ok();
+    let checked =
+        own_certificate(config).zip(name).and_then(|(it, name)| trust::check_name(&it, &name).ok());
+    checked.ok_or_else(|| {
+        ConfigError::new(KEY_STORE, format!("the certificate is not valid for `{host}`"))
     })
 }
 
@@ -181,7 +199,7 @@ pub struct Identity {
 /// Describes the key store's certificate, if there is a usable one.
 #[must_use]
 pub fn describe(config: &Config) -> Option<Identity> {
-    let der = key_store(config).ok()??.0.chain.into_iter().next()?;
+    let der = own_certificate(config)?;
     let end = X509Certificate::from_der(&der).ok()?.1.validity().not_after;
     Some(Identity {
         subject: principal::subject(&der)?,
@@ -207,6 +225,12 @@ pub fn explain(error: &dyn Error) -> String {
         Some((name, remedy)) => format!("invalid peer certificate: {name}; reissue it {remedy}"),
         None if text.contains("InvalidContentType") => {
             format!("{text}; the peer does not use TLS, so check its security protocol")
+        }
+        None if text.contains("UnknownIssuer") => {
+            format!("{text}; its CA must be trusted, and have `CA:TRUE` and `keyCertSign`")
+        }
+        None if text.contains("extended key usage") => {
+            format!("{text}; reissue it with that usage")
         }
         None => text,
     }
@@ -280,6 +304,10 @@ fn load<'a>(
     store
         .map(|it| Some((it, key)))
         .map_err(|error| ConfigError::new(key, format!("{prefix}{error}")))
+}
+
+fn own_certificate(config: &Config) -> Option<CertificateDer<'static>> {
+    key_store(config).ok()??.0.chain.into_iter().next()
 }
 
 fn key_store(config: &Config) -> Result<Option<(Store, &'static str)>, ConfigError> {

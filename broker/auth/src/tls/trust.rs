@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -13,7 +13,9 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
 };
-use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, KeyUsage, X509Certificate};
+use x509_parser::prelude::{
+    ASN1Time, FromDer, GeneralName, KeyUsage, X509Certificate, X509Version,
+};
 
 use crate::ConfigError;
 
@@ -21,8 +23,11 @@ use crate::ConfigError;
 #[derive(Debug)]
 pub(super) struct Trust {
     certificates: Vec<CertificateDer<'static>>,
+    subjects: Vec<DistinguishedName>,
+    /// The certificates that may issue others.
     roots: Arc<RootCertStore>,
-    clients: Arc<dyn ClientCertVerifier>,
+    /// `None` without a root.
+    clients: Option<Arc<dyn ClientCertVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
     /// Whether a client must present a certificate, and a server's must have its name.
     is_strict: bool,
@@ -34,15 +39,20 @@ impl Trust {
         provider: &Arc<CryptoProvider>,
         key: &str,
     ) -> Result<Self, ConfigError> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates.iter().cloned());
-        let roots = Arc::new(roots);
+        let (mut all, mut roots) = (RootCertStore::empty(), RootCertStore::empty());
+        all.add_parsable_certificates(certificates.iter().cloned());
+        if all.is_empty() {
+            let reason =
+                "found no trusted certificate; add one with `keytool -importcert`, or use PEM";
+            return Err(ConfigError::new(key, reason));
+        }
+        roots.add_parsable_certificates(issuers_in(&certificates));
+        let (roots, subjects) = (Arc::new(roots), all.subjects());
         let clients =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider));
-        let reason = "found no trusted certificate; add one with `keytool -importcert`, or use PEM";
-        let clients = clients.build().map_err(|_empty| ConfigError::new(key, reason))?;
-        let algorithms = provider.signature_verification_algorithms;
-        Ok(Self { certificates, roots, clients, algorithms, is_strict: true })
+        let (clients, algorithms) =
+            (clients.build().ok(), provider.signature_verification_algorithms);
+        Ok(Self { certificates, subjects, roots, clients, algorithms, is_strict: true })
     }
 
     pub(super) fn strict(self, is_strict: bool) -> Self {
@@ -59,21 +69,42 @@ impl Trust {
     }
 }
 
-/// Checks that the peer's key may sign a handshake, and returns the issuers whose keys may sign
-/// certificates. Unlike Java, rustls ignores the `keyUsage` extension.
-fn check_key_usage<'a>(
-    certificate: &[u8],
-    issuers: &[CertificateDer<'a>],
-) -> Result<Vec<CertificateDer<'a>>, Error> {
-    let allows = |der: &[u8], usage: fn(&KeyUsage) -> bool| {
-        let (_, parsed) = X509Certificate::from_der(der).ok()?;
-        Some(parsed.key_usage().ok()?.is_none_or(|it| usage(it.value)))
+/// Returns the certificates that may issue others. Unlike Java, rustls ignores `keyUsage`, and
+/// lets every trusted certificate act as a CA.
+///
+/// Source: `PKIXValidator.verifyTrustAnchor` in the JDK.
+fn issuers_in<'a>(certificates: &[CertificateDer<'a>]) -> Vec<CertificateDer<'a>> {
+    let may_issue = |der: &&CertificateDer<'_>| {
+        X509Certificate::from_der(der).is_ok_and(|(_, it)| {
+            // Version 1 has no extensions. rustls accepts it only as a root.
+            it.version() == X509Version::V1 || (it.is_ca() && allows(&it, KeyUsage::key_cert_sign))
+        })
     };
-    if !allows(certificate, KeyUsage::digital_signature).ok_or(CertificateError::BadEncoding)? {
-        return Err(CertificateError::InvalidPurpose.into());
+    certificates.iter().filter(may_issue).cloned().collect()
+}
+
+/// Checks that the peer's key may sign a handshake. Source: `EndEntityChecker` in the JDK.
+fn check_key_usage(certificate: &[u8]) -> Result<(), CertificateError> {
+    match X509Certificate::from_der(certificate) {
+        Ok((_, it)) if allows(&it, KeyUsage::digital_signature) => Ok(()),
+        Ok(_) => Err(CertificateError::InvalidPurpose),
+        Err(_) => Err(CertificateError::BadEncoding),
     }
-    let signers = issuers.iter().filter(|it| allows(it, KeyUsage::key_cert_sign) == Some(true));
-    Ok(signers.cloned().collect())
+}
+
+fn allows(certificate: &X509Certificate<'_>, usage: fn(&KeyUsage) -> bool) -> bool {
+    certificate.key_usage().is_ok_and(|declared| declared.is_none_or(|it| usage(it.value)))
+}
+
+/// Checks that a server's certificate names the host.
+pub(super) fn check_name(
+    certificate: &CertificateDer<'_>,
+    name: &ServerName<'_>,
+) -> Result<(), Error> {
+    if has_common_name(certificate, name) == Some(true) {
+        return Ok(());
+    }
+    verify_server_name(&ParsedCertificate::try_from(certificate)?, name)
 }
 
 /// Returns whether the most specific CN names the host. It counts only without any DNS name.
@@ -104,7 +135,7 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.clients.verify_tls12_signature(message, certificate, signed)
+            crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
         }
 
         fn verify_tls13_signature(
@@ -113,7 +144,7 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.clients.verify_tls13_signature(message, certificate, signed)
+            crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -133,16 +164,17 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         if !self.is_pinned(certificate, now) {
+            check_key_usage(certificate)?;
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
                 &self.roots,
-                &check_key_usage(certificate, issuers)?,
+                &issuers_in(issuers),
                 now,
                 self.algorithms.all,
             )?;
         }
-        if self.is_strict && has_common_name(certificate, name) != Some(true) {
-            verify_server_name(&parsed, name)?;
+        if self.is_strict {
+            check_name(certificate, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -156,7 +188,7 @@ impl ClientCertVerifier for Trust {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.clients.root_hint_subjects()
+        &self.subjects
     }
 
     fn verify_client_cert(
@@ -168,7 +200,9 @@ impl ClientCertVerifier for Trust {
         if self.is_pinned(certificate, now) {
             return Ok(ClientCertVerified::assertion());
         }
-        self.clients.verify_client_cert(certificate, &check_key_usage(certificate, issuers)?, now)
+        check_key_usage(certificate)?;
+        let clients = self.clients.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        clients.verify_client_cert(certificate, &issuers_in(issuers), now)
     }
 
     verify_signatures!();

@@ -224,3 +224,29 @@ fn a_certificate_that_only_java_accepts_is_refused_with_a_remedy() {
     let pinning = node.clone().with("ssl.truststore.certificates", node.get(tls::CHAIN).unwrap());
     assert_eq!(tls::check_peers(&pinning), Ok(()));
 }
+
+/// Otherwise a client whose own certificate is in the trust store could issue any principal.
+#[test]
+fn a_trusted_certificate_that_is_no_ca_vouches_only_for_itself() {
+    let root = ca("root");
+    for (is_ca, key_usages) in [
+        (IsCa::NoCa, vec![]),
+        (IsCa::ExplicitNoCa, vec![]),
+        (IsCa::Ca(BasicConstraints::Unconstrained), vec![KeyUsagePurpose::DigitalSignature]),
+    ] {
+        let mut pinned = params("app", &["app"]);
+        (pinned.is_ca, pinned.key_usages) = (is_ca, key_usages);
+        let pinned = Ca::self_signed(pinned, KeyPair::generate().unwrap()).unwrap();
+        let forged = node(&params("admin", &[]), &pinned, &root);
+        let own = forged.clone().with(tls::KEY, pinned.key().serialize_pem());
+        let own = own.with(tls::CHAIN, pinned.pem());
+        for trusted in [pinned.pem(), pinned.pem() + &root.pem()] {
+            let broker =
+                node(&params("broker", &[]), &root, &root).with(tls::CLIENT_AUTH, "required");
+            let broker = broker.with("ssl.truststore.certificates", trusted);
+            assert_eq!(handshake(&own, "broker", &broker).unwrap(), "CN=app");
+            assert!(handshake(&forged, "broker", &broker).unwrap_err().contains("UnknownIssuer"));
+            assert!(handshake(&broker, "admin", &forged).unwrap_err().contains("UnknownIssuer"));
+        }
+    }
+}
