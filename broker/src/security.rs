@@ -35,7 +35,7 @@ impl ClientSecurity {
         let tls = Reloading::new(security, channel.clone(), None, dynamic, |config, _| {
             Ok(tls::client(config)?)
         })?;
-        Ok(Arc::new(Self { tls: tls.map(Reloading::between_nodes), login }))
+        Ok(Arc::new(Self { tls, login }))
     }
 
     pub(crate) fn tls(&self) -> Option<Arc<ClientConfig>> {

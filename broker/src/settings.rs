@@ -236,6 +236,7 @@ impl Settings {
                 let scoped = settings.security.scoped(channel, &Configs::new())?;
                 settings.security.login(channel, &scoped, key)?;
             }
+            settings.security.inter_broker = Some(cluster.inter_broker.clone());
             settings.cluster = Some(cluster);
         } else {
             settings.select_listener(&listeners, args)?;
@@ -272,6 +273,14 @@ impl Settings {
             (None, None) => None,
         };
         Ok(())
+    }
+
+    /// Returns the host that the config advertises for a listener.
+    pub(crate) fn advertised_host(&self, channel: &Channel) -> Option<String> {
+        match &self.cluster {
+            Some(it) => Some(it.listeners.iter().find(|it| it.channel == *channel)?.host.clone()),
+            None => Some(self.advertise.clone()?.0),
+        }
     }
 
     /// Returns a static config that is a non-negative integer.

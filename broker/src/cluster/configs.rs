@@ -64,7 +64,7 @@ impl Defaults {
 }
 
 /// Returns the cluster-wide dynamic configs, overridden by this broker's. Leaves out the security
-/// configs that Kafka ignores.
+/// configs that cannot be dynamic.
 pub(crate) fn dynamic(image: &MetadataImage, node_id: i32) -> Configs {
     let shared = image.cluster_configs().iter().filter(|it| dynamic::refusal(it.0, true).is_none());
     let own = image.broker_configs(node_id).iter();

@@ -154,7 +154,7 @@ fn check_dynamic(
     if keys.is_empty() {
         return Ok(());
     }
-    broker.security.check_dynamic(cluster, dynamic, false).with_context(|| {
+    broker.security.check_dynamic(cluster, dynamic, None).with_context(|| {
         format!(
             "the dynamic configs {keys:?} override the config file; remove one with `kafka-configs.sh \
              --bootstrap-controller HOST:PORT --alter --broker {} --delete-config KEY`",

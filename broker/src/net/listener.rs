@@ -56,7 +56,8 @@ impl ListenerSecurity {
         dynamic: &Configs,
     ) -> Result<Self> {
         let (security, mut mechanisms) = (&settings.security, Vec::new());
-        for offer in security.offers(&channel, &security.scoped(&channel, dynamic)?)? {
+        let first = security.scoped(&channel, dynamic)?;
+        for offer in security.offers(&channel, &first)? {
             // In a cluster, SCRAM credentials come from the metadata log.
             let is_used = offer.mechanism == Mechanism::Plain || settings.cluster.is_none();
             let users = Users::new(offer.mechanism, if is_used { &offer.modules } else { &[] });
@@ -68,9 +69,13 @@ impl ListenerSecurity {
             });
         }
         let mode = settings.kernel_tls;
-        let is_inter_broker = settings.cluster.iter().any(|it| it.inter_broker == channel);
-        let tls = Reloading::new(security, channel, pem, dynamic, move |config, previous| {
-            let tls::Server { config, mapper, .. } = tls::server(config)?;
+        // A renewed certificate must keep the advertised host, if the first one has it.
+        let host = settings.advertised_host(&channel).filter(|it| {
+            channel.protocol.has_tls() && pem.is_none() && tls::check_name(&first, it).is_ok()
+        });
+        let tls = Reloading::new(security, channel, pem, dynamic, move |scoped, previous| {
+            let tls::Server { config, mapper, .. } = tls::server(scoped)?;
+            host.iter().try_for_each(|host| tls::check_name(scoped, host))?;
             let previous: Option<&(TlsAcceptor, Mapper)> = previous;
             let acceptor = match previous {
                 Some((previous, _)) => previous.with_config(config),
@@ -78,7 +83,6 @@ impl ListenerSecurity {
             };
             Ok((acceptor, mapper))
         })?;
-        let tls = if is_inter_broker { tls.map(Reloading::between_nodes) } else { tls };
         Ok(Self { tls, mechanisms })
     }
 

@@ -9,7 +9,6 @@ use alluvium_metadata::Configs;
 use anyhow::Result;
 use parking_lot::Mutex;
 
-use crate::settings::dynamic::is_live;
 use crate::settings::{Channel, SecuritySettings, unusable};
 
 /// Builds the state from a channel's configs and the previous state.
@@ -25,6 +24,8 @@ pub(crate) struct Reloading<T> {
     /// The inputs of the last attempt, so that each failure is logged once.
     inputs: Mutex<Inputs>,
     current: Mutex<Arc<T>>,
+    /// Whether brokers with the first stores trust each other. A reload must then keep it so.
+    checks_peers: bool,
 }
 
 struct Source {
@@ -32,10 +33,6 @@ struct Source {
     channel: Channel,
     /// The certificate chain and the private key that replace the key store.
     pem: Option<(PathBuf, PathBuf)>,
-    /// The dynamic configs at startup, except for those that a reload applies.
-    fixed: Configs,
-    /// Whether the trust store must trust the key store.
-    checks_peers: bool,
 }
 
 impl<T> Reloading<T> {
@@ -50,10 +47,8 @@ impl<T> Reloading<T> {
         if !channel.protocol.has_tls() {
             return Ok(None);
         }
-        let (settings, mut fixed) = (settings.clone(), dynamic.clone());
-        fixed.retain(|key, _| !is_live(key));
-        let source = Source { settings, channel, pem, fixed, checks_peers: false };
-        let build: Build<T> = Box::new(build);
+        let (source, build): (_, Build<T>) =
+            (Source { settings: settings.clone(), channel, pem }, Box::new(build));
         let inputs = source.inputs(dynamic);
         if let Some(it) = inputs
             .as_ref()
@@ -70,15 +65,9 @@ impl<T> Reloading<T> {
         }
         let inputs = Mutex::new(inputs);
         let current = Mutex::new(Arc::new(source.build(&build, dynamic, None)?));
-        Ok(Some(Self { source, build, inputs, current }))
-    }
-
-    /// Marks a link between nodes. If nodes with the first stores trust each other, a reload must
-    /// keep it so.
-    pub(crate) fn between_nodes(mut self) -> Self {
-        let first = self.inputs.get_mut().as_ref();
-        self.source.checks_peers = first.is_ok_and(|(config, _)| tls::check_peers(config).is_ok());
-        self
+        let checks_peers =
+            source.check_peers(dynamic).inspect_err(|it| tracing::warn!("{it:#}")).is_ok();
+        Ok(Some(Self { source, build, inputs, current, checks_peers }))
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
@@ -103,7 +92,9 @@ impl<T> Reloading<T> {
             );
             return;
         }
-        match self.source.build(&self.build, dynamic, Some(&self.current())) {
+        let checked = if self.checks_peers { self.source.check_peers(dynamic) } else { Ok(()) };
+        match checked.and_then(|()| self.source.build(&self.build, dynamic, Some(&self.current())))
+        {
             Ok(state) => {
                 *self.current.lock() = Arc::new(state);
                 let (subject, expires) = identity.map(|it| (it.subject, it.expires)).unzip();
@@ -116,9 +107,7 @@ impl<T> Reloading<T> {
 
 impl Source {
     fn config(&self, dynamic: &Configs) -> Result<Config> {
-        let live = dynamic.iter().filter(|it| is_live(it.0));
-        let applied = live.chain(&self.fixed).map(|(key, value)| (key.clone(), value.clone()));
-        let config = self.settings.scoped(&self.channel, &applied.collect())?.only("ssl.");
+        let config = self.settings.scoped(&self.channel, dynamic)?.only("ssl.");
         let Some((chain, key)) = &self.pem else { return Ok(config) };
         let read = |flag, path: &Path| {
             let bytes = tls::read_file(flag, &path.to_string_lossy());
@@ -128,6 +117,18 @@ impl Source {
         Ok(config.with(tls::KEY, read("--tls-key", key)?))
     }
 
+    /// Fails if this channel has the inter-broker listener's stores, and brokers with them would
+    /// reject each other.
+    fn check_peers(&self, dynamic: &Configs) -> Result<()> {
+        let inter_broker = self.settings.inter_broker.as_ref().filter(|it| it.protocol.has_tls());
+        let Some(inter_broker) = inter_broker else { return Ok(()) };
+        let (own, peers) = (self.config(dynamic)?, self.settings.scoped(inter_broker, dynamic)?);
+        if tls::STORE_KEYS.iter().all(|key| own.get(key) == peers.get(key)) {
+            tls::check_peers(&peers).map_err(|error| unusable(Some(&self.channel), error))?;
+        }
+        Ok(())
+    }
+
     fn inputs(&self, dynamic: &Configs) -> Inputs {
         let config = self.config(dynamic).map_err(|error| error.to_string())?;
         let files = tls::files(&config).map(|path| tls::read_file("", path).ok()).collect();
@@ -135,11 +136,7 @@ impl Source {
     }
 
     fn build<T>(&self, build: &Build<T>, dynamic: &Configs, previous: Option<&T>) -> Result<T> {
-        let config = self.config(dynamic)?;
-        if self.checks_peers {
-            tls::check_peers(&config).map_err(|error| unusable(Some(&self.channel), error))?;
-        }
-        build(&config, previous).map_err(|error| {
+        build(&self.config(dynamic)?, previous).map_err(|error| {
             match (error.downcast::<ConfigError>(), &self.pem) {
                 (Ok(error), Some((chain, key))) if error.key == tls::KEY => {
                     anyhow::anyhow!(

@@ -13,8 +13,6 @@ use crate::topic::Overrides;
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const VOTERS: &str = "controller.quorum.voters";
 
-pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
-
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterSettings {
     pub(crate) node_id: i32,
@@ -61,7 +59,7 @@ impl ClusterSettings {
     /// its SASL mechanism.
     pub(crate) const fn outbound(&self) -> [(&Channel, &'static str); 2] {
         [
-            (&self.controller, CONTROLLER_MECHANISM),
+            (&self.controller, "sasl.mechanism.controller.protocol"),
             (&self.inter_broker, "sasl.mechanism.inter.broker.protocol"),
         ]
     }

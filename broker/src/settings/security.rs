@@ -8,6 +8,7 @@ use alluvium_auth::{Config, ConfigError, tls};
 use alluvium_log_manager::ServerProperties;
 use alluvium_metadata::{Authorizer, Configs};
 
+use super::cluster::Endpoint;
 use super::{Args, ClusterSettings, SettingsError, providers, unsupported};
 
 const AUTHORIZER: &str = "authorizer.class.name";
@@ -15,7 +16,7 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
-pub(super) const REAUTH: &str = "connections.max.reauth.ms";
+const REAUTH: &str = "connections.max.reauth.ms";
 /// Kafka's default for every mechanism key.
 const DEFAULT_MECHANISM: &str = "GSSAPI";
 
@@ -79,6 +80,8 @@ pub(crate) struct Offer {
 pub(crate) struct SecuritySettings {
     config: ServerProperties,
     jaas: Sections,
+    /// The inter-broker listener, in cluster mode.
+    pub(crate) inter_broker: Option<Channel>,
 }
 
 /// Returns whether a key configures TLS or SASL, with or without a prefix.
@@ -98,7 +101,7 @@ impl SecuritySettings {
         };
         let jaas =
             args.jaas_config.as_ref().map(read).transpose().map_err(|it| unusable(None, it))?;
-        Ok(Self { config: config.clone(), jaas: jaas.unwrap_or_default() })
+        Ok(Self { config: config.clone(), jaas: jaas.unwrap_or_default(), inter_broker: None })
     }
 
     /// Returns the configs of a channel. Listener-prefixed keys override the others, and dynamic
@@ -114,12 +117,10 @@ impl SecuritySettings {
             .map(|(key, value)| (&**key, value.trim()));
         // Errors quote the other values, so a remote client could read a secret through one.
         let is_secret = |key: &str| {
-            [".password", ".jaas.config", tls::KEY, tls::CHAIN, ".certificates"]
-                .iter()
-                .any(|it| key.ends_with(it))
+            [".password", tls::KEY, tls::CHAIN, ".certificates"].iter().any(|it| key.ends_with(it))
         };
         if let Some((key, _)) = dynamic.clone().find(|it| it.1.contains("${") && !is_secret(it.0)) {
-            let reason = "dynamically, only passwords, PEM text and JAAS configs can use `${...}`";
+            let reason = "dynamically, only passwords and PEM text can use `${...}`";
             return Err(unusable(None, ConfigError::new(key, reason)));
         }
         let prefix = channel.prefix();
@@ -180,27 +181,30 @@ impl SecuritySettings {
             .map_err(|it| unusable(Some(channel), it))
     }
 
-    /// Checks that a cluster member could start with these dynamic configs. With `is_new`, also
-    /// checks that brokers with them would trust each other.
+    /// Checks that a cluster member could start with these dynamic configs. If they replace
+    /// `previous`, also checks that brokers would trust each other, and that each certificate keeps
+    /// its advertised host.
     pub(crate) fn check_dynamic(
         &self,
         cluster: &ClusterSettings,
         dynamic: &Configs,
-        is_new: bool,
+        previous: Option<&Configs>,
     ) -> Result<(), SettingsError> {
-        let [_, (inter_broker, mechanism_key)] = cluster.outbound();
-        for channel in cluster.listeners.iter().map(|it| &it.channel) {
+        for Endpoint { channel, host, .. } in &cluster.listeners {
             let config = self.scoped(channel, dynamic)?;
-            self.offers(channel, &config)?;
-            if channel == inter_broker {
-                self.login(channel, &config, mechanism_key)?;
-            }
             let checked = match channel.protocol.has_tls() {
-                true if is_new && channel == inter_broker => tls::check_peers(&config),
+                true if previous.is_some() && *channel == cluster.inter_broker => {
+                    tls::check_peers(&config)
+                }
                 true => tls::server(&config).map(drop),
-                false => Ok(()),
+                false => continue,
             };
             checked.map_err(|error| unusable(Some(channel), error))?;
+            if let Some(previous) = previous
+                && self.scoped(channel, previous).is_ok_and(|it| tls::check_name(&it, host).is_ok())
+            {
+                tls::check_name(&config, host).map_err(|error| unusable(Some(channel), error))?;
+            }
         }
         Ok(())
     }

@@ -179,6 +179,9 @@ fn check_value(key: &str, short: &str, value: &str, used: &[Feature]) -> Result<
             Feature::Cluster => "it requires --cluster; remove the setting to run standalone",
         }
         .to_owned(),
+        Some(Only(_, UNKNOWN)) => {
+            format!("{UNKNOWN} is not implemented; check its spelling, or remove it")
+        }
         Some(Only(_, feature)) => {
             format!("{feature} is not implemented; remove the setting to run without it")
         }

@@ -104,13 +104,15 @@ impl Altered<'_> {
     fn check_security(&self, state: &BrokerState, image: &MetadataImage) -> Result<(), String> {
         let id = state.identity.node_id;
         let is_own = self.name == id.to_string();
-        for &(key, value) in self.changes.iter().filter(|it| it.1.is_some()) {
-            if let Some(reason) = dynamic::refusal(key, self.name.is_empty()) {
+        let is_cluster_wide = self.name.is_empty();
+        for &(key, value) in self.changes.iter().filter(|_| is_own || is_cluster_wide) {
+            let is_restated =
+                is_own && !is_security_key(key) && state.settings.static_config().get(key) == value;
+            if value.is_some()
+                && !is_restated
+                && let Some(reason) = dynamic::refusal(key, is_cluster_wide)
+            {
                 return Err(format!("`{key}` {reason}"));
-            }
-            let is_new = state.settings.static_config().get(key) != value;
-            if is_own && is_new && dynamic::LISTENER_KEYS.contains(&key) {
-                return Err(format!("`{key}` is static on this broker; edit its file and restart"));
             }
         }
         if !is_own || !self.changes.iter().any(|it| is_security_key(it.0)) {
@@ -124,7 +126,8 @@ impl Altered<'_> {
         }
         own.retain(|key, _| dynamic::refusal(key, false).is_none());
         let Settings { security, cluster, .. } = &state.settings;
-        let check = |it| security.check_dynamic(it, &own, true);
+        let previous = state.cluster().map(|it| it.dynamic_configs());
+        let check = |it| security.check_dynamic(it, &own, previous.as_ref());
         block_in_place(|| cluster.iter().try_for_each(check)).map_err(|error| error.to_string())
     }
 }

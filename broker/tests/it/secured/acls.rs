@@ -138,7 +138,7 @@ fn another_brokers_listener_matters_only_if_this_broker_has_it_too() {
 }
 
 #[test]
-fn an_unusable_dynamic_security_config_is_rejected_or_named_at_startup() {
+fn a_dynamic_jaas_config_is_rejected_or_ignored() {
     const KEY: &str = "listener.name.client.plain.sasl.jaas.config";
     let (broker, quorum, disk) = start();
     let mut request = alter_config("1", KEY, 0, Some("s3cret"));
@@ -147,11 +147,8 @@ fn an_unusable_dynamic_security_config_is_rejected_or_named_at_startup() {
     assert!(broker.stop());
     quorum.commit([Message::broker_config(Some(1), KEY, Some("s3cret"))]);
     let extra = listener("SASL_PLAINTEXT", &AUTHORIZER);
-    let reason = refusal(settings(&quorum, 1, disk.path(), &refs(&extra)));
-    assert!(
-        reason.contains(KEY) && reason.contains("--delete-config") && !reason.contains("s3cret"),
-        "{reason}"
-    );
+    let broker = TestBroker::with_settings(settings(&quorum, 1, disk.path(), &refs(&extra)));
+    assert_eq!(connect(&broker, "app").metadata("t").error_code, 29);
 }
 
 #[test]
@@ -178,7 +175,7 @@ fn a_dynamic_config_cannot_reveal_a_provided_secret() {
     let extra = listener("SASL_PLAINTEXT", &[provider]);
     let broker = TestBroker::with_settings(settings(&quorum, 1, disk.path(), &refs(&extra)));
     let value = format!("${{dir:{}:app}}", dir.path().display());
-    for key in ["sasl.enabled.mechanisms", "plain.sasl.jaas.config"] {
+    for key in ["sasl.enabled.mechanisms", "plain.sasl.jaas.config", "ssl.keystore.location"] {
         let mut request =
             alter_config("1", &format!("listener.name.client.{key}"), 0, Some(&value));
         request.resources[0].resource_type = 4;

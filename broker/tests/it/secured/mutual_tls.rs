@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use alluvium_auth::{Config, tls};
+use alluvium_broker::Settings;
 use alluvium_metadata::Message;
 use alluvium_record_format::Uuid;
 use rcgen::{CertificateParams, DnType, KeyPair};
@@ -15,7 +16,7 @@ use rustls::{ClientConnection, StreamOwned};
 use testkit::eventually;
 
 use crate::client::{Client, TestBroker, alter_config, framed};
-use crate::cluster::settings;
+use crate::cluster::{refusal, settings};
 use crate::controller::Quorum;
 use crate::disk::Disk;
 
@@ -24,6 +25,7 @@ const OWN_KEY_STORE: &str = "listener.name.client.ssl.keystore.location";
 /// A broker that presents `old`, and trusts every certificate except `foreign`.
 struct Fixture {
     broker: TestBroker,
+    settings: Settings,
     quorum: Quorum,
     disk: Disk,
 }
@@ -34,7 +36,8 @@ impl Fixture {
         quorum.state().has_authorizer = true;
         quorum.commit([Message::topic("t", id), Message::partition(id, 0, &[1])]);
         let certificates = ["foreign", "old", "new", "admin", "guest"].map(|name| {
-            let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+            let host = if name == "guest" { "elsewhere" } else { "localhost" };
+            let mut params = CertificateParams::new([host.to_owned()]).unwrap();
             params.distinguished_name.push(DnType::CommonName, name);
             let key = KeyPair::generate().unwrap();
             let certificate = params.self_signed(&key).unwrap().pem();
@@ -46,6 +49,7 @@ impl Fixture {
         let extra = [
             "listener.security.protocol.map=CLIENT:SSL",
             "inter.broker.listener.name=CLIENT",
+            "advertised.listeners=CLIENT://localhost:0,PLAINTEXT://localhost:0",
             "ssl.client.auth=required",
             &format!("ssl.keystore.location={}", disk.path("store")),
             &format!("ssl.truststore.location={}", disk.path("trusted")),
@@ -53,7 +57,7 @@ impl Fixture {
             "super.users=User:CN=admin",
         ];
         let settings = settings(&quorum, 1, disk.path("d").as_ref(), &extra);
-        Self { broker: TestBroker::with_settings(settings), quorum, disk }
+        Self { broker: TestBroker::with_settings(settings.clone()), settings, quorum, disk }
     }
 
     /// Connects with the certificate `own`, and trusts only the certificate `server`.
@@ -76,8 +80,8 @@ impl Fixture {
 }
 
 #[test]
-fn a_reload_applies_only_the_stores_and_keeps_the_principals() {
-    let it = Fixture::start();
+fn only_dynamic_stores_apply_and_the_principals_remain() {
+    let mut it = Fixture::start();
     let mut open = Client::over(it.connect(Some("admin"), "old"));
     assert_eq!(open.append("t", &["a"]), 0);
     let changes = [
@@ -92,16 +96,21 @@ fn a_reload_applies_only_the_stores_and_keeps_the_principals() {
     assert_eq!(fetch("guest").error_code, 29);
     let records = fetch("admin").records.unwrap();
     assert!(!records.is_empty() && open.fetch("t", 0).records == Some(records));
+    assert!(it.broker.stop());
+    it.broker = TestBroker::with_settings(it.settings.clone());
+    assert!(it.serves(Some("guest"), "new") && !it.serves(None, "new"));
 }
 
 #[test]
-fn an_inter_broker_certificate_is_installed_only_once_it_is_trusted() {
+fn a_certificate_is_installed_only_if_it_has_the_host_and_is_trusted() {
     let it = Fixture::start();
     let read = |name| fs::read(it.disk.path(name)).unwrap();
-    it.disk.write("store", read("foreign"));
-    // The broker polls its stores once a second.
-    thread::sleep(Duration::from_millis(1500));
-    assert!(it.serves(Some("guest"), "old"));
+    for unusable in ["guest", "foreign"] {
+        it.disk.write("store", read(unusable));
+        // The broker polls its stores once a second.
+        thread::sleep(Duration::from_millis(1500));
+        assert!(it.serves(Some("guest"), "old"), "{unusable}");
+    }
     it.disk.write("trusted", ["trusted", "foreign"].map(read).concat());
     eventually(|| it.serves(Some("guest"), "foreign"));
 }
@@ -114,6 +123,10 @@ fn a_dynamic_config_that_would_not_apply_is_rejected() {
         (tls::KEY_STORE, &*it.disk.path("new"), "listener.name.NAME."),
         ("ssl.principal.mapping.rules", "RULE:.*/CN=admin/", "cannot be updated dynamically"),
         ("listener.security.protocol.map", "CLIENT:SASL_SSL", "restart"),
+        ("listener.name.client.ssl.client.auth", "none", "restart"),
+        (OWN_KEY_STORE, &it.disk.path("foreign"), "reject each other"),
+        (OWN_KEY_STORE, &it.disk.path("guest"), "not valid for `localhost`"),
+        (OWN_KEY_STORE, &it.disk.path("absent"), "cannot read"),
     ] {
         let mut request = alter_config("1", key, 0, Some(value));
         request.resources[0].resource_type = 4;
@@ -121,4 +134,17 @@ fn a_dynamic_config_that_would_not_apply_is_rejected() {
         assert_eq!(response.error_code, 40, "{key}");
         assert!(response.error_message.unwrap().contains(expected), "{key}");
     }
+}
+
+#[test]
+fn an_unusable_dynamic_store_is_named_at_startup() {
+    const KEY: &str = "listener.name.client.ssl.keystore.key";
+    let it = Fixture::start();
+    assert!(it.broker.stop());
+    it.quorum.commit([Message::broker_config(Some(1), KEY, Some("s3cret"))]);
+    let reason = refusal(it.settings);
+    assert!(
+        reason.contains(KEY) && reason.contains("--delete-config") && !reason.contains("s3cret"),
+        "{reason}"
+    );
 }
