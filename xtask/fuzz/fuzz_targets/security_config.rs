@@ -1,4 +1,4 @@
-//! Parses JAAS configs, principal mapping rules, subjects, stores, ACL hosts and `${...}` references.
+//! Parses JAAS configs, mapping rules, subjects, stores, ACL hosts and `${...}` references.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
