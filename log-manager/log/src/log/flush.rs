@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use alluvium_node::StoredConfig;
 use alluvium_record_format::Offset;
-use alluvium_recovery::sync_directory;
+use alluvium_recovery::{SnapshotStore, sync_directory};
 use alluvium_segment::SegmentError;
 use tracing::Span;
 use tracing::field::Empty;
@@ -175,8 +175,11 @@ impl Shared {
     fn sync_snapshots(&self) -> Result<bool, LogError> {
         let mut writer = self.writer.lock();
         let offsets = std::mem::take(&mut writer.unsynced_snapshots);
-        // This includes the segments that retention is deleting: a crash can leave any one first.
-        let mut snapshots: Vec<_> = offsets.iter().map(|it| writer.snapshots.path(*it)).collect();
+        // Retention unlists the snapshots of sealed segments that a crash can still leave first.
+        let active = writer.segments.active().base_offset();
+        let listed = writer.snapshots.offsets();
+        let there = offsets.iter().filter(|it| **it < active || listed.contains(it));
+        let mut snapshots: Vec<_> = there.map(|it| writer.snapshots.path(*it)).collect();
         drop(writer);
         if snapshots.is_empty() {
             return Ok(false);
