@@ -7,6 +7,7 @@ mod deferred;
 mod directory;
 mod engine;
 mod error;
+mod last_roll;
 mod leftovers;
 mod names;
 mod neighbours;

@@ -169,3 +169,19 @@ fn a_roll_onto_the_name_of_a_device_or_pipe_makes_a_file() {
         assert_eq!(disk.file("00000000000000000003.log"), l3()[1]);
     }
 }
+
+/// The roll adds the last time index entry, on which retention and lookups by time rely.
+#[test]
+fn a_roll_syncs_the_indexes_of_a_segment_that_was_already_flushed() {
+    let (disk, log) = Disk::with_three_batches();
+    log.flush(false).unwrap();
+    disk.faults.take_calls();
+    log.roll().unwrap();
+    append(&log, &one_record());
+    log.flush(false).unwrap();
+    let calls = disk.faults.take_calls();
+    for kind in ["index", "timeindex"] {
+        let sync = format!("sync {:020}.{kind}", 0);
+        assert_eq!(calls.iter().filter(|it| **it == sync).count(), 1, "{sync} in {calls:?}");
+    }
+}

@@ -186,7 +186,7 @@ impl<'p> Loader<'p> {
         Ok(needs)
     }
 
-    /// Checks a flushed, sealed segment. It is scanned only if an index is missing or unreadable.
+    /// Checks a flushed, sealed segment. It is scanned only if an index is missing or unusable.
     fn need_of_sealed(&mut self, base: Offset, next: Offset) -> Result<Option<Need>, FileError> {
         let is_wide = next.relative_to(base).is_none();
         if is_wide && !self.unsplit.contains(&base) {
@@ -195,7 +195,8 @@ impl<'p> Loader<'p> {
                 return Ok(Some(Need::Split(offset, OnCorruption::Keep)));
             }
         }
-        let reason = self.missing(base)?;
+        let is_incomplete = self.finish_last_roll(base, next)?;
+        let reason = self.missing(base)?.or(is_incomplete.then_some(Reason::IndexDamaged));
         Ok(reason.map(|reason| Need::Recover(reason, OnCorruption::Keep)))
     }
 

@@ -1,8 +1,8 @@
 //! Finds the end of a segment without a full scan.
 
-use alluvium_record_format::{Corruption, Offset};
+use alluvium_record_format::{Corruption, Offset, Timestamp};
 use alluvium_segment::{FileKind, SegmentFileName};
-use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TransactionIndex};
+use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex, TransactionIndex};
 
 use super::directory::Directory;
 use crate::scan::{LogFile, Step, Walk};
@@ -21,6 +21,8 @@ pub(super) struct Tail {
     pub(super) last: Option<FoundBatch>,
     /// If a gap precedes the last batch, the offset at which the segment would end without it.
     pub(super) gapless_end: Option<Offset>,
+    /// The largest timestamp of the batches that were read. Indexes ignore negative ones.
+    pub(super) max_timestamp: Option<Timestamp>,
 }
 
 impl Directory {
@@ -72,6 +74,16 @@ impl Directory {
         Ok(len.checked_rem(TIME_ENTRY_LEN) != Some(0))
     }
 
+    /// Returns the timestamp in the last slot of a time index, which is 0 if that slot is padding.
+    pub(super) fn last_indexed_timestamp(
+        &self,
+        base: Offset,
+    ) -> Result<Option<Timestamp>, FileError> {
+        let name = SegmentFileName::new(base, FileKind::TimeIndex);
+        let (_, bytes) = self.read_end(name, TIME_ENTRY_LEN)?;
+        Ok(TimeIndex::new(base, &bytes).last_entry().map(|entry| entry.timestamp))
+    }
+
     /// Returns whether a segment's transaction index is well-formed or absent.
     pub(super) fn is_txn_index_valid(&mut self, base: Offset) -> Result<bool, FileError> {
         let name = SegmentFileName::new(base, FileKind::TransactionIndex);
@@ -115,8 +127,14 @@ fn is_batch_of(file: &LogFile, entry: OffsetEntry, base: Offset) -> Result<bool,
 
 fn walk(file: &LogFile, from: u32, base: Offset, index_fits: bool) -> Result<Tail, FileError> {
     let mut walk = Walk::headers(file, from);
-    let mut tail =
-        Tail { next_offset: base, damage: None, index_fits, last: None, gapless_end: None };
+    let mut tail = Tail {
+        next_offset: base,
+        damage: None,
+        index_fits,
+        last: None,
+        gapless_end: None,
+        max_timestamp: None,
+    };
     loop {
         let damage = match walk.step()? {
             Step::Batch(batch) | Step::Bad(batch, _) => match batch.misplaced(base) {
@@ -128,6 +146,8 @@ fn walk(file: &LogFile, from: u32, base: Offset, index_fits: bool) -> Result<Tai
                         && matches!(batch.entry, FoundEntry::Batch { .. });
                     tail.gapless_end = has_gap.then(|| batch.next_offset_from(tail.next_offset));
                     tail.last = Some(batch);
+                    let timestamp = batch.index_info().max_timestamp.filter(|it| it.get() >= 0);
+                    tail.max_timestamp = tail.max_timestamp.max(timestamp);
                     tail.next_offset = tail.next_offset.max(batch.next_offset());
                     continue;
                 }

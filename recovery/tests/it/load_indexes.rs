@@ -1,6 +1,7 @@
 //! Recovery of corrupt and missing indexes.
 
 use alluvium_record_format::{Offset, TxnOutcome};
+use alluvium_recovery::LoadConfig;
 use alluvium_segment::SegmentConfig;
 use testkit::at_offset;
 use testkit::hex;
@@ -9,7 +10,7 @@ use testkit::three_batches;
 
 use crate::batches::{TestBatch, marker};
 use crate::directory::Disk;
-use crate::logs::{L3_INDEX, L3_TIME_INDEX, append_and_read, clean, unclean};
+use crate::logs::{L3_INDEX, L3_TIME_INDEX, append_and_read, clean, l3, unclean};
 
 #[test]
 fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
@@ -216,4 +217,46 @@ fn index_entries_are_more_than_the_interval_apart() {
     disk.load(&unclean().segment(segment));
     let expected = hex("000000020000008c0000000400000118");
     assert_eq!(disk.files()["00000000000000000000.index"], expected);
+}
+
+/// Returns a log whose first segment was sealed at the recovery point, and its unclean load.
+fn rolled_at_the_recovery_point() -> (Disk, LoadConfig) {
+    let disk = Disk::with_segment(&three_batches());
+    disk.segment_with_indexes(9, &at_offset(l3(2), 9));
+    disk.write("leader-epoch-checkpoint", b"0\n2\n0 0\n1 6\n");
+    disk.load(&unclean());
+    (disk, unclean().recovery_point(Offset::new(9)))
+}
+
+/// Kafka trusts these files, and then misses the segment's newest records in a lookup by time.
+#[test]
+fn a_roll_of_a_flushed_segment_that_a_power_failure_undid_is_completed() {
+    let padded = |bytes: &[u8]| [bytes, &[0; 120]].concat();
+    let earlier_entries = &L3_TIME_INDEX[..L3_TIME_INDEX.len() - 12];
+    let undone = [
+        ("timeindex", earlier_entries.to_vec()),
+        ("timeindex", padded(earlier_entries)),
+        ("timeindex", padded(&L3_TIME_INDEX)),
+        ("index", padded(&L3_INDEX)),
+        ("log", padded(&three_batches())),
+    ];
+    for (kind, bytes) in undone {
+        for keep_corruption in [false, true] {
+            let (disk, config) = rolled_at_the_recovery_point();
+            let sealed = disk.files();
+            disk.write(&format!("{:020}.{kind}", 0), &bytes);
+            let log = disk.load(&config.keep_corruption(keep_corruption));
+            assert_eq!((log.log_end_offset.get(), log.report.warnings), (12, vec![]), "{kind}");
+            for name in ["log", "index", "timeindex"].map(|kind| format!("{:020}.{kind}", 0)) {
+                assert_eq!(disk.files()[&name], sealed[&name], "{name} after a bad {kind}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_complete_roll_at_the_recovery_point_causes_no_scan() {
+    let (disk, config) = rolled_at_the_recovery_point();
+    let scanned = disk.load(&config).report.recovered;
+    assert_eq!(scanned.iter().map(|it| it.base_offset.get()).collect::<Vec<_>>(), [9]);
 }

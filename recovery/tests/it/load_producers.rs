@@ -174,7 +174,7 @@ fn batches_that_a_replay_of_producers_skips_are_reported() {
     for (second, is_unknown) in [(outside, false), (unknown, true)] {
         let disk = Disk::with_segment(&[first.clone(), second].concat());
         disk.segment_with_indexes(6, &TestBatch::new(6, 1).bytes());
-        let loaded = disk.load(&unclean().recovery_point(Offset::new(6)));
+        let loaded = disk.load(&unclean().recovery_point(Offset::new(7)));
         let found = |it: &&Warning| match it {
             Warning::DamageKept { base_offset, .. } => is_unknown && base_offset.get() == 0,
             Warning::ProducerBatch { offset, .. } => !is_unknown && offset.get() == 4,

@@ -220,10 +220,12 @@ fn corruption_in_the_middle_takes_all_later_segments_with_it() {
     assert_eq!(disk.quarantined(), [bytes[172..].to_vec(), range(6..9), range(9..12)]);
 }
 
-/// Below the recovery point nothing is read.
+/// Below the recovery point nothing is scanned.
 #[test]
 fn corruption_below_the_recovery_point_is_left_alone() {
     let disk = four_segments();
+    // Completes the indexes.
+    disk.load(&unclean());
     let bytes = flip(range(3..6), 172 + 100, 1);
     disk.segment(3, &bytes);
     let log = disk.load(&unclean().recovery_point(Offset::new(6)));

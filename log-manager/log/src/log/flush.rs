@@ -9,7 +9,7 @@ use std::time::Instant;
 use alluvium_node::StoredConfig;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{SnapshotStore, sync_directory};
-use alluvium_segment::SegmentError;
+use alluvium_segment::{Segment, SegmentError};
 use tracing::Span;
 use tracing::field::Empty;
 
@@ -100,6 +100,7 @@ impl Shared {
         self.sync_snapshots()?;
         let before = Offset::new(self.flushed.load(Ordering::Acquire));
         if offset <= before {
+            self.sync_seal_at(before)?;
             // The transaction that held back the recovery point may have been deleted.
             self.raise_recovery_point(&self.writer.lock(), new_recovery_point.min(before));
             return Ok(());
@@ -111,16 +112,11 @@ impl Shared {
         let started = Instant::now();
         let span = self.flush_span(before, target).entered();
         self.sync_files(&mut unsynced)?;
+        self.sync_seal_at(before)?;
         let segments = self.segments.load_full();
-        let dirty = segments.values(before, offset);
+        let mut dirty = segments.values(before, offset);
         span.record("segments", dirty.clone().count()).record("bytes", bytes_of(dirty.clone()));
-        for segment in dirty {
-            match segment.flush() {
-                // A concurrently deleted segment needs no sync.
-                Ok(()) | Err(SegmentError::Gone { .. }) => {}
-                Err(source) => return Err(self.failed(source)),
-            }
-        }
+        dirty.try_for_each(|segment| self.flush_segment(segment))?;
         self.sync_names()?;
         self.write_epochs_locked()?;
         let took = started.elapsed();
@@ -132,6 +128,30 @@ impl Shared {
         self.store_durable_offset();
         self.last_flush_ms.store(self.clock.monotonic_ms(), Ordering::Release);
         Ok(())
+    }
+
+    /// Syncs the segment that a roll sealed at `flushed`. The roll trimmed its files and added its
+    /// last time index entry, possibly after its records were flushed.
+    fn sync_seal_at(&self, flushed: Offset) -> Result<(), LogError> {
+        if flushed <= self.log_start() {
+            return Ok(());
+        }
+        let segments = self.segments.load_full();
+        let mut later = segments.reaching(offset_after(flushed, -1));
+        match (later.next(), later.next()) {
+            (Some(sealed), Some(next)) if next.base_offset() == flushed => {
+                self.flush_segment(sealed)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn flush_segment(&self, segment: &Segment) -> Result<(), LogError> {
+        match segment.flush() {
+            // A concurrently deleted segment needs no sync.
+            Ok(()) | Err(SegmentError::Gone { .. }) => Ok(()),
+            Err(source) => Err(self.failed(source)),
+        }
     }
 
     /// Moves the recovery point up to `target`, below which everything is synced.
