@@ -19,6 +19,7 @@ use crate::options::{Durability, Options};
 use crate::reserve::Reserve;
 use crate::state_log::{self, StateLog};
 use crate::tiering::{self, Tiering};
+use crate::trim::finish_interrupted_trim;
 use crate::units::signed;
 
 /// The state that all handles of one store share. `maintenance` is locked before the core's locks.
@@ -90,7 +91,9 @@ impl Engine {
         for partition in manager.partitions().iter().filter(is_log) {
             let log = manager.log(partition)?;
             let state = LogState::recover(&core, &log, partition.topic())?;
-            // A queue's start offset is not stored with each deletion. The timer retries a failure.
+            // The timers retry either failure.
+            drop(finish_interrupted_trim(&log));
+            // A queue's start offset is not stored with each deletion.
             drop(core.delete_acknowledged(&log, &state, 0));
             logs.insert(partition.topic().to_owned(), Arc::new(state));
         }

@@ -21,7 +21,7 @@ use crate::maintenance::{Core, free_space};
 use crate::producers::request;
 use crate::record::Record;
 use crate::store::Store;
-use crate::trim::raise_start;
+use crate::trim::{finish_interrupted_trim, raise_start};
 use crate::units::from_offset;
 
 /// The name of the log, which applications cannot open.
@@ -157,6 +157,8 @@ impl StateLog {
             restored.map_err(Error::from).or_else(Error::unless_shortage)?;
         }
         log.track_start();
+        // The next rewrite retries a failure.
+        drop(finish_interrupted_trim(&log));
         let (entries, has_loss) = Entries::read(Source::Raw(log.clone()))?;
         if has_loss {
             tracing::error!("{NAME} has lost records; see `Store::accept_lost_state`");

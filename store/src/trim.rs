@@ -5,7 +5,7 @@ use alluvium_log_manager::Log as RawLog;
 use crate::cursor::{Cursor, Source};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogState, sync};
-use crate::maintenance::Core;
+use crate::maintenance::{Core, free_space};
 use crate::state_log::{key, set};
 use crate::units::{from_offset, to_offset};
 
@@ -119,14 +119,27 @@ impl Core {
                 slowest = end;
             }
         }
-        let start = log.log_start_offset();
-        let has_dead_segment = log.segments().get(1).is_some_and(|(base, _)| *base <= start);
-        if slowest < min_offset || (slowest <= from_offset(start) && !has_dead_segment) {
+        let start = from_offset(log.log_start_offset());
+        if slowest < min_offset || (slowest <= start && !has_dead_segment(log)) {
             return Ok(());
         }
         self.state.sync()?;
         self.trim(log, slowest.min(end), QUEUE_ROLL_BYTES)
     }
+}
+
+/// Deletes the segments that a crash left below the start offset. Recovery does not repair them.
+pub(crate) fn finish_interrupted_trim(log: &RawLog) -> Result<()> {
+    if has_dead_segment(log) {
+        log.delete_segments_below_start()?;
+        free_space(log)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the first segment is entirely below the start offset.
+fn has_dead_segment(log: &RawLog) -> bool {
+    log.segments().get(1).is_some_and(|(base, _)| *base <= log.log_start_offset())
 }
 
 /// Raises the start offset in memory. Deletes no file.

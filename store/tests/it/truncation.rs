@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use alluvium_store::{Codec, Config, ErrorKind, Record, Store};
 
-use crate::support::{disk_bytes, killed, kind, numbered, offsets, open, small_segments, values};
+use crate::support::{
+    disk_bytes, first_segment, killed, kind, numbered, offsets, open, small_segments, values,
+};
 
 #[test]
 fn trimmed_records_stay_deleted_after_a_kill() {
@@ -136,4 +138,26 @@ fn a_log_restarts_above_or_below_its_records() {
         assert!(reopened.health().is_healthy(), "{}", reopened.health());
     }
     assert_eq!(kind(log.restart_at(u64::MAX)), ErrorKind::InvalidInput);
+}
+
+/// Recovery does not scan such a segment, so a power failure can have left it torn.
+#[test]
+fn opening_deletes_the_segments_of_an_interrupted_trim_and_applies_no_other_retention() {
+    let (_dir, store, _) = open();
+    let log = store.log_with("log", Config::new().retention(Duration::from_hours(1))).unwrap();
+    for first in [0, 2, 4] {
+        log.append(
+            numbered(first..first + 2)
+                .map(|it| it.timestamp(std::time::UNIX_EPOCH + Duration::from_secs(1))),
+        )
+        .unwrap();
+        log.raw().roll().unwrap();
+    }
+    log.raw().flush(true).unwrap();
+    let copy = killed(&store);
+    std::fs::write(copy.path().join("log-start-offset-checkpoint"), "0\n1\nlog 0 2\n").unwrap();
+    let store = Store::open(&copy).unwrap();
+    assert!(!first_segment(copy.path(), "log").exists());
+    assert_eq!(offsets(store.log("log").unwrap().records(..)), [2, 3, 4, 5]);
+    assert!(store.health().is_healthy(), "{}", store.health());
 }

@@ -45,6 +45,16 @@ impl Log {
         self.apply_retention(RetentionRule::of(&config), &config, None)
     }
 
+    /// Deletes only the segments that are entirely below the log start offset, and returns their
+    /// number. This completes a deletion that a crash interrupted.
+    ///
+    /// # Errors
+    ///
+    /// See [`delete_old_segments`](Self::delete_old_segments).
+    pub fn delete_segments_below_start(&self) -> Result<usize, LogError> {
+        self.apply_retention(&[RetentionRule::LogStart], &self.config(), None)
+    }
+
     /// Applies `rules`. With `uploaded`, deletes only below it and keeps the log start offset.
     pub(super) fn apply_retention(
         &self,
