@@ -25,8 +25,10 @@ impl Shared {
         let Unmade { dir, partition, path } = &unmade;
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let deleted = path.with_file_name(name.to_delete(self.unique()).to_string());
-        // A removal needs no space, and a rename needs no descriptor.
-        let removed = std::fs::remove_dir_all(path).or_else(|_| {
+        // A removal needs no space. It needs a descriptor if the directory has files; a rename does
+        // not, but each retry of the creation would then leave one more directory.
+        let removed = std::fs::remove_dir(path).or_else(|_| std::fs::remove_dir_all(path));
+        let removed = removed.or_else(|_| {
             let renamed = self.pool.io().rename(path, &deleted);
             renamed.map(|()| self.queue_deletion(dir, deleted, Vec::new()))
         });
