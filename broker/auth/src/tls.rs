@@ -177,8 +177,9 @@ pub fn check_peers(config: &Config) -> Result<(), ConfigError> {
 /// Fails if it is not, or if the key store is unusable.
 pub fn check_name(config: &Config, host: &str) -> Result<(), ConfigError> {
     let name = host.trim_matches(['[', ']']).try_into().ok();
-    let checked =
-        own_certificate(config).zip(name).and_then(|(it, name)| trust::check_name(&it, &name).ok());
+    let checked = own_certificate(config)?
+        .zip(name)
+        .and_then(|(it, name)| trust::check_name(&it, &name).ok());
     checked.ok_or_else(|| {
         ConfigError::new(KEY_STORE, format!("the certificate is not valid for `{host}`"))
     })
@@ -190,6 +191,10 @@ pub fn check_name(config: &Config, host: &str) -> Result<(), ConfigError> {
 pub struct Identity {
     /// The subject.
     pub subject: String,
+    /// The start of the validity period.
+    pub starts: String,
+    /// Whether that time is in the future.
+    pub is_premature: bool,
     /// The end of the validity period.
     pub expires: String,
     /// Whether that time has passed.
@@ -199,10 +204,13 @@ pub struct Identity {
 /// Describes the key store's certificate, if there is a usable one.
 #[must_use]
 pub fn describe(config: &Config) -> Option<Identity> {
-    let der = own_certificate(config)?;
-    let end = X509Certificate::from_der(&der).ok()?.1.validity().not_after;
+    let der = own_certificate(config).ok()??;
+    let validity = X509Certificate::from_der(&der).ok()?.1.validity().clone();
+    let (start, end) = (validity.not_before, validity.not_after);
     Some(Identity {
         subject: principal::subject(&der)?,
+        starts: start.to_string(),
+        is_premature: start > ASN1Time::now(),
         expires: end.to_string(),
         is_expired: end < ASN1Time::now(),
     })
@@ -306,8 +314,8 @@ fn load<'a>(
         .map_err(|error| ConfigError::new(key, format!("{prefix}{error}")))
 }
 
-fn own_certificate(config: &Config) -> Option<CertificateDer<'static>> {
-    key_store(config).ok()??.0.chain.into_iter().next()
+fn own_certificate(config: &Config) -> Result<Option<CertificateDer<'static>>, ConfigError> {
+    Ok(key_store(config)?.and_then(|it| it.0.chain.into_iter().next()))
 }
 
 fn key_store(config: &Config) -> Result<Option<(Store, &'static str)>, ConfigError> {

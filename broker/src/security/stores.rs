@@ -3,13 +3,17 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use alluvium_auth::{Config, ConfigError, tls};
 use alluvium_metadata::Configs;
-use anyhow::Result;
+use anyhow::{Result, bail};
 use parking_lot::Mutex;
 
 use crate::settings::{Channel, SecuritySettings, unusable};
+
+/// The pause between attempts with the same inputs. Decrypting a store is deliberately slow.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// Builds the state from a channel's configs and the previous state.
 type Build<T> = Box<dyn Fn(&Config, Option<&T>) -> Result<T> + Send + Sync>;
@@ -21,11 +25,17 @@ type Inputs = Result<(Config, Vec<Option<Vec<u8>>>), String>;
 pub(crate) struct Reloading<T> {
     source: Source,
     build: Build<T>,
-    /// The inputs of the last attempt, so that each failure is logged once.
-    inputs: Mutex<Inputs>,
+    attempts: Mutex<Attempts>,
     current: Mutex<Arc<T>>,
     /// Whether brokers with the first stores trust each other. A reload must then keep it so.
     checks_peers: bool,
+}
+
+struct Attempts {
+    /// The inputs of the current state.
+    applied: Inputs,
+    /// The inputs, the reason and the time of the last failure.
+    failed: Option<(Inputs, String, Instant)>,
 }
 
 struct Source {
@@ -63,11 +73,11 @@ impl<T> Reloading<T> {
                 "the certificate has expired"
             );
         }
-        let inputs = Mutex::new(inputs);
+        let attempts = Mutex::new(Attempts { applied: inputs, failed: None });
         let current = Mutex::new(Arc::new(source.build(&build, dynamic, None)?));
         let checks_peers =
             source.check_peers(dynamic).inspect_err(|it| tracing::warn!("{it:#}")).is_ok();
-        Ok(Some(Self { source, build, inputs, current, checks_peers }))
+        Ok(Some(Self { source, build, attempts, current, checks_peers }))
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
@@ -75,33 +85,53 @@ impl<T> Reloading<T> {
     }
 
     /// Rebuilds the state if its inputs changed. After a failure, the previous state remains.
+    ///
+    /// A failure is retried, because its cause can end: a shortage, or a certificate that is not
+    /// valid yet. Each reason is logged once.
     pub(crate) fn reload(&self, dynamic: &Configs) {
-        let (inputs, mut previous) = (self.source.inputs(dynamic), self.inputs.lock());
-        if *previous == inputs {
+        let (inputs, mut attempts) = (self.source.inputs(dynamic), self.attempts.lock());
+        let failed = attempts.failed.take().filter(|it| it.0 == inputs);
+        if attempts.applied == inputs
+            || failed.as_ref().is_some_and(|it| it.2.elapsed() < RETRY_DELAY)
+        {
+            attempts.failed = failed;
             return;
         }
         let identity = inputs.as_ref().ok().and_then(|(config, _)| tls::describe(config));
-        *previous = inputs;
-        let listener = &self.source.channel.name;
-        if let Some(tls::Identity { subject, expires, is_expired: true, .. }) = &identity {
-            tracing::warn!(
-                listener,
-                subject,
-                expires,
-                "keeping the previous TLS stores: the certificate has expired"
-            );
+        let rebuilt = self.rebuild(dynamic, identity.as_ref());
+        // Each step reads the files again, so the result can be of a mix. The next poll repeats it.
+        if self.source.inputs(dynamic) != inputs {
             return;
         }
-        let checked = if self.checks_peers { self.source.check_peers(dynamic) } else { Ok(()) };
-        match checked.and_then(|()| self.source.build(&self.build, dynamic, Some(&self.current())))
-        {
+        let listener = &self.source.channel.name;
+        match rebuilt.map_err(|error| format!("{error:#}")) {
             Ok(state) => {
-                *self.current.lock() = Arc::new(state);
+                (*self.current.lock(), attempts.applied) = (Arc::new(state), inputs);
                 let (subject, expires) = identity.map(|it| (it.subject, it.expires)).unzip();
                 tracing::info!(listener, subject, expires, "reloaded the TLS stores");
             }
-            Err(error) => tracing::warn!("keeping the previous TLS stores: {error:#}"),
+            Err(reason) => {
+                // A reason can quote the current time.
+                let words = reason.replace(|it: char| it.is_ascii_digit(), "");
+                if failed.is_none_or(|it| it.1 != words) {
+                    tracing::warn!(listener, "keeping the previous TLS stores: {reason}");
+                }
+                attempts.failed = Some((inputs, words, Instant::now()));
+            }
         }
+    }
+
+    fn rebuild(&self, dynamic: &Configs, identity: Option<&tls::Identity>) -> Result<T> {
+        if let Some(tls::Identity { subject, expires, is_expired: true, .. }) = identity {
+            bail!("the certificate has expired: {subject} was valid until {expires}");
+        }
+        if let Some(tls::Identity { subject, starts, is_premature: true, .. }) = identity {
+            bail!("the certificate is not valid yet: {subject} is valid from {starts}");
+        }
+        if self.checks_peers {
+            self.source.check_peers(dynamic)?;
+        }
+        self.source.build(&self.build, dynamic, Some(&self.current()))
     }
 }
 

@@ -4,7 +4,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::{fs, thread};
 
 use alluvium_auth::{Config, tls};
@@ -147,4 +147,18 @@ fn an_unusable_dynamic_store_is_named_at_startup() {
         reason.contains(KEY) && reason.contains("--delete-config") && !reason.contains("s3cret"),
         "{reason}"
     );
+}
+
+/// The CA's clock can be ahead of the broker's.
+#[test]
+fn a_certificate_that_is_not_valid_yet_is_installed_once_it_is() {
+    let it = Fixture::start();
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.not_before = (SystemTime::now() + Duration::from_secs(4)).into();
+    let key = KeyPair::generate().unwrap();
+    let certificate = params.self_signed(&key).unwrap().pem();
+    it.disk.write("early", &certificate);
+    it.disk.write("trusted", fs::read_to_string(it.disk.path("trusted")).unwrap() + &certificate);
+    it.disk.write("store", key.serialize_pem() + &certificate);
+    eventually(|| it.serves(Some("guest"), "early"));
 }
