@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use alluvium_broker::{Args, Broker, Settings};
 use clap::Parser;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
 fn main() -> ExitCode {
@@ -28,10 +29,20 @@ fn main() -> ExitCode {
 
 /// Runs the broker, then returns without waiting for requests stuck in blocking code.
 fn start(args: &Args) -> anyhow::Result<()> {
+    raise_descriptor_limit();
     let runtime = tokio::runtime::Runtime::new()?;
     let ended = runtime.block_on(run(args));
     runtime.shutdown_background();
     ended
+}
+
+/// Raises the soft limit to the hard limit, as the JVM does. Most services start with a soft limit
+/// of 1,024, which idle connections would exhaust long before `max.connections`.
+fn raise_descriptor_limit() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::warn!(limit = current, %error, "cannot raise the file descriptor limit");
+    }
 }
 
 async fn run(args: &Args) -> anyhow::Result<()> {

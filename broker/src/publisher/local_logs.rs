@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{Log, ManagerError, NewLog};
+use alluvium_log_manager::{Log, ManagerError, NewLog, Shortage};
 use alluvium_metadata::{MetadataImage, PartitionImage};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{PartitionMetadata, TopicPartition};
@@ -23,6 +23,8 @@ use crate::state::BrokerState;
 const DISK_TIME_PER_PASS: Duration = Duration::from_millis(200);
 /// The deletions that share one rewrite of the checkpoints.
 const DELETIONS_PER_PASS: usize = 200;
+/// The pause before the work that hit a shortage is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Directory ids to report to the controller, by topic id and partition.
 pub(super) type Placements = BTreeMap<(Uuid, i32), Uuid>;
@@ -40,6 +42,9 @@ pub(super) struct LocalLogs {
     unidentified: HashMap<TopicPartition, String>,
     /// The partitions that may not match the image yet.
     pending: BTreeSet<TopicPartition>,
+    /// The partitions whose creation or removal hit a shortage, and the time of their retry.
+    deferred: BTreeSet<TopicPartition>,
+    retry_at: Instant,
     offline_dirs: usize,
     offsets: Offsets,
     pub(super) placements: Placements,
@@ -70,6 +75,8 @@ impl LocalLogs {
         Self {
             defaults: Defaults::new(&broker.settings, &image, node_id),
             pending: logs.keys().cloned().collect(),
+            deferred: BTreeSet::new(),
+            retry_at: Instant::now(),
             configs: HashMap::new(),
             offline_dirs: 0,
             offsets: Offsets::default(),
@@ -86,6 +93,7 @@ impl LocalLogs {
     /// Returns whether [`apply`](Self::apply) has nothing to do.
     pub(super) fn matches(&self, image: &Arc<MetadataImage>) -> bool {
         self.pending.is_empty()
+            && (self.deferred.is_empty() || Instant::now() < self.retry_at)
             && Arc::ptr_eq(&self.image, image)
             && self.offline_dirs == self.broker.manager.offline_dirs().len()
     }
@@ -94,7 +102,11 @@ impl LocalLogs {
     pub(super) fn apply(&mut self, image: &Arc<MetadataImage>) {
         self.advance(image);
         let (mut kept, mut obsolete, mut slow) = (Vec::new(), Vec::new(), Vec::new());
+        if Instant::now() >= self.retry_at {
+            self.pending.append(&mut self.deferred);
+        }
         for name in std::mem::take(&mut self.pending) {
+            self.deferred.remove(&name);
             match self.logs.get(&name).map(|log| plan::fate(image, self.node_id, &name, *log)) {
                 Some(Fate::Keep) => kept.extend(self.host(image, name)),
                 fate => {
@@ -109,11 +121,14 @@ impl LocalLogs {
         self.update_replicas(image, &kept);
 
         let with = |fate| slow.iter().filter(move |it| it.1 == Some(fate)).map(|it| &it.0);
-        self.delete(&with(Fate::Delete).take(DELETIONS_PER_PASS).collect::<Vec<_>>());
+        self.remove(Fate::Delete, &with(Fate::Delete).take(DELETIONS_PER_PASS).collect::<Vec<_>>());
         // Strays are found at startup, so no leader change waits for them.
-        self.set_aside(&with(Fate::SetAside).collect::<Vec<_>>());
+        self.remove(Fate::SetAside, &with(Fate::SetAside).collect::<Vec<_>>());
         let (started, mut created) = (Instant::now(), Vec::new());
         for (name, fate) in slow {
+            if self.deferred.contains(&name) {
+                continue;
+            }
             let awaits_deletion = fate == Some(Fate::Delete) && self.logs.contains_key(&name);
             if awaits_deletion || started.elapsed() > DISK_TIME_PER_PASS {
                 self.pending.insert(name);
@@ -178,32 +193,52 @@ impl LocalLogs {
         }
     }
 
-    fn delete(&mut self, partitions: &[&TopicPartition]) {
-        for partition in partitions {
-            self.logs.remove(partition);
+    /// Deletes logs, or sets them aside.
+    fn remove(&mut self, fate: Fate, partitions: &[&TopicPartition]) {
+        if partitions.is_empty() {
+            return;
         }
-        if let Err(error) = self.broker.manager.delete_all(partitions.iter().copied()) {
-            tracing::error!(error = chain(&error), "cannot delete a log");
+        let (manager, names) = (self.broker.manager.clone(), partitions.iter().copied());
+        let (action, removed) = match fate {
+            Fate::Delete => ("delete a log", manager.delete_all(names)),
+            _ => ("set a stray log aside", manager.set_aside_all(names)),
+        };
+        let is_shortage = removed.is_err_and(|error| {
+            tracing::error!(error = chain(&error), "cannot {action}");
+            Shortage::of(&error).is_some()
+        });
+        for &partition in partitions {
+            if is_shortage && manager.log(partition).is_ok() {
+                self.defer(partition.clone());
+            } else {
+                self.logs.remove(partition);
+            }
         }
     }
 
-    fn set_aside(&mut self, partitions: &[&TopicPartition]) {
-        for partition in partitions {
-            self.logs.remove(partition);
+    /// Schedules a retry. Returns whether it is the first one that waits.
+    fn defer(&mut self, partition: TopicPartition) -> bool {
+        let is_first = self.deferred.is_empty();
+        if is_first {
+            self.retry_at = Instant::now() + RETRY_DELAY;
         }
-        if let Err(error) = self.broker.manager.set_aside_all(partitions.iter().copied()) {
-            tracing::error!(error = chain(&error), "cannot set a stray log aside");
-        }
+        self.deferred.insert(partition);
+        is_first
     }
 
     /// Opens an assigned replica. If that fails, reports it offline so that another replica leads.
+    ///
+    /// After a shortage, the only in-sync replica is not reported. No other replica could lead, and
+    /// the controller would hold no election when this one returns.
     fn host(&mut self, image: &MetadataImage, partition: TopicPartition) -> Option<Hosted> {
         let (topic_id, state) = plan::assigned(image, self.node_id, &partition)?;
         let config = self.configure(topic_id, partition.topic());
         let refusal = config.refusal.or(self.unidentified.get(&partition).map(String::as_str));
         let opened = match refusal {
-            Some(reason) => Err(reason.to_owned()),
-            None => self.open(&partition, topic_id, state).map_err(|error| chain(&error)),
+            Some(reason) => Err((reason.to_owned(), None)),
+            None => {
+                self.open(&partition, topic_id, state).map_err(|it| (chain(&it), Shortage::of(&it)))
+            }
         };
         let key = (topic_id, partition.partition());
         self.placements.remove(&key);
@@ -214,9 +249,14 @@ impl LocalLogs {
                 let (state, min_in_sync) = (state.clone(), config.min_in_sync);
                 Some(Hosted { partition, topic_id, log, state, min_in_sync })
             }
-            Err(reason) => {
-                tracing::error!(%partition, "refusing to serve the replica: {reason}");
-                if plan::has_online_dir(image, state, self.node_id) {
+            Err((reason, shortage)) => {
+                if shortage.is_none() {
+                    tracing::error!(%partition, "refusing to serve the replica: {reason}");
+                } else if self.defer(partition.clone()) {
+                    tracing::error!(%partition, "cannot open the replica; retrying: {reason}");
+                }
+                let waits = shortage.is_some() && state.isr.iter().all(|it| *it == self.node_id);
+                if !waits && plan::has_online_dir(image, state, self.node_id) {
                     self.placements.insert(key, plan::LOST);
                 }
                 self.stop_replica(&partition);

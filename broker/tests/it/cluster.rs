@@ -3,6 +3,8 @@
 mod internal_topics;
 mod joining;
 mod lost_data;
+#[cfg(target_os = "linux")]
+mod shortage;
 
 use std::fs;
 use std::path::Path;
@@ -25,17 +27,22 @@ use crate::client::{Client, TestBroker, alter_config, describe_configs};
 use crate::controller::{CLUSTER_ID, Quorum, feature, partition_change};
 use crate::groups::{commit, commit_request, committed};
 
-pub(crate) fn settings(quorum: &Quorum, node_id: i32, dirs: &Path, extra: &[&str]) -> Settings {
+/// Returns the configs that make a broker join `quorum`.
+fn configs(quorum: &Quorum, node_id: i32, dirs: &Path) -> Vec<String> {
     let [one, two] = quorum.addrs;
-    let mut args = Args::parse_from(["broker", "--cluster"]);
-    args.set = vec![
+    vec![
         format!("node.id={node_id}"),
         format!("log.dirs={}", dirs.display()),
         format!("controller.quorum.voters=100@{one},101@{two}"),
         "listeners=CLIENT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0".into(),
         "listener.security.protocol.map=CLIENT:PLAINTEXT".into(),
         "broker.heartbeat.interval.ms=50".into(),
-    ];
+    ]
+}
+
+pub(crate) fn settings(quorum: &Quorum, node_id: i32, dirs: &Path, extra: &[&str]) -> Settings {
+    let mut args = Args::parse_from(["broker", "--cluster"]);
+    args.set = configs(quorum, node_id, dirs);
     args.set.extend(extra.iter().map(|&pair| pair.to_owned()));
     Settings::read(&args).unwrap()
 }
