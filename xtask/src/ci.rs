@@ -93,9 +93,9 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         }
     }
     stages.check_rows_in(&workspace::root().join("docs/reference/ci.md"));
-    print!("{}", fs::read_to_string(xtask::errors_file())?);
+    let errors = fs::read_to_string(xtask::errors_file())?;
     fs::remove_file(xtask::errors_file())?;
-    stages.finish()
+    stages.finish(&errors)
 }
 
 /// Returns the reason why this machine cannot run a stage, if any.

@@ -63,12 +63,14 @@ impl Stages {
         });
     }
 
-    /// Prints the summary, and fails if any stage failed.
-    pub(crate) fn finish(self) -> Result<()> {
+    /// Prints the summary and then the `errors`, so that the end of a log names each cause.
+    /// Fails if any stage failed.
+    pub(crate) fn finish(self, errors: &str) -> Result<()> {
         println!();
         for line in &self.lines {
             println!("{line}");
         }
+        print!("{errors}");
         println!("\n{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped);
         if self.failed > 0 {
             bail!("{} of {} stages failed", self.failed, self.lines.len());
