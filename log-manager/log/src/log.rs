@@ -67,7 +67,7 @@ pub use truncate::check_truncation;
 
 use close::DropGuard;
 use commit::Commits;
-use effects::Effects;
+use effects::{Effect, Effects};
 use gap_state::Gaps;
 use layout::Layout;
 use pending_deletions::PendingDeletions;

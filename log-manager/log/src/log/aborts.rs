@@ -6,7 +6,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{CompletedTxn, PreparedAppend};
 use alluvium_sparse_index::AbortedTxn;
 
-use super::{Effects, Log, LogError, Shared, Writer};
+use super::{Effect, Effects, Log, LogError, Shared, Writer};
 
 impl Log {
     /// Writes the transaction index entries that a shortage has deferred. They hold back the last
@@ -66,7 +66,7 @@ impl Writer {
                     self.deferred_aborts.pop_back();
                     return Err(error);
                 }
-                effects.retry();
+                effects.push(Effect::Retry);
             }
         }
         self.producers.complete(completed);

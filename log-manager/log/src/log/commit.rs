@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use alluvium_record_format::Offset;
-use alluvium_segment::SegmentError;
 
 use super::group_commit::GroupCommit;
 use super::journal::Member;
@@ -219,13 +218,7 @@ impl Shared {
         let (from, end) = (commits.synced(), mark.end);
         let _span = self.commit_span(from, end).entered();
         let segments = self.segments.load_full();
-        for segment in segments.values(from, end) {
-            match segment.flush_log() {
-                // A concurrently deleted segment needs no sync.
-                Ok(()) | Err(SegmentError::Gone { .. }) => {}
-                Err(source) => return Err(self.failed(source)),
-            }
-        }
+        segments.values(from, end).try_for_each(|segment| self.check_sync(segment.flush_log()))?;
         if let Err(error) = self.sync_names() {
             // Without a reserved fsync, the entry of every segment is already durable.
             let is_needed = !commits.is_prepared() || self.dir.has_reserved_sync();

@@ -16,7 +16,7 @@ use crate::{Task, TaskKind};
 pub(super) struct Effects(Vec<Effect>);
 
 #[derive(Debug)]
-enum Effect {
+pub(super) enum Effect {
     /// Make everything below the offset durable.
     FlushTo(Offset),
     /// Write the leader epoch checkpoint.
@@ -30,9 +30,9 @@ enum Effect {
 }
 
 impl Effects {
-    /// Requests a flush of everything below a newly rolled segment.
-    pub(super) fn flush_to(&mut self, offset: Offset) {
-        self.0.push(Effect::FlushTo(offset));
+    /// Requests work that is not merged with earlier requests.
+    pub(super) fn push(&mut self, effect: Effect) {
+        self.0.push(effect);
     }
 
     /// Requests a write of the leader epoch checkpoint.
@@ -40,16 +40,6 @@ impl Effects {
         if !self.0.iter().any(|effect| matches!(effect, Effect::WriteEpochs)) {
             self.0.push(Effect::WriteEpochs);
         }
-    }
-
-    /// Requests a checkpoint of the journal's full lap.
-    pub(super) fn checkpoint_journal(&mut self) {
-        self.0.push(Effect::CheckpointJournal);
-    }
-
-    /// Requests a retry of the work that a shortage interrupted.
-    pub(super) fn retry(&mut self) {
-        self.0.push(Effect::Retry);
     }
 
     /// Requests the removal of `.deleted` files. Requests with the same delay are merged.

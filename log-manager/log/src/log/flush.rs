@@ -9,7 +9,7 @@ use std::time::Instant;
 use alluvium_node::StoredConfig;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{SnapshotStore, sync_directory};
-use alluvium_segment::{Segment, SegmentError};
+use alluvium_segment::SegmentError;
 use tracing::Span;
 use tracing::field::Empty;
 
@@ -116,7 +116,7 @@ impl Shared {
         let segments = self.segments.load_full();
         let mut dirty = segments.values(before, offset);
         span.record("segments", dirty.clone().count()).record("bytes", bytes_of(dirty.clone()));
-        dirty.try_for_each(|segment| self.flush_segment(segment))?;
+        dirty.try_for_each(|segment| self.check_sync(segment.flush()))?;
         self.sync_names()?;
         self.write_epochs_locked()?;
         let took = started.elapsed();
@@ -133,22 +133,16 @@ impl Shared {
     /// Syncs the segment that a roll sealed at `flushed`. The roll trimmed its files and added its
     /// last time index entry, possibly after its records were flushed.
     fn sync_seal_at(&self, flushed: Offset) -> Result<(), LogError> {
-        if flushed <= self.log_start() {
-            return Ok(());
-        }
         let segments = self.segments.load_full();
         let mut later = segments.reaching(offset_after(flushed, -1));
-        match (later.next(), later.next()) {
-            (Some(sealed), Some(next)) if next.base_offset() == flushed => {
-                self.flush_segment(sealed)
-            }
-            _ => Ok(()),
-        }
+        let sealed = later.next().filter(|_| flushed > self.log_start());
+        let sealed = sealed.filter(|_| later.next().is_some_and(|it| it.base_offset() == flushed));
+        sealed.map_or(Ok(()), |segment| self.check_sync(segment.flush()))
     }
 
-    fn flush_segment(&self, segment: &Segment) -> Result<(), LogError> {
-        match segment.flush() {
-            // A concurrently deleted segment needs no sync.
+    /// Reports a failed sync, unless its file was deleted concurrently.
+    pub(super) fn check_sync(&self, result: Result<(), SegmentError>) -> Result<(), LogError> {
+        match result {
             Ok(()) | Err(SegmentError::Gone { .. }) => Ok(()),
             Err(source) => Err(self.failed(source)),
         }
@@ -262,9 +256,8 @@ impl Shared {
     pub(super) fn sync_names(&self) -> Result<(), LogError> {
         self.sync_creation()?;
         match self.dir.sync_names() {
-            Ok(()) | Err(SegmentError::Gone { .. }) => Ok(()),
             Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(()),
-            Err(source) => Err(self.failed(source)),
+            synced => self.check_sync(synced),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::replace::Swap;
 use super::truncate::Truncation;
-use super::{Effects, LogError, Shared};
+use super::{Effect, Effects, LogError, Shared};
 use crate::sync::MutexGuard;
 
 /// Held while sealed segments change. Appends and rolls only extend the list, so they run
@@ -58,7 +58,7 @@ impl Shared {
         if result.is_err() && has_started {
             layout.interrupted = Some(change);
             self.is_interrupted.store(true, Ordering::Release);
-            effects.retry();
+            effects.push(Effect::Retry);
         }
         result
     }

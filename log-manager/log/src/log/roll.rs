@@ -13,7 +13,7 @@ use alluvium_segment::{
 };
 
 use super::append::{Incoming, offset_after};
-use super::{Durability, Effects, Log, LogError, SegmentList, Shared, Writer};
+use super::{Durability, Effect, Effects, Log, LogError, SegmentList, Shared, Writer};
 use crate::trace;
 
 /// Longer than an append to the page cache normally holds the writer lock.
@@ -153,13 +153,13 @@ impl Writer {
         self.interrupted_roll = None;
         // The roll has taken effect even if the snapshot fails.
         self.cap_high_watermark(shared);
-        effects.flush_to(base);
+        effects.push(Effect::FlushTo(base));
         crate::metrics::rolled();
         self.producers.set_map_end_offset(base);
         match self.take_roll_snapshot() {
             Err(error) if shared.health.tolerates(&error) => {
                 self.owes_snapshot = true;
-                effects.retry();
+                effects.push(Effect::Retry);
             }
             taken => taken?,
         }
@@ -254,13 +254,8 @@ impl Writer {
     ) -> Result<ActiveSegment, LogError> {
         let birth = self.birth(shared, config);
         let settings = config.segment();
-        let created = ActiveSegment::create(&shared.dir, base, settings, birth);
-        let left_over = |error: &SegmentError| match error {
-            SegmentError::Io { source, .. } => source.kind() == ErrorKind::AlreadyExists,
-            _ => false,
-        };
-        match created {
-            Err(error) if left_over(&error) => {
+        match ActiveSegment::create(&shared.dir, base, settings, birth) {
+            Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {
                 let name = SegmentFileName::new(base, FileKind::Log);
                 let path = shared.dir.file_path(name);
                 let shown = path.display();

@@ -11,7 +11,7 @@ use alluvium_recovery::{FileAction, FileError};
 use parking_lot::Mutex;
 
 use super::{Journal, MAX_APPEND_BYTES, MAX_UNCOMMITTED_BYTES, Ticket};
-use crate::log::{Effects, Log, LogError, Shared};
+use crate::log::{Effect, Effects, Log, LogError, Shared};
 
 /// What the journal holds of one log.
 #[derive(Debug)]
@@ -140,7 +140,7 @@ impl Shared {
             let earlier = coverage.pending_bytes(durable);
             (coverage.end, coverage.uncommitted_bytes) = (end, earlier + bytes.len());
             if ticket.has_sealed {
-                effects.checkpoint_journal();
+                effects.push(Effect::CheckpointJournal);
             }
         }
     }
