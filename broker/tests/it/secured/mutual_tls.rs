@@ -151,6 +151,7 @@ fn an_unusable_dynamic_store_is_named_at_startup() {
 
 /// The CA's clock can be ahead of the broker's.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "TLS checks validity against the system clock")]
 fn a_certificate_that_is_not_valid_yet_is_installed_once_it_is() {
     let it = Fixture::start();
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
