@@ -12,7 +12,7 @@ use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, Outcome};
 use alluvium_log_manager::{Isolation, LogManager};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, SegmentFileName};
 use anyhow::{Context, Result, bail};
 use xtask::workspace;
 use xtask_rig::kafka::{Client, Kafka, Relay};
@@ -73,9 +73,19 @@ fn their_turn(client: &mut Client, data: &Path, turn: i64, topics: &mut [History
     for topic in &mut *topics {
         topic.send(client, turn).with_context(|| format!("cannot send to {}", topic.name))?;
     }
-    until(TIMEOUT, "Kafka's cleaner", || {
-        Ok(topics.iter().all(|topic| cleaned_to(data, topic) > topic.turn_began))
-    })
+    for topic in &*topics {
+        // The first pass may cover only one segment, in which no key repeats.
+        let goal = if turn == 1 { active_base(data, topic)? } else { 0 }.max(topic.turn_began + 1);
+        until(TIMEOUT, "Kafka's cleaner", || Ok(cleaned_to(data, topic) >= goal))?;
+    }
+    Ok(())
+}
+
+/// Returns the base offset of the active segment.
+fn active_base(data: &Path, topic: &History) -> Result<i64> {
+    let segments = workspace::segments(&data.join(format!("{}-0", topic.name)))?;
+    let active = workspace::name(segments.last().context("the log has no segment")?);
+    Ok(SegmentFileName::parse(&active).context("a segment has an invalid name")?.offset.get())
 }
 
 /// Appends records through our log and runs our cleaner.
