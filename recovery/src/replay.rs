@@ -82,6 +82,7 @@ pub(crate) fn rebuild<S: SnapshotStore>(
     tracing::info!(end_offset = end_offset.get(), "Loading producer state till offset");
     // The last two bases are where a truncation will most likely look for a snapshot.
     let last_two = bases.get(bases.len().saturating_sub(2)..).unwrap_or_default();
+    remove_snapshots_below(snapshots, bases.first().copied().unwrap_or_default())?;
     if is_clean && snapshots.newest().is_none() {
         for offset in last_two.iter().copied().chain([end_offset]) {
             state.set_map_end_offset(offset);
@@ -115,6 +116,19 @@ pub(crate) fn rebuild<S: SnapshotStore>(
     }
     state.set_map_end_offset(end_offset);
     state.take_snapshot(snapshots, true).map(drop)
+}
+
+/// Deletes the snapshots below the first segment, which the log start offset may not have reached.
+///
+/// The batches that follow them are deleted. A transaction that ended there would stay open.
+fn remove_snapshots_below(
+    snapshots: &mut impl SnapshotStore,
+    first: Offset,
+) -> Result<(), FileError> {
+    while let Some(&offset) = snapshots.offsets().first().filter(|offset| **offset < first) {
+        snapshots.remove(offset, "the snapshot is below the first segment")?;
+    }
+    Ok(())
 }
 
 /// Returns the base offsets of the segments that overlap `from..to`.

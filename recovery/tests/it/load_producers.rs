@@ -112,6 +112,25 @@ fn an_open_transaction_is_found_again_and_an_ended_one_is_not() {
     }
 }
 
+/// Retention deleted offsets 0 to 3, with the marker of a transaction that is open in the snapshot.
+#[test]
+fn a_snapshot_below_the_first_segment_does_not_reopen_a_transaction() {
+    let source =
+        Disk::with_segment(&TestBatch::new(0, 2).producer(9, 0, 0).transactional().bytes());
+    let stale = encode_snapshot(source.load(&unclean()).producers.producers());
+    for config in [unclean(), clean(6), clean(6).rebuild_indexes(true), unclean().tiered(true)] {
+        let disk = Disk::new();
+        disk.segment_with_indexes(4, &TestBatch::new(4, 1).producer(8, 0, 0).bytes());
+        disk.segment_with_indexes(5, &TestBatch::new(5, 1).bytes());
+        disk.write("00000000000000000002.snapshot", &stale);
+        let loaded = disk.load(&config);
+        let producers: Vec<_> = loaded.producers.producers().map(|it| it.producer_id).collect();
+        assert_eq!(producers, [ProducerId::new(8)], "{config:?}");
+        assert_eq!(loaded.producers.ongoing_transactions().count(), 0);
+        assert!(!disk.has("00000000000000000002.snapshot"));
+    }
+}
+
 #[test]
 fn after_a_truncation_the_state_is_rebuilt_up_to_its_offset() {
     let disk = Disk::with_segment(&numbered(1000));
