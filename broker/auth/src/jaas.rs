@@ -109,8 +109,13 @@ impl Tokens {
         }
     }
 
-    const fn error(&self, expected: &'static str) -> SyntaxError {
-        SyntaxError { expected, line: self.line }
+    /// Names the line of the next token if it is never valid, and otherwise that of the last one.
+    fn error(&mut self, expected: &'static str) -> SyntaxError {
+        let line = match self.rest.peek() {
+            Some((Token::Symbol(symbol), line)) if !"{}=;".contains(*symbol) => *line,
+            _ => self.line,
+        };
+        SyntaxError { expected, line }
     }
 }
 
@@ -131,7 +136,7 @@ fn module(tokens: &mut Tokens) -> Result<LoginModule, SyntaxError> {
 }
 
 fn tokenize(text: &str) -> Result<Tokens, SyntaxError> {
-    let is_word = |c: &char| c.is_ascii_alphanumeric() || "-_$.".contains(*c) || !c.is_ascii();
+    let is_word = |c: &char| c.is_ascii_alphanumeric() || "-_$.*".contains(*c) || !c.is_ascii();
     let line = Cell::new(1);
     let count_lines = |c: &char| line.set(line.get() + usize::from(*c == '\n'));
     let (mut chars, mut tokens) = (text.chars().inspect(count_lines).peekable(), Vec::new());

@@ -93,10 +93,8 @@ impl SecuritySettings {
     pub(super) fn read(config: &ServerProperties, args: &Args) -> Result<Self, SettingsError> {
         let read = |path: &std::path::PathBuf| {
             let (flag, path) = ("--jaas-config", path.to_string_lossy());
-            let text = String::from_utf8(tls::read_file(flag, &path)?);
-            let text =
-                text.map_err(|_other| ConfigError::new(flag, format!("{path} is not UTF-8")))?;
-            jaas::parse_file(&text)
+            // As in Java, a comment may have another encoding. `login_modules` checks the values.
+            jaas::parse_file(&String::from_utf8_lossy(&tls::read_file(flag, &path)?))
                 .map_err(|error| ConfigError::new(flag, format!("{path}: {error}")))
         };
         let jaas =

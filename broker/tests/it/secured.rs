@@ -185,6 +185,33 @@ fn users_come_from_a_jaas_file_or_a_config_provider() {
 }
 
 #[test]
+fn a_jaas_value_that_is_not_the_intended_password_stops_startup() {
+    let disk = Disk::new();
+    let flag = format!("--jaas-config={}", disk.path("jaas"));
+    let no_key = "listener.name.client.plain.sasl.jaas.config=";
+    let settings = standalone("SASL_PLAINTEXT", &[no_key, &flag]);
+    let write = |password: &[u8]| {
+        // Only the section in use is checked, and an empty one is not used.
+        let others = b"// J\xfcrgen\nClient { a.B required tab=\"${user.home}\"; };\n";
+        let own = format!("client.KafkaServer {{ }}; KafkaServer {{ {PLAIN} {USERS}");
+        let own = format!("{} user_other=\"", own.trim_end_matches(';'));
+        disk.write("jaas", [others, own.as_bytes(), password, b"\"; };"].concat());
+    };
+    for (password, expected) in [
+        (&b"${s3cret}"[..], "system property"),
+        (b"a${env:s3cret}b", "system property"),
+        (b"s3cret\xe4", "not UTF-8"),
+    ] {
+        write(password);
+        let output = disk.assert_refused("d", &refs(&settings), expected);
+        assert!(output.contains("user_other") && !output.contains("s3cret"), "{output}");
+    }
+    write(b"}a${b");
+    let broker = disk.start("d", &refs(&settings));
+    assert_eq!(connect(&broker, "app").metadata("t").error_code, 0);
+}
+
+#[test]
 fn unimplemented_authentication_stops_startup_without_revealing_secrets() {
     for (setting, expected) in [
         (

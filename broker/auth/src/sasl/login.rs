@@ -19,7 +19,8 @@ fn key(mechanism: Mechanism) -> String {
 ///
 /// # Errors
 ///
-/// Fails on invalid syntax, and if there is no module or one of an unknown class.
+/// Fails on invalid syntax, if there is no module or one of an unknown class, and if a value in the
+/// file refers to a Java system property or is not UTF-8.
 pub fn login_modules(
     (listener, config): (&str, &Config),
     mechanism: Mechanism,
@@ -29,8 +30,11 @@ pub fn login_modules(
     let mut modules = if let Some(text) = config.get(&key(mechanism)) {
         vec![jaas::parse_module(text).map_err(|it| error(&it))?]
     } else {
-        let own = file.get(&format!("{}.KafkaServer", listener.to_ascii_lowercase()));
-        own.or_else(|| file.get("KafkaServer")).cloned().unwrap_or_default()
+        let section = |name: &str| file.get(name).filter(|it| !it.is_empty());
+        let own = section(&format!("{}.KafkaServer", listener.to_ascii_lowercase()));
+        let modules = own.or_else(|| section("KafkaServer")).cloned().unwrap_or_default();
+        modules.iter().try_for_each(check_file_values)?;
+        modules
     };
     let is_known = |it: &LoginModule| [PLAIN_MODULE, SCRAM_MODULE].contains(&it.class.as_str());
     if !modules.iter().all(is_known) {
@@ -47,6 +51,24 @@ pub fn login_modules(
         )));
     }
     Ok(modules)
+}
+
+/// Rejects the values that are not the intended password, and would be easier to guess.
+///
+/// Source: `PropertyExpander` in the JDK.
+fn check_file_values(module: &LoginModule) -> Result<(), ConfigError> {
+    for (option, value) in &module.options {
+        let reason = if value.split_once("${").is_some_and(|(_, rest)| rest.contains('}')) {
+            "refers to a Java system property with `${...}`; write the value itself, or use \
+             `sasl.jaas.config` with a config provider"
+        } else if value.contains(char::REPLACEMENT_CHARACTER) {
+            "is not UTF-8"
+        } else {
+            continue;
+        };
+        return Err(ConfigError::new("--jaas-config", format!("option {option:?} {reason}")));
+    }
+    Ok(())
 }
 
 /// The credentials with which the broker authenticates to another node.

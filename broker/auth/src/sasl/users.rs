@@ -14,6 +14,9 @@ use crate::jaas::LoginModule;
 /// Kafka's default.
 const ITERATIONS: u32 = 4096;
 
+const PROHIBITED: &str = "has a name or password with a character that RFC 4013 prohibits, such as a \
+                          tab or an emoji; change it, or use SCRAM";
+
 /// The values with which a server verifies a SCRAM client.
 #[derive(Clone, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "RFC 5802 fixes the fields")]
@@ -47,13 +50,16 @@ impl Users {
         // As in Kafka, the first module that has a user counts.
         for (key, password) in modules.iter().rev().flat_map(|it| &it.options) {
             let Some(name) = key.strip_prefix("user_") else { continue };
-            let error =
-                |reason| ConfigError::new("sasl.jaas.config", format!("user {name:?} {reason}"));
+            let error = |reason| {
+                ConfigError::new(
+                    "sasl.jaas.config or --jaas-config",
+                    format!("user {name:?} {reason}"),
+                )
+            };
             if mechanism == Mechanism::Plain {
                 let prepared =
                     stringprep::saslprep(name).ok().zip(stringprep::saslprep(password).ok());
-                let (key, password) =
-                    prepared.ok_or_else(|| error("has a character that RFC 4013 prohibits"))?;
+                let (key, password) = prepared.ok_or_else(|| error(PROHIBITED))?;
                 users
                     .plain
                     .insert(key.into(), (name.to_owned(), Sha256::digest(&*password).to_vec()));

@@ -4,12 +4,12 @@ use alluvium_auth::jaas::{parse_file, parse_module};
 
 #[test]
 fn values_are_read_as_java_reads_them() {
-    let text = r#"a.Module REQUIRED /* first ** one */ bare=x-1.y // rest of the line
+    let text = r#"a.Module REQUIRED /* first ** one */ bare=x-1.y*z // rest of the line
         quoted = "a; b=\"c\"\\\101\t/*" 'user_a@b'='é' "#;
     let module = parse_module(&format!("{text};")).unwrap();
     let options: Vec<_> = module.options.iter().map(|(key, value)| (&**key, &**value)).collect();
     assert_eq!(module.class, "a.Module");
-    assert_eq!(options, [("bare", "x-1.y"), ("quoted", "a; b=\"c\"\\A\t/*"), ("user_a@b", "é")]);
+    assert_eq!(options, [("bare", "x-1.y*z"), ("quoted", "a; b=\"c\"\\A\t/*"), ("user_a@b", "é")]);
 }
 
 #[test]
@@ -36,5 +36,7 @@ fn a_file_has_sections_of_modules() {
     assert_eq!([sections["KafkaServer"].len(), sections["Client"].len()], [2, 0]);
     let error = parse_file("A {\n a.A required\n x=1\n};").unwrap_err().to_string();
     assert!(error.ends_with("in line 3"), "{error}");
+    let error = parse_file("A {\n a.A required\n x=1\n # y=2\n;};").unwrap_err().to_string();
+    assert!(error.ends_with("in line 4"), "{error}");
     assert!(parse_file("A {}; A {};").is_err() && parse_file("A { a.A required;").is_err());
 }
