@@ -101,6 +101,12 @@ impl Observer {
             known.push(address.clone());
             match self.follow(&address).await {
                 Err(Ended::Refused(refusal)) => return refusal,
+                // As in Kafka, this is fatal. The broker would keep applying revoked ACLs.
+                Err(Ended::Retry(CallError::Rejected(
+                    ResponseError::ClusterAuthorizationFailed,
+                ))) => {
+                    return Refusal::Unauthorized;
+                }
                 Err(error) if self.hint.is_none() && Instant::now() >= next_warning => {
                     tracing::warn!(controller = address, %error, "cannot fetch metadata; retrying");
                     *self.last_error.lock() = format!("{address}: {error}");

@@ -28,6 +28,11 @@ pub(super) enum Refusal {
          `cluster.id`, or add the principal to the controllers' `super.users`"
     )]
     HiddenClusterId,
+    #[error(
+        "the controller refuses to send metadata to this broker's principal; grant it \
+         `ClusterAction` on the cluster, or add it to the controllers' `super.users`"
+    )]
+    Unauthorized,
     #[error("the cluster's `{name}` is {level}, but this broker supports {min} to {max}")]
     Level { name: String, level: i16, min: i16, max: i16 },
     #[error("the cluster enables the feature `{0}`, which this broker does not know")]

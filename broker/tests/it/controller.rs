@@ -44,6 +44,8 @@ pub(crate) struct State {
     /// The active controller, which is also the leader epoch. The other one never answers.
     pub(crate) active: i32,
     pub(crate) has_authorizer: bool,
+    /// Whether the brokers' principal lacks `ClusterAction` for metadata fetches.
+    pub(crate) denies_fetches: bool,
     pub(crate) registration_error: Option<ResponseError>,
     /// The only record of a snapshot that replaces the log.
     pub(crate) snapshot: Option<Vec<u8>>,
@@ -189,6 +191,10 @@ impl State {
     }
 
     fn fetch(&self, request: &FetchRequest) -> FetchResponse {
+        if self.denies_fetches {
+            let code = ResponseError::ClusterAuthorizationFailed.code();
+            return FetchResponse::default().with_error_code(code);
+        }
         let wanted = &request.topics[0].partitions[0];
         let mut data = PartitionData::default().with_high_watermark(self.end());
         data.current_leader.leader_id = (100 + self.active).into();

@@ -210,3 +210,16 @@ fn client_quotas_are_described_by_filter() {
     );
     assert_eq!([describe("admin", 1, None), describe("app", 2, None)], [(0, 1), (31, 0)]);
 }
+
+#[test]
+fn a_broker_that_may_not_fetch_the_acls_stops_serving() {
+    let (broker, quorum, disk) = start();
+    let mut admin = connect(&broker, "admin");
+    quorum.state().denies_fetches = true;
+    assert!(broker.failed().contains("ClusterAction"));
+    admin.send(12, &MetadataRequest::default());
+    assert!(admin.is_closed());
+    assert!(broker.stop());
+    let extra = listener("SASL_PLAINTEXT", &AUTHORIZER);
+    assert!(refusal(settings(&quorum, 1, disk.path(), &refs(&extra))).contains("ClusterAction"));
+}
