@@ -5,6 +5,7 @@ mod verify;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use alluvium_log_manager::{AppendError, Appended, LeaderRequest, Log, ValidationError};
 use alluvium_record_format::{BatchHeader, Codec, Offset, Position, Timestamp, Uuid};
@@ -15,6 +16,7 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
 
 use super::lookup::{find, unless_deleted};
 use super::{codes, encode};
@@ -25,6 +27,9 @@ use crate::state::BrokerState;
 use crate::store::Topics;
 use crate::topic::{Topic, is_internal, leader_epoch};
 use crate::wire::{Malformed, Reader};
+
+/// On a full disk, every retry of every producer fails.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Appends each partition's records in request order.
 ///
@@ -300,6 +305,9 @@ impl Failure {
     /// Source: `ReplicaManager.appendToLocalLog` in Kafka.
     fn of_append(error: &AppendError, log: &Log) -> Self {
         let api_error = ApiError::from(error);
+        if api_error.code == ResponseError::KafkaStorageError.code() {
+            report_storage_error(error, log);
+        }
         let omits_start = matches!(
             ResponseError::try_from_code(api_error.code),
             Some(
@@ -340,6 +348,17 @@ fn append(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
         log.increment_high_watermark(end).map_err(|error| ApiError::from(&error))?;
     }
     Ok(appended)
+}
+
+/// Logs an append that the disk failed, at most once per [`REPORT_INTERVAL`] in the process.
+fn report_storage_error(error: &AppendError, log: &Log) {
+    static LAST: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut last = LAST.lock();
+    if last.is_none_or(|it| it.elapsed() >= REPORT_INTERVAL) {
+        *last = Some(Instant::now());
+        drop(last);
+        tracing::error!(partition = log.name(), error = chain(error), "cannot append");
+    }
 }
 
 fn record_errors(error: &AppendError) -> Vec<BatchIndexAndErrorMessage> {

@@ -21,7 +21,10 @@ const EARLIEST: i64 = -2;
 
 type Sent = (Arc<Partition>, FetchPosition);
 
-/// Returns each partition's offset range, or an error that makes it back off.
+/// Each partition's offset or error code.
+type Offsets = HashMap<TopicPartition, Result<Offset, i16>>;
+
+/// Returns each partition's offset range, or the leader's error.
 pub(super) async fn list(
     connection: &mut Connection,
     node_id: i32,
@@ -31,11 +34,16 @@ pub(super) async fn list(
     let ask = |timestamp| request(node_id, partitions, timestamp);
     let ends = offsets(&connection.call(VERSION, &ask(LATEST), limit).await?);
     let starts = offsets(&connection.call(VERSION, &ask(EARLIEST), limit).await?);
-    let range = |name| match starts.get(name).zip(ends.get(name)) {
-        Some((&earliest, &latest)) => FetchResponse::Offsets { earliest, latest },
-        None => FetchResponse::Error(ResponseError::OffsetNotAvailable.code()),
-    };
-    Ok(partitions.iter().map(|(partition, _)| (partition.key(), range(&partition.name))).collect())
+    let range = |it: &Partition| (it.key(), range(&starts, &ends, &it.name));
+    Ok(partitions.iter().map(|(partition, _)| range(partition)).collect())
+}
+
+fn range(starts: &Offsets, ends: &Offsets, name: &TopicPartition) -> FetchResponse<'static> {
+    let missing = Err(ResponseError::OffsetNotAvailable.code());
+    match [starts, ends].map(|it| it.get(name).copied().unwrap_or(missing)) {
+        [Ok(earliest), Ok(latest)] => FetchResponse::Offsets { earliest, latest },
+        [Err(code), _] | [_, Err(code)] => FetchResponse::Error(code),
+    }
 }
 
 fn request(node_id: i32, partitions: &[Sent], timestamp: i64) -> ListOffsetsRequest {
@@ -55,15 +63,43 @@ fn request(node_id: i32, partitions: &[Sent], timestamp: i64) -> ListOffsetsRequ
     ListOffsetsRequest::default().with_replica_id(BrokerId(node_id)).with_topics(topics.collect())
 }
 
-fn offsets(response: &ListOffsetsResponse) -> HashMap<TopicPartition, Offset> {
+fn offsets(response: &ListOffsetsResponse) -> Offsets {
     let mut offsets = HashMap::new();
     for topic in &response.topics {
-        for found in topic.partitions.iter().filter(|it| it.error_code == 0 && it.offset >= 0) {
-            offsets.insert(
-                TopicPartition::new(topic.name.as_str(), found.partition_index),
-                Offset::new(found.offset),
-            );
+        for found in topic.partitions.iter().filter(|it| it.error_code != 0 || it.offset >= 0) {
+            let offset = (found.error_code == 0).then_some(Offset::new(found.offset));
+            let name = TopicPartition::new(topic.name.as_str(), found.partition_index);
+            offsets.insert(name, offset.ok_or(found.error_code));
         }
     }
     offsets
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::list_offsets_response::{
+        ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+    };
+
+    use super::*;
+
+    fn listed(code: i16, offset: i64) -> Offsets {
+        let found = ListOffsetsPartitionResponse::default().with_error_code(code);
+        let topic = ListOffsetsTopicResponse::default().with_name(TopicName("t".into()));
+        let topic = topic.with_partitions(vec![found.with_offset(offset)]);
+        offsets(&ListOffsetsResponse::default().with_topics(vec![topic]))
+    }
+
+    #[test]
+    fn the_leaders_error_is_kept() {
+        let denied = ResponseError::TopicAuthorizationFailed.code();
+        for (starts, ends, expected) in [
+            (listed(denied, -1), listed(0, 9), denied),
+            (listed(0, 5), listed(denied, -1), denied),
+            (listed(0, 5), listed(0, -1), ResponseError::OffsetNotAvailable.code()),
+        ] {
+            let found = range(&starts, &ends, &TopicPartition::new("t", 0));
+            assert!(matches!(found, FetchResponse::Error(code) if code == expected), "{found:?}");
+        }
+    }
 }
