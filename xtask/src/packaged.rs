@@ -63,6 +63,8 @@ fn write_workspace(packages: &[Package], home: &Path) -> Result<()> {
     }
     let ours = fs::read_to_string(root.join("Cargo.toml"))?;
     let profiles = ours.find("[profile.dev.package.").context("no dependency profiles found")?;
-    manifest.push_str(&ours[profiles..]);
+    // Our crates are compiled again here, and the doctests are too small to need optimization.
+    let is_ours = |table: &&str| table.contains("[profile.dev.package.alluvium");
+    manifest.extend(ours[profiles..].split_inclusive("\n\n").filter(|table| !is_ours(table)));
     Ok(fs::write(home.join("Cargo.toml"), manifest)?)
 }

@@ -24,8 +24,7 @@ pub(crate) fn run(flags: &flags::Schedules) -> Result<()> {
     }
     let start = Instant::now();
     let (count, seed) = (flags.count.unwrap_or(SCHEDULES), flags.seed.unwrap_or(1));
-    for checked in CHECKED {
-        let program = checked.build(workspace::root(), &workspace::target())?;
+    for program in build(&CHECKED, workspace::root(), &workspace::target())? {
         workspace::run(&mut command(&program, count, seed))?;
     }
     let seconds = start.elapsed().as_secs_f64();
@@ -37,24 +36,36 @@ pub(crate) fn run(flags: &flags::Schedules) -> Result<()> {
 #[derive(Clone, Copy, Debug)]
 struct Checked {
     package: &'static str,
-    /// The checker, which is also the name of its `cfg`.
-    checker: &'static str,
 }
 
-const INDEX: Checked = Checked { package: "alluvium-sparse-index", checker: "loom" };
-const SEGMENT: Checked = Checked { package: "alluvium-segment", checker: "loom" };
-const LOG: Checked = Checked { package: "alluvium-log", checker: "shuttle" };
+const INDEX: Checked = Checked { package: "alluvium-sparse-index" };
+const SEGMENT: Checked = Checked { package: "alluvium-segment" };
+const LOG: Checked = Checked { package: "alluvium-log" };
 const CHECKED: [Checked; 3] = [INDEX, SEGMENT, LOG];
+
+/// Builds the unit tests of `crates` in the workspace at `root`, and returns the executables. One
+/// cargo command compiles their dependencies once.
+fn build(crates: &[Checked], root: &Path, target: &Path) -> Result<Vec<PathBuf>> {
+    let mut build = workspace::cargo();
+    build.current_dir(root).env("CARGO_TARGET_DIR", target);
+    build.env("RUSTC_WORKSPACE_WRAPPER", workspace::root().join("xtask/src/schedules/rustc.sh"));
+    build.args(["test", "--quiet", "--lib", "--no-run"]);
+    build.args(crates.iter().flat_map(|it| ["--package", it.package]));
+    build.args(["--message-format", "json-render-diagnostics"]);
+    let programs: Vec<_> =
+        workspace::test_executables(&mut build)?.into_iter().map(|it| it.1).collect();
+    for program in &programs {
+        let listed = workspace::output(command(program, 0, 0).arg("--list"))?;
+        let has_tests = String::from_utf8_lossy(&listed).contains("schedules::");
+        ensure!(has_tests, "{} has no model-checked test", program.display());
+    }
+    Ok(programs)
+}
 
 impl Checked {
     /// Builds the crate's unit tests in the workspace at `root` and returns the executable.
     fn build(self, root: &Path, target: &Path) -> Result<PathBuf> {
-        let mut build = workspace::cargo();
-        build.current_dir(root).env("CARGO_TARGET_DIR", target);
-        build.args(["rustc", "--quiet", "--package", self.package, "--lib", "--profile", "test"]);
-        build.args(["--message-format", "json-render-diagnostics"]);
-        build.args(["--", "--cfg", self.checker]);
-        Ok(workspace::test_executables(&mut build)?.remove(0).1)
+        Ok(build(&[self], root, target)?.remove(0))
     }
 
     /// Returns whether the named test fails. A crash or another test's failure does not count.

@@ -85,7 +85,7 @@ pub fn test_executables(cargo: &mut Command) -> Result<Vec<(PathBuf, PathBuf)>> 
 }
 
 /// The `links` keys of the dependencies that compile C code.
-const C_LIBRARIES: [&str; 2] = ["zstd", "ring_core_0_17_14_"];
+const C_LIBRARIES: [&str; 3] = ["zstd", "lz4", "ring_core_0_17_14_"];
 
 /// Disables the build scripts that compile C code for `triple`. The command must not link.
 pub fn skip_c_libraries(cargo: &mut Command, triple: &str) {
