@@ -248,7 +248,8 @@ impl<'a> Explorer<'a> {
         state: State,
         history: &History,
     ) -> Result<Option<nested::FailedState>> {
-        if let Err(error) = self.check_state(&state, history) {
+        let checked = checker::check_needed_snapshot(&state, history);
+        if let Err(error) = checked.and_then(|()| self.check_state(&state, history)) {
             return Ok(Some((state, error)));
         }
         // Startup may refuse a partition that is in two log directories.

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_log_manager::{LeaderRequest, Log, ManagerError, ManualClock};
-use alluvium_record_format::{Codec, LeaderEpoch, Timestamp};
-use alluvium_recovery::TopicPartition;
+use alluvium_record_format::{Codec, LeaderEpoch, Offset, Timestamp};
+use alluvium_recovery::{ProducerSnapshot, TopicPartition};
+use alluvium_segment::{FileKind, SegmentFileName};
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use xtask::workspace;
@@ -30,6 +31,20 @@ pub(super) fn check(state: &State, history: &History, dir: &Path) -> Result<()> 
     workspace::empty_dir(dir)?;
     state.write(dir)?;
     check_disk(dir, history)
+}
+
+/// Checks that retention left a valid producer snapshot at the new first segment.
+///
+/// The recovered log does not show its loss: as in Kafka, a startup may forget the producers of
+/// deleted batches. For the same reason, this does not hold during or after a recovery.
+pub(super) fn check_needed_snapshot(state: &State, history: &History) -> Result<()> {
+    let Some((log, offset)) = history.needed_snapshot() else { return Ok(()) };
+    let name = SegmentFileName::new(Offset::new(*offset), FileKind::Snapshot);
+    let path = Path::new("a").join(log).join(name.to_string());
+    let snapshot = state.files.get(&path).and_then(|bytes| ProducerSnapshot::parse(bytes).ok());
+    let is_valid = snapshot.is_some_and(|it| it.verify_crc().is_ok());
+    ensure!(is_valid, "{log}: retention deleted segments, but {name} is missing or corrupt");
+    Ok(())
 }
 
 /// Recovers the logs in `dir` and checks all invariants.

@@ -16,8 +16,8 @@ const RARE: [&str; 4] = ["truncate ", "compact ", "moving ", "delete "];
 const NEAR: u64 = 60;
 
 /// The marks that add a guarantee.
-const GUARANTEES: [&str; 7] =
-    ["flushed ", "acked ", "truncated ", "deleted ", "gone ", "moved ", "rolled "];
+const GUARANTEES: [&str; 8] =
+    ["flushed ", "acked ", "truncated ", "deleted ", "gone ", "snapshot ", "moved ", "rolled "];
 
 /// The relative weight of a crash after each event.
 #[derive(Debug)]

@@ -12,6 +12,9 @@ use crate::test_data::{Found, FoundBatch, Kind, Writer};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     logs: BTreeMap<String, LogHistory>,
+    /// The log and offset of a producer snapshot that retention has just made the only record of
+    /// the deleted batches. Applies until the next mark, because a startup may delete it.
+    needed_snapshot: Option<(String, i64)>,
 }
 
 /// The model of one log.
@@ -71,6 +74,7 @@ impl History {
         let name = words.next().with_context(|| format!("no log in `{mark}`"))?;
         let numbers: Result<Vec<i64>, _> = words.map(str::parse).collect();
         let log = self.logs.entry(name.to_owned()).or_default();
+        self.needed_snapshot = None;
         match (verb, &numbers?[..]) {
             ("append", &[stamp, count]) => {
                 log.begin_append(stamp.unsigned_abs(), count, (0, None));
@@ -108,6 +112,7 @@ impl History {
             ("delete", &[to]) => log.start = log.start.max(to),
             ("deleted", &[to]) => log.start = to,
             ("gone", &[to]) => log.gone = log.gone.max(to),
+            ("snapshot", &[at]) => self.needed_snapshot = Some((name.to_owned(), at)),
             ("end", &[end]) => log.open(end)?,
             ("moving", []) => log.is_moving = true,
             ("moved", []) => log.is_moving = false,
@@ -128,6 +133,11 @@ impl History {
     /// Returns whether a log may be in two directories. Renames on two disks are not atomic.
     pub(crate) fn is_moving(&self) -> bool {
         self.logs.values().any(|log| log.is_moving)
+    }
+
+    /// Returns the log and offset of the producer snapshot that must be durable, if any.
+    pub(super) fn needed_snapshot(&self) -> Option<&(String, i64)> {
+        self.needed_snapshot.as_ref()
     }
 
     pub(crate) fn log(&self, name: &str) -> Option<&LogHistory> {

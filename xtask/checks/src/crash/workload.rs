@@ -327,13 +327,16 @@ impl Workload {
         self.mark(&format!("delete {} {}", log.name(), log.log_end_offset()))?;
         log.update_high_watermark(log.log_end_offset())?;
         log.set_config(topic_config(Some(keep))?);
+        let start = log.log_start_offset();
         log.delete_old_segments()?;
         log.set_config(topic_config(None)?);
         self.mark(&format!("deleted {} {}", log.name(), log.log_start_offset()))?;
-        match log.segments().first() {
-            Some((base, _)) => self.mark(&format!("gone {} {base}", log.name())),
-            None => Ok(()),
+        let Some(&(base, _)) = log.segments().first() else { return Ok(()) };
+        self.mark(&format!("gone {} {base}", log.name()))?;
+        if base > start {
+            self.mark(&format!("snapshot {} {base}", log.name()))?;
         }
+        Ok(())
     }
 
     fn compact(&mut self, log: &Log) -> Result<()> {
