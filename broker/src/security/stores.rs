@@ -34,8 +34,15 @@ pub(crate) struct Reloading<T> {
 struct Attempts {
     /// The inputs of the current state.
     applied: Inputs,
-    /// The inputs, the reason and the time of the last failure.
-    failed: Option<(Inputs, String, Instant)>,
+    failed: Option<Failure>,
+}
+
+/// The last failed attempt.
+struct Failure {
+    inputs: Inputs,
+    /// The reason without its digits, because it can quote the current time.
+    words: String,
+    at: Instant,
 }
 
 struct Source {
@@ -90,9 +97,9 @@ impl<T> Reloading<T> {
     /// valid yet. Each reason is logged once.
     pub(crate) fn reload(&self, dynamic: &Configs) {
         let (inputs, mut attempts) = (self.source.inputs(dynamic), self.attempts.lock());
-        let failed = attempts.failed.take().filter(|it| it.0 == inputs);
+        let failed = attempts.failed.take().filter(|it| it.inputs == inputs);
         if attempts.applied == inputs
-            || failed.as_ref().is_some_and(|it| it.2.elapsed() < RETRY_DELAY)
+            || failed.as_ref().is_some_and(|it| it.at.elapsed() < RETRY_DELAY)
         {
             attempts.failed = failed;
             return;
@@ -111,12 +118,11 @@ impl<T> Reloading<T> {
                 tracing::info!(listener, subject, expires, "reloaded the TLS stores");
             }
             Err(reason) => {
-                // A reason can quote the current time.
                 let words = reason.replace(|it: char| it.is_ascii_digit(), "");
-                if failed.is_none_or(|it| it.1 != words) {
+                if failed.is_none_or(|it| it.words != words) {
                     tracing::warn!(listener, "keeping the previous TLS stores: {reason}");
                 }
-                attempts.failed = Some((inputs, words, Instant::now()));
+                attempts.failed = Some(Failure { inputs, words, at: Instant::now() });
             }
         }
     }
