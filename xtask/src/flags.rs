@@ -228,6 +228,8 @@ xflags::xflags! {
             optional --bench
             /// With `--bench`: uses tiny inputs and a debug build. The figures are meaningless.
             optional --smoke
+            /// With `--bench`: compares plaintext throughput with this `alluvium-broker` instead.
+            optional --baseline path: PathBuf
             /// With `--bench`: saves the results here; default `target/xtask/cluster.jsonl`.
             optional --out file: PathBuf
         }
@@ -343,8 +345,8 @@ impl Cluster {
     pub fn validate(&self) -> Result<()> {
         let (has_faults, has_only) = (self.faults.is_some() || self.mutant, self.only.is_some());
         ensure!(
-            self.bench || !self.smoke && self.out.is_none(),
-            "`--smoke` and `--out` require `--bench`"
+            self.bench || !self.smoke && self.out.is_none() && self.baseline.is_none(),
+            "`--smoke`, `--baseline` and `--out` require `--bench`"
         );
         ensure!(
             !self.serve || !self.bench && !has_only,

@@ -36,8 +36,16 @@ const SECURED: Benches = &[
 const MANY_ACLS: Benches =
     &[("cluster-secured-acls", |it, name| produce(it, name, 0.95).map(with_cipher))];
 
-/// The benchmarks that share two clusters, with the measured cluster's setup and the baseline's.
-const GROUPS: [(Benches, [Setup; 2]); 3] = [
+/// Benchmarks that share two clusters, with the measured cluster's setup and the baseline's.
+type Group = (Benches, [Setup; 2]);
+
+/// The comparison with another build of the broker.
+const REGRESSION: Group = (
+    &[("cluster-baseline-produce", |it, name| produce(it, name, 0.95))],
+    [setup(Kind::Alluvium, None); 2],
+);
+
+const GROUPS: [Group; 3] = [
     (PLAINTEXT, [setup(Kind::Alluvium, None), setup(Kind::Java, None)]),
     (SECURED, [setup(Kind::Alluvium, Some(5)), setup(Kind::Java, Some(5))]),
     (MANY_ACLS, [setup(Kind::Alluvium, Some(10_000)), setup(Kind::Alluvium, Some(5))]),
@@ -52,7 +60,8 @@ const fn setup(kind: Kind, acls: Option<usize>) -> Setup {
 /// The client spends its time in system calls and in `ring`, which every profile optimizes.
 pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
     let only = flags.only.as_deref().unwrap_or_default();
-    let mut benches = GROUPS.iter().flat_map(|it| it.0);
+    let groups: &[Group] = if flags.baseline.is_some() { &[REGRESSION] } else { &GROUPS };
+    let mut benches = groups.iter().flat_map(|it| it.0);
     ensure!(benches.any(|it| it.0.contains(only)), "no benchmark name contains `{only}`");
     let (bench, profile) =
         if flags.smoke { (Bench::smoke(), "dev") } else { (Bench::new(0), "bench") };
@@ -60,8 +69,12 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         .broker
         .clone()
         .map_or_else(|| workspace::build_with(profile, "alluvium-broker"), Ok)?;
-    let mut programs = Programs::ready(Some(&broker))?;
-    programs.is_measured = true;
+    let ready = |broker| {
+        let mut programs = Programs::ready(Some(broker))?;
+        programs.is_measured = true;
+        anyhow::Ok(programs)
+    };
+    let programs = [ready(&broker)?, ready(flags.baseline.as_ref().unwrap_or(&broker))?];
     let flags = flags::Bench {
         out: flags.out.clone().or_else(|| Some(workspace::scratch().join("cluster.jsonl"))),
         only: flags.only.clone(),
@@ -76,7 +89,7 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         slices: None,
     };
     let mut results = Results::create(&flags)?;
-    for (benches, setups) in GROUPS {
+    for &(benches, setups) in groups {
         results.measure_with(|| Clusters::start(&programs, &bench, setups), benches)?;
     }
     results.finish()
@@ -91,8 +104,11 @@ struct Clusters {
 }
 
 impl Clusters {
-    fn start(programs: &Programs, bench: &Bench, setups: [Setup; 2]) -> Result<Self> {
-        let mut sides = [Side::start(programs, setups[0])?, Side::start(programs, setups[1])?];
+    fn start(programs: &[Programs; 2], bench: &Bench, setups: [Setup; 2]) -> Result<Self> {
+        let mut sides = [
+            Side::start("bench-measured", &programs[0], setups[0])?,
+            Side::start("bench-baseline", &programs[1], setups[1])?,
+        ];
         let requests = bench.size(512);
         for (side, setup) in sides.iter_mut().zip(setups) {
             // The JIT compilers of three JVMs need a long warm-up.

@@ -60,12 +60,14 @@ pub(super) struct Failover {
 }
 
 impl Side {
-    pub(super) fn start(programs: &Programs, Setup { kind, acls }: Setup) -> Result<Self> {
-        let suffix = acls.map(|count| format!("-{count}-acls")).unwrap_or_default();
-        let name = format!("bench-{kind:?}{suffix}").to_lowercase();
+    pub(super) fn start(
+        name: &str,
+        programs: &Programs,
+        Setup { kind, acls }: Setup,
+    ) -> Result<Self> {
         let is_secured = acls.is_some();
         let properties = if is_secured { security::PROPERTIES } else { "" };
-        let mut cluster = Cluster::new(programs, &name, 1, &[kind; 3], properties)?;
+        let mut cluster = Cluster::new(programs, name, 1, &[kind; 3], properties)?;
         if let Some(count) = acls {
             cluster.start_secured()?;
             cluster.set_acls(&security::acls(LOADED.0, count))?;
