@@ -20,7 +20,7 @@ pub(crate) fn tools() -> Result<()> {
         clippy.arg(format!("xtask/{name}/Cargo.toml"));
         clippy.arg("--target-dir").arg(workspace::target().join("lint-tools"));
         workspace::skip_host_c_libraries(&mut clippy)?;
-        // Clippy links nothing, so any existing file can stand in for libFuzzer.
+        // Clippy links nothing, so any existing file can replace libFuzzer.
         clippy.env("CUSTOM_LIBFUZZER_PATH", workspace::root().join("Cargo.toml"));
         workspace::run(clippy.args(["--", "-D", "warnings"]))?;
     }

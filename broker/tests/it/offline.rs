@@ -1,10 +1,31 @@
 //! Log directory failures.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use crate::client::{Client, batch, create_topic};
 use crate::disk::{logged, stderr_lines};
+
+const BROKER: &str = env!("CARGO_BIN_EXE_alluvium-broker");
+
+/// Starts a broker on `data` and creates the topic `t`. Returns it with its log and a client.
+fn start(
+    command: &mut Command,
+    data: &Path,
+) -> (Child, impl Iterator<Item = String> + use<>, Client) {
+    let mut broker = command
+        .args(["--listen", "127.0.0.1:0", "--data"])
+        .arg(data)
+        .env_remove("RUST_LOG")
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = stderr_lines(&mut broker);
+    let mut client = Client::connect(logged(&mut lines, "listening="));
+    client.create("t", 1);
+    (broker, lines, client)
+}
 
 /// Like Kafka, the broker exits when its last log directory goes offline.
 #[test]
@@ -13,16 +34,7 @@ fn broker_exits_with_an_error_when_its_last_disk_fails() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     fs::create_dir(&data).unwrap();
-    let mut broker = Command::new(env!("CARGO_BIN_EXE_alluvium-broker"))
-        .args(["--listen", "127.0.0.1:0", "--data"])
-        .arg(&data)
-        .env_remove("RUST_LOG")
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut lines = stderr_lines(&mut broker);
-    let mut client = Client::connect(logged(&mut lines, "listening="));
-    client.create("t", 1);
+    let (mut broker, lines, mut client) = start(&mut Command::new(BROKER), &data);
     // Rename atomically, because the broker may create a file at any time.
     fs::rename(&data, folder.path().join("gone")).unwrap();
     // The broker may exit before it responds.
@@ -37,19 +49,11 @@ fn broker_exits_with_an_error_when_its_last_disk_fails() {
 #[test]
 fn appends_that_the_disk_rejects_are_logged_without_flooding_the_log() {
     let data = tempfile::tempdir().unwrap();
-    // The limit on the size of a file stands in for a full disk.
-    let mut broker = Command::new("sh")
-        .args(["-c", "trap '' XFSZ; ulimit -f 128; exec \"$@\"", "sh"])
-        .arg(env!("CARGO_BIN_EXE_alluvium-broker"))
-        .args(["--listen=127.0.0.1:0", "--set=log.index.size.max.bytes=1024", "--data"])
-        .arg(data.path())
-        .env_remove("RUST_LOG")
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut lines = stderr_lines(&mut broker);
-    let mut client = Client::connect(logged(&mut lines, "listening="));
-    client.create("t", 1);
+    // A file size limit simulates a full disk.
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 128; exec \"$@\"", "sh", BROKER]);
+    limited.arg("--set=log.index.size.max.bytes=1024");
+    let (mut broker, lines, mut client) = start(&mut limited, data.path());
     let large = batch(&[&"x".repeat(200_000)]);
     let codes = [(); 20].map(|()| client.produce("t", large.clone()).error_code);
     broker.kill().unwrap();

@@ -34,8 +34,7 @@ pub(super) async fn list(
     let ask = |timestamp| request(node_id, partitions, timestamp);
     let ends = offsets(&connection.call(VERSION, &ask(LATEST), limit).await?);
     let starts = offsets(&connection.call(VERSION, &ask(EARLIEST), limit).await?);
-    let range = |it: &Partition| (it.key(), range(&starts, &ends, &it.name));
-    Ok(partitions.iter().map(|(partition, _)| range(partition)).collect())
+    Ok(partitions.iter().map(|(it, _)| (it.key(), range(&starts, &ends, &it.name))).collect())
 }
 
 fn range(starts: &Offsets, ends: &Offsets, name: &TopicPartition) -> FetchResponse<'static> {
