@@ -1,4 +1,4 @@
-//! Fills the tables and draws the charts of `benchmarks.md` from saved benchmark results.
+//! Fills the tables and draws the charts of the benchmark pages from saved results.
 
 mod chart;
 mod page;
@@ -8,6 +8,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
+
+use crate::page::Coverage;
+
+const PAGES: [(&str, Coverage); 2] =
+    [("benchmark-tables.md", Coverage::All), ("benchmarks.md", Coverage::Selected)];
 
 fn main() -> Result<()> {
     let args: Vec<PathBuf> = std::env::args_os().map(PathBuf::from).collect();
@@ -21,13 +26,22 @@ fn main() -> Result<()> {
     let lines = lines.with_context(|| format!("{} is not JSON Lines", results.display()))?;
     let (run, rows) = lines.split_first().context("the results file is empty")?;
     ensure!(run["smoke"] == false, "expected the results of `bench --all` without `--smoke`");
-    let path = docs.join("benchmarks.md");
-    let page = page::fill(&read(&path)?, text(&run["machine"]), rows)?;
-    fs::create_dir_all(docs.join("benchmarks"))?;
-    for chart in &page.charts {
-        chart.draw(docs)?;
+    // Fill both pages before writing either, so that a missing row changes nothing.
+    let mut pages = Vec::new();
+    for (name, coverage) in PAGES {
+        let path = docs.join(name);
+        let page = page::fill(&read(&path)?, text(&run["machine"]), rows, coverage)
+            .with_context(|| format!("cannot fill {}", path.display()))?;
+        pages.push((path, page));
     }
-    Ok(fs::write(path, page.text)?)
+    fs::create_dir_all(docs.join("benchmarks"))?;
+    for (path, page) in pages {
+        for chart in &page.charts {
+            chart.draw(docs)?;
+        }
+        fs::write(path, page.text)?;
+    }
+    Ok(())
 }
 
 fn text(value: &Value) -> &str {

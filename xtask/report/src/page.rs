@@ -1,4 +1,4 @@
-//! Rewrites the generated parts of the page.
+//! Rewrites the generated parts of a page.
 //!
 //! In a table whose first column is `Benchmark`, the author writes each row's name and description,
 //! and the other column headings select the figures. An image charts the table that follows it.
@@ -16,6 +16,13 @@ pub(crate) struct Page<'a> {
     pub(crate) charts: Vec<Chart<'a>>,
 }
 
+/// Whether a page must list every result of a run.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Coverage {
+    All,
+    Selected,
+}
+
 /// The runs that are saved in separate files: the prefix of their names, and their machine line.
 const RUNS: [(&str, &str); 3] = [
     ("cluster-secured-", "Secured cluster machine:"),
@@ -23,8 +30,13 @@ const RUNS: [(&str, &str); 3] = [
     ("", "Machine:"),
 ];
 
-/// Fills in the figures of one run. Fails unless the page and the run list the same benchmarks.
-pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Page<'a>> {
+/// Fills in the figures of one run. Fails if a row has no result, or a required row is missing.
+pub(crate) fn fill<'a>(
+    old: &str,
+    machine: &str,
+    rows: &'a [Value],
+    coverage: Coverage,
+) -> Result<Page<'a>> {
     let (mut page, mut unlisted) = (Page::default(), rows.iter().collect::<Vec<_>>());
     let (mut columns, mut chart) = (Vec::new(), None::<Chart<'_>>);
     let heading_of = |name: &str| RUNS.iter().find(|run| name.starts_with(run.0)).map(|run| run.1);
@@ -70,7 +82,11 @@ pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Pa
     }
     page.charts.extend(chart);
     let names: Vec<_> = unlisted.iter().map(|row| text(&row["bench"])).collect();
-    ensure!(names.is_empty(), "add table rows to benchmarks.md for: {}", names.join(", "));
+    ensure!(
+        coverage == Coverage::Selected || names.is_empty(),
+        "add table rows for: {}",
+        names.join(", ")
+    );
     Ok(page)
 }
 
@@ -100,6 +116,7 @@ fn cell(column: &str, row: &Value) -> String {
 mod tests {
     use serde_json::json;
 
+    use super::Coverage::{All, Selected};
     use super::fill;
 
     const PAGE: &str = "| Benchmark | Work | Speed | Limit |\n|---|\n| `a` | Append | 9 | |\n";
@@ -107,7 +124,7 @@ mod tests {
     #[test]
     fn the_column_headings_select_the_figures() {
         let rows = [json!({"bench": "a", "speed": 0.5, "counts": {"limit": 2.0}, "rounds": 1})];
-        let text = fill(PAGE, "", &rows).unwrap().text;
+        let text = fill(PAGE, "", &rows, All).unwrap().text;
         assert!(text.ends_with("| `a` | Append | 0.50 | 2.00 |\n"), "{text}");
     }
 
@@ -116,14 +133,21 @@ mod tests {
         let old = format!("{PAGE}| `cluster-a` | Produce | 7 | |\n");
         for (name, kept) in [("a", "Produce | 7 |"), ("cluster-a", "Append | 9 |")] {
             let rows = [json!({"bench": name, "speed": 3.0, "rounds": 1})];
-            let text = fill(&old, "", &rows).unwrap().text;
+            let text = fill(&old, "", &rows, All).unwrap().text;
             assert!(text.contains(kept) && text.contains("| 3.00 |"), "{text}");
         }
     }
 
     #[test]
+    fn a_selection_may_omit_results_but_has_no_stale_row() {
+        let rows = [json!({"bench": "a"}), json!({"bench": "b"})];
+        assert!(fill(PAGE, "", &rows, Selected).is_ok());
+        assert!(fill(PAGE, "", &rows[1..], Selected).is_err());
+    }
+
+    #[test]
     fn no_result_is_omitted_or_left_stale() {
-        assert!(fill(PAGE, "", &[]).is_err());
-        assert!(fill(PAGE, "", &[json!({"bench": "a"}), json!({"bench": "b"})]).is_err());
+        assert!(fill(PAGE, "", &[], All).is_err());
+        assert!(fill(PAGE, "", &[json!({"bench": "a"}), json!({"bench": "b"})], All).is_err());
     }
 }
