@@ -34,7 +34,10 @@ fn broker_exits_with_an_error_when_its_last_disk_fails() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     fs::create_dir(&data).unwrap();
-    let (mut broker, lines, mut client) = start(&mut Command::new(BROKER), &data);
+    let mut command = Command::new(BROKER);
+    // A periodic task detects the failure, and by default none runs in the first 30 seconds.
+    command.arg("--set=log.initial.task.delay.ms=2000");
+    let (mut broker, lines, mut client) = start(&mut command, &data);
     // Rename atomically, because the broker may create a file at any time.
     fs::rename(&data, folder.path().join("gone")).unwrap();
     // The broker may exit before it responds.

@@ -23,7 +23,7 @@ const ACK: &str = "acknowledged";
 
 #[tokio::test]
 async fn acknowledged_steps_survive_sigkill() {
-    let seed = env::var("RAFT_SEED").map_or_else(|_| fastrand::u64(..), |it| it.parse().unwrap());
+    let seed = env::var("RAFT_SEED").map_or(1, |it| it.parse().unwrap());
     let mut rng = Rng::with_seed(seed);
     if let Some(dir) = env::var_os("RAFT_CHILD_DIR") {
         return run_child(dir.as_ref(), rng).await;

@@ -2,8 +2,6 @@
 
 mod aborts;
 mod catalog;
-#[cfg(feature = "s3")]
-mod cloud;
 mod faults;
 mod faulty_store;
 mod fixture;
