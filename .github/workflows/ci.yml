@@ -24,8 +24,11 @@ jobs:
       - uses: actions/checkout@v5
       - name: Install the toolchain in rust-toolchain.toml
         run: rustup toolchain install
-      - name: Test
-        run: cargo xtask ci
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install strace
+        run: sudo apt-get update && sudo apt-get install -y strace
+      - name: Run the gate
+        run: .ci/run
 
   # The test suite requires Linux, so this job builds everything and runs one example.
   macos:

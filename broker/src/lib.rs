@@ -26,3 +26,8 @@ mod wire;
 
 pub use broker::{Broker, StartError};
 pub use settings::{Args, KernelTlsMode, ReadAheadMode, Settings, SettingsError};
+
+/// Runs the examples in the repository's README. A published crate cannot include that file.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct Readme;

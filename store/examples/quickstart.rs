@@ -1,10 +1,13 @@
 //! Writes a log, reopens it and reads the records back.
 #![expect(clippy::print_stdout, reason = "example output")]
 
+use std::{env, fs, process};
+
 use alluvium_store::{Record, Result, Store};
 
 pub(crate) fn main() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = env::temp_dir().join(format!("alluvium-quickstart-{}", process::id()));
+    fs::create_dir(&dir)?;
 
     let orders = Store::open(&dir)?.log("orders")?;
     for state in ["placed", "paid", "shipped"] {
@@ -21,5 +24,6 @@ pub(crate) fn main() -> Result<()> {
         let (key, value) = (record.key_str().unwrap_or("-"), record.value_str().unwrap_or("-"));
         println!("read offset {}: {key} {value}", record.offset);
     }
-    Ok(())
+    drop(orders);
+    Ok(fs::remove_dir_all(&dir)?)
 }

@@ -1,151 +1,129 @@
-//! `ci`: the stages that every change must pass.
+//! `ci`: the gate, which every change must pass. Its stages have fixed seeds and stop by count.
 
-use std::ffi::OsString;
+#[cfg(test)]
+mod tests;
 
-use anyhow::{Result, bail};
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
 use fs_err as fs;
-use xtask::tools::{self, Tool};
+use xtask::tools::Tool::{Actionlint, Deny, Java, Maven, Strace, Taplo, Typos};
 use xtask::{flags, patch, workspace};
 
-use crate::background::Background;
-use crate::stage::Stages;
-use crate::{fmt, schedules};
+use crate::campaign::{self, CAMPAIGNS};
+use crate::schedules;
+use crate::stage::{self, Runner, Stage, stage};
 
-/// A stage's name, and its subcommand with the arguments.
-type Stage = (&'static str, &'static str);
-
-/// The stages that follow the tests in every run.
-const FIXTURES: [Stage; 3] =
-    [("conformance", "conformance"), ("replay", "replay"), ("compaction", "replay-compaction")];
-
-/// The stages of `--full` that follow the fixtures.
-const SLOW: [Stage; 15] = [
-    ("lint", "lint"),
-    ("docs", "docs"),
-    ("schedules", "schedules"),
-    ("features", "features"),
-    ("fallbacks", "fallbacks"),
-    ("packaged", "packaged"),
-    ("schemas", "schemas --check"),
-    ("oracle", "oracle"),
-    ("live", "live"),
-    ("strace", "strace"),
-    ("clients", "clients"),
-    ("soak", "clients --soak 20"),
-    ("cluster", "cluster"),
-    ("tiered", "tiered"),
-    ("drills", "drills"),
+/// The stages that take seconds.
+const STYLE: &[Stage] = &[
+    stage("fmt", "fmt --check --only rustfmt", &[]),
+    stage("taplo", "fmt --check --only taplo", &[Taplo]),
+    stage("typos", "fmt --check --only typos", &[Typos]),
+    stage("workflows", "workflows", &[Actionlint]),
+    stage("deny", "deny", &[Deny]),
+    stage("layers", "layers", &[]),
+    stage("conventions", "conventions", &[]),
+    stage("spec", "spec", &[]),
+    stage("patches", "patches", &[]),
+    stage("stages", "stages", &[]),
 ];
 
-/// The stages that run in the background. Their reported time is only the final wait.
-const COMPILE_ONLY: [Stage; 5] = [
-    ("lint-tools", "lint-tools"),
-    ("raft-example", "raft-example"),
-    ("semver", "semver"),
-    ("fuzz", "fuzz --build-only"),
-    ("macos", "macos"),
-];
+const LINT: &[Stage] = &[stage("lint", "lint", &[]), stage("lint-tools", "lint-tools", &[])];
 
-/// The stages that inject faults. They have time budgets, so they run one at a time.
-const FAULTS: [Stage; 10] = [
-    ("faults", "cluster --faults 5"),
-    ("faults", "cluster --faults 3 --native"),
-    ("kill", "kill --budget 15"),
-    ("shortages", "shortages"),
-    ("power-cut", "power-cut"),
-    ("crash", "crash --budget 30 --kafka 80"),
-    ("crash", "crash --store --budget 25"),
-    ("mutants", "crash --mutants"),
-    ("inject", "inject --budget 30 --seed 1"),
+const TESTS: &[Stage] = &[
+    stage("test", "test", &[]),
+    stage("test-tools", "test tools", &[]),
+    stage("test-cloud", "test cloud", &[]),
+    stage("conformance", "conformance", &[]),
+    stage("replay", "replay", &[]),
+    stage("compaction", "replay-compaction", &[]),
+    stage("compat", "compat", &[Java, Maven]),
+    stage("semver", "semver", &[]),
+    stage("round-trip", "oracle --only rounds", &[Java, Maven]),
+    stage("round-trip", "oracle --only brokers", &[Java, Maven]),
+    stage("crash", "crash --traces 3 --twice --seed 1", &[Strace]),
+    stage("inject", "inject --calls 40 --seed 1", &[Strace]),
     // This seed selects standalone logs.
-    ("inject", "inject --budget 30 --seed 2"),
+    stage("inject", "inject --calls 40 --seed 2", &[Strace]),
 ];
 
-/// The stages that need the output of [`COMPILE_ONLY`].
-const LAST: [Stage; 1] = [("fuzz", "fuzz --smoke")];
+/// The phases of the gate. A failure ends the run after its phase.
+const GATE: [&[Stage]; 3] = [STYLE, LINT, TESTS];
 
-/// Runs all selected stages, even after a failure, and prints a summary.
+/// Runs the selected stages and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
-    let mut stages = Stages::default();
-    fs::create_dir_all(workspace::scratch())?;
-    fs::write(xtask::errors_file(), "")?;
-    style_stages(&mut stages, flags.full);
-    let compile_only = COMPILE_ONLY.iter().filter(|it| flags.full && missing(it.0).is_none());
-    let background = Background::start(compile_only.clone().map(|it| it.1).collect())?;
-    if !flags.quick {
-        let mut test = workspace::cargo();
-        test.args(["test", "--workspace", "--all-features", "--no-fail-fast", "--quiet"]);
-        stages.run("test", &workspace::shown(&test), || workspace::run(&mut test));
-        run_all(&mut stages, &FIXTURES);
-        let compat = if flags.full { "compat" } else { "compat --no-broker" };
-        run_all(&mut stages, &[("compat", compat)]);
+    let phases = select(flags)?;
+    let installs = flags.install || flags.full;
+    if installs {
+        // `--quick` installs the whole gate's tools, because some of `cargo test` uses them too.
+        stage::install(&if flags.quick { GATE.concat() } else { phases.concat() });
+    }
+    let mut runner = Runner::new(std::env::current_exe()?, 1);
+    for phase in &phases {
+        let has_failed = runner.has_failed();
+        for stage in phase {
+            if has_failed {
+                runner.skip(stage, "an earlier stage failed".into());
+            } else {
+                runner.run(stage)?;
+            }
+        }
+    }
+    let result = runner.finish(!installs);
+    for campaign in campaign::due()? {
+        println!("due: cargo xtask campaign {}", campaign.name);
+    }
+    result
+}
+
+fn select(flags: &flags::Ci) -> Result<Vec<Vec<Stage>>> {
+    let mut phases = GATE.map(<[_]>::to_vec).to_vec();
+    if flags.quick {
+        phases.truncate(1);
     }
     if flags.full {
-        run_all(&mut stages, &SLOW);
-        run_all(&mut stages, &FAULTS);
-        for (name, task) in compile_only {
-            stages.run(name, &format!("cargo xtask {task}"), || background.finish_next());
-        }
-        run_all(&mut stages, &LAST);
-    } else {
-        for (name, task) in SLOW.iter().chain(&FAULTS).chain(&COMPILE_ONLY).chain(&LAST) {
-            stages.skip(name, &format!("needs --full, or: cargo xtask {task}"));
-        }
+        phases.push(campaign_stages().collect());
     }
-    stages.check_rows_in(&workspace::root().join("docs/reference/ci.md"));
-    let errors = fs::read_to_string(xtask::errors_file())?;
-    fs::remove_file(xtask::errors_file())?;
-    stages.finish(&errors)
-}
-
-/// Returns the reason why this machine cannot run a stage, if any.
-fn missing(name: &str) -> Option<String> {
-    match name {
-        "power-cut" => tools::missing_for_power_cuts(),
-        "crash" | "mutants" | "inject" => tools::missing_for_tracing(),
-        "fuzz" => tools::missing_for_fuzzing(),
-        _ => None,
-    }
-}
-
-fn run_all(stages: &mut Stages, list: &[Stage]) {
-    for (name, task) in list {
-        match missing(name) {
-            Some(reason) => stages.skip(name, &reason),
-            None => stages.run(name, &format!("cargo xtask {task}"), || run_task(task)),
+    let known: BTreeSet<_> = phases.iter().flatten().map(|it| it.name).collect();
+    for (list, keeps_listed) in [(&flags.only, true), (&flags.skip, false)] {
+        let Some(list) = list else { continue };
+        let names: Vec<_> = list.split(',').map(str::trim).collect();
+        for name in &names {
+            ensure!(known.contains(name), "unknown stage `{name}`; the stages are {known:?}");
+        }
+        for phase in &mut phases {
+            phase.retain(|it| names.contains(&it.name) == keeps_listed);
         }
     }
+    Ok(phases)
 }
 
-fn run_task(task: &str) -> Result<()> {
-    let args: Vec<OsString> = task.split(' ').map(Into::into).collect();
-    crate::run(flags::Xtask::from_vec(args.clone())?.subcommand, &args)
+fn campaign_stages() -> impl Iterator<Item = Stage> {
+    CAMPAIGNS.iter().flat_map(|it| it.stages).copied()
 }
 
-/// Runs the stages that take seconds. A missing tool fails its stage with `full`, else skips it.
-fn style_stages(stages: &mut Stages, full: bool) {
-    let rustfmt = || workspace::run(workspace::cargo().args(["fmt", "--all", "--check"]));
-    stages.run("fmt", "cargo xtask fmt", rustfmt);
-    for (tool, name, task) in [
-        (Tool::Taplo, "taplo", "fmt"),
-        (Tool::Typos, "typos", "fmt"),
-        (Tool::Deny, "deny", "deny"),
-        (Tool::Promtool, "alerts", "alerts"),
-    ] {
-        let check = || if task == "fmt" { fmt::check_with(tool, true) } else { run_task(task) };
-        match tool.missing() {
-            Some(reason) if full => stages.run(name, &reason, || bail!("{reason}")),
-            Some(reason) => stages.skip(name, &reason),
-            None => stages.run(name, &format!("cargo xtask {task}"), check),
-        }
-    }
-    run_all(stages, &["layers", "conventions", "spec", "patches"].map(|name| (name, name)));
+/// Checks that the CI reference has a table row for every stage and campaign.
+pub(crate) fn check_reference() -> Result<()> {
+    let page = "docs/reference/ci.md";
+    let text = fs::read_to_string(workspace::root().join(page))?;
+    let first_cells = text.lines().filter_map(|row| row.strip_prefix("| ")?.split('|').next());
+    let documented: BTreeSet<_> = first_cells.flat_map(|it| it.split(',')).map(str::trim).collect();
+    let stages = GATE.concat().into_iter().chain(campaign_stages()).map(|it| it.name);
+    let names: BTreeSet<_> = stages.chain(CAMPAIGNS.iter().map(|it| it.name)).collect();
+    let missing = &names - &documented;
+    ensure!(missing.is_empty(), "{page} has no row for {missing:?}");
+    Ok(())
 }
 
 /// Checks that the patch of every mutant applies.
 pub(crate) fn check_patches() -> Result<()> {
+    patch::check(&patches())
+}
+
+/// Returns the patch of every mutant.
+pub(crate) fn patches() -> Vec<patch::Patch> {
     let mut patches = patch::durability::patches();
     patches.extend(schedules::mutants::patches());
     patches.extend(patch::replication::patches());
-    patch::check(&patches)
+    patches
 }

@@ -13,7 +13,8 @@ pub(crate) fn run() -> Result<()> {
     let mut hack = workspace::cargo();
     hack.args(["hack", "check", "--workspace", "--each-feature"]);
     hack.args(
-        ["xtask", "xtask-rig", "xtask-checks", "xtask-bench"].map(|it| format!("--exclude={it}")),
+        ["xtask", "xtask-rig", "xtask-checks", "xtask-bench", "quickstart"]
+            .map(|it| format!("--exclude={it}")),
     );
     // The other crates only forward the cloud features, and each would recompile the HTTP client.
     hack.args(["--exclude-features", "cloud,s3,gcs,azure"]);

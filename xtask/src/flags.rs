@@ -7,12 +7,42 @@ use anyhow::{Result, ensure};
 xflags::xflags! {
     /// Repository tasks.
     cmd xtask {
-        /// Runs the checks that every change must pass. Needs no network beyond cargo.
+        /// Runs the gate: the repeatable checks that every change must pass.
         cmd ci {
             /// Runs only the formatting and convention checks, which take seconds.
             optional --quick
-            /// Also runs the slow stages and those that need Kafka, as `.ci/run` does.
+            /// Also runs every campaign with seed 1, without recording it. Implies `--install`.
             optional --full
+            /// Installs missing tools, and fails instead of skipping a stage that lacks one.
+            optional --install
+            /// Runs only these stages, separated by commas.
+            optional --only stages: String
+            /// Leaves out these stages, separated by commas.
+            optional --skip stages: String
+        }
+        /// Runs long and random checks, installs their tools, and records each pass in
+        /// `xtask/campaigns.jsonl`.
+        cmd campaign {
+            /// Campaigns to run. `--list` names them.
+            repeated names: String
+            /// Runs the campaigns that are due.
+            optional --changed
+            /// Runs every campaign.
+            optional --all
+            /// Prints the campaigns whose code has changed since their last pass, one per line.
+            optional --due
+            /// Prints each campaign's last pass and stages.
+            optional --list
+            /// Repeats the run with this seed; default: a new random seed.
+            optional --seed seed: u32
+        }
+        /// Runs a group of tests.
+        cmd test {
+            /// `product` (the default) is `cargo test`. The others are `tools`, `cloud`, `random`
+            /// and `all-features`; see `docs/reference/ci.md`.
+            optional group: String
+            /// The seed of the property and model tests; default 1.
+            optional --seed seed: u64
         }
         /// Writes and reads a million records, then kills a writer and recovers its log.
         cmd demo {
@@ -23,13 +53,22 @@ xflags::xflags! {
         cmd fmt {
             /// Reports differences without changing files.
             optional --check
+            /// Runs one tool: `rustfmt`, `taplo` or `typos`.
+            optional --only tool: String
         }
+        /// Checks the GitHub workflows with actionlint.
+        cmd workflows {}
+        /// Checks that `docs/reference/ci.md` describes every stage and campaign.
+        cmd stages {}
         /// Runs clippy on all targets and features. Warnings fail.
         cmd lint {}
-        /// Runs clippy on the separate workspaces under xtask/. Warnings fail.
+        /// Runs clippy on the separate workspaces. Warnings fail.
         cmd lint-tools {}
         /// Runs rustfmt, clippy and the tests on the openraft example in store/examples-raft.
-        cmd raft-example {}
+        cmd raft-example {
+            /// Random seed; default 1.
+            optional --seed seed: u64
+        }
         /// Builds the documentation of all crates. Warnings fail.
         cmd docs {}
         /// Checks that dependencies point down and that manifests are complete.
@@ -68,13 +107,17 @@ xflags::xflags! {
             optional --write dir: PathBuf
             /// Uses `alluvium` and `alluvium-broker` from this directory instead of building them.
             optional --bin-dir dir: PathBuf
+            /// Internal: makes an atomic write to this store, during which the parent kills it.
+            optional --write-in dir: PathBuf
         }
         /// Compares each library's public API with older commits. Any removal or change fails.
         cmd semver {
-            /// Tags or commits; default: every release.
+            /// Tags or commits; default: the committed listing of every release.
             repeated baselines: String
             /// Checks one crate instead of all published libraries.
             optional --package name: String
+            /// Rebuilds the committed API listings from the released commits first.
+            optional --write
         }
         /// Runs the lock-free code under the shuttle and loom model checkers.
         cmd schedules {
@@ -151,7 +194,7 @@ xflags::xflags! {
             optional --smoke
             /// Saves the results as JSON Lines here; default `target/xtask/bench.jsonl`.
             optional --out file: PathBuf
-            /// Measures nothing, and generates `docs/reference/benchmarks.md` from saved results.
+            /// Measures nothing, and generates the benchmark pages from saved results.
             optional --report results: PathBuf
             /// Prints one JSON object per line instead of a table.
             optional --json
@@ -249,6 +292,10 @@ xflags::xflags! {
         cmd crash {
             /// Seconds; default 60.
             optional --budget seconds: u64
+            /// Explores a fixed sample from this many traces instead of stopping by the clock.
+            optional --traces count: u64
+            /// With `--traces`: explores each trace twice, and fails if the samples differ.
+            optional --twice
             /// Random seed; default 1.
             optional --seed seed: u64
             /// Checks instead that the explorer catches each durability mutant.
@@ -269,6 +316,8 @@ xflags::xflags! {
         cmd inject {
             /// Time limit in seconds; by default every fault is injected.
             optional --budget seconds: u64
+            /// Fails a fixed sample of this many system calls, after the other faults.
+            optional --calls count: usize
             /// Random seed; default 1.
             optional --seed seed: u64
         }

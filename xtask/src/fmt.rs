@@ -1,17 +1,19 @@
 //! `fmt`: formats Rust and TOML files and checks spelling.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use xtask::tools::Tool;
-use xtask::workspace;
+use xtask::{flags, workspace};
 
-/// Formats the repository. With `check`, only reports differences.
-pub(crate) fn run(check: bool) -> Result<()> {
-    let mut fmt = workspace::cargo();
-    fmt.args(["fmt", "--all"]);
-    if check {
-        fmt.arg("--check");
+/// Formats the repository. With `--check`, only reports differences.
+pub(crate) fn run(flags: &flags::Fmt) -> Result<()> {
+    let check = flags.check;
+    match flags.only.as_deref() {
+        Some("rustfmt") => return rustfmt(check),
+        Some("taplo") => return check_with(Tool::Taplo, check),
+        Some("typos") => return check_with(Tool::Typos, check),
+        Some(other) => bail!("unknown tool `{other}`; the tools are rustfmt, taplo and typos"),
+        None => rustfmt(check)?,
     }
-    workspace::run(&mut fmt)?;
     for tool in [Tool::Taplo, Tool::Typos] {
         if let Some(reason) = tool.missing() {
             println!("skipped {}: {reason}", tool.name());
@@ -22,8 +24,17 @@ pub(crate) fn run(check: bool) -> Result<()> {
     Ok(())
 }
 
+fn rustfmt(check: bool) -> Result<()> {
+    for selection in ["--all", "--manifest-path=store/examples-raft/Cargo.toml"] {
+        workspace::run(
+            workspace::cargo().args(["fmt", selection]).args(check.then_some("--check")),
+        )?;
+    }
+    Ok(())
+}
+
 /// Runs taplo or typos on the repository.
-pub(crate) fn check_with(tool: Tool, check: bool) -> Result<()> {
+fn check_with(tool: Tool, check: bool) -> Result<()> {
     let mut command = workspace::command(tool.name());
     match (tool, check) {
         (Tool::Taplo, true) => command.args(["fmt", "--check"]),

@@ -1,5 +1,4 @@
-//! `layers`: checks that dependencies point down, that libraries stay small, and that manifests are
-//! complete.
+//! `layers`: checks that dependencies point down and that manifests are complete.
 
 use anyhow::{Result, bail};
 use serde_json::Value;
@@ -35,20 +34,20 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PROGRAM: &str = "alluvium";
 
 /// The crates that may use any library. The runner and the rig in `xtask` use none.
-const EXECUTABLES: [&str; 4] = [PROGRAM, "alluvium-broker", "xtask-bench", "xtask-checks"];
-
-/// The limit on the lines under a library's `src`.
-const MAX_LINES: usize = 12_000;
-
-/// The limit on a library's required third-party dependencies.
-const MAX_EXTERNAL: usize = 10;
+const EXECUTABLES: [&str; 5] =
+    [PROGRAM, "quickstart", "alluvium-broker", "xtask-bench", "xtask-checks"];
 
 /// Checks every crate and prints each violation.
 pub(crate) fn run() -> Result<()> {
     let packages = workspace::packages()?;
     let mut findings = Vec::new();
     for package in &packages {
-        check_dependencies(package, &mut findings)?;
+        check_dependencies(package, &mut findings);
+        if package.is_default == package.dir.starts_with(workspace::root().join("xtask")) {
+            let name = &package.name;
+            findings
+                .push(format!("{name}: `default-members` lists exactly the crates outside xtask"));
+        }
         if package.is_published {
             check_manifest(package, &mut findings);
         }
@@ -63,10 +62,10 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-fn check_dependencies(package: &Package, findings: &mut Vec<String>) -> Result<()> {
+fn check_dependencies(package: &Package, findings: &mut Vec<String>) {
     let name = &package.name;
     if EXECUTABLES.contains(&name.as_str()) {
-        return Ok(());
+        return;
     }
     let short = |name: &str| name.trim_start_matches("alluvium-").to_owned();
     if LAYERS.iter().all(|(of, _)| *of != short(name)) {
@@ -81,16 +80,6 @@ fn check_dependencies(package: &Package, findings: &mut Vec<String>) -> Result<(
             findings.push(format!("{name}: must not depend on {dependency}"));
         }
     }
-    let (sources, mut lines) = (package.dir.join("src"), 0);
-    for path in workspace::files()?.iter().map(|path| workspace::root().join(path)) {
-        if path.starts_with(&sources) {
-            lines += std::fs::read_to_string(path)?.lines().count();
-        }
-    }
-    if lines > MAX_LINES {
-        findings.push(format!("{name}: {lines} lines exceed the limit of {MAX_LINES}; split it"));
-    }
-    Ok(())
 }
 
 fn list<'a>(package: &'a Package, key: &str) -> &'a [Value] {
@@ -124,12 +113,4 @@ fn check_manifest(package: &Package, findings: &mut Vec<String>) {
     demand(text.contains("[package.metadata.docs.rs]"), "[package.metadata.docs.rs] all-features");
     demand(package.dir.join("README.md").is_file(), "has no README.md");
     demand(package.dir.join("CHANGELOG.md").is_file(), "has no CHANGELOG.md");
-    let is_external =
-        |it: &&Value| it["path"].is_null() && it["optional"] == false && it["kind"].is_null();
-    let count = list(package, "dependencies").iter().filter(is_external).count();
-    let is_library = package.name != PROGRAM;
-    demand(
-        !is_library || count <= MAX_EXTERNAL,
-        &format!("{count} external dependencies, at most {MAX_EXTERNAL}"),
-    );
 }

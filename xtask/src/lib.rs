@@ -27,16 +27,5 @@ pub fn main(run: fn(flags::XtaskCmd) -> anyhow::Result<()>) -> ExitCode {
         return ExitCode::SUCCESS;
     };
     eprintln!("error: {error:#}");
-    // The error is already printed, so a failure to record it is harmless.
-    let file = std::fs::File::options().append(true).open(errors_file());
-    drop(file.and_then(|mut it| {
-        std::io::Write::write_all(&mut it, format!("{:.2000}\n", format!("{error:#}")).as_bytes())
-    }));
     ExitCode::FAILURE
-}
-
-/// Returns the file in which failed tasks record their errors while `ci` runs, for its summary.
-#[must_use]
-pub fn errors_file() -> std::path::PathBuf {
-    workspace::scratch().join("ci-errors.txt")
 }

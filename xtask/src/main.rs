@@ -6,7 +6,7 @@
 #![expect(clippy::print_stdout, reason = "a command-line tool")]
 
 mod alerts;
-mod background;
+mod campaign;
 mod ci;
 mod conventions;
 mod deny;
@@ -28,13 +28,16 @@ mod simulate;
 mod spec;
 mod stage;
 mod strace;
+mod test;
 
 use std::env;
 use std::ffi::OsString;
-use std::process::{Command, ExitCode};
+use std::os::unix::process::CommandExt;
+use std::process::{ExitCode, Stdio};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use xtask::flags::XtaskCmd as Cmd;
+use xtask::tools::Tool;
 use xtask::workspace;
 
 fn main() -> ExitCode {
@@ -44,7 +47,11 @@ fn main() -> ExitCode {
 /// Runs the task that `args` were parsed into.
 fn run(command: Cmd, args: &[OsString]) -> Result<()> {
     let delegate = |package, profile| {
-        workspace::run(Command::new(workspace::build_with(profile, package)?).args(args))
+        let mut task =
+            workspace::command(std::path::absolute(workspace::build_with(profile, package)?)?);
+        // Paths in the arguments are relative to the caller's directory.
+        task.current_dir(".").stdin(Stdio::inherit()).args(args);
+        Err(task.exec()).with_context(|| format!("cannot start {package}"))
     };
     match &command {
         Cmd::Clients(flags) => flags.validate()?,
@@ -53,10 +60,14 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
     }
     match command {
         Cmd::Ci(ci) => ci::run(&ci),
-        Cmd::Fmt(fmt) => fmt::run(fmt.check),
+        Cmd::Campaign(flags) => campaign::run(&flags),
+        Cmd::Test(flags) => test::run(&flags),
+        Cmd::Fmt(flags) => fmt::run(&flags),
+        Cmd::Workflows(_) => workspace::run(&mut workspace::command(Tool::Actionlint.name())),
+        Cmd::Stages(_) => ci::check_reference(),
         Cmd::Lint(_) => lint::run(),
         Cmd::LintTools(_) => lint::tools(),
-        Cmd::RaftExample(_) => raft_example::run(),
+        Cmd::RaftExample(flags) => raft_example::run(flags.seed.unwrap_or(1)),
         Cmd::Docs(_) => docs::run(),
         Cmd::Layers(_) => layers::run(),
         Cmd::Conventions(_) => conventions::run(),

@@ -62,7 +62,7 @@ fn write_workspace(packages: &[Package], home: &Path) -> Result<()> {
         writeln!(manifest, "{name}.path = \"crates/{name}\"")?;
     }
     let ours = fs::read_to_string(root.join("Cargo.toml"))?;
-    let profiles = ours.find("[profile.dev.package.").context("no dependency profiles found")?;
+    let profiles = ours.find("[profile.dev]").context("the manifest has no dev profile")?;
     // Our crates are compiled again here, and the doctests are too small to need optimization.
     let is_ours = |table: &&str| table.contains("[profile.dev.package.alluvium");
     manifest.extend(ours[profiles..].split_inclusive("\n\n").filter(|table| !is_ours(table)));

@@ -5,7 +5,7 @@ pub mod replication;
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 
 use crate::workspace;
@@ -43,6 +43,11 @@ pub fn check(patches: &[Patch]) -> Result<()> {
     ensure!(stale.is_empty(), "update these patches in xtask/src:\n{}", stale.join("\n"));
     println!("patches: all {} apply", patches.len());
     Ok(())
+}
+
+/// Confirms that a run failed because of its mutant. `control` is the same run without the mutant.
+pub fn confirm_catch(name: &str, control: Result<()>) -> Result<()> {
+    control.with_context(|| format!("mutant `{name}` is not caught: the run also fails without it"))
 }
 
 /// Copies all files that git does not ignore into an emptied `tree`.

@@ -1,9 +1,10 @@
 //! `fallbacks` and `macos`: check the code that runs on systems other than Linux.
 
-use std::env;
-
 use anyhow::{Context, Result, ensure};
+use xtask::tools::{MACOS, macos_rustc};
 use xtask::workspace;
+
+use crate::test;
 
 /// Crate directories whose tests do not depend on the platform, or test only the tooling.
 const UNAFFECTED: [&str; 6] = ["record-format", "metadata", "xtask", "rig", "checks", "bench"];
@@ -35,15 +36,13 @@ const LINUX_ONLY: &[&str] = &[
 /// Name filters for slow tests of platform-independent logic, which the `test` stage covers.
 const SLOW: &[&str] = &["crash::after_a_crash_at_any_step", "memory::"];
 
-/// Runs the executables of the `test` stage again with the fallbacks forced.
+/// Runs the tests with all features, and with the fallbacks forced.
 pub(crate) fn fallbacks() -> Result<()> {
     println!("fallbacks: skipping the Linux-only tests {LINUX_ONLY:?} and the slow tests {SLOW:?}");
     let mut failed = Vec::new();
-    // A subset of the workspace would select other features and be recompiled.
-    let mut build = workspace::cargo();
-    build.args(["test", "--workspace", "--all-features", "--tests", "--no-run", "--quiet"]);
-    build.args(["--message-format", "json-render-diagnostics"]);
-    for (manifest, executable) in workspace::test_executables(&mut build)? {
+    let mut executables = test::executables(&["--all-features", "--tests"])?;
+    executables.extend(test::executables(&["--all-features", "--test=shortages"])?);
+    for (manifest, executable) in executables {
         let dir = manifest.parent().context("a manifest has no directory")?;
         let name = workspace::name(dir);
         if UNAFFECTED.contains(&name.as_str()) {
@@ -62,15 +61,13 @@ pub(crate) fn fallbacks() -> Result<()> {
     Ok(())
 }
 
-const MACOS: &str = "aarch64-apple-darwin";
-
 /// Type-checks all libraries and executables for macOS, with the compiler in `MACOS_RUSTC` if set.
 pub(crate) fn macos() -> Result<()> {
     let mut check = workspace::cargo();
     check.args(["check", "--workspace", "--all-features", "--quiet", "--target", MACOS]);
     // Compiling C code would need Apple's SDK.
     workspace::skip_c_libraries(&mut check, MACOS);
-    if let Some(rustc) = env::var_os("MACOS_RUSTC") {
+    if let Some(rustc) = macos_rustc() {
         check.env("RUSTC", rustc).arg("--target-dir").arg(workspace::scratch().join("macos"));
     }
     workspace::run(&mut check)

@@ -1,6 +1,6 @@
 //! The commits that count as released.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
@@ -17,10 +17,18 @@ pub struct Release {
 }
 
 /// The releases, oldest first.
-pub const RELEASES: [Release; 2] = [
+pub const RELEASES: [Release; 3] = [
     Release { commit: "5075ebe", format: 1, fixture: "alluvium-0.1.0" },
     Release { commit: "c1e464c", format: 2, fixture: "alluvium-format-2" },
+    Release { commit: "de766fc0", format: 3, fixture: "alluvium-format-3" },
 ];
+
+impl Release {
+    /// Returns the directory with the release's data, names and API listing.
+    pub fn dir(&self) -> PathBuf {
+        workspace::root().join("xtask/golden").join(self.fixture)
+    }
+}
 
 /// Extracts the sources of `commit` into `tree`, through an archive in `home`.
 pub fn check_out(commit: &str, home: &Path, tree: &Path) -> Result<()> {

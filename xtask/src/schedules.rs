@@ -68,9 +68,9 @@ impl Checked {
         Ok(build(&[self], root, target)?.remove(0))
     }
 
-    /// Returns whether the named test fails. A crash or another test's failure does not count.
+    /// Returns whether the named test fails. A crash does not count.
     fn finds(self, program: &Path, test: &str, count: u64, seed: u64) -> Result<bool> {
-        let mut command = command(program, count, seed);
+        let mut command = one_test(program, test, count, seed);
         let out =
             command.output().with_context(|| format!("cannot start {}", program.display()))?;
         let printed = String::from_utf8_lossy(&out.stdout);
@@ -83,6 +83,12 @@ impl Checked {
 fn failed(printed: &str) -> impl Iterator<Item = &str> {
     let (_, list) = printed.rsplit_once("\nfailures:\n").unwrap_or_default();
     list.lines().map_while(|line| line.strip_prefix("    "))
+}
+
+fn one_test(program: &Path, test: &str, count: u64, seed: u64) -> Command {
+    let mut command = command(program, count, seed);
+    command.args(["--exact", test]);
+    command
 }
 
 fn command(program: &Path, count: u64, seed: u64) -> Command {

@@ -3,6 +3,7 @@
 //! Both sides come from rustdoc's JSON output. Names, signatures, bounds, trait implementations and
 //! `#[non_exhaustive]` are compared; behaviour is not. Version numbers do not excuse a break.
 
+mod listing;
 mod rustdoc;
 mod surface;
 
@@ -10,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use xtask::release::{RELEASES, check_out};
 use xtask::{flags, patch, workspace};
 
-use self::rustdoc::Crates;
+use self::listing::Listing;
 use self::surface::Surface;
 
 /// Prints each breaking change, and fails if there is one.
@@ -18,37 +19,52 @@ pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
     let home = workspace::scratch().join("semver");
     // All commits share one target directory, so third-party crates are compiled once.
     let (tree, target) = (home.join("tree"), home.join("target"));
-    let mut commits: Vec<&str> = flags.baselines.iter().map(String::as_str).collect();
-    if commits.is_empty() {
-        commits.extend(RELEASES.iter().map(|release| release.commit));
-    }
-    let mut baselines = Vec::new();
-    for commit in &commits {
+    let listing_of = |commit: &str| {
         check_out(commit, &home, &tree).with_context(|| {
             format!("cannot read {commit}; in a shallow clone, run `git fetch --unshallow`")
         })?;
-        baselines.push((commit, rustdoc::generate(&tree, &target, false)?));
+        anyhow::Ok(Listing::of(&rustdoc::generate(&tree, &target, false)?))
+    };
+    let mut baselines = Vec::new();
+    for commit in &flags.baselines {
+        baselines.push((commit.as_str(), listing_of(commit)?));
+    }
+    for release in &RELEASES {
+        if flags.write {
+            listing_of(release.commit)?.write(&release.dir())?;
+        }
+        if flags.baselines.is_empty() {
+            baselines.push((release.commit, Listing::read(&release.dir())?));
+        }
     }
     patch::copy_sources(&tree)?;
     // A released item still works after it is hidden.
-    let new = rustdoc::generate(&tree, &target, true)?;
+    let new = Listing::of(&rustdoc::generate(&tree, &target, true)?);
     let only = flags.package.as_ref().map(|name| name.replace('-', "_"));
-    let is_wanted = |name: &&String| only.as_ref().is_none_or(|only| only == *name);
-    let mut counts = Vec::new();
+    let (mut counts, removed) = (Vec::new(), Surface::default());
     for (commit, old) in &baselines {
+        ensure!(
+            old.format == new.format,
+            "the listing of {commit} has rustdoc format {}, not {}; run `cargo xtask semver --write`",
+            old.format,
+            new.format
+        );
         println!("compared with {commit}:");
-        counts.extend(old.keys().filter(is_wanted).map(|name| compare(name, old, &new)));
+        for (name, old) in &old.crates {
+            if only.as_ref().is_none_or(|only| only == name) {
+                counts.push(compare(name, old, new.crates.get(name).unwrap_or(&removed)));
+            }
+        }
     }
-    ensure!(!counts.is_empty(), "no such library in {}", commits.join(" or "));
+    ensure!(!counts.is_empty(), "no baseline has such a library");
     let count: usize = counts.iter().sum();
     ensure!(count == 0, "{count} breaking changes; keep the old items and deprecate them instead");
     Ok(())
 }
 
 /// Prints how one crate differs, and returns the number of breaking changes.
-fn compare(name: &str, old: &Crates, new: &Crates) -> usize {
-    let (old, new) = (Surface::of(old, name), Surface::of(new, name));
-    let breaks = new.breaking_changes_since(&old);
+fn compare(name: &str, old: &Surface, new: &Surface) -> usize {
+    let breaks = new.breaking_changes_since(old);
     println!("{name}: {} items before, {} now, {} breaking", old.len(), new.len(), breaks.len());
     for line in &breaks {
         println!("  {line}");
@@ -77,7 +93,8 @@ mod tests {
             fs::write(home.join("src/lib.rs"), code).unwrap();
         }
         let crates = rustdoc::generate(dir.path(), &dir.path().join("target"), true);
-        Surface::of(&crates.unwrap(), "upper")
+        Listing::of(&crates.unwrap()).write(dir.path()).unwrap();
+        Listing::read(dir.path()).unwrap().crates.remove("upper").unwrap()
     }
 
     #[test]

@@ -36,7 +36,7 @@ fn test(mut cargo: Command, flags: &flags::Simulate) -> Command {
 fn catch_mutants(flags: &flags::Simulate) -> Result<()> {
     let tree = workspace::scratch().join("simulation-mutant");
     patch::copy_sources(&tree)?;
-    let mut survivors = Vec::new();
+    let (mut survivors, mut catches) = (Vec::new(), Vec::new());
     for mutant in MUTANTS {
         let patch = mutant.patch();
         let original = patch.apply(&tree)?;
@@ -47,10 +47,21 @@ fn catch_mutants(flags: &flags::Simulate) -> Result<()> {
             survivors.push(mutant.name);
             continue;
         }
-        let failure = failure(&String::from_utf8_lossy(&output.stdout)).with_context(|| {
-            format!("`{}` did not run: {}", mutant.name, String::from_utf8_lossy(&output.stderr))
-        })?;
-        println!("{}: {failure}", mutant.name);
+        let (property, seed) =
+            failure(&String::from_utf8_lossy(&output.stdout)).with_context(|| {
+                format!(
+                    "`{}` did not run: {}",
+                    mutant.name,
+                    String::from_utf8_lossy(&output.stderr)
+                )
+            })?;
+        catches.push((mutant.name, property, seed));
+    }
+    for (name, property, seed) in catches {
+        let mut control = test(workspace::cargo_in_copy(&tree), flags);
+        control.env("SIMULATION_SEED", &seed).env("SIMULATION_SCHEDULES", "1");
+        patch::confirm_catch(name, workspace::output(control.arg("replicas_in_memory")).map(drop))?;
+        println!("{name}: {property} (seed {seed})");
     }
     ensure!(survivors.is_empty(), "these mutants survived: {}", survivors.join("; "));
     println!("simulate: all {} mutants caught", MUTANTS.len());
@@ -58,8 +69,8 @@ fn catch_mutants(flags: &flags::Simulate) -> Result<()> {
 }
 
 /// Extracts the violated property and the seed from the test's output.
-fn failure(output: &str) -> Option<String> {
+fn failure(output: &str) -> Option<(String, String)> {
     let property = output.split_once("panicked at")?.1.lines().nth(1)?;
     let seed = output.split_once("SIMULATION_SEED=")?.1.split(' ').next()?;
-    Some(format!("{property} (seed {seed})"))
+    Some((property.into(), seed.into()))
 }

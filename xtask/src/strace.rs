@@ -11,7 +11,7 @@ pub(crate) fn run(mib: Option<u64>) -> Result<()> {
     let mib = mib.unwrap_or(MIB).to_string();
     let mut test = workspace::cargo();
     // Selecting the whole workspace reuses the executables of the `test` stage.
-    test.args(["test", "--workspace", "--all-features", "--test", "it"]);
+    test.args(["test", "--workspace", "--test", "it"]);
     test.args(["--", "strace::", "zero_copy::", "--nocapture", "--test-threads", "1"]);
     workspace::run(test.env("ALLUVIUM_STRACE_MIB", &mib))
 }

@@ -24,6 +24,11 @@ pub fn scratch() -> PathBuf {
     target().join("xtask")
 }
 
+/// Returns the directory in which tools are installed.
+pub fn tools() -> PathBuf {
+    root().join(target()).join("tools")
+}
+
 /// Returns a command for the cargo that started this process.
 pub fn cargo() -> Command {
     let mut cargo = command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
@@ -48,19 +53,26 @@ pub fn cargo_in_copy(dir: &Path) -> Command {
 
 /// Builds an executable with the dev profile and returns its path.
 pub fn build_executable(name: &str) -> Result<PathBuf> {
-    build_as_tested(cargo(), name).map(|()| target().join("debug").join(name))
+    run(as_tested(&mut cargo(), name)).map(|()| target().join("debug").join(name))
+}
+
+/// Like [`build_executable`], with the cloud clients.
+pub fn build_with_all_features(name: &str) -> Result<PathBuf> {
+    // A separate output directory keeps a concurrent task from replacing the executable.
+    let (mut cargo, out) = (cargo(), scratch().join("all-features"));
+    cargo.env("CARGO_TARGET_DIR", &out).env("CARGO_BUILD_BUILD_DIR", root().join(target()));
+    run(as_tested(&mut cargo, name).arg("--all-features")).map(|()| out.join("debug").join(name))
 }
 
 /// Like [`build_executable`], from a copy of our crates in `dir`.
 pub fn build_in_copy(dir: &Path, name: &str) -> Result<PathBuf> {
-    build_as_tested(cargo_in_copy(dir), name).map(|()| dir.join("target/debug").join(name))
+    run(as_tested(&mut cargo_in_copy(dir), name)).map(|()| dir.join("target/debug").join(name))
 }
 
 /// Selects the features of the `test` stage, so that no dependency is compiled twice. The example
 /// adds the features that dev-dependencies enable.
-fn build_as_tested(mut cargo: Command, name: &str) -> Result<()> {
-    cargo.args(["build", "--quiet", "--workspace", "--all-features", "--example", "quickstart"]);
-    run(cargo.args(["--bin", name]))
+fn as_tested<'a>(cargo: &'a mut Command, name: &str) -> &'a mut Command {
+    cargo.args(["build", "--quiet", "--workspace", "--example", "quickstart", "--bin", name])
 }
 
 /// Builds a package's executable with the `dev`, `release` or `bench` profile.
@@ -101,10 +113,17 @@ pub fn skip_host_c_libraries(cargo: &mut Command) -> Result<&mut Command> {
     Ok(cargo)
 }
 
-/// Returns a command that runs in the repository root.
+/// Returns a command that runs in the repository root, and finds the installed tools.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root()).stdin(Stdio::null());
+    let mut dirs: Vec<_> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
+    let installed = tools().join("bin");
+    if !dirs.contains(&installed) {
+        dirs.insert(0, installed);
+        dirs.extend(["/usr/sbin".into(), "/sbin".into()]);
+        command.envs(env::join_paths(dirs).map(|path| ("PATH", path)));
+    }
     command
 }
 
@@ -133,13 +152,7 @@ pub fn output(command: &mut Command) -> Result<Vec<u8>> {
 /// Returns whether a program can be started. The exit code is ignored, because not every program
 /// accepts `--version`.
 pub fn has(program: &str) -> bool {
-    Command::new(program)
-        .arg("--version")
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok()
+    command(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
 /// Formats a command line for display.
@@ -213,6 +226,7 @@ pub fn packages_in(dir: &Path) -> Result<Vec<Package>> {
             version: json["version"].as_str()?.into(),
             dir: Path::new(json["manifest_path"].as_str()?).parent()?.into(),
             is_published: json["publish"].as_array().is_none_or(|to| !to.is_empty()),
+            is_default: metadata["workspace_default_members"].as_array()?.contains(&json["id"]),
             json: json.clone(),
         })
     };
@@ -227,6 +241,8 @@ pub struct Package {
     pub version: String,
     pub dir: PathBuf,
     pub is_published: bool,
+    /// Whether a cargo command in the workspace root selects the crate by default.
+    pub is_default: bool,
     /// The crate's entry in the output of `cargo metadata`.
     pub json: Value,
 }

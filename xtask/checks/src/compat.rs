@@ -5,6 +5,7 @@
 
 mod broker;
 mod cli;
+mod format3;
 mod logs;
 mod names;
 mod store_workload;
@@ -24,6 +25,9 @@ use crate::golden::pack;
 
 /// Runs the checks, or writes a new fixture with `--write`.
 pub(crate) fn run(flags: &flags::Compat) -> Result<()> {
+    if let Some(dir) = &flags.write_in {
+        return format3::workload::write_until_killed(dir);
+    }
     let executable = |name| match &flags.bin_dir {
         Some(dir) => Ok(path::absolute(dir.join(name))?),
         None => workspace::build_executable(name),
@@ -31,7 +35,14 @@ pub(crate) fn run(flags: &flags::Compat) -> Result<()> {
     let alluvium = Alluvium::at(executable("alluvium")?);
     let work = path::absolute(workspace::scratch().join("compat"))?;
     if let Some(fixture) = &flags.write {
-        return write(&work, fixture, &alluvium, &executable("alluvium-broker")?);
+        // Backup runs record the path of their source, which must not name the checkout.
+        let work = tempfile::tempdir()?;
+        return write(
+            &work.path().join("fixture"),
+            fixture,
+            &alluvium,
+            &executable("alluvium-broker")?,
+        );
     }
     let broker: Option<PathBuf> =
         (!flags.no_broker).then(|| executable("alluvium-broker")).transpose()?;
@@ -50,12 +61,15 @@ fn check(
     alluvium: &Alluvium,
     broker: Option<&Path>,
 ) -> Result<Tally> {
-    let fixture = workspace::root().join("xtask/golden").join(release.fixture);
+    let fixture = release.dir();
     pack::unpack(&fixture.join("data.tar.zst"), work)?;
     let mut tally = Tally::default();
     names::check(&fixture, &mut tally)?;
     logs::check(work, release.format, alluvium, &mut tally);
     tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 3 {
+        format3::check(work, alluvium, &mut tally);
+    }
     if release.format >= 2 {
         stores::check(work, alluvium, &mut tally);
         tally.check("group offsets", broker::check_stored_offsets(work, alluvium));
@@ -76,6 +90,8 @@ fn write(work: &Path, fixture: &Path, alluvium: &Alluvium, broker: &Path) -> Res
     logs::write(work, alluvium)?;
     store_workload::write(work, alluvium)?;
     stores::record_all(work, alluvium)?;
+    format3::workload::write(work, alluvium)?;
+    format3::record_all(work, alluvium)?;
     broker::write(work, broker, alluvium)?;
     names::write(fixture, broker)?;
     pack::pack(work, &fixture.join("data.tar.zst"))

@@ -15,6 +15,8 @@ mod mutants;
 mod nested;
 mod power_cut;
 mod producers;
+mod sample;
+mod schedule;
 mod store;
 mod trace;
 mod workload;
@@ -23,7 +25,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
 use xtask::patch::durability;
 use xtask::{flags, tools, workspace};
@@ -35,6 +37,7 @@ use self::disk::{Disk, State};
 pub(crate) use self::history::History;
 use self::kafka_loader::KafkaLoader;
 pub(crate) use self::marks::MARKS;
+pub(crate) use self::schedule::Schedule;
 use self::trace::Event;
 
 /// The number of states sampled in each pass over a trace.
@@ -66,6 +69,15 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         bail!("{reason}");
     }
     let budget = Duration::from_secs(flags.budget.unwrap_or(60));
+    ensure!(flags.traces.is_some() || !flags.twice, "`--twice` requires `--traces`");
+    if let Some(traces) = flags.traces {
+        ensure!(traces > 0, "`--traces` must be at least 1");
+        ensure!(
+            !flags.store && !flags.mutants && flags.budget.or(flags.kafka).is_none(),
+            "`--traces` excludes `--store`, `--mutants`, `--budget` and `--kafka`"
+        );
+        return sample::run(seed, traces, flags.twice);
+    }
     if flags.mutants {
         return mutants::explore(seed);
     }
@@ -84,7 +96,7 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         total.events += events.len();
         let end = Instant::now() + (budget / 4).max(Duration::from_secs(5));
         let mut explorer = Explorer::new(&events, seed + record)?;
-        explorer.is_nested = true;
+        explorer.nested_schedule = Some(Schedule::Random);
         explorer.kafka_loader = kafka_loader.take();
         let outcome = explorer.until(end);
         total.states += explorer.states;
@@ -115,11 +127,16 @@ struct Total {
 /// Runs the workload under strace and parses the trace.
 fn recorded(seed: u64) -> Result<Vec<Event>> {
     let program = env::current_exe().context("cannot find this program")?;
-    recorded_by(&program, seed, None)
+    recorded_by(&program, seed, None, Schedule::Random)
 }
 
 /// Like [`recorded`], with another executable and an optional mutant enabled.
-fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Event>> {
+fn recorded_by(
+    program: &Path,
+    seed: u64,
+    mutant: Option<&str>,
+    schedule: Schedule,
+) -> Result<Vec<Event>> {
     let dir = thread_dir("crash");
     workspace::empty_dir(&dir)?;
     for part in ["a", "b"] {
@@ -127,16 +144,29 @@ fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Ev
     }
     let mut events = Vec::from(["a", "b"].map(|part| Event::Mkdir { path: part.into() }));
     events.push(Event::Sync { path: PathBuf::new() });
-    events.extend(traced(&dir, program, &["--seed", &seed.to_string(), "--workload"], mutant)?);
+    events.extend(traced(
+        &dir,
+        program,
+        &["--seed", &seed.to_string(), "--workload"],
+        mutant,
+        schedule,
+    )?);
     Ok(events)
 }
 
 /// Runs `program crash ARGS DIR/disk` under strace, with an optional mutant enabled. Returns its
 /// file modifications with their data, and deletes `dir`.
-fn traced(dir: &Path, program: &Path, args: &[&str], mutant: Option<&str>) -> Result<Vec<Event>> {
+fn traced(
+    dir: &Path,
+    program: &Path,
+    args: &[&str],
+    mutant: Option<&str>,
+    schedule: Schedule,
+) -> Result<Vec<Event>> {
     let (root, record) = (dir.join("disk"), dir.join("record"));
     let mut strace = workspace::command("strace");
-    strace.args(["-f", "-y", "-xx", "-s", "2000000", "-e", trace::CALLS, "-o"]).arg(&record);
+    schedule.trace(&mut strace, trace::CALLS);
+    strace.args(["-f", "-y", "-xx", "-s", "2000000", "-o"]).arg(&record);
     strace.arg(program).arg("crash").args(args).arg(&root);
     workspace::run(strace.envs(mutant.map(|name| (durability::VARIABLE, name))))?;
     let events = trace::read(&fs::read_to_string(&record)?, &root, MARKS)?;
@@ -174,8 +204,10 @@ struct Explorer<'a> {
     states: u64,
     /// The number of states checked after a second power loss.
     nested: u64,
-    /// Whether to interrupt some recoveries with a second power loss.
-    is_nested: bool,
+    /// If set, some recoveries run under this schedule and get a second power loss.
+    nested_schedule: Option<Schedule>,
+    /// A checksum of the crash points, and of the file sizes in each state.
+    digest: u32,
     kafka_loader: Option<KafkaLoader>,
     crash_points: CrashPoints,
 }
@@ -185,7 +217,7 @@ impl<'a> Explorer<'a> {
         let scratch = thread_dir("state");
         workspace::empty_dir(&scratch)?;
         let rng = Rng::new(seed);
-        let (states, nested, is_nested, kafka_loader) = (0, 0, false, None);
+        let (states, nested, nested_schedule, kafka_loader) = (0, 0, None, None);
         let crash_points = CrashPoints::of(events);
         Ok(Self {
             events,
@@ -194,7 +226,8 @@ impl<'a> Explorer<'a> {
             scratch,
             states,
             nested,
-            is_nested,
+            nested_schedule,
+            digest: 0,
             kafka_loader,
             crash_points,
         })
@@ -231,6 +264,9 @@ impl<'a> Explorer<'a> {
             for _ in 0..self.crash_points.samples(at, STATES_PER_PASS, &mut self.rng) {
                 let state = disk.after_power_cut(&mut self.rng);
                 self.states += 1;
+                for number in state.files.values().map(Vec::len).chain([at]) {
+                    self.digest = crc32c::crc32c_append(self.digest, &number.to_be_bytes());
+                }
                 if let Some((state, error)) = self.failed_state(state, &history)? {
                     return Ok(Some(Failure { at, state, history, error }));
                 }
@@ -261,13 +297,14 @@ impl<'a> Explorer<'a> {
         {
             return Ok(Some((state, error)));
         }
-        if !self.is_nested || !self.rng.one_in(NESTED) {
+        let Some(schedule) = self.nested_schedule.filter(|_| self.rng.one_in(NESTED)) else {
             return Ok(None);
-        }
+        };
         let scratch = self.scratch.join("disk");
         let check_state =
             |state: &State, history: &History| checker::check(state, history, &scratch);
-        let (states, failed_state) = nested::explore(&state, history, &mut self.rng, check_state)?;
+        let (states, failed_state) =
+            nested::explore(&state, history, &mut self.rng, schedule, check_state)?;
         self.nested += states;
         Ok(failed_state)
     }

@@ -11,7 +11,7 @@ use fs_err as fs;
 use xtask::{flags, workspace};
 use xtask_rig::rng::Rng;
 
-use crate::crash::{History, MARKS, check_disk, tmpfs};
+use crate::crash::{History, MARKS, Schedule, check_disk, tmpfs};
 
 /// The system calls to fail.
 const CALLS: [&str; 7] =
@@ -31,11 +31,12 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
     }
     let seed = flags.seed.unwrap_or(1);
     let disk = tmpfs().join(format!("alluvium-inject-{}", std::process::id()));
-    let mut faults = faults(seed, &disk)?;
-    let count = faults.len();
-    shuffle(&mut faults, &mut Rng::new(seed));
+    let schedule = if flags.calls.is_some() { Schedule::Fixed } else { Schedule::Random };
+    let (mut calls, mut faults) = (call_faults(seed, &disk, schedule)?, other_faults(&disk));
+    let count = calls.len() + faults.len();
+    shuffle(&mut calls, &mut Rng::new(seed));
     // The few other faults run first, so that a time budget does not skip them.
-    faults.sort_by_key(|fault| matches!(fault, Fault::Call { .. }));
+    faults.extend(calls.into_iter().take(flags.calls.unwrap_or(usize::MAX)));
     let start = Instant::now();
     let budget = flags.budget.map(Duration::from_secs);
     let mut total = Total::default();
@@ -43,7 +44,7 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
         if budget.is_some_and(|budget| start.elapsed() >= budget) {
             break;
         }
-        one(fault, seed, &disk, &mut total).with_context(|| {
+        one(fault, seed, &disk, schedule, &mut total).with_context(|| {
             format!("{fault:?} with seed {seed}; files kept in {}", disk.display())
         })?;
     }
@@ -80,11 +81,11 @@ enum Fault {
     Full { pages: usize },
 }
 
-fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
+fn call_faults(seed: u64, disk: &Path, schedule: Schedule) -> Result<Vec<Fault>> {
     let record = disk.with_extension("record");
     prepare(disk)?;
     let mut strace = workspace::command("strace");
-    strace.args(["-f", "-qq", "-e", &format!("trace={}", CALLS.join(",")), "-o"]).arg(&record);
+    schedule.trace(&mut strace, &CALLS.join(",")).args(["-f", "-qq", "-o"]).arg(&record);
     workspace::run(workload(&mut strace, seed, disk)?.stdout(Stdio::null()))?;
     let text = fs::read_to_string(&record)?;
     fs::remove_file(&record)?;
@@ -96,6 +97,11 @@ fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
             faults.extend((1..=count).map(|number| Fault::Call { name, error, number }));
         }
     }
+    Ok(faults)
+}
+
+fn other_faults(disk: &Path) -> Vec<Fault> {
+    let mut faults = Vec::new();
     for name in ["index", "timeindex"] {
         let file = disk.join("a/plain-0").join(format!("{:020}.{name}", 0));
         faults.extend((1..=3).map(|number| Fault::Map { file: file.clone(), number }));
@@ -106,7 +112,7 @@ fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
     } else {
         println!("  skipped the full-disk faults: cannot mount a tmpfs");
     }
-    Ok(faults)
+    faults
 }
 
 fn shuffle(faults: &mut [Fault], rng: &mut Rng) {
@@ -129,12 +135,12 @@ fn workload<'c>(command: &'c mut Command, seed: u64, disk: &Path) -> Result<&'c 
     Ok(command.arg(disk))
 }
 
-fn one(fault: &Fault, seed: u64, disk: &Path, total: &mut Total) -> Result<()> {
+fn one(fault: &Fault, seed: u64, disk: &Path, schedule: Schedule, total: &mut Total) -> Result<()> {
     prepare(disk)?;
     let mut command = match fault {
         Fault::Call { name, error, number } => {
             let mut strace = quiet_strace();
-            strace.args(["-e", &format!("trace={name}")]);
+            schedule.trace(&mut strace, name);
             strace.args(["-e", &format!("inject={name}:error={error}:when={number}")]);
             strace
         }
@@ -152,6 +158,9 @@ fn one(fault: &Fault, seed: u64, disk: &Path, total: &mut Total) -> Result<()> {
         }
         Fault::Full { .. } => workspace::command("env"),
     };
+    if schedule == Schedule::Fixed && matches!(fault, Fault::Limit { .. } | Fault::Full { .. }) {
+        schedule.trace(command.arg("strace").args(quiet_strace().get_args()), "exit");
+    }
     let full = match fault {
         Fault::Full { pages } => Some(Mounted::new(disk, *pages)?),
         _ => None,

@@ -1,13 +1,14 @@
 //! Concurrency mutants, such as reordered stores or a missing fence. Each must fail its
 //! model-checked test, which shows that the test is effective.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use xtask::patch::{Patch, copy_sources};
+use xtask::patch::{Patch, confirm_catch, copy_sources};
 use xtask::workspace;
 
-use super::{Checked, INDEX, LOG, SEGMENT};
+use super::{Checked, INDEX, LOG, SEGMENT, one_test};
 
 /// A text replacement in one source file.
 struct Mutant {
@@ -148,6 +149,12 @@ pub(super) fn run() -> Result<()> {
     let home = workspace::scratch().join("schedules");
     let (tree, target) = (home.join("tree"), home.join("target"));
     copy_sources(&tree)?;
+    let mut controlled = BTreeSet::new();
+    for mutant in MUTANTS.iter().filter(|it| controlled.insert(it.found_by)) {
+        let program = mutant.checked.build(&tree, &target)?;
+        let control = workspace::output(&mut one_test(&program, mutant.found_by, COUNT, 1));
+        confirm_catch(mutant.name, control.map(drop))?;
+    }
     let mut missed = Vec::new();
     for (mutant, patch) in MUTANTS.iter().zip(patches()) {
         let original = patch.apply(&tree)?;

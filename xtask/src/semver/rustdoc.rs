@@ -16,6 +16,10 @@ pub(super) type Crates = BTreeMap<String, Crate>;
 pub(super) struct Crate(Value);
 
 impl Crate {
+    pub(super) fn format(&self) -> Option<u64> {
+        self.0["format_version"].as_u64()
+    }
+
     pub(super) fn root(&self) -> Option<&Value> {
         self.item(&self.0["root"])
     }

@@ -25,14 +25,14 @@ const IGNORED_TRAITS: [&str; 3] = ["Freeze", "UnsafeUnpin", "Drop"];
 /// The public items of a crate, keyed by `path (kind)`.
 #[derive(Debug, Default)]
 pub(super) struct Surface {
-    items: BTreeMap<String, Entry>,
+    pub(super) items: BTreeMap<String, Entry>,
 }
 
 #[derive(Debug, Default)]
-struct Entry {
-    signature: String,
+pub(super) struct Entry {
+    pub(super) signature: String,
     /// Whether callers must name this member in a match, a struct literal or an `impl`.
-    is_required: bool,
+    pub(super) is_required: bool,
 }
 
 /// The crate whose IDs are being read, and the crates that it may re-export from.

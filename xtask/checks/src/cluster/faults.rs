@@ -67,7 +67,10 @@ fn catch_mutant(setup: Setup, count: usize, seed: u64) -> Result<()> {
         Ok(()) => bail!("the early high watermark mutant survived {count} faults"),
         // A timeout or a crash says nothing about the checker.
         Err(error) if format!("{error:#}").contains("violation in") => {
-            println!("mutant caught: {error:#}");
+            println!("with the mutant: {error:#}");
+            let control = inject("faults-control", None, setup, count, seed);
+            patch::confirm_catch("early high watermark", control)?;
+            println!("mutant caught; the same {count} faults pass without it");
             Ok(())
         }
         Err(error) => Err(error),

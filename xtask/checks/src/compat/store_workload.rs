@@ -137,7 +137,12 @@ fn write_quarantine(dir: &Path) -> Result<()> {
     append(&store.log("quarantined")?, 0..12)?;
     store.close()?;
     let partition = dir.join("quarantined-0");
-    corrupt(workspace::segments(&partition)?.first().context("no segment")?)?;
+    // A store keeps corrupt batches that were synced, so these follow the synced end.
+    let segment = workspace::segments(&partition)?.pop().context("no segment")?;
+    let synced = fs::read(&segment)?;
+    let mut unsynced = synced.clone();
+    unsynced[100] ^= 1;
+    fs::write(segment, [synced, unsynced].concat())?;
     // Recovery runs only after an unclean shutdown.
     fs::remove_file(dir.join(".kafka_cleanshutdown"))?;
     let store = open(dir)?;
@@ -207,7 +212,7 @@ fn write_tiered(work: &Path) -> Result<()> {
 }
 
 /// Appends records with unique keys, in batches of three.
-fn append(log: &Log, numbers: Range<u64>) -> Result<()> {
+pub(super) fn append(log: &Log, numbers: Range<u64>) -> Result<()> {
     for first in numbers.step_by(3) {
         log.append((first..first + 3).map(|number| record_at(&format!("key-{number}"), number)))?;
     }
@@ -215,7 +220,7 @@ fn append(log: &Log, numbers: Range<u64>) -> Result<()> {
 }
 
 /// Returns `config` with segments of about four batches.
-fn small(config: Config) -> Config {
+pub(super) fn small(config: Config) -> Config {
     config
         .set("internal.segment.bytes", 1200)
         .set("segment.index.bytes", 1024)

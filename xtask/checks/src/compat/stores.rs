@@ -69,7 +69,7 @@ pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut Tally) {
 }
 
 /// Opens and compares a store, runs its maintenance, backs it up, appends to it and reopens it.
-fn check_store(dir: &Path, alluvium: &Alluvium) -> Result<()> {
+pub(super) fn check_store(dir: &Path, alluvium: &Alluvium) -> Result<()> {
     cli::verify(alluvium, dir).context("before opening")?;
     let store = open(dir)?;
     compare(dir, &describe(&store)?)?;
@@ -155,7 +155,7 @@ pub(super) fn record_all(work: &Path, alluvium: &Alluvium) -> Result<()> {
     Ok(())
 }
 
-fn restore(
+pub(super) fn restore(
     work: &Path,
     alluvium: &Alluvium,
     name: &str,
@@ -166,8 +166,8 @@ fn restore(
     Ok(work.join(name))
 }
 
-/// Returns the offsets, configs, quarantine files and committed records of every log.
-fn describe(store: &Store) -> Result<String> {
+/// Returns the offsets, configs, quarantine files, consumers and committed records of every log.
+pub(super) fn describe(store: &Store) -> Result<String> {
     let mut text = String::new();
     for name in store.log_names() {
         let log = store.log(&name)?;
@@ -179,6 +179,9 @@ fn describe(store: &Store) -> Result<String> {
         for path in with_extension(&log.raw().dir().path(), "bin")? {
             let crc = crc32c::crc32c(&fs::read(&path)?);
             writeln!(text, "{name} file {} crc {crc:08x}", workspace::name(&path))?;
+        }
+        for (consumer, position) in log.consumers() {
+            writeln!(text, "{name} consumer {consumer} at {position}")?;
         }
         let time = UNIX_EPOCH + Duration::from_millis(NOW.unsigned_abs() + 20);
         writeln!(text, "{name} timestamp {} at {}", NOW + 20, log.offset_at(time)?)?;
@@ -202,7 +205,7 @@ fn describe_record(record: &StoredRecord) -> String {
     format!("{} {} {key}={value}{headers}", record.offset, record.timestamp_ms.unwrap_or(-1))
 }
 
-fn same_records(copy: &Store, original: &Store) -> Result<()> {
+pub(super) fn same_records(copy: &Store, original: &Store) -> Result<()> {
     let names = original.log_names();
     ensure!(copy.log_names() == names, "the logs are {:?}, expected {names:?}", copy.log_names());
     for name in names {

@@ -7,18 +7,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use xtask::patch::durability::{
     Fault, JOURNAL_FAULTS, RECOVERY_FAULTS, STORE_FAULTS, VARIABLE, WRITE_FAULTS, patches,
 };
 use xtask::{patch, workspace};
 
 use super::logs::is_standalone;
-use super::trace::Event;
-use super::{Explorer, Failure, recorded_by, store};
+use super::{Explorer, Schedule, recorded_by, store};
 
-/// The time budget in seconds for each recovery mutant.
-const SECONDS: &str = "60";
+/// A name that enables no fault.
+const CONTROL: &str = "none";
 
 /// The number of states per trace. A fixed count gives the same result on any machine.
 const STATES: u64 = 512;
@@ -26,70 +25,79 @@ const STATES: u64 = 512;
 /// The number of traces per mutant.
 const TRACES: usize = 24;
 
+/// Explores one trace of a program with a seed and a fault. The inner result is the checker's.
+type Explore = fn(&Path, u64, &str) -> Result<Result<()>>;
+
+/// Some faults, the seeds whose workloads reach them, and their explorer.
+type Group = (&'static [Fault], fn(&u64) -> bool, Explore);
+
+const GROUPS: [Group; 4] = [
+    // Several mutants are in the manager, which a standalone workload does not use.
+    (WRITE_FAULTS, |seed| !is_standalone(*seed), explore_writes),
+    (RECOVERY_FAULTS, |_| true, explore_in_mutant),
+    (JOURNAL_FAULTS, |seed| store::calls_durability(*seed).is_none(), explore_store),
+    (STORE_FAULTS, |seed| store::calls_durability(*seed).is_some(), explore_store),
+];
+
 /// Runs every mutant, and fails if one survives.
 pub(super) fn explore(seed: u64) -> Result<()> {
-    let program = build()?;
-    let mut missed = Vec::new();
-    let outcomes = thread::scope(|scope| {
-        let explore = |fault: &'static Fault| scope.spawn(|| found(&program, fault.name, seed));
-        let threads: Vec<_> = WRITE_FAULTS.iter().map(explore).collect();
-        threads.into_iter().map(|it| it.join().expect("no panic")).collect::<Vec<_>>()
-    });
-    for (Fault { name, description, .. }, outcome) in WRITE_FAULTS.iter().zip(outcomes) {
-        match outcome? {
-            (states, Some(failure)) => {
-                println!("  {name} ({description}): found after {states} states");
-                println!("      {:#}", failure.error);
+    let program = &build()?;
+    let (mut missed, mut count) = (Vec::new(), 0);
+    for (faults, is_suitable, explore) in GROUPS {
+        let search = |Fault { name, .. }: &Fault| {
+            let seeds = (seed..).filter(is_suitable).take(TRACES);
+            catch(name, seeds, |seed, fault| explore(program, seed, fault))
+        };
+        let outcomes: Vec<_> = thread::scope(|scope| {
+            let threads: Vec<_> = faults.iter().map(|it| scope.spawn(|| search(it))).collect();
+            threads.into_iter().map(|it| it.join().expect("no panic")).collect()
+        });
+        for (Fault { name, description, .. }, outcome) in faults.iter().zip(outcomes) {
+            match outcome? {
+                Some(error) => println!("  {name} ({description}): found\n      {error:#}"),
+                None => missed.push(*name),
             }
-            (states, None) => missed.push(format!("{name} ({states} states)")),
         }
+        count += faults.len();
     }
-    for Fault { name, description, .. } in RECOVERY_FAULTS {
-        match found_by_itself(&program, name, seed)? {
-            Some(error) => println!("  {name} ({description}): found\n      {error}"),
-            None => missed.push(format!("{name} ({SECONDS} s)")),
-        }
-    }
-    let journal = JOURNAL_FAULTS.iter().map(|fault| (fault, false));
-    for (Fault { name, description, .. }, needs_calls) in
-        journal.chain(STORE_FAULTS.iter().map(|fault| (fault, true)))
-    {
-        let seeds = (seed..).filter(|it| store::calls_durability(*it).is_some() == needs_calls);
-        let mut traces = seeds.take(TRACES).map(|it| store::explore(&program, it, Some(name)));
-        match traces.find(|trace| !matches!(trace, Ok(Ok(_)))).transpose()? {
-            Some(Err(error)) => println!("  {name} ({description}): found\n      {error:#}"),
-            _ => missed.push(format!("{name} ({TRACES} traces)")),
-        }
-    }
-    ensure!(missed.is_empty(), "surviving mutants: {}", missed.join("; "));
-    let count =
-        WRITE_FAULTS.len() + RECOVERY_FAULTS.len() + JOURNAL_FAULTS.len() + STORE_FAULTS.len();
+    ensure!(missed.is_empty(), "these mutants survived {TRACES} traces: {}", missed.join("; "));
     println!("crash: all {count} mutants caught; seed {seed}");
     Ok(())
 }
 
-fn found(program: &Path, name: &str, seed: u64) -> Result<(u64, Option<Failure>)> {
-    let mut states = 0;
-    // Several mutants are in the manager, which a standalone workload does not use.
-    for seed in (seed..).filter(|seed| !is_standalone(*seed)).take(TRACES) {
-        let events: Vec<Event> = recorded_by(program, seed, Some(name))?;
-        let mut explorer = Explorer::new(&events, seed)?;
-        let failure = explorer.check_at_least(STATES)?;
-        states += explorer.states;
-        if failure.is_some() {
-            return Ok((states, failure));
+/// Returns the first error that the mutant causes. Fails if that seed also fails without it.
+fn catch(
+    name: &str,
+    seeds: impl Iterator<Item = u64>,
+    explore: impl Fn(u64, &str) -> Result<Result<()>>,
+) -> Result<Option<anyhow::Error>> {
+    for seed in seeds {
+        if let Err(error) = explore(seed, name)? {
+            let context = format!("seed {seed}");
+            patch::confirm_catch(name, explore(seed, CONTROL)?.context(context.clone()))?;
+            return Ok(Some(error.context(context)));
         }
     }
-    Ok((states, None))
+    Ok(None)
 }
 
-/// Runs the explorer inside the mutant and returns its error, if any.
-fn found_by_itself(program: &Path, name: &str, seed: u64) -> Result<Option<String>> {
+fn explore_writes(program: &Path, seed: u64, fault: &str) -> Result<Result<()>> {
+    let events = recorded_by(program, seed, Some(fault), Schedule::Fixed)?;
+    let failure = Explorer::new(&events, seed)?.check_at_least(STATES)?;
+    Ok(failure.map_or(Ok(()), |it| Err(it.error)))
+}
+
+/// Runs the explorer inside the mutant, so that the fault affects recovery.
+fn explore_in_mutant(program: &Path, seed: u64, fault: &str) -> Result<Result<()>> {
     let mut command = Command::new(program);
-    command.args(["crash", "--budget", SECONDS, "--seed", &seed.to_string()]);
-    let out = command.env(VARIABLE, name).output().context("cannot start the mutant")?;
+    command.args(["crash", "--traces", "1", "--seed", &seed.to_string()]);
+    let out = command.env(VARIABLE, fault).output().context("cannot start the mutant")?;
     let stderr = String::from_utf8_lossy(&out.stderr);
-    Ok((!out.status.success()).then(|| stderr.trim_end().to_owned()))
+    Ok(if out.status.success() { Ok(()) } else { Err(anyhow!("{}", stderr.trim_end())) })
+}
+
+fn explore_store(program: &Path, seed: u64, fault: &str) -> Result<Result<()>> {
+    Ok(store::explore(program, seed, Some(fault))?.map(drop))
 }
 
 /// Builds the mutant executable, reusing the compiled third-party crates.
@@ -100,4 +108,17 @@ fn build() -> Result<PathBuf> {
         patch.apply(&tree)?;
     }
     workspace::build_in_copy(&tree, "xtask-checks")
+}
+
+#[test]
+fn a_failure_is_a_catch_only_if_the_same_seed_passes_without_the_mutant() {
+    let search = |fails: fn(u64, &str) -> bool| {
+        catch("bug", 1..5, |seed, fault| {
+            Ok(if fails(seed, fault) { Err(anyhow!("lost")) } else { Ok(()) })
+        })
+    };
+    assert!(search(|_, _| false).unwrap().is_none());
+    let caught = search(|seed, fault| seed == 3 && fault == "bug").unwrap().unwrap();
+    assert_eq!(format!("{caught:#}"), "seed 3: lost");
+    assert!(search(|seed, _| seed == 3).unwrap_err().to_string().contains("also fails without it"));
 }

@@ -16,7 +16,7 @@ use super::logs::Logs;
 use super::marks::Marks;
 use super::trace::Event;
 use super::workload::{NOW, TOPICS};
-use super::{tmpfs, traced};
+use super::{Schedule, tmpfs, traced};
 
 /// The number of crash points sampled per recovery.
 const CUTS: u64 = 24;
@@ -30,9 +30,10 @@ pub(super) fn explore(
     state: &State,
     history: &History,
     rng: &mut Rng,
+    schedule: Schedule,
     check_state: impl Fn(&State, &History) -> Result<()>,
 ) -> Result<(u64, Option<FailedState>)> {
-    let events = recorded(state)?;
+    let events = recorded(state, schedule)?;
     let mut states = 0;
     // Each sample has its own crash point.
     let mut crash_points: Vec<usize> = (0..CUTS).map(|_| rng.index(events.len() + 1)).collect();
@@ -54,14 +55,14 @@ pub(super) fn explore(
     Ok((states, None))
 }
 
-fn recorded(state: &State) -> Result<Vec<Event>> {
+fn recorded(state: &State, schedule: Schedule) -> Result<Vec<Event>> {
     let dir = tmpfs().join(format!("alluvium-recovery-{}", std::process::id()));
     workspace::empty_dir(&dir)?;
     let root = dir.join("disk");
     fs::create_dir_all(&root)?;
     state.write(&root)?;
     let program = std::env::current_exe().context("cannot find this program")?;
-    traced(&dir, &program, &["--recover"], None)
+    traced(&dir, &program, &["--recover"], None, schedule)
 }
 
 /// Runs the traced child: recovers the logs, flushes them and writes the checkpoints.

@@ -19,7 +19,7 @@ pub(super) use self::calls::durability as calls_durability;
 use super::crash_points::CrashPoints;
 use super::disk::{Disk, State};
 use super::trace::Event;
-use super::{thread_dir, traced};
+use super::{Schedule, thread_dir, traced};
 use crate::store_calls;
 
 /// The store's directory within the traced one.
@@ -98,7 +98,8 @@ pub(super) fn explore(program: &Path, seed: u64, mutant: Option<&str>) -> Result
             for state in all {
                 states += 1;
                 if let Err(error) = check(&state, &model) {
-                    let kept = workspace::scratch().join(format!("crash-store-{seed}-{at}"));
+                    let name = format!("crash-{}-{seed}-{at}", mutant.unwrap_or("store"));
+                    let kept = workspace::scratch().join(name);
                     workspace::empty_dir(&kept).and_then(|()| state.write(&kept))?;
                     let place =
                         format!("after event {at} with seed {seed}; see {}", kept.display());
@@ -132,7 +133,7 @@ fn record(
     let root = dir.join("disk");
     workspace::empty_dir(&root)?;
     state.write(&root)?;
-    traced(&dir, program, &["--store", "--seed", &seed.to_string(), flag], mutant)
+    traced(&dir, program, &["--store", "--seed", &seed.to_string(), flag], mutant, Schedule::Random)
 }
 
 fn check(state: &State, model: &Model) -> Result<()> {

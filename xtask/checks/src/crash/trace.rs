@@ -50,7 +50,7 @@ pub(super) enum Event {
 pub(super) const DONE: &str = "done";
 
 /// The system calls to trace.
-pub(super) const CALLS: &str = "trace=openat,write,pwrite64,pwritev,lseek,ftruncate,truncate,\
+pub(super) const CALLS: &str = "openat,write,pwrite64,pwritev,lseek,ftruncate,truncate,\
     fsync,fdatasync,syncfs,rename,renameat,renameat2,unlink,unlinkat,mkdir,mkdirat,rmdir,close";
 
 /// Parses a trace. Paths inside `root` become relative, and all others are ignored.

@@ -112,7 +112,7 @@ pub(super) fn read_message(from: &mut impl BufRead, has_body: bool) -> Result<(S
 
 /// Returns `weed` from `PATH`, or installs it from conda-forge.
 fn install() -> Result<PathBuf> {
-    let prefix = workspace::target().join(format!("tools/seaweedfs-{VERSION}"));
+    let prefix = workspace::tools().join(format!("seaweedfs-{VERSION}"));
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain([prefix.join("bin")]);
     if let Some(weed) = dirs.map(|dir| dir.join("weed")).find(|it| it.is_file()) {

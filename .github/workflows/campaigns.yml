@@ -1,0 +1,25 @@
+name: Campaigns
+
+on:
+  schedule:
+    - cron: "0 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  campaigns:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install the toolchain in rust-toolchain.toml
+        run: rustup toolchain install
+      # Loop devices, mounts and Debian packages require root.
+      - name: Run every campaign with a new seed
+        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask campaign --all

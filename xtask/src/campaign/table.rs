@@ -1,0 +1,155 @@
+//! The campaigns: their stages, and the code whose change makes each one due.
+
+use xtask::tools::Tool::{
+    self, Cxx, Go, Hack, Java, Kcat, LoopDisks, MacosTarget, Maven, Npm, Promtool, Python, Root,
+    Strace,
+};
+
+use super::Campaign;
+use super::inputs::Input::{self, Crates, CratesAndBelow, Interfaces, Patched, Paths, Tests};
+use crate::stage::stage;
+
+const KAFKA: &[Tool] = &[Java, Maven];
+const CLIENTS: &[Tool] = &[Java, Maven, Python, Go, Npm, Kcat];
+/// The tools without which some tests of `cargo test` skip themselves.
+const ALL_TESTS: &[Tool] = &[Root, Strace, Java];
+
+const RUNNER: &str = "xtask/src";
+const CHECKS: &str = "xtask/checks/src";
+const RIG: Input = Paths("xtask", &["rig", "java"]);
+
+pub(crate) const CAMPAIGNS: &[Campaign] = &[
+    Campaign {
+        name: "durability",
+        stages: &[
+            stage("shortages", "shortages --seed {n}", &[]),
+            stage("crash", "crash --budget 30 --kafka 80 --seed {n}", &[Strace, Java, Maven]),
+            stage("crash", "crash --store --budget 25 --seed {n}", &[Strace]),
+            // These seeds select a `LogManager` and standalone logs.
+            stage("inject", "inject --budget 30 --seed {3n+1}", &[Strace, Root]),
+            stage("inject", "inject --budget 30 --seed {3n+2}", &[Strace, Root]),
+            stage("kill", "kill --budget 15 --seed {n}", &[]),
+            stage("power-cut", "power-cut --seed {n}", &[LoopDisks]),
+            stage("schedules", "schedules --seed {n}", &[]),
+            stage("raft-example", "raft-example --seed {n}", &[]),
+        ],
+        inputs: &[
+            CratesAndBelow(&["store"]),
+            Paths(
+                "",
+                &["store/tests/shortages", "store/examples-raft", "log-manager/log/schedules"],
+            ),
+            Paths(CHECKS, &["crash", "inject", "kill", "power_cut", "store_calls", "test_data"]),
+            Paths(RUNNER, &["raft_example", "schedules.rs", "schedules/rustc.sh", "shortages"]),
+            RIG,
+        ],
+    },
+    Campaign {
+        name: "kafka",
+        stages: &[
+            stage("schemas", "schemas --check", KAFKA),
+            stage("live", "live", KAFKA),
+            stage("oracle", "oracle --seed {n}", &[Java, Maven, Root]),
+        ],
+        inputs: &[
+            CratesAndBelow(&["cli"]),
+            Paths("", &["metadata/tests"]),
+            Paths(CHECKS, &["conformance", "golden", "live", "oracle", "schemas"]),
+            RIG,
+        ],
+    },
+    Campaign {
+        name: "broker",
+        stages: &[
+            stage("alerts", "alerts", &[Promtool]),
+            stage("faults", "cluster --faults 5 --seed {n}", KAFKA),
+            stage("faults", "cluster --faults 3 --native --seed {n}", KAFKA),
+            stage("clients", "clients", CLIENTS),
+            stage("soak", "clients --soak 20", CLIENTS),
+            stage("cluster", "cluster --seed {n}", CLIENTS),
+            stage("strace", "strace", &[Strace]),
+        ],
+        inputs: &[
+            Crates(&[
+                "broker",
+                "broker/auth",
+                "distributed/replication",
+                "metadata",
+                "zerocopy-net",
+            ]),
+            Crates(&["log-manager", "log-manager/log", "log-manager/node"]),
+            Crates(&["log-manager/tasks", "log-manager/validation"]),
+            Paths("broker", &["clients", "tests/it/zero_copy"]),
+            Paths("", &["docs/alerts", "zerocopy-net/tests/it/strace"]),
+            Paths(CHECKS, &["clients", "cluster", "tiered/interop"]),
+            Paths(RUNNER, &["alerts", "strace"]),
+            RIG,
+        ],
+    },
+    Campaign {
+        name: "backup",
+        stages: &[stage("tiered", "tiered", KAFKA), stage("drills", "drills", KAFKA)],
+        inputs: &[
+            Crates(&["cli", "distributed/tiered", "log-manager/repair"]),
+            Paths("", &["broker/src/tiered", "store/src/tiering", "docs/guides/backup.md"]),
+            Paths(CHECKS, &["drills", "tiered"]),
+            RIG,
+        ],
+    },
+    Campaign {
+        name: "fuzz",
+        stages: &[
+            stage("fuzz", "fuzz --build-only", &[Cxx]),
+            stage("fuzz", "fuzz --smoke --seed {n}", &[Cxx]),
+        ],
+        inputs: &[
+            CratesAndBelow(&["log-manager", "broker/auth"]),
+            Paths("xtask", &["fuzz", "checks/src/fuzz"]),
+        ],
+    },
+    Campaign {
+        name: "properties",
+        stages: &[stage("test-random", "test random --seed {n}", &[])],
+        inputs: &[
+            CratesAndBelow(&["cli", "store", "distributed/replication", "zerocopy-net"]),
+            Tests,
+            Paths("xtask", &["src/test", "testkit"]),
+        ],
+    },
+    Campaign {
+        name: "packaging",
+        stages: &[
+            stage("docs", "docs", &[]),
+            stage("macos", "macos", &[MacosTarget]),
+            stage("features", "features", &[Hack]),
+            stage("packaged", "packaged", &[]),
+            stage("test-all", "test all-features", ALL_TESTS),
+            stage("fallbacks", "fallbacks", ALL_TESTS),
+        ],
+        inputs: &[
+            Interfaces,
+            Crates(&["platform"]),
+            Paths("xtask", &["no-std", "outside"]),
+            Paths(RUNNER, &["docs", "features", "packaged", "portable", "test"]),
+        ],
+    },
+    Campaign {
+        name: "checkers",
+        // A short search does not catch every mutant with every seed, so these seeds are fixed.
+        stages: &[
+            stage("mutants", "crash --mutants", &[Strace]),
+            stage("mutants", "schedules --mutants", &[]),
+            stage("mutants", "simulate --mutants", &[]),
+            stage("mutants", "cluster --mutant", KAFKA),
+        ],
+        inputs: &[
+            Crates(&["recovery"]),
+            Patched,
+            Paths("", &["distributed/replication/tests", "log-manager/log/schedules"]),
+            Paths("", &["segment/src/published", "sparse-index/src/published"]),
+            Paths(CHECKS, &["cluster/faults", "crash", "store_calls", "test_data"]),
+            Paths(RUNNER, &["patch", "schedules", "simulate"]),
+            RIG,
+        ],
+    },
+];

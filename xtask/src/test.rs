@@ -1,0 +1,90 @@
+//! `test`: runs the groups of tests that the gate and the campaigns consist of.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use fs_err as fs;
+use xtask::{flags, workspace};
+
+/// The variables that seed the property tests, the store's model test and the simulation.
+pub(crate) const SEED_VARIABLES: [&str; 3] = ["PROPTEST_RNG_SEED", "MODEL_SEED", "SIMULATION_SEED"];
+
+/// Runs one group.
+pub(crate) fn run(flags: &flags::Test) -> Result<()> {
+    let seed = flags.seed.unwrap_or(1).to_string();
+    let cargo_test = |args: &[&str]| {
+        let mut cargo = workspace::cargo();
+        cargo.args(["test", "--quiet", "--no-fail-fast"]).args(args);
+        workspace::run(cargo.envs(SEED_VARIABLES.map(|name| (name, &seed))))
+    };
+    match flags.group.as_deref().unwrap_or("product") {
+        "product" => cargo_test(&[]),
+        "cloud" => cargo_test(&["--workspace", "--all-features", "--test=cloud"]),
+        "all-features" => cargo_test(&["--workspace", "--all-features"]),
+        "tools" => tools(),
+        "random" => {
+            let filters = random_modules()?;
+            let filters = filters.iter().map(String::as_str);
+            cargo_test(&["--tests", "--"].into_iter().chain(filters).collect::<Vec<_>>())?;
+            println!("test: the property and model tests passed; seed {seed}");
+            Ok(())
+        }
+        other => bail!(
+            "unknown group `{other}`; the groups are product, tools, cloud, random and all-features"
+        ),
+    }
+}
+
+/// Runs the tests of the crates under `xtask`.
+fn tools() -> Result<()> {
+    for (manifest, executable) in executables(&["--tests"])? {
+        let dir = manifest.parent().context("a manifest has no directory")?;
+        if dir.starts_with(workspace::root().join("xtask")) {
+            workspace::run(workspace::command(executable).current_dir(dir).arg("--quiet"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Builds test executables, and returns each with its manifest.
+pub(crate) fn executables(selection: &[&str]) -> Result<Vec<(PathBuf, PathBuf)>> {
+    let mut build = workspace::cargo();
+    // A subset of the workspace would select other features and be recompiled.
+    build.args(["test", "--workspace", "--no-run", "--quiet"]).args(selection);
+    workspace::test_executables(build.args(["--message-format", "json-render-diagnostics"]))
+}
+
+/// Returns whether a source file has tests that depend on a seed.
+fn is_seeded(path: &Path, text: &str) -> bool {
+    let reads_seed = SEED_VARIABLES.iter().any(|name| text.contains(&format!("\"{name}\"")));
+    !path.starts_with("xtask") && (reads_seed || text.contains("proptest!"))
+}
+
+/// Returns a name filter for each module whose tests depend on a seed.
+fn random_modules() -> Result<Vec<String>> {
+    let mut filters = Vec::new();
+    for path in workspace::files()?.iter().filter(|it| workspace::has_extension(it, &["rs"])) {
+        if is_seeded(path, &fs::read_to_string(workspace::root().join(path))?) {
+            let filter = module_filter(&path.to_string_lossy());
+            filters.push(filter.with_context(|| {
+                format!("{}: put seeded tests in a module under src or tests/it", path.display())
+            })?);
+        }
+    }
+    ensure!(!filters.is_empty(), "found no seeded test");
+    Ok(filters)
+}
+
+fn module_filter(path: &str) -> Option<String> {
+    let (_, file) = path.split_once("/src/").or_else(|| path.split_once("/tests/it/"))?;
+    let module = file.strip_suffix(".rs").filter(|it| !matches!(*it, "lib" | "main"))?;
+    Some(format!("{}::", module.replace('/', "::")))
+}
+
+#[test]
+fn the_random_group_has_the_property_tests_and_the_models() {
+    let filters = random_modules().unwrap();
+    for module in ["varint::tests::", "codec::prop_codec::", "model::", "simulation::"] {
+        assert!(filters.iter().any(|it| it == module), "{module} is not in {filters:?}");
+    }
+}
