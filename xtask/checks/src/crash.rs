@@ -265,7 +265,8 @@ impl<'a> Explorer<'a> {
                 let state = disk.after_power_cut(&mut self.rng);
                 self.states += 1;
                 for number in state.files.values().map(Vec::len).chain([at]) {
-                    self.digest = crc32c::crc32c_append(self.digest, &number.to_be_bytes());
+                    self.digest =
+                        crc32c::crc32c_append(self.digest, &(number as u64).to_be_bytes());
                 }
                 if let Some((state, error)) = self.failed_state(state, &history)? {
                     return Ok(Some(Failure { at, state, history, error }));

@@ -16,7 +16,7 @@ use xtask_rig::tally::Tally;
 
 use crate::conformance::Alluvium;
 
-/// The number of rounds in `ci --full`.
+/// The number of rounds in the `kafka` campaign.
 pub(crate) const SHORT_RUNS: u64 = 10;
 
 /// The minimum duration of a round, so that a short run spans several cleaner passes.
