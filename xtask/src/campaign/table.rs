@@ -92,6 +92,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         inputs: &[
             Crates(&["cli", "distributed/tiered", "log-manager/repair"]),
             Paths("", &["broker/src/tiered", "store/src/tiering", "docs/guides/backup.md"]),
+            Paths("store/examples", &["tiered_log"]),
             Paths(CHECKS, &["drills", "tiered"]),
             RIG,
         ],
