@@ -4,6 +4,8 @@ use anyhow::{Result, bail};
 use xtask::tools::Tool;
 use xtask::{flags, workspace};
 
+use crate::lint::RAFT_EXAMPLE;
+
 /// Formats the repository. With `--check`, only reports differences.
 pub(crate) fn run(flags: &flags::Fmt) -> Result<()> {
     let check = flags.check;
@@ -25,7 +27,7 @@ pub(crate) fn run(flags: &flags::Fmt) -> Result<()> {
 }
 
 fn rustfmt(check: bool) -> Result<()> {
-    for selection in ["--all", "--manifest-path=store/examples-raft/Cargo.toml"] {
+    for selection in ["--all", &format!("--manifest-path={RAFT_EXAMPLE}/Cargo.toml")] {
         workspace::run(
             workspace::cargo().args(["fmt", selection]).args(check.then_some("--check")),
         )?;

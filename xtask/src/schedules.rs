@@ -51,6 +51,10 @@ fn build(crates: &[Checked], root: &Path, target: &Path) -> Result<Vec<PathBuf>>
     build.env("RUSTC_WORKSPACE_WRAPPER", workspace::root().join("xtask/src/schedules/rustc.sh"));
     build.args(["test", "--quiet", "--lib", "--no-run"]);
     build.args(crates.iter().flat_map(|it| ["--package", it.package]));
+    // Only this task runs the checkers, so `cargo test` does not spend time on optimizing them.
+    for checker in ["loom", "generator", "shuttle"] {
+        build.arg("--config").arg(format!("profile.dev.package.{checker}.opt-level=2"));
+    }
     build.args(["--message-format", "json-render-diagnostics"]);
     let programs: Vec<_> =
         workspace::test_executables(&mut build)?.into_iter().map(|it| it.1).collect();

@@ -56,12 +56,12 @@ pub fn build_executable(name: &str) -> Result<PathBuf> {
     run(as_tested(&mut cargo(), name)).map(|()| target().join("debug").join(name))
 }
 
-/// Like [`build_executable`], with the cloud clients. Also builds `examples/tiered_log`.
-pub fn build_with_all_features(name: &str) -> Result<PathBuf> {
+/// Like [`build_executable`], with the cloud clients. Also builds `example`.
+pub fn build_with_all_features(name: &str, example: &str) -> Result<PathBuf> {
     // A separate output directory keeps a concurrent task from replacing the executable.
     let (mut cargo, out) = (cargo(), scratch().join("all-features"));
     cargo.env("CARGO_TARGET_DIR", &out).env("CARGO_BUILD_BUILD_DIR", root().join(target()));
-    run(as_tested(&mut cargo, name).args(["--all-features", "--example=tiered_log"]))
+    run(as_tested(&mut cargo, name).args(["--all-features", "--example", example]))
         .map(|()| out.join("debug").join(name))
 }
 

@@ -46,8 +46,8 @@ pub(crate) fn run(flags: &flags::Tiered) -> Result<()> {
     let bin = path::absolute(if let Some(dir) = &flags.bin_dir {
         dir.clone()
     } else {
-        workspace::build_with_all_features("alluvium")?;
-        workspace::build_with_all_features("alluvium-broker")?.with_file_name("")
+        workspace::build_with_all_features("alluvium", "tiered_log")?;
+        workspace::build_with_all_features("alluvium-broker", "tiered_log")?.with_file_name("")
     })?;
     thread::scope(|scope| {
         let kafka = scope.spawn(|| {
