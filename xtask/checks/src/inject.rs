@@ -34,6 +34,8 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
     let schedule = if flags.calls.is_some() { Schedule::Fixed } else { Schedule::Random };
     let (mut calls, mut faults) = (call_faults(seed, &disk, schedule)?, other_faults(&disk));
     let count = calls.len() + faults.len();
+    // Their path filter would also exempt the system calls that fix the schedule.
+    faults.retain(|it| schedule == Schedule::Random || !matches!(it, Fault::Map { .. }));
     shuffle(&mut calls, &mut Rng::new(seed));
     // The few other faults run first, so that a time budget does not skip them.
     faults.extend(calls.into_iter().take(flags.calls.unwrap_or(usize::MAX)));
