@@ -12,10 +12,6 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 
-env:
-  # Each crate is compiled once, so incremental state only costs time and disk space.
-  CARGO_INCREMENTAL: "0"
-
 jobs:
   linux:
     runs-on: ubuntu-latest
