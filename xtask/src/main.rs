@@ -33,9 +33,10 @@ mod test;
 use std::env;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{ExitCode, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use xtask::flags::XtaskCmd as Cmd;
 use xtask::tools::Tool;
 use xtask::workspace;
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
 
 /// Runs the task that `args` were parsed into.
 fn run(command: Cmd, args: &[OsString]) -> Result<()> {
+    check_checkout(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default().as_ref())?;
     let delegate = |package, profile| {
         let mut task =
             workspace::command(std::path::absolute(workspace::build_with(profile, package)?)?);
@@ -98,4 +100,22 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Load(_) => delegate("xtask-checks", "bench"),
         _ => delegate("xtask-checks", "dev"),
     }
+}
+
+/// Fails if cargo ran this executable for the package in another checkout. Checkouts that share a
+/// target directory also share their executables, and every task would check the wrong tree.
+fn check_checkout(package_dir: &Path) -> Result<()> {
+    ensure!(
+        !package_dir.ends_with("xtask") || package_dir.parent() == Some(workspace::root()),
+        "xtask was built in {}; run `cargo clean`, and give each checkout its own target directory",
+        workspace::root().display()
+    );
+    Ok(())
+}
+
+#[test]
+fn an_executable_from_another_checkout_is_refused() {
+    check_checkout(&workspace::root().join("xtask")).unwrap();
+    check_checkout(Path::new("")).unwrap();
+    assert!(check_checkout(Path::new("/other/xtask")).is_err());
 }
