@@ -38,7 +38,7 @@ pub(crate) fn run(flags: &flags::Campaign) -> Result<()> {
     );
     ensure!(
         flags.seed.is_none() || !flags.due && !flags.list,
-        "`--seed` excludes `--due` and `--list`"
+        "`--seed` cannot be used with `--due` or `--list`"
     );
     // libFuzzer replaces a seed of 0 with a random one.
     ensure!(flags.seed != Some(0), "`--seed` must be at least 1");
@@ -61,16 +61,15 @@ pub(crate) fn run(flags: &flags::Campaign) -> Result<()> {
     if selected.is_empty() {
         println!("no campaign is due");
     }
-    let seed = flags.seed.unwrap_or(u32::try_from(RandomState::new().hash_one(0) % 999_999 + 1)?);
+    let new_seed = u32::try_from(RandomState::new().hash_one(0) % 999_999 + 1)?;
     let (program, mut failures) = (std::env::current_exe()?, Vec::new());
     for campaign @ Campaign { name, .. } in selected {
+        let failed_seed = Passes::read(workspace::root())?.failed_seed(name);
+        let seed = flags.seed.or(failed_seed).unwrap_or(new_seed);
         println!("==== campaign {name}, seed {seed}");
         match campaign.run(&program, seed) {
             Ok(()) => println!("campaign {name} passed; commit {}", passes::FILE),
-            Err(error) => failures.push(format!(
-                "campaign {name} did not pass: {error:#}; \
-                 repeat it with `cargo xtask campaign {name} --seed {seed}`"
-            )),
+            Err(error) => failures.push(format!("campaign {name} did not pass: {error:#}")),
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -105,30 +104,35 @@ fn names() -> String {
 }
 
 impl Campaign {
-    /// Runs every stage, and records the pass or withdraws an earlier one.
+    /// Runs every stage, and records the pass or the failure.
     fn run(&self, program: &Path, seed: u32) -> Result<()> {
         // Two runs of one campaign would share their scratch directories.
         let running = lock_file(self.name)?;
         match running.try_lock() {
-            Err(std::fs::TryLockError::WouldBlock) => bail!("another process is running it"),
+            Err(std::fs::TryLockError::WouldBlock) => {
+                bail!("another run or one of its stages has not ended; wait for it")
+            }
             locked => locked?,
         }
         exclusively(|| {
             stage::install(self.stages);
             Ok(())
         })?;
-        let (fingerprint, commit) = (Sources::read()?.fingerprint(self), passes::head()?);
+        let (before, commit) = (Sources::read()?, passes::head()?);
+        let fingerprint = before.fingerprint(self);
         let mut runner = Runner::new(program.into(), seed);
+        runner.lock = Some(running);
         for stage in self.stages {
             runner.run(stage)?;
             if runner.has_failed() {
                 // A new seed can expose a fault in code that has passed before.
-                update(|passes| passes.withdraw(self.name, &fingerprint))?;
+                update(|passes| passes.record_failure(self.name, seed))?;
             }
         }
         runner.finish(false)?;
+        let after = Sources::read()?;
         ensure!(
-            Sources::read()?.fingerprint(self) == fingerprint,
+            after.fingerprint(self) == fingerprint && after.modified(self) == before.modified(self),
             "its code changed during the run"
         );
         update(|passes| passes.record(self.name, &fingerprint, &commit, seed, &runner.outcomes))
@@ -152,5 +156,6 @@ fn exclusively(work: impl FnOnce() -> Result<()>) -> Result<()> {
 
 fn lock_file(name: &str) -> Result<std::fs::File> {
     fs::create_dir_all(workspace::scratch())?;
-    Ok(fs::File::create(workspace::scratch().join(format!("campaign-{name}.lock")))?.into())
+    let path = workspace::scratch().join(format!("campaign-{name}.lock"));
+    Ok(fs::File::options().read(true).append(true).create(true).open(path)?.into())
 }

@@ -53,6 +53,7 @@ const GATE: [&[Stage]; 3] = [STYLE, LINT, TESTS];
 /// Runs the selected stages and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     let phases = select(flags)?;
+    let due = campaign::due()?;
     let installs = flags.install || flags.full;
     if installs {
         // `--quick` installs the whole gate's tools, because some of `cargo test` uses them too.
@@ -70,7 +71,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         }
     }
     let result = runner.finish(!installs);
-    for campaign in campaign::due()? {
+    for campaign in due {
         println!("due: cargo xtask campaign {}", campaign.name);
     }
     result
@@ -89,7 +90,11 @@ fn select(flags: &flags::Ci) -> Result<Vec<Vec<Stage>>> {
         let Some(list) = list else { continue };
         let names: Vec<_> = list.split(',').map(str::trim).collect();
         for name in &names {
-            ensure!(known.contains(name), "unknown stage `{name}`; the stages are {known:?}");
+            ensure!(
+                known.contains(name),
+                "unknown stage `{name}`; with these flags, the stages are {}",
+                Vec::from_iter(known).join(", ")
+            );
         }
         for phase in &mut phases {
             phase.retain(|it| names.contains(&it.name) == keeps_listed);

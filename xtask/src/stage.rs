@@ -87,12 +87,14 @@ pub(crate) struct Runner {
     /// The executable that takes each task as its arguments.
     program: PathBuf,
     seed: u32,
+    /// An empty, locked file. As the stdin of each stage, it stays locked if the runner is killed.
+    pub(crate) lock: Option<std::fs::File>,
     pub(crate) outcomes: Vec<Outcome>,
 }
 
 impl Runner {
     pub(crate) const fn new(program: PathBuf, seed: u32) -> Self {
-        Self { program, seed, outcomes: Vec::new() }
+        Self { program, seed, lock: None, outcomes: Vec::new() }
     }
 
     /// Runs a stage once, or skips it if a tool is missing. A failed stage is not an error here.
@@ -105,6 +107,9 @@ impl Runner {
         println!("== {name}: cargo xtask {task}");
         let mut command = workspace::command(&self.program);
         command.args(task.split(' '));
+        if let Some(lock) = &self.lock {
+            command.stdin(lock.try_clone()?);
+        }
         for (key, _) in env::vars_os() {
             if OVERRIDES.iter().any(|prefix| key.to_string_lossy().starts_with(prefix)) {
                 command.env_remove(key);

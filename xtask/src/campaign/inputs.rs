@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use fs_err as fs;
 use siphasher::sip::SipHasher13;
 use xtask::workspace::{self, Package};
@@ -38,6 +39,7 @@ const COMMON: Input = Input::Paths(
 #[derive(Debug)]
 pub(super) struct Sources {
     files: BTreeMap<PathBuf, Digest>,
+    modified: BTreeMap<PathBuf, SystemTime>,
     packages: Vec<Package>,
 }
 
@@ -58,11 +60,12 @@ impl Digest {
     }
 }
 
-/// Returns the lines with public declarations, documentation or conditional compilation.
+/// Returns the lines with public declarations, documentation, `cfg` or system calls.
 fn interface(source: &str) -> String {
     let (mut lines, mut is_open) = (String::new(), false);
     for line in source.lines().map(str::trim) {
         if is_open
+            || ["rustix::", "libc::", "os::linux"].iter().any(|it| line.contains(it))
             || ["pub ", "impl", "///", "//!", "#[cfg", "#!["].iter().any(|it| line.starts_with(it))
         {
             lines.extend([line, "\n"]);
@@ -76,12 +79,15 @@ fn interface(source: &str) -> String {
 
 impl Sources {
     pub(super) fn read() -> Result<Self> {
-        let mut files = BTreeMap::new();
-        for path in workspace::files()? {
+        let (mut files, mut modified) = (BTreeMap::new(), BTreeMap::new());
+        for path in
+            workspace::files().context("campaigns need git and a clone of the repository")?
+        {
+            modified.insert(path.clone(), fs::metadata(workspace::root().join(&path))?.modified()?);
             let digest = Digest::of(&path, &fs::read(workspace::root().join(&path))?);
             files.insert(path, digest);
         }
-        Ok(Self { files, packages: workspace::packages()? })
+        Ok(Self { files, modified, packages: workspace::packages()? })
     }
 
     /// Returns a hash of the campaign's stages, and of the names and contents of its inputs.
@@ -107,6 +113,12 @@ impl Sources {
             hasher.write(format!("{digest} {}\n", path.display()).as_bytes());
         }
         format!("{:016x}", hasher.finish())
+    }
+
+    /// Returns when an input was last written, which reveals an edit that was undone.
+    pub(super) fn modified(&self, campaign: &Campaign) -> Option<SystemTime> {
+        let roots = campaign.inputs.iter().chain([&COMMON]).flat_map(|it| self.roots(*it));
+        roots.filter_map(|root| self.below(&root).map(|(path, _)| self.modified[path]).max()).max()
     }
 
     /// Returns the files, directories and modules whose whole content belongs to `input`.
@@ -189,6 +201,9 @@ mod tests {
             ("store/src/log.rs", "fn f() {}", "durability properties"),
             ("broker/src/server.rs", "fn f() {}", "broker"),
             ("cli/src/app.rs", "fn f() {}", "kafka backup properties"),
+            ("cli/src/new.rs", "use rustix::fs;", "kafka backup properties packaging"),
+            ("store/src/backup.rs", "fn f() {}", "durability backup properties"),
+            ("store/guides/embedding.md", "text", "packaging"),
             ("docs/alerts/rules.yml", "#", "broker"),
             ("docs/guides/backup.md", "text", "backup"),
             ("docs/guides/embedding.md", "text", ""),

@@ -1,6 +1,5 @@
-//! The results file: one JSON line for each campaign's last pass.
+//! The results file: one JSON line for each campaign's last pass, or its unresolved failure.
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -13,9 +12,9 @@ use crate::stage::Outcome;
 
 pub(super) const FILE: &str = "xtask/campaigns.jsonl";
 
-/// The last pass of each campaign, by name.
+/// The last pass or failure of each campaign. A merge can leave several lines for one.
 #[derive(Debug)]
-pub(super) struct Passes(BTreeMap<String, Value>);
+pub(super) struct Passes(Vec<Value>);
 
 impl Passes {
     /// Reads the file under `root`. A missing file has no passes.
@@ -24,19 +23,20 @@ impl Passes {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             text => text?,
         };
-        let mut passes = BTreeMap::new();
+        let mut passes = Vec::new();
         let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines());
         for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
             let context = || format!("{FILE}:{number} is not a campaign's pass; delete the line");
             let pass: Value = line.parse().with_context(context)?;
-            passes.insert(pass["campaign"].as_str().with_context(context)?.to_owned(), pass);
+            pass["campaign"].as_str().with_context(context)?;
+            passes.push(pass);
         }
         Ok(Self(passes))
     }
 
     /// Replaces the file under `root` atomically.
     pub(super) fn write(&self, root: &Path) -> Result<()> {
-        let text: String = self.0.values().map(|pass| pass.to_string() + "\n").collect();
+        let text: String = self.0.iter().map(|pass| pass.to_string() + "\n").collect();
         let temporary = root.join(FILE).with_extension("tmp");
         fs::write(&temporary, text)?;
         Ok(fs::rename(temporary, root.join(FILE))?)
@@ -44,11 +44,20 @@ impl Passes {
 
     /// Returns whether the campaign has passed on the code with this fingerprint.
     pub(super) fn has(&self, name: &str, fingerprint: &str) -> bool {
-        self.0.get(name).is_some_and(|pass| pass["fingerprint"] == fingerprint)
+        self.failed_seed(name).is_none()
+            && self.of(name).any(|pass| pass["fingerprint"] == fingerprint)
+    }
+
+    /// Returns the seed of a failure that no pass with the same seed has followed.
+    pub(super) fn failed_seed(&self, name: &str) -> Option<u32> {
+        self.of(name).find_map(|line| line["failed_seed"].as_u64()?.try_into().ok())
     }
 
     pub(super) fn describe(&self, name: &str) -> String {
-        let Some(pass) = self.0.get(name) else { return "no pass is recorded".into() };
+        if let Some(seed) = self.failed_seed(name) {
+            return format!("failed with seed {seed}");
+        }
+        let Some(pass) = self.of(name).last() else { return "no pass is recorded".into() };
         let commit = pass["commit"].as_str().unwrap_or_default();
         format!("passed at {commit} with seed {}, in {} s", pass["seed"], pass["seconds"])
     }
@@ -74,14 +83,24 @@ impl Passes {
             "seed": seed,
             "stages": outcomes.iter().map(stage).collect::<Vec<_>>(),
         });
-        self.0.insert(name.to_owned(), pass);
+        self.replace(name, seed, pass);
     }
 
-    /// Removes the campaign's pass if it was on the code with this fingerprint.
-    pub(super) fn withdraw(&mut self, name: &str, fingerprint: &str) {
-        if self.has(name, fingerprint) {
-            self.0.remove(name);
-        }
+    /// Records a failure, which keeps the campaign due until it passes with this seed.
+    pub(super) fn record_failure(&mut self, name: &str, seed: u32) {
+        self.replace(name, seed, json!({ "campaign": name, "failed_seed": seed }));
+    }
+
+    /// Replaces the campaign's lines, except for failures with other seeds.
+    fn replace(&mut self, name: &str, seed: u32, line: Value) {
+        let is_unresolved = |old: &Value| old.get("failed_seed").is_some_and(|it| *it != seed);
+        self.0.retain(|old| old["campaign"] != name || is_unresolved(old));
+        self.0.push(line);
+        self.0.sort_by_key(|line| line["campaign"].to_string());
+    }
+
+    fn of(&self, name: &str) -> impl Iterator<Item = &Value> {
+        self.0.iter().filter(move |line| line["campaign"] == name)
     }
 }
 
@@ -102,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_holds_until_it_is_replaced_or_the_same_code_fails() {
+    fn a_pass_holds_until_it_is_replaced_and_a_failure_until_its_seed_passes() {
         let root = root();
         let mut passes = Passes::read(root.path()).unwrap();
         for (name, fingerprint) in [("fuzz", "old"), ("kafka", "old"), ("fuzz", "new")] {
@@ -111,16 +130,20 @@ mod tests {
         passes.write(root.path()).unwrap();
         let mut passes = Passes::read(root.path()).unwrap();
         assert!(passes.has("fuzz", "new") && !passes.has("fuzz", "old"));
-        passes.withdraw("fuzz", "new");
-        passes.withdraw("kafka", "new");
+        passes.record_failure("fuzz", 2);
+        passes.record("fuzz", "new", "commit", 3, &[]);
         assert!(!passes.has("fuzz", "new") && passes.has("kafka", "old"));
+        assert_eq!(passes.failed_seed("fuzz"), Some(2));
+        passes.record("fuzz", "new", "commit", 2, &[]);
+        assert!(passes.has("fuzz", "new"));
     }
 
     #[test]
-    fn line_endings_are_accepted_and_a_merge_conflict_is_located() {
+    fn line_endings_and_merged_lines_are_accepted_and_a_merge_conflict_is_located() {
         let root = root();
         let saved = "\u{feff}{\"campaign\":\"fuzz\",\"fingerprint\":\"1\"}\r\n\r\n";
-        fs::write(root.path().join(FILE), saved).unwrap();
+        let merged = format!("{saved}{}", json!({ "campaign": "fuzz", "fingerprint": "0" }));
+        fs::write(root.path().join(FILE), merged).unwrap();
         assert!(Passes::read(root.path()).unwrap().has("fuzz", "1"));
         fs::write(root.path().join(FILE), format!("{saved}=======\n")).unwrap();
         assert!(Passes::read(root.path()).unwrap_err().to_string().contains("jsonl:3 "));

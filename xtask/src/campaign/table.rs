@@ -80,7 +80,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Crates(&["log-manager", "log-manager/log", "log-manager/node"]),
             Crates(&["log-manager/tasks", "log-manager/validation"]),
             Paths("broker", &["clients", "tests/it/zero_copy"]),
-            Paths("", &["docs/alerts", "zerocopy-net/tests/it/strace"]),
+            Paths("", &["docs/alerts", "zerocopy-net/tests/it/strace", "xtask/testkit/src/strace"]),
             Paths(CHECKS, &["clients", "cluster", "tiered/interop"]),
             Paths(RUNNER, &["alerts", "strace"]),
             RIG,
@@ -92,7 +92,8 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         inputs: &[
             Crates(&["cli", "distributed/tiered", "log-manager/repair"]),
             Paths("", &["broker/src/tiered", "store/src/tiering", "docs/guides/backup.md"]),
-            Paths("store/examples", &["tiered_log"]),
+            Paths("", &["broker/src/settings/tiered"]),
+            Paths("store", &["src/backup", "examples/tiered_log"]),
             Paths(CHECKS, &["drills", "tiered"]),
             RIG,
         ],
@@ -130,6 +131,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         inputs: &[
             Interfaces,
             Crates(&["platform"]),
+            Paths("store/guides", &["embedding.md", "durability.md"]),
             Paths("xtask", &["no-std", "outside"]),
             Paths(RUNNER, &["docs", "features", "packaged", "portable", "test"]),
         ],

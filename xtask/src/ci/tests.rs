@@ -91,7 +91,7 @@ fn no_stage_of_the_gate_takes_a_seed_or_stops_by_the_clock() {
             | Cmd::Shortages(_) => false,
             _ => true,
         };
-        assert!(is_repeatable, "{stage:?}");
+        assert!(is_repeatable && stage.task_with(1) == stage.task_with(2), "{stage:?}");
     }
 }
 
