@@ -268,9 +268,9 @@ impl Java {
 
 #[test]
 fn a_jvm_and_this_process_exclude_each_other() {
-    let version = Command::new("java").arg("-version").output();
+    let version = Command::new("javac").arg("-version").output();
     if !version.is_ok_and(|output| output.status.success()) {
-        println!("skipped: there is no `java` to hold the lock");
+        println!("skipped: there is no JDK to hold the lock");
         return;
     }
     let temp = tempfile::tempdir().unwrap();
