@@ -193,6 +193,8 @@ pub(crate) struct Writer {
     interrupted_roll: Option<Offset>,
     /// Whether a shortage kept the last roll from writing its producer snapshot.
     owes_snapshot: bool,
+    /// Whether a roll has made the directory entries of the side files durable.
+    has_synced_side_files: bool,
     /// Whether a shortage interrupted a truncation. Appends must complete it first.
     is_truncating: bool,
     /// Whether a first unstable offset is currently published.
@@ -431,6 +433,7 @@ impl Writer {
             deferred_aborts: VecDeque::new(),
             interrupted_roll: None,
             owes_snapshot: false,
+            has_synced_side_files: false,
             is_truncating: false,
             is_unstable_shown: false,
             located_unstable: None,

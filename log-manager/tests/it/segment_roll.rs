@@ -185,3 +185,18 @@ fn a_roll_syncs_the_indexes_of_a_segment_that_was_already_flushed() {
         assert_eq!(calls.iter().filter(|it| **it == sync).count(), 1, "{sync} in {calls:?}");
     }
 }
+
+#[test]
+fn only_the_first_roll_of_a_log_without_a_replica_fsyncs_the_directory() {
+    for (is_sole, expected) in [(true, [1, 0]), (false, [0, 0])] {
+        let disk = Disk::new();
+        let log = disk.options().keep_corruption(is_sole).open(disk.dir()).unwrap();
+        let syncs = [(); 2].map(|()| {
+            append(&log, &batch(&[(None, NOW.get())]));
+            disk.faults.take_calls();
+            log.roll().unwrap();
+            disk.faults.take_calls().iter().filter(|call| *call == "sync-dir").count()
+        });
+        assert_eq!(syncs, expected);
+    }
+}

@@ -203,7 +203,11 @@ fn records_that_a_power_failure_lost_before_their_sync_raise_no_alarm() {
     copy(&synced.path().join("log-0"), &dir.path().join("log-0"));
     let expected = ((0..18).chain(20..26).collect::<Vec<_>>(), Vec::new());
     assert_eq!(survey_dir(&dir), expected);
+    let torn = tempfile::tempdir().unwrap();
+    copy(dir.path(), torn.path());
+    fs::write(torn.path().join("log-0/alluvium.checkpointed-start"), [0; 52]).unwrap();
     // A hole could hide a transaction marker, so recovery ends the log there.
+    assert_eq!(survey_log(&reopen(&torn).1), ((0..18).collect(), Vec::new()));
     let (store, log) = reopen(&dir);
     assert_eq!(survey_log(&log), ((0..18).collect(), Vec::new()));
     let report = store.recovery_report();

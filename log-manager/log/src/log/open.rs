@@ -149,8 +149,8 @@ impl LogOptions {
     }
 
     fn load_config(&self, config: &LogConfig, state: LogState, gaps: &Gaps) -> LoadConfig {
-        // Only a log with a start file has a complete ledger.
-        let start = gaps.saved.lock().file.and_then(|file| file.start);
+        // Only a log with a start file has a complete ledger. A torn file counts too.
+        let start_file = gaps.saved.lock().file;
         let disk_full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         LoadConfig::new(self.clock.now())
             .segment(config.segment())
@@ -164,8 +164,8 @@ impl LogOptions {
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
-            .start_if_empty(start.unwrap_or_default())
-            .gapless_from(start.map(|_| gaps.current.lock().ledger.gapless_from()))
+            .start_if_empty(start_file.and_then(|file| file.start).unwrap_or_default())
+            .gapless_from(start_file.map(|_| gaps.current.lock().ledger.gapless_from()))
     }
 
     fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {

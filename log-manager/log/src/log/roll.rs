@@ -123,7 +123,7 @@ impl Writer {
 
     /// Creates an active segment at `expected` or the log end offset, whichever is larger.
     ///
-    /// Syncs nothing: a background flush follows and advances the recovery point. If the files
+    /// Syncs no file: a background flush follows and advances the recovery point. If the files
     /// cannot be created, the log is unchanged.
     ///
     /// Source: `LocalLog.roll`, `UnifiedLog.roll` in Kafka.
@@ -146,6 +146,7 @@ impl Writer {
         } else if base <= active.base_offset() {
             return Err(LogError::SegmentExists { base });
         } else {
+            self.sync_side_file_entries(shared)?;
             let next = self.replace_active(shared, config, base);
             let next = next.inspect_err(|_| self.note_leftover(shared, base))?;
             self.publish_segments(shared, segments.with(&next));
@@ -164,6 +165,17 @@ impl Writer {
             taken => taken?,
         }
         Ok(base)
+    }
+
+    /// Fsyncs the directory before the first roll of a log without a replica or a journal. Recovery
+    /// needs the side files to tell the lost end of a sealed segment from a valid gap.
+    fn sync_side_file_entries(&mut self, shared: &Shared) -> Result<(), LogError> {
+        if shared.keeps_corruption && shared.journaled().is_none() && !self.has_synced_side_files {
+            shared.dir.names_changed();
+            shared.check_sync(shared.dir.sync_names())?;
+            self.has_synced_side_files = true;
+        }
+        Ok(())
     }
 
     /// Writes the producer snapshot at the active segment's base offset, without syncing it.
