@@ -172,6 +172,7 @@ pub(crate) struct Shared {
 
 /// State protected by the writer lock.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Writer {
     /// `None` once the log is closed.
     active: Option<ActiveSegment>,
