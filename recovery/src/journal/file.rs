@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use alluvium_segment::Io;
 
+use crate::scan::SECTOR_BYTES;
 use crate::{FileAction, FileError};
 
 /// The alignment of a direct write, in memory and in the file.
@@ -29,6 +30,7 @@ pub struct JournalFile {
     used: usize,
     /// Starts, after its alignment padding, with the used part of the last block.
     buffer: Vec<u8>,
+    first_block: Vec<u8>,
 }
 
 impl JournalFile {
@@ -38,8 +40,8 @@ impl JournalFile {
         let buffered = io.open_or_create(&path).map_err(failed)?;
         let direct = io.open_direct(&path).map_err(failed)?;
         let (is_direct, file) = (direct.is_some(), direct.unwrap_or(buffered));
-        let buffer = Vec::new();
-        let mut created = Self { io: io.clone(), path, file, is_direct, len: 0, used: 0, buffer };
+        let (io, buffer, first_block) = (io.clone(), Vec::new(), vec![0; BLOCK_BYTES]);
+        let mut created = Self { io, path, file, is_direct, len: 0, used: 0, buffer, first_block };
         created.grow(len)?;
         Ok(created)
     }
@@ -70,6 +72,9 @@ impl JournalFile {
             blocks[kept..end].copy_from_slice(chunk);
             blocks[end..].fill(0);
             self.write(end.next_multiple_of(BLOCK_BYTES), self.used - kept)?;
+            if self.used < BLOCK_BYTES {
+                self.first_block = self.aligned(0, BLOCK_BYTES).to_vec();
+            }
             self.aligned(end, end).copy_within(end - end % BLOCK_BYTES.., 0);
             self.used += chunk.len();
         }
@@ -83,6 +88,9 @@ impl JournalFile {
         }
         self.used = 0;
         self.aligned(0, BLOCK_BYTES).fill(0);
+        // Only one sector changes. A torn write must not leave the header without its entries.
+        let (start, sector) = (padding(&self.buffer), SECTOR_BYTES as usize);
+        self.buffer[start..][sector..BLOCK_BYTES].copy_from_slice(&self.first_block[sector..]);
         self.write(BLOCK_BYTES, 0).map(|()| true)
     }
 
