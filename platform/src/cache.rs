@@ -20,9 +20,8 @@ pub fn page_bytes() -> u64 {
 #[must_use]
 pub fn stat(file: &File, position: u64, len: u64) -> Option<CacheStat> {
     return_on_linux!({
-        const OVERLAYFS: u64 = 0x794c_7630;
-        const FUSE: u64 = 0x6573_5546;
-        let is_stacked = || matches!(crate::file::file_system_magic(file), Some(OVERLAYFS | FUSE));
+        use crate::file_system::FileSystem;
+        let is_stacked = || matches!(FileSystem::of(file), FileSystem::Overlay | FileSystem::Fuse);
         let stat = crate::sys::cachestat(file, position, len).ok();
         stat.filter(|stat| stat.cached > 0 || !is_stacked())
     });

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use crate::file_system::FileSystem;
 pub use crate::sys::lock_owner;
 use crate::{return_on_linux, sys};
 
@@ -77,12 +78,13 @@ pub fn direct_write_flags() -> Option<i32> {
 /// Makes every file and directory on the file system of `file` durable.
 ///
 /// Returns `false`, and does nothing, unless `syncfs` is known to equal a sync of each file:
-/// on ext4, XFS, Btrfs and tmpfs, since Linux 5.8.
+/// on ext4, XFS, Btrfs and tmpfs, since Linux 5.17. Earlier kernels ignore the file system's own
+/// sync errors. The call also waits for the unsynced data of other programs.
 ///
 /// # Errors
 ///
 /// Fails if any file on the file system has had a writeback error since `file` was opened or last
-/// passed to this function.
+/// passed to this function. The error is reported once, so a later success proves nothing.
 pub fn sync_file_system(file: &File) -> io::Result<bool> {
     return_on_linux!({
         if !can_sync_file_system(file) {
@@ -99,12 +101,10 @@ pub fn sync_file_system(file: &File) -> io::Result<bool> {
 #[must_use]
 pub fn can_sync_file_system(file: &File) -> bool {
     return_on_linux!({
-        const MAGICS: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0x0102_1994];
         let uname = rustix::system::uname();
         let release = uname.release().to_string_lossy();
         let mut version = release.split(['.', '-']).map(|it| it.parse().unwrap_or(0_u32));
-        (version.next(), version.next()) >= (Some(5), Some(8))
-            && file_system_magic(file).is_some_and(|magic| MAGICS.contains(&magic))
+        (version.next(), version.next()) >= (Some(5), Some(17)) && FileSystem::of(file).is_native()
     });
     false
 }
@@ -127,12 +127,5 @@ pub fn write_back_mappings(file: &File) -> io::Result<()> {
 /// Returns whether the file is known to be on ext2, ext3 or ext4.
 #[must_use]
 pub fn is_on_ext4(file: &File) -> bool {
-    const EXT4_SUPER_MAGIC: u64 = 0xef53;
-    file_system_magic(file) == Some(EXT4_SUPER_MAGIC)
-}
-
-/// Returns the Linux file system type, as listed in `statfs(2)`.
-pub(crate) fn file_system_magic(file: &File) -> Option<u64> {
-    return_on_linux!(u64::try_from(rustix::fs::fstatfs(file).ok()?.f_type).ok());
-    None
+    FileSystem::of(file) == FileSystem::Ext4
 }

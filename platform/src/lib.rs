@@ -8,11 +8,13 @@
 pub mod blocking;
 pub mod cache;
 pub mod file;
+mod file_system;
 pub mod lock;
 pub mod mount;
 pub mod process;
 pub mod shortage;
 pub mod socket;
+pub mod sync;
 #[expect(unsafe_code, reason = "system calls that have no safe wrapper in rustix")]
 mod sys;
 pub mod tls;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use alluvium_platform::blocking;
 use alluvium_platform::cache::{Advice, advise};
 use alluvium_platform::shortage::failed_sync;
+use alluvium_platform::sync::{sync_data, sync_dir};
 use rustix::fs::OFlags;
 
 use self::cold::read_cached_or;
@@ -378,7 +379,7 @@ impl Io {
         if let Some((hook, path)) = self.named(path) {
             limit(hook, &IoCall::Sync { path: &path }).map_err(failed_sync)?;
         }
-        file.sync_data().map_err(failed_sync)
+        sync_data(file)
     }
 
     /// Fsyncs a directory, making file creations, renames and deletions in it durable.
@@ -400,10 +401,9 @@ impl Io {
     pub fn sync_dir_with(&self, path: &Path, opened: Option<&File>) -> io::Result<()> {
         self.ask(|| IoCall::SyncDir { path }).map_err(failed_sync)?;
         match opened {
-            Some(dir) => dir.sync_all(),
-            None => File::open(path)?.sync_all(),
+            Some(dir) => sync_dir(dir),
+            None => sync_dir(&File::open(path)?),
         }
-        .map_err(failed_sync)
     }
 
     /// Renames a file or directory, replacing `to`. Call [`Io::sync_dir`] to make it durable.

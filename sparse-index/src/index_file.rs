@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use alluvium_platform::blocking;
 use alluvium_platform::cache::page_bytes;
 use alluvium_platform::file::{allocate, write_back_mappings};
-use alluvium_platform::shortage::failed_sync;
+use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{CorruptKind, Corruption, Position};
 use rustix::fs::OFlags;
 use zerocopy::IntoBytes;
@@ -253,7 +253,7 @@ impl IndexFile {
         let (file, path) = (self.reopen(&writer)?, writer.path.clone());
         drop(writer);
         write_back_mappings(&file)
-            .and_then(|()| file.sync_all().map_err(failed_sync))
+            .and_then(|()| sync_all(&file))
             .map_err(|source| IndexError::io("flush", &path, 0, source))
     }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use alluvium_platform::shortage::failed_sync;
+use alluvium_platform::sync::sync_all;
 use alluvium_record_format::Offset;
 use zerocopy::IntoBytes;
 
@@ -154,7 +154,7 @@ impl TransactionIndexFile {
     pub fn flush(&self) -> Result<(), IndexError> {
         let path = self.lock().clone();
         let Some(file) = open_if_exists(&path)? else { return Ok(()) };
-        file.sync_all().map_err(|source| IndexError::io("flush", &path, 0, failed_sync(source)))
+        sync_all(&file).map_err(|source| IndexError::io("flush", &path, 0, source))
     }
 
     /// Updates the path after the file or its directory has been renamed.

@@ -11,6 +11,7 @@ use alluvium_log_manager::{
     CleaningGate, CleaningView, Log, LogManager, MissingOffsets, ReadError, Shortage,
     ShortagePolicy, StoredConfig, TieringConfig,
 };
+use alluvium_platform::sync::sync_all;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{BatchWalker, FileKind, Io, WalkStep};
@@ -221,7 +222,7 @@ fn copy_prefix(from: &File, size: u32, to: &Path) -> io::Result<()> {
         from.read_exact_at(&mut buffer, position.into())?;
         file.write_all(&buffer)?;
     }
-    file.sync_all()
+    sync_all(&file)
 }
 
 /// Recovers the copy, which checks every CRC and builds the indexes and producer state.

@@ -7,6 +7,7 @@ use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::repair::{
     FileInfo, Finding, FindingKind, LogFile, Partition, ScanStep, Scanner, SegmentFiles,
 };
+use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{CorruptKind, Offset};
 use alluvium_segment::{DirLock, FilePool, Io, PartitionDir, Segment, SegmentError};
 use alluvium_sparse_index::{BatchInfo, BuiltIndexes, IndexBuilder, OffsetIndex};
@@ -147,7 +148,7 @@ fn rebuild_txn_indexes(
         let dir = PartitionDir::open(path, lock, &pool)?;
         let mut loaded = plan.apply(&dir)?;
         for file in loaded.unsynced.iter().map(|name| dir.file_path(*name)) {
-            let synced = fs::File::open(&file).and_then(|opened| opened.sync_all());
+            let synced = fs::File::open(&file).and_then(|opened| sync_all(&opened));
             synced.map_err(CliError::io("fsync", &file))?;
         }
         loaded.epochs.flush(&Io::new(), path)?;

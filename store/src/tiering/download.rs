@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use alluvium_log_manager::{CleaningView, Isolation};
+use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{
     EndTxnMarker, Entries, Entry, Offset, Position, ProducerEpoch, ProducerId, TxnOutcome,
 };
@@ -53,7 +54,7 @@ pub(super) fn download(
                 file.write_all(bytes).map_err(&failed)
             })?;
         }
-        file.sync_all().map_err(&failed)?;
+        sync_all(&file).map_err(&failed)?;
         sizes.push(u32::try_from(size).unwrap_or(u32::MAX));
     }
     alluvium_recovery::sync_directory(first.dir().io(), dir)?;

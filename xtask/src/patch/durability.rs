@@ -42,7 +42,7 @@ pub const WRITE_FAULTS: &[Fault] = &[
         name: "no-log-sync",
         description: "no log file is synced",
         file: "segment/src/io.rs",
-        old: "file.sync_data()",
+        old: "sync_data(file)",
         new: "if $on && path().extension() == Some(\"log\".as_ref()) { return Ok(()); } $old",
     },
     Fault {

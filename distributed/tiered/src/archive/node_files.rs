@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::repair::install::{Staging, create_dir_all};
 use alluvium_log_manager::repair::{Partition, rechecks};
 use alluvium_log_manager::{Io, LogDir};
+use alluvium_platform::sync::sync_all;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{MetaProperties, sync_directory};
 use alluvium_segment::{files, ownership};
@@ -76,7 +77,7 @@ impl NodeFile {
         let mut file = ownership::create_new(path).map_err(&failed)?;
         file.set_permissions(Permissions::from_mode(self.mode | 0o600)).map_err(&failed)?;
         self.read(bucket, |bytes| Ok(file.write_all(bytes).map_err(&failed)?))?;
-        Ok(file.sync_all().map_err(&failed)?)
+        Ok(sync_all(&file).map_err(&failed)?)
     }
 
     fn read(&self, bucket: &Bucket, mut visit: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, Plan};
 use alluvium_log_manager::{Inline, Log, LogConfig, Node, Offset, Uuid};
+use alluvium_platform::sync::sync_all;
 use alluvium_recovery::{LeaderEpochCache, encode_epochs, replace_file};
 use alluvium_segment::{
     DirLock, FileKind, Io, PartitionDirName, SegmentFileName, files, ownership,
@@ -207,7 +208,7 @@ fn download(
                 downloaded += bytes;
                 progress(bytes);
             })?;
-            let renamed = file.sync_all().and_then(|()| Io::new().rename(&partial, &done));
+            let renamed = sync_all(&file).and_then(|()| Io::new().rename(&partial, &done));
             renamed.map_err(TieredError::io("write", &done))?;
         }
         // On a file system without hard links, an interruption repeats the download.

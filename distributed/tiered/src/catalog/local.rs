@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{Offset, Shortage};
 use alluvium_platform::file::allocate;
+use alluvium_platform::sync::sync_data;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{replace_file, sync_directory};
 use alluvium_segment::{Io, files};
@@ -67,7 +68,7 @@ impl LocalCatalog {
             opened => opened.map_err(&failed)?,
         };
         // A killed process may have written a line without syncing it.
-        file.sync_data().map_err(&failed)?;
+        sync_data(&file).map_err(&failed)?;
         let (mut reader, mut line) = (BufReader::new(&file), Vec::new());
         let (mut partition, mut segments, mut bytes, mut lines) =
             (None, SegmentSet::default(), 0, 0);
@@ -295,7 +296,7 @@ impl Journal {
             self.reserved = 0;
         }
         file.write_all_at(line.as_bytes(), self.bytes)?;
-        if let Err(error) = file.sync_data() {
+        if let Err(error) = sync_data(file) {
             self.file = None;
             return Err(error);
         }

@@ -11,6 +11,7 @@ use alluvium_record_format::{
     Position, ProducerId, TxnOutcome,
 };
 use alluvium_recovery::{EpochEntry, FileError, LeaderEpochCache, read_epochs};
+use alluvium_segment::platform::sync::sync_all;
 use alluvium_segment::{DirLock, Io, files};
 
 use super::{Incoming, InstallError, Plan, parent};
@@ -79,7 +80,7 @@ fn edit_batches(path: &Path, plan: &Plan) -> Result<(bool, bool), RepairError> {
             .map_err(RepairError::io("write", path))?;
         changed = (true, changed.1 || producer.is_some());
     }
-    out.sync_all().map_err(RepairError::io("sync", path))?;
+    sync_all(&out).map_err(RepairError::io("sync", path))?;
     Ok(changed)
 }
 

@@ -8,6 +8,7 @@ use std::{fs, io};
 use alluvium_node::host::Ledger;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, read_epochs, sync_directory};
+use alluvium_segment::platform::sync::sync_all;
 use alluvium_segment::{FileKind, Io, SegmentFileName, files, ownership};
 
 use crate::{Partition, RepairError};
@@ -58,5 +59,5 @@ fn copy_ownership(from: &Path, to: &Path) -> io::Result<()> {
     if mode & 0o200 == 0 {
         file.set_permissions(fs::Permissions::from_mode(mode | 0o200))?;
     }
-    file.sync_all()
+    sync_all(&file)
 }
