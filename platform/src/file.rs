@@ -63,7 +63,7 @@ pub fn allocate(file: &File, position: u64, len: u64) -> io::Result<bool> {
 ///
 /// Returns the error from `sync_file_range`.
 pub fn start_writeback(file: &File) -> io::Result<()> {
-    return_on_linux!(sys::sync_file_range(file));
+    return_on_linux!(sys::sync_file_range(file, 0));
     Ok(())
 }
 

@@ -18,6 +18,7 @@ pub mod sync;
 #[expect(unsafe_code, reason = "system calls that have no safe wrapper in rustix")]
 mod sys;
 pub mod tls;
+pub mod writeback;
 
 use std::sync::LazyLock;
 

@@ -121,10 +121,10 @@ pub(crate) fn msync(file: &File, len: usize) -> io::Result<()> {
 /// Starts writeback of the whole file. Without a wait flag, the call leaves writeback errors for
 /// the next sync to report.
 #[cfg(target_os = "linux")]
-pub(crate) fn sync_file_range(file: &File) -> io::Result<()> {
+pub(crate) fn sync_file_range(file: &File, wait_flags: libc::c_uint) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WRITE | wait_flags;
     // SAFETY: the descriptor is open while `file` is borrowed, and the call takes no pointers.
-    let status =
-        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    let status = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
     if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 

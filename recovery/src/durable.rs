@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use alluvium_platform::Shortage;
+use alluvium_platform::{Shortage, writeback};
 use alluvium_record_format::Position;
 use alluvium_segment::Io;
 
@@ -89,6 +89,27 @@ pub(crate) fn write_file(io: &Io, path: &Path, bytes: &[u8], sync: bool) -> Resu
         io.sync(&file, &named).map_err(fail(FileAction::Sync))?;
     }
     Ok(())
+}
+
+/// Runs [`repeat_lost_writes`](writeback::repeat_lost_writes) on a file, if it is a regular one.
+pub(crate) fn repeat_lost_writes(io: &Io, path: &Path, from: u32) -> Result<bool, FileError> {
+    // No valid file is larger than this.
+    let lengths = u64::from(from).saturating_add(1)..=i32::MAX.unsigned_abs().into();
+    let failed = |action| move |e| FileError::io(path, action, e);
+    match path.metadata() {
+        Ok(found) if found.is_file() && lengths.contains(&found.len()) => {}
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed(FileAction::Open)(e)),
+        _ => return Ok(false),
+    }
+    let file = io.open(path, true).map_err(failed(FileAction::Open))?;
+    writeback::repeat_lost_writes(&file, from.into()).map_err(failed(FileAction::Write))
+}
+
+/// Syncs a file by its path.
+pub(crate) fn sync_file(io: &Io, path: &Path) -> Result<(), FileError> {
+    io.open(path, true)
+        .and_then(|file| io.sync(&file, &|| path.to_path_buf()))
+        .map_err(|e| FileError::io(path, FileAction::Sync, e))
 }
 
 /// Truncates or extends a file to `len` bytes.

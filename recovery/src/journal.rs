@@ -44,7 +44,7 @@ pub const SHARED_SYNC_LOGS: usize = 32;
 /// Writes the journaled batches that the segments lack, syncs the logs and deletes the journal.
 ///
 /// Does nothing without a journal. The caller holds the directory's lock, and has opened no log.
-/// After a failure or a crash, the call can be repeated.
+/// After a failure, a failed sync or a crash, the call can be repeated.
 ///
 /// # Errors
 ///
@@ -57,13 +57,18 @@ pub fn replay(io: &Io, log_dir: &Path) -> Result<JournalReport, FileError> {
     // Opened first, so that it reports any writeback error from here on.
     let dir = File::open(log_dir).map_err(|e| FileError::io(log_dir, FileAction::Open, e))?;
     let laps = parse(&contents)?;
+    let logs = by_log(&laps, None);
+    // The first sync spares each file its own wait for the disk.
+    let can_share = logs.len() >= SHARED_SYNC_LOGS && io.sync_file_system(&dir);
+    for (name, entries) in &logs {
+        restore::distrust_cache(io, &log_dir.join(name), entries)?;
+    }
     let (plans, mut report) = compare(io, log_dir, &laps, None)?;
     for plan in &plans {
         report.findings.extend(plan.apply(io)?);
     }
     let device = |path: &Path| path.metadata().map(|it| it.dev()).ok();
-    let (is_synced, home) =
-        (plans.len() >= SHARED_SYNC_LOGS && io.sync_file_system(&dir), device(log_dir));
+    let (is_synced, home) = (can_share && io.sync_file_system(&dir), device(log_dir));
     for plan in
         plans.iter().filter(|plan| !is_synced || home.is_none() || device(&plan.dir) != home)
     {
@@ -179,11 +184,16 @@ fn compare<'a>(
     } else {
         Trust::Incomplete
     };
+    let plan = |(name, entries): (_, Vec<_>)| Plan::new(io, log_dir.join(name), &entries, trust);
+    Ok((by_log(laps, only).into_iter().map(plan).collect::<Result<_, _>>()?, report))
+}
+
+/// Groups the entries by the name of their partition directory.
+fn by_log<'a>(laps: &[(&Path, Lap<'a>)], only: Option<&str>) -> BTreeMap<&'a str, Vec<Entry<'a>>> {
     let mut logs = BTreeMap::<_, Vec<_>>::new();
     let entries = laps.iter().flat_map(|(_, lap)| &lap.entries);
     for entry in entries.filter(|entry| only.is_none_or(|name| name == entry.log)) {
         logs.entry(entry.log).or_default().push(*entry);
     }
-    let plan = |(name, entries): (_, Vec<_>)| Plan::new(io, log_dir.join(name), &entries, trust);
-    Ok((logs.into_iter().map(plan).collect::<Result<_, _>>()?, report))
+    logs
 }

@@ -7,6 +7,7 @@ mod deferred;
 mod directory;
 mod engine;
 mod error;
+mod failed_sync;
 mod last_roll;
 mod leftovers;
 mod names;

@@ -6,8 +6,8 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{Io, files, ownership};
 
 use super::compare::{Plan, log_path};
-use super::{JournalFinding, JournalOutcome};
-use crate::durable::{read_file, write_file};
+use super::{Entry, JournalFinding, JournalOutcome};
+use crate::durable::{read_file, repeat_lost_writes, sync_file, write_file};
 use crate::{
     DurableOffset, FileAction, FileError, QuarantineName, QuarantinedFile, list_quarantine,
     replace_file, sync_directory,
@@ -90,12 +90,21 @@ impl Plan<'_> {
     }
 }
 
-fn sync_if_present(io: &Io, path: &Path) -> Result<(), FileError> {
-    match io.open(path, false) {
-        Ok(file) => {
-            io.sync(&file, &|| path.into()).map_err(|e| FileError::io(path, FileAction::Sync, e))
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(FileError::io(path, FileAction::Open, error)),
+/// Repeats the lost writes of the files that have `entries`, before they are compared. Equal bytes
+/// in the page cache do not show that a sync would write them.
+pub(super) fn distrust_cache(io: &Io, dir: &Path, entries: &[Entry<'_>]) -> Result<(), FileError> {
+    let segment = |entry: &Entry<'_>| entry.place.map(|(base, _)| base);
+    let of_files = entries.chunk_by(|one, other| segment(one) == segment(other));
+    // A batch is journaled only if everything before it is durable or journaled.
+    for first in of_files.filter_map(<[_]>::first) {
+        match first.place {
+            Some((base, position)) => repeat_lost_writes(io, &log_path(dir, base), position.get())?,
+            None => repeat_lost_writes(io, &dir.join(files::STORED_CONFIG), 0)?,
+        };
     }
+    Ok(())
+}
+
+fn sync_if_present(io: &Io, path: &Path) -> Result<(), FileError> {
+    sync_file(io, path).or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
 }

@@ -8,15 +8,17 @@ use std::sync::Arc;
 use alluvium_record_format::Offset;
 use alluvium_segment::replace::{Replacement, split_overflowed};
 use alluvium_segment::{
-    FileKind, Io, PartitionDir, Segment, SegmentConfig, SegmentError, SegmentFileName, Suffix,
+    FileKind, PartitionDir, Segment, SegmentConfig, SegmentError, SegmentFileName, Suffix,
 };
 
 use super::quarantine::copy_tail;
 use super::{Change, Step};
 use crate::corrupt_marker::marker_name;
-use crate::durable::{remove, rename, replace_unsynced, set_len, sync_directory, write_file};
+use crate::durable::{
+    remove, rename, replace_unsynced, set_len, sync_directory, sync_file, write_file,
+};
 use crate::scan::SECTOR_BYTES;
-use crate::{DurableOffset, FileAction, FileError, LeaderEpochCache, encode_epochs, replace_file};
+use crate::{DurableOffset, FileError, LeaderEpochCache, encode_epochs, replace_file};
 
 /// A step and the data needed to apply it.
 #[derive(Clone, Debug)]
@@ -91,12 +93,6 @@ impl PlannedStep {
             Change::Split { .. } => Ok(()),
         }
     }
-}
-
-fn sync_file(io: &Io, path: &Path) -> Result<(), FileError> {
-    io.open(path, true)
-        .and_then(|file| io.sync(&file, &|| path.to_path_buf()))
-        .map_err(|e| FileError::io(path, FileAction::Sync, e))
 }
 
 /// Splits a segment atomically, using `.cleaned` and `.swap` files.

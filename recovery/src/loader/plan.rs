@@ -152,7 +152,7 @@ pub fn load(
     let (shown, clean) = (dir.path(), config.clean_shutdown);
     let (dir_shown, end, cut_bytes) = (shown.display(), Empty, Empty);
     let span = tracing::info_span!("load_log", dir = %dir_shown, clean, end, cut_bytes).entered();
-    let outcome = Loader::new(open(dir, false)?, *config, progress).run()?;
+    let outcome = Loader::new(open_to_change(dir, config)?, *config, progress).run()?;
     span.record("end", outcome.log_end_offset.get());
     span.record("cut_bytes", outcome.report.cut_bytes());
     let Outcome { directory, mut report, epochs, producers, .. } = outcome;
@@ -195,8 +195,7 @@ impl LoadPlan {
         if listing(&mut open(dir, true)?)? != self.listed {
             return Err(LoadError::Changed { dir: dir.path() });
         }
-        // Deletes the temporary files of an interrupted load.
-        open(dir, false)?;
+        open_to_change(dir, &self.config)?;
         for step in &self.steps {
             if let Change::Split { base, .. } = &step.step.change {
                 apply::split(dir, *base, self.config.segment)
@@ -267,6 +266,13 @@ impl LoadPlan {
 
 fn open(dir: &Arc<PartitionDir>, is_plan: bool) -> Result<Directory, LoadError> {
     Directory::open(dir, is_plan).map_err(|e| LoadError::file(&dir.path(), e))
+}
+
+/// Deletes the temporary files of an interrupted load, and repeats the writes of a failed sync.
+fn open_to_change(dir: &Arc<PartitionDir>, config: &LoadConfig) -> Result<Directory, LoadError> {
+    let mut directory = open(dir, false)?;
+    directory.distrust_cache(config).map_err(|e| LoadError::file(&dir.path(), e))?;
+    Ok(directory)
 }
 
 fn listing(directory: &mut Directory) -> Result<Listing, LoadError> {

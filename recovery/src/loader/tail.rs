@@ -113,7 +113,11 @@ const TIME_ENTRY_LEN: u64 = 12;
 
 /// Returns whether the entry points at a batch that starts at or below its offset. Older brokers
 /// indexed the last offset of an append with the position of its first batch.
-fn is_batch_of(file: &LogFile, entry: OffsetEntry, base: Offset) -> Result<bool, FileError> {
+pub(super) fn is_batch_of(
+    file: &LogFile,
+    entry: OffsetEntry,
+    base: Offset,
+) -> Result<bool, FileError> {
     if entry.position.get() >= file.len() {
         return Ok(false);
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::{Offset, Shortage};
 use alluvium_platform::file::allocate;
 use alluvium_platform::sync::sync_data;
+use alluvium_platform::writeback::repeat_lost_writes;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{replace_file, sync_directory};
 use alluvium_segment::{Io, files};
@@ -67,8 +68,8 @@ impl LocalCatalog {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(&failed)?,
         };
-        // A killed process may have written a line without syncing it.
-        sync_data(&file).map_err(&failed)?;
+        // A killed process may have written a line without syncing it, or its sync has failed.
+        repeat_lost_writes(&file, 0).and_then(|_| sync_data(&file)).map_err(&failed)?;
         let (mut reader, mut line) = (BufReader::new(&file), Vec::new());
         let (mut partition, mut segments, mut bytes, mut lines) =
             (None, SegmentSet::default(), 0, 0);
