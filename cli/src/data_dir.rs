@@ -11,6 +11,7 @@ use alluvium_log_manager::{
     SystemClock,
 };
 use alluvium_record_format::Offset;
+use alluvium_recovery::evidence::Evidence;
 use alluvium_recovery::{
     CheckpointKind, LoadConfig, LoadPlan, MetaProperties, OffsetCheckpoint, Reason, TopicPartition,
     plan,
@@ -138,6 +139,7 @@ impl DataDir {
             .segment(config.segment())
             .tiered(config.remote_storage())
             .keep_corruption(partition.keeps_corruption())
+            .evidence(&Evidence::read(&Io::new(), &partition.path)?)
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset))

@@ -11,12 +11,11 @@
 
 mod checkpoint;
 mod clean_shutdown;
-mod corrupt_marker;
 mod damage;
 mod durable;
-mod durable_offset;
 mod epochs;
 mod error;
+pub mod evidence;
 pub mod journal;
 mod loader;
 mod meta_properties;
@@ -45,11 +44,11 @@ pub use checkpoint::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};
 pub use durable::{replace_file, stage_file, sync_directory};
-pub use durable_offset::DurableOffset;
 pub use epochs::{
     EpochEntry, LeaderEpochCache, PendingEpochs, encode_epochs, parse_epochs, read_epochs,
 };
 pub use error::{FileAction, FileError};
+pub use evidence::DurableOffset;
 pub use loader::{
     Change, LoadConfig, LoadError, LoadPlan, LoadReport, LoadedLog, Progress, Reason,
     RecoveredSegment, Step, SwapFault, Warning, load, plan,

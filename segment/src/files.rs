@@ -79,6 +79,19 @@ pub const IMPORT_STAGING_TOPIC: &str = "alluvium-import";
 /// The suffix of a file that is about to replace another.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
 
+/// The files with a fixed name that belong in a partition directory.
+pub const PARTITION_FILES: &[&str] = &[
+    PARTITION_METADATA,
+    LEADER_EPOCHS,
+    QUORUM_STATE,
+    STORED_CONFIG,
+    LOG_STATE,
+    DURABLE_OFFSET,
+    GAP_LEDGER,
+    FIRST_SEGMENT,
+    REMOTE_CATALOG,
+];
+
 /// Returns whether Kafka or a log manager has formatted or used `dir` as a log directory.
 #[must_use]
 pub fn is_managed(dir: &Path) -> bool {

@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use alluvium_record_format::Offset;
 
-pub(crate) use alluvium_node::host::{Ledger, StartFile};
-pub(crate) use decision::{Evidence, StartEvidence, flushed_offset, read_cleaner_checkpoint};
+pub(crate) use alluvium_recovery::evidence::{Evidence, Ledger, StartFile};
+pub(crate) use decision::{GapCheck, StartCheck, flushed_offset, read_cleaner_checkpoint};
 pub use dir::DirGaps;
 pub(crate) use scan::{Scan, has_sparse_batch};
 

@@ -3,8 +3,6 @@
 
 mod checkpoint_keeper;
 mod config;
-#[doc(hidden)]
-pub mod host;
 mod keeper;
 mod node;
 mod read_limit;

@@ -204,7 +204,7 @@ impl Partition {
     /// [`keep_corruption`](alluvium_log::LogOptions::keep_corruption).
     #[must_use]
     pub fn keeps_corruption(&self) -> bool {
-        alluvium_node::host::StartFile::exists(&self.path)
+        alluvium_recovery::evidence::StartFile::exists(&self.path)
             && !self.location.log_dir().join(alluvium_recovery::MetaProperties::FILE_NAME).exists()
     }
 

@@ -12,7 +12,8 @@ use alluvium_node::LogConfig;
 use alluvium_record_format::{
     Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Offset, Position,
 };
-use alluvium_recovery::{CheckpointKind, DurableOffset, FileError, PartitionMetadata, read_epochs};
+use alluvium_recovery::evidence::Evidence;
+use alluvium_recovery::{CheckpointKind, FileError, PartitionMetadata, read_epochs};
 use alluvium_segment::{DirLock, EntryHead, Io};
 
 use self::neighbours::{Place, SegmentBounds};
@@ -92,9 +93,9 @@ impl<'a> Salvage<'a> {
         let missing = if quarantine_only { Vec::new() } else { partition.missing_offsets(None)? };
         let mut end = missing.last().map(|last| last.offsets.end);
         if partition.keeps_corruption() && !quarantine_only {
-            let durable = DurableOffset::read(&Io::new(), &partition.path).ok().flatten();
+            let evidence = Evidence::read(&Io::new(), &partition.path).unwrap_or_default();
             let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok().flatten();
-            end = end.max(durable).max(flushed);
+            end = end.max(Some(evidence.synced_offset(flushed.unwrap_or_default())));
         }
         Ok(Self { partition, sources, skipped, missing, end: end.unwrap_or_default() })
     }

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use alluvium_log::{Log, LogError, host};
 use alluvium_node::LogDir;
-use alluvium_node::host::StartFile;
+use alluvium_recovery::evidence::StartFile;
 use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartition};
 use alluvium_segment::{PartitionDirName, PartitionDirState, files, validate_topic};
 

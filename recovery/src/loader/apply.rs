@@ -13,10 +13,10 @@ use alluvium_segment::{
 
 use super::quarantine::copy_tail;
 use super::{Change, Step};
-use crate::corrupt_marker::marker_name;
 use crate::durable::{
     remove, rename, replace_unsynced, set_len, sync_directory, sync_file, write_file,
 };
+use crate::evidence::marker_name;
 use crate::scan::SECTOR_BYTES;
 use crate::{DurableOffset, FileError, LeaderEpochCache, encode_epochs, replace_file};
 

@@ -3,6 +3,7 @@
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::SegmentConfig;
 
+use crate::evidence::Evidence;
 use crate::{ProducerStateConfig, ScanConfig};
 
 /// The inputs of a load. These and the directory's content fully determine the result.
@@ -156,6 +157,13 @@ impl LoadConfig {
     #[must_use]
     pub const fn gapless_from(self, offset: Option<Offset>) -> Self {
         Self { gapless_from: offset, ..self }
+    }
+
+    /// Sets `start_if_empty` and `gapless_from` from the log's side files.
+    #[must_use]
+    pub fn evidence(self, evidence: &Evidence) -> Self {
+        self.start_if_empty(evidence.recorded_start().unwrap_or_default())
+            .gapless_from(evidence.gapless_from())
     }
 
     /// Sets the log start offset.

@@ -8,8 +8,8 @@ use alluvium_sparse_index::OffsetIndex;
 use super::LoadConfig;
 use super::directory::Directory;
 use super::tail::is_batch_of;
+use crate::FileError;
 use crate::durable::{read_start, repeat_lost_writes, sync_file};
-use crate::{DurableOffset, FileError};
 
 /// The state files that can be written in place. Every other is synced before it gets its name.
 const WRITTEN_IN_PLACE: [&str; 3] = [files::FIRST_SEGMENT, files::LOG_STATE, files::LEADER_EPOCHS];
@@ -26,8 +26,7 @@ impl Directory {
             return Ok(());
         }
         let (io, dir) = (self.dir().io().clone(), self.path().clone());
-        let durable = if self.has_durable_offset { DurableOffset::read(&io, &dir)? } else { None };
-        let synced = config.recovery_point.max(durable.unwrap_or_default());
+        let synced = self.sync_evidence()?.synced_offset(config.recovery_point);
         // A roll at the recovery point has also changed the indexes of the segment before it.
         let first = self.bases().into_iter().rfind(|base| *base < config.recovery_point);
         let is_unflushed =

@@ -15,14 +15,6 @@ pub(super) fn is_temporary(name: &str) -> bool {
 /// Returns whether `name` is a state file that belongs in a partition directory.
 pub(super) fn is_known(name: &str) -> bool {
     let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
-    let known = [
-        crate::LeaderEpochCache::FILE_NAME,
-        crate::PartitionMetadata::FILE_NAME,
-        crate::DurableOffset::FILE_NAME,
-        files::LOG_STATE,
-        files::STORED_CONFIG,
-        files::REMOTE_CATALOG,
-    ];
-    // The metadata log also has a quorum state and snapshots.
-    known.contains(&name) || name == files::QUORUM_STATE || name.contains(".checkpoint")
+    // The metadata log also has snapshots.
+    files::PARTITION_FILES.contains(&name) || name.contains(".checkpoint")
 }

@@ -5,18 +5,28 @@ use std::ops::Bound;
 use alluvium_record_format::Offset;
 use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 
+use super::directory::Directory;
 use super::recover::{OnCorruption, Recovery};
 use super::segment_scan::Found;
 use super::{Change, Loader, Reason, Warning};
+use crate::evidence::Evidence;
 use crate::scan::{Part, SkippingWalk, has_valid_batch};
 use crate::{DurableOffset, FileError, SnapshotStore};
+
+impl Directory {
+    /// Reads how far the log was synced. The caller's config has the rest of the evidence.
+    pub(super) fn sync_evidence(&self) -> Result<Evidence, FileError> {
+        let read = || DurableOffset::read(self.dir().io(), self.path());
+        let durable = self.has_durable_offset.then(read).transpose()?.flatten();
+        Ok(Evidence { durable, ..Evidence::default() })
+    }
+}
 
 impl Loader<'_> {
     /// Finds the offset below which all records were synced. Runs before orphans are deleted.
     pub(super) fn find_synced_offset(&mut self) -> Result<(), FileError> {
-        if self.directory.has_durable_offset {
-            self.durable = DurableOffset::read(self.directory.dir().io(), self.directory.path())?;
-        }
+        let mut evidence = self.directory.sync_evidence()?;
+        self.durable = evidence.durable;
         if self.directory.last_base().is_none() && !self.config.tiered {
             self.log_start_offset = self.log_start_offset.max(self.config.start_if_empty);
         }
@@ -26,8 +36,8 @@ impl Loader<'_> {
         if !self.config.keep_corruption || (names.is_empty() && self.durable.is_none()) {
             return Ok(());
         }
-        let known = self.durable.max(self.final_snapshot()?).unwrap_or_default();
-        self.synced = known.max(self.config.recovery_point);
+        evidence.final_snapshot = self.final_snapshot()?;
+        self.synced = evidence.synced_offset(self.config.recovery_point);
         if self.directory.last_base().is_none() && self.synced > self.log_start_offset {
             // An empty first segment keeps the log start offset, so that readers notice the loss.
             let first = names.iter().find(|name| name.kind != FileKind::Snapshot);

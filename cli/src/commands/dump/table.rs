@@ -7,7 +7,6 @@ mod log;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::{LogFile, OtherFile, Partition, RepairError, is_state_file};
-use alluvium_log_manager::{LogState, MissingOffsets, StoredConfig};
 use alluvium_segment::SegmentFileName;
 use clap::Args;
 
@@ -116,8 +115,6 @@ fn dump_file(path: &Path, options: &Options, console: &mut Console) -> Result<()
 fn is_known_file(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     is_state_file(name)
-        || MissingOffsets::FILE_NAMES.contains(&name)
-        || [LogState::FILE_NAME, StoredConfig::FILE_NAME].contains(&name)
-        || name == alluvium_recovery::DurableOffset::FILE_NAME
+        || alluvium_segment::files::PARTITION_FILES.contains(&name)
         || SegmentFileName::parse(name).is_some()
 }

@@ -4,16 +4,14 @@ use std::ops::Range;
 
 use alluvium_node::{CleanupPolicy, LogConfig, PartitionPath};
 use alluvium_record_format::Offset;
-use alluvium_recovery::{
-    CheckpointKind, DurableOffset, FileError, MetaProperties, OffsetCheckpoint,
-};
+use alluvium_recovery::{CheckpointKind, FileError, MetaProperties, OffsetCheckpoint};
 use alluvium_segment::{Io, SegmentFileName, Suffix};
 
-use super::{Ledger, MissingOffsets, Scan, StartFile};
+use super::{Evidence, Ledger, MissingOffsets, Scan};
 use crate::{LogError, LogState};
 
 /// What a partition's files say about its gaps.
-pub(crate) struct Evidence<'a> {
+pub(crate) struct GapCheck<'a> {
     pub(crate) io: &'a Io,
     pub(crate) partition: &'a PartitionPath,
     pub(crate) ledger: &'a Ledger,
@@ -24,7 +22,7 @@ pub(crate) struct Evidence<'a> {
     pub(crate) compacts: &'a dyn Fn() -> Result<bool, LogError>,
 }
 
-impl Evidence<'_> {
+impl GapCheck<'_> {
     /// Returns the loss in the gap that contains `offset`, if it ends after `offset`.
     pub(crate) fn missing_at(
         &self,
@@ -97,10 +95,9 @@ impl Evidence<'_> {
 }
 
 /// What a partition's files say about the offsets below its first segment.
-pub(crate) struct StartEvidence<'a> {
+pub(crate) struct StartCheck<'a> {
     pub(crate) partition: &'a PartitionPath,
-    pub(crate) ledger: &'a Ledger,
-    pub(crate) file: Option<StartFile>,
+    pub(crate) evidence: &'a Evidence,
     /// See [`flushed_offset`].
     pub(crate) flushed: Offset,
     pub(crate) state: LogState,
@@ -114,7 +111,7 @@ pub(crate) struct StartEvidence<'a> {
     pub(crate) leftovers: Vec<SegmentFileName>,
 }
 
-impl StartEvidence<'_> {
+impl StartCheck<'_> {
     /// Returns the offsets that were lost before the first segment.
     ///
     /// `config` returns the topic config if it is known. For a tiered log, the result may be in
@@ -123,19 +120,19 @@ impl StartEvidence<'_> {
         &self,
         config: impl FnOnce() -> Result<Option<LogConfig>, LogError>,
     ) -> Result<Option<MissingOffsets>, LogError> {
-        let checkpoint = self.state.log_start_offset;
-        if let Some(lost) = &self.ledger.lost_start
+        let (checkpoint, ledger) = (self.state.log_start_offset, &self.evidence.ledger);
+        if let Some(lost) = &ledger.lost_start
             && (self.is_tiered || lost.end == self.first)
             && checkpoint <= lost.end
         {
-            let lost = self.ledger.unaccepted(lost.clone(), lost.start);
+            let lost = ledger.unaccepted(lost.clone(), lost.start);
             return Ok(lost.map(|lost| describe(self.partition, lost, Offset::MAX)));
         }
-        let recorded = self.file.and_then(|file| file.start);
-        let Some(start) = recorded.max(self.first_epoch).map(|it| it.max(checkpoint)) else {
+        let recorded = self.evidence.recorded_start();
+        let Some(start) = self.evidence.expected_start(checkpoint, self.first_epoch) else {
             return Ok(None);
         };
-        let Some(gap) = self.ledger.unaccepted(start..self.first, start) else { return Ok(None) };
+        let Some(gap) = ledger.unaccepted(start..self.first, start) else { return Ok(None) };
         let has = |suffix| self.leftovers.iter().any(|name| name.suffix == suffix);
         let is_lost = match config()? {
             Some(config) if config.remote_storage() => recorded == Some(checkpoint),
@@ -150,26 +147,22 @@ impl StartEvidence<'_> {
     }
 }
 
-/// Returns the offset below which a power failure cannot explain a gap.
-///
-/// A directory without any record of its flushes, such as a copy, counts as flushed.
+/// Returns [`Evidence::flushed_offset`] for a log with this stored state.
 pub(crate) fn flushed_offset(
-    io: &Io,
+    evidence: &Evidence,
     partition: &PartitionPath,
     state: LogState,
-) -> Result<Offset, FileError> {
+) -> Offset {
     if state.clean {
-        return Ok(Offset::MAX);
+        return Offset::MAX;
     }
-    let durable = DurableOffset::read(io, partition.path())?;
-    let has = |name| partition.path().join(name).exists();
-    let has_owner =
-        || has(LogState::FILE_NAME) || partition.log_dir().join(MetaProperties::FILE_NAME).exists();
-    let is_known = durable.is_some()
-        || state.recovery_point.get() > 0
-        || StartFile::exists(partition.path())
-        || (state.high_watermark.is_some() && has_owner());
-    Ok(if is_known { state.recovery_point.max(durable.unwrap_or_default()) } else { Offset::MAX })
+    let has_owner = || {
+        partition.path().join(LogState::FILE_NAME).exists()
+            || partition.log_dir().join(MetaProperties::FILE_NAME).exists()
+    };
+    let is_stored =
+        state.recovery_point.get() > 0 || (state.high_watermark.is_some() && has_owner());
+    evidence.flushed_offset(is_stored.then_some(state.recovery_point))
 }
 
 /// Returns a partition's first dirty offset, or 0 if it has none.

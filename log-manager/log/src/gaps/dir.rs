@@ -7,7 +7,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{FileAction, FileError, read_epochs};
 use alluvium_segment::{Io, Listing, SegmentFileName};
 
-use super::{Evidence, Ledger, MissingOffsets, Scan, StartEvidence, StartFile, flushed_offset};
+use super::{Evidence, GapCheck, MissingOffsets, Scan, StartCheck, StartFile, flushed_offset};
 use crate::{LogError, LogState};
 
 /// Reads the evidence afresh for each question. List the segments first: their owner updates the
@@ -56,12 +56,11 @@ impl DirGaps {
         end: impl FnOnce() -> Result<Offset, E>,
     ) -> Result<Option<MissingOffsets>, E> {
         let (io, partition) = (Io::new(), &self.partition);
-        if StartFile::read(&io, partition.path())?.is_none() {
+        if !self.is_tracked() {
             return Ok(None);
         }
-        let state = LogState { clean: false, ..self.state(&io)? };
-        let gap = end()?..flushed_offset(&io, partition, state)?;
-        let lost = Ledger::read(&io, partition.path())?.unaccepted(gap, Offset::default());
+        let recovery_point = self.state(&io)?.recovery_point;
+        let lost = Evidence::read(&io, partition.path())?.lost_tail(end()?, recovery_point);
         Ok(lost.map(|lost| super::decision::describe(partition, lost, Offset::MAX)))
     }
 
@@ -75,15 +74,13 @@ impl DirGaps {
             Err(error) if error.damage().is_some() => None,
             read => read?.first().map(|entry| entry.start_offset),
         };
-        let (file, state) = (StartFile::read(&io, dir)?, self.state(&io)?);
-        let flushed = flushed_offset(&io, partition, state)?;
+        let (state, evidence) = (self.state(&io)?, &Evidence::read(&io, dir)?);
+        let flushed = flushed_offset(evidence, partition, state);
         let leftovers =
             if first_epoch < Some(first) { self.files_below(first)? } else { Vec::new() };
-        let ledger = &Ledger::read(&io, dir)?;
-        let evidence = StartEvidence {
+        let check = StartCheck {
             partition,
-            ledger,
-            file,
+            evidence,
             flushed,
             state,
             first,
@@ -91,7 +88,7 @@ impl DirGaps {
             is_tiered: partition.has_catalog()?,
             leftovers,
         };
-        let missing = evidence.decide(|| {
+        let missing = check.decide(|| {
             let (config, is_certain) = self.config()?;
             Ok((*is_certain || config.remote_storage()).then(|| config.clone()))
         })?;
@@ -113,15 +110,13 @@ impl DirGaps {
     /// Passes the evidence and the checkpointed log start offset to `ask`.
     fn with_evidence<T>(
         &self,
-        ask: impl FnOnce(&Evidence<'_>, Offset) -> Result<T, LogError>,
+        ask: impl FnOnce(&GapCheck<'_>, Offset) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         let (io, partition) = (&Io::new(), &self.partition);
-        // The owner writes the ledger before it advances the flushed offset.
-        let state = self.state(io)?;
-        let flushed = flushed_offset(io, partition, state)?;
-        let ledger = &Ledger::read(io, partition.path())?;
+        let (state, evidence) = (self.state(io)?, Evidence::read(io, partition.path())?);
+        let (flushed, ledger) = (flushed_offset(&evidence, partition, state), &evidence.ledger);
         let compacts = &|| Ok(!self.is_tracked() && self.config()?.0.cleanup_policy().compacts());
-        ask(&Evidence { io, partition, ledger, flushed, compacts }, state.log_start_offset)
+        ask(&GapCheck { io, partition, ledger, flushed, compacts }, state.log_start_offset)
     }
 
     fn state(&self, io: &Io) -> Result<LogState, FileError> {

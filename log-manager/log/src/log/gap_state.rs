@@ -12,7 +12,7 @@ use alluvium_recovery::{FileError, read_epochs};
 use alluvium_segment::{FileKind, Io, Listing, Suffix};
 
 use super::{LogOptions, LogState, Shared};
-use crate::gaps::{Ledger, StartFile, flushed_offset};
+use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset};
 use crate::sync::Mutex;
 use crate::{MissingOffsets, trace};
 
@@ -61,10 +61,11 @@ impl Gaps {
         partition: &PartitionPath,
         state: LogState,
         options: &LogOptions,
-    ) -> Result<Self, FileError> {
+    ) -> Result<(Self, Evidence), FileError> {
         let dir = partition.path();
-        let (stored, file) = (Ledger::read(io, dir)?, StartFile::read(io, dir)?);
-        let mut ledger = stored.clone();
+        let mut evidence = Evidence::read(io, dir)?;
+        let (stored, file) = (evidence.ledger.clone(), evidence.start_file);
+        let ledger = &mut evidence.ledger;
         // A power failure can keep a swap file and lose the ledger that was renamed before it.
         if let Some(end) = (!state.clean).then(|| swap_bound(dir)).flatten()
             && ledger.compacted_below < end
@@ -77,11 +78,11 @@ impl Gaps {
             Some(Err(error)) if error.damage().is_some() => None,
             read => read.transpose()?.and_then(|epochs| Some(epochs.first()?.start_offset)),
         };
-        Ok(Self {
-            current: Mutex::new(Current { ledger, ..Current::default() }),
+        let gaps = Self {
+            current: Mutex::new(Current { ledger: ledger.clone(), ..Current::default() }),
             saved: Mutex::new(Saved { ledger: stored, file }),
             first_epoch,
-            flushed: match flushed_offset(io, partition, state)? {
+            flushed: match flushed_offset(&evidence, partition, state) {
                 // Power can fail before a manager's first checkpoint. A store syncs before it.
                 Offset::MAX if options.is_managed && !(state.clean || options.keep_corruption) => {
                     state.recovery_point
@@ -91,7 +92,8 @@ impl Gaps {
             },
             found_at_open: OnceLock::new(),
             end_at_open: OnceLock::new(),
-        })
+        };
+        Ok((gaps, evidence))
     }
 }
 

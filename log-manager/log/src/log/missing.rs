@@ -12,7 +12,7 @@ use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 
 use super::{CleaningView, Log, LogError, LogState, Shared};
 use crate::gaps::{
-    Evidence, Ledger, Scan, StartEvidence, has_sparse_batch, read_cleaner_checkpoint,
+    Evidence, GapCheck, Ledger, Scan, StartCheck, has_sparse_batch, read_cleaner_checkpoint,
 };
 use crate::{MissingOffsets, trace};
 
@@ -213,16 +213,18 @@ impl Log {
 
 impl Shared {
     /// Reports the losses that recovery has revealed, and accepts those of unflushed records.
-    pub(super) fn find_missing_at_open(&self, state: LogState) -> Result<(), LogError> {
+    pub(super) fn find_missing_at_open(
+        &self,
+        state: LogState,
+        mut evidence: Evidence,
+    ) -> Result<(), LogError> {
         let (partition, segments) = (self.partition_path(), self.segments.load_full());
-        let (first, file) = (segments.first().base_offset(), self.gaps.saved.lock().file);
-        let mut ledger = self.gaps.current.lock().ledger.clone();
-        ledger.truncate(self.log_end());
+        let (first, file) = (segments.first().base_offset(), evidence.start_file);
+        evidence.ledger.truncate(self.log_end());
         let recovered_epoch = self.epochs.load().entries().first().map(|it| it.start_offset);
-        let evidence = StartEvidence {
+        let check = StartCheck {
             partition: &partition,
-            ledger: &ledger,
-            file,
+            evidence: &evidence,
             flushed: self.gaps.flushed,
             state,
             first,
@@ -230,7 +232,8 @@ impl Shared {
             is_tiered: self.is_tiered(),
             leftovers: self.removed_files().filter(|name| name.offset < first).collect(),
         };
-        let start = evidence.decide(|| Ok(Some((**self.config.load()).clone())))?;
+        let start = check.decide(|| Ok(Some((**self.config.load()).clone())))?;
+        let mut ledger = evidence.ledger;
         ledger.lost_start = start.as_ref().filter(|it| it.was_flushed).map(|it| it.offsets.clone());
         let mut found = Vec::from_iter(start.filter(|it| it.offsets.end == self.log_start()));
         if let Some(stale) = recovered_epoch.filter(|it| *it < first && !state.clean)
@@ -331,14 +334,14 @@ impl Shared {
     fn with_evidence<T>(
         &self,
         flushed: Offset,
-        ask: impl FnOnce(&Evidence<'_>, &Scan<'_>) -> Result<T, LogError>,
+        ask: impl FnOnce(&GapCheck<'_>, &Scan<'_>) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         // List the segments first: a valid gap is in the ledger before it is in the log.
         let bases = self.segments.load().all().map(|segment| segment.base_offset()).collect();
         let ledger = &self.gaps.current.lock().ledger.clone();
         let (io, partition) = (self.dir.io(), &self.partition_path());
         let evidence =
-            Evidence { io, partition, ledger, flushed, compacts: &|| Ok(self.may_be_compacted()) };
+            GapCheck { io, partition, ledger, flushed, compacts: &|| Ok(self.may_be_compacted()) };
         let is_lost = &|base| self.is_file_lost(base);
         let scan = Scan { dir: partition.path(), bases, is_lost, is_torn_lost: false };
         ask(&evidence, &scan)

@@ -104,9 +104,10 @@ impl LogOptions {
         let partition = PartitionDir::open(path.path(), &lock, &pool)?;
         let config = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
-        let gaps = Gaps::read(pool.io(), &path, state, &self)?;
-        let loaded = load(&partition, &self.load_config(&config, state, &gaps), progress)
-            .map_err(|source| LogError::Load { source })?;
+        let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
+        let loaded =
+            load(&partition, &self.load_config(&config, state).evidence(&evidence), progress)
+                .map_err(|source| LogError::Load { source })?;
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
         // New appends must not land below the stored recovery point.
         if loaded.recovery_point < state.recovery_point
@@ -123,7 +124,7 @@ impl LogOptions {
             self.config.is_some() && self.owns_state() && !is_managed(path.log_dir());
         let opening = Opening { partition, config, health, state, store, stores_config, gaps };
         let log = self.start(opening, loaded)?;
-        log.shared.find_missing_at_open(state)?;
+        log.shared.find_missing_at_open(state, evidence)?;
         if state.clean {
             let writer = &mut *log.shared.writer.lock();
             writer.segments_at_clean_open = Arc::downgrade(&writer.segments);
@@ -148,9 +149,7 @@ impl LogOptions {
         Ok((log, report))
     }
 
-    fn load_config(&self, config: &LogConfig, state: LogState, gaps: &Gaps) -> LoadConfig {
-        // Only a log with a start file has a complete ledger. A torn file counts too.
-        let start_file = gaps.saved.lock().file;
+    fn load_config(&self, config: &LogConfig, state: LogState) -> LoadConfig {
         let disk_full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         LoadConfig::new(self.clock.now())
             .segment(config.segment())
@@ -164,8 +163,6 @@ impl LogOptions {
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
-            .start_if_empty(start_file.and_then(|file| file.start).unwrap_or_default())
-            .gapless_from(start_file.map(|_| gaps.current.lock().ledger.gapless_from()))
     }
 
     fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {

@@ -1,19 +1,15 @@
 //! Determines the offsets that a log is opened with: `docs/format/log-state.md`.
 
-mod file;
-mod fingerprint;
 mod store;
 
 use std::path::Path;
 
 use alluvium_node::{Checkpoints, PartitionPath};
 use alluvium_record_format::Offset;
+use alluvium_recovery::evidence::StateFile;
 use alluvium_recovery::{CheckpointKind, FileError};
 use alluvium_segment::{Io, files};
-use file::StateFile;
-use fingerprint::Comparison;
 
-use crate::trace;
 pub(super) use store::StateStore;
 
 /// The persisted offsets of a log that is not open.
@@ -83,7 +79,7 @@ impl LogState {
             high_watermark: entry(CheckpointKind::HighWatermark),
             clean: has_marker,
         };
-        let Some(own) = Self::of_standalone(io, dir)? else { return Ok(listed) };
+        let Some(own) = StateFile::read(io, dir)?.map(Self::of_file) else { return Ok(listed) };
         let log_start_offset = own.log_start_offset.max(listed.log_start_offset);
         let high_watermark = listed.high_watermark.or(own.high_watermark);
         // A standalone log keeps existing checkpoints current, so an entry that differs means
@@ -93,18 +89,13 @@ impl LogState {
         Ok(if is_current { Self { log_start_offset, high_watermark, ..own } } else { listed })
     }
 
-    /// Reads the state file, and discards whatever the segments contradict.
-    fn of_standalone(io: &Io, dir: &Path) -> Result<Option<Self>, FileError> {
-        let Some(file) = StateFile::read(io, dir)? else { return Ok(None) };
-        let Some(tail) = file.clean_tail else { return Ok(Some(file.state())) };
-        let valid_below = match tail.compare(io, dir)? {
-            Comparison::Unchanged => return Ok(Some(file.state())),
-            Comparison::Extended => Offset::MAX,
-            Comparison::Rewritten => tail.base_offset,
-            Comparison::Missing => Offset::new(0),
-        };
-        trace::warn!(dir = %dir.display(), "log changed after its clean shutdown; recovering");
-        Ok(Some(file.lowered(valid_below, valid_below).state()))
+    const fn of_file(file: StateFile) -> Self {
+        Self {
+            recovery_point: file.recovery_point,
+            log_start_offset: file.log_start_offset,
+            high_watermark: Some(file.high_watermark),
+            clean: file.is_clean(),
+        }
     }
 
     /// Returns the offset that belongs in a checkpoint.

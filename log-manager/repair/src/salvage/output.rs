@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::{fs, io};
 
-use alluvium_node::host::Ledger;
 use alluvium_record_format::Offset;
+use alluvium_recovery::evidence::Ledger;
 use alluvium_recovery::{FileError, read_epochs, sync_directory};
 use alluvium_segment::platform::sync::sync_all;
 use alluvium_segment::{FileKind, Io, SegmentFileName, files, ownership};

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use alluvium_node::{Checkpoints, LogDir, MetadataLog, PartitionPath};
 use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
+use alluvium_recovery::evidence::infer_recovery_point;
 use alluvium_recovery::{CheckpointKind, CleanShutdown, FileError, TopicPartition};
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{DirLock, Io};
 
-use super::fingerprint::{Fingerprint, infer_recovery_point};
 use super::{LogState, StateFile};
 use crate::log::{Log, LogError, LogOptions, Shared};
 use crate::{CheckpointKeeper, OffsetKeeper, TaskKind, trace};
@@ -75,12 +75,8 @@ impl StateStore {
         let kept = options.keeper.as_ref().map_or(Ok(None), |it| it.stored_log_start(is_new))?;
         stored.log_start_offset = stored.log_start_offset.max(kept.unwrap_or_default());
         let state = options.override_state(stored);
-        let saved = StateFile {
-            recovery_point: state.recovery_point,
-            log_start_offset: state.log_start_offset,
-            high_watermark: state.high_watermark.unwrap_or_default(),
-            clean_tail: None,
-        };
+        let high_watermark = state.high_watermark.unwrap_or_default();
+        let saved = StateFile::new(state.recovery_point, state.log_start_offset, high_watermark);
         let exists = dir.join(LogState::FILE_NAME).exists();
         let has_file = exists || options.owns_state();
         if has_file {
@@ -114,7 +110,9 @@ impl StateStore {
             let written = LogState::WRITE_ORDER.into_iter().try_for_each(|kind| {
                 let is_needed = kind != CheckpointKind::LogStart
                     || log.needs_log_start_entry(next.log_start_offset);
-                keeper.update(io, kind, |_| next.state().entry(kind).filter(|_| is_needed))?;
+                keeper.update(io, kind, |_| {
+                    LogState::of_file(next).entry(kind).filter(|_| is_needed)
+                })?;
                 Ok(())
             });
             is_saved &= allow_full_disk(written, only_rises)?;
@@ -195,13 +193,10 @@ impl Shared {
     pub(in crate::log) fn save_closed_state(&self, is_clean: bool) -> Result<(), LogError> {
         let Some(store) = &self.state else { return Ok(()) };
         let _flushing = self.flushing.lock();
-        let segments = self.segments.load();
-        let (base, bytes) = (segments.active().base_offset(), segments.active().size_bytes());
-        let tail = Fingerprint::take(self.dir.io(), &self.dir.path(), base, bytes.into());
-        self.check_saved(tail.and_then(|tail| {
-            let state = StateFile { clean_tail: is_clean.then_some(tail), ..self.current_state() };
-            store.lock().save(self, state, self.log_end())
-        }))
+        let (state, segments) = (self.current_state(), self.segments.load());
+        let closed = || state.closed(self.dir.io(), &self.dir.path(), segments.active());
+        let state = if is_clean { closed() } else { Ok(state) };
+        self.check_saved(state.and_then(|state| store.lock().save(self, state, self.log_end())))
     }
 
     /// Lowers the saved offsets ahead of a truncation. The caller holds the flush lock.
@@ -236,12 +231,8 @@ impl Shared {
     }
 
     fn current_state(&self) -> StateFile {
-        StateFile {
-            recovery_point: Offset::new(self.recovery_point.load(Ordering::Acquire)),
-            log_start_offset: self.log_start(),
-            high_watermark: self.high_watermark.load().offset,
-            clean_tail: None,
-        }
+        let recovery_point = Offset::new(self.recovery_point.load(Ordering::Acquire));
+        StateFile::new(recovery_point, self.log_start(), self.high_watermark.load().offset)
     }
 }
 

@@ -1,13 +1,12 @@
 //! The file that records where a log's first segment starts.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{Io, files};
 
 use super::checksummed::{self, Stored};
+use crate::{FileAction, FileError};
 
 const KEYS: [&str; 1] = ["start"];
 
@@ -21,6 +20,7 @@ pub struct StartFile {
 
 impl StartFile {
     /// Returns the content of an intact file.
+    #[must_use]
     pub const fn at(start: Offset) -> Self {
         Self { start: Some(start) }
     }
@@ -29,11 +29,16 @@ impl StartFile {
     pub const FILE_NAME: &'static str = files::FIRST_SEGMENT;
 
     /// Returns whether `dir` has the file, as the logs of a store do.
+    #[must_use]
     pub fn exists(dir: &Path) -> bool {
         dir.join(Self::FILE_NAME).exists()
     }
 
     /// Reads the file in `dir`, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
     pub fn read(io: &Io, dir: &Path) -> Result<Option<Self>, FileError> {
         Ok(match checksummed::read(io, &dir.join(Self::FILE_NAME), KEYS)? {
             Stored::Absent => None,
@@ -43,9 +48,13 @@ impl StartFile {
     }
 
     /// Overwrites the file in place. Its size is fixed, so this needs no free space.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
     pub fn write(io: &Io, dir: &Path, start: Offset, sync: bool) -> Result<(), FileError> {
         let path = &dir.join(Self::FILE_NAME);
-        let text = checksummed::encode(KEYS, &[format!("{:020}", start.get())]);
+        let text = checksummed::encode(KEYS, &[format!("{:020}", start.get())], 10);
         let failed = |action| move |error| FileError::io(path, action, error);
         let name = || path.clone();
         let file = io.open_or_create(path).map_err(failed(FileAction::Open))?;
@@ -57,13 +66,11 @@ impl StartFile {
     }
 
     /// Deletes the file, which needs neither space nor a descriptor.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
     pub fn remove(io: &Io, dir: &Path) -> Result<(), FileError> {
-        let path = dir.join(Self::FILE_NAME);
-        match io.remove(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(FileError::io(&path, FileAction::Remove, error))
-            }
-            _ => Ok(()),
-        }
+        crate::durable::remove(io, &dir.join(Self::FILE_NAME))
     }
 }

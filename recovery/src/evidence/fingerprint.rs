@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use alluvium_record_format::{Offset, crc32c};
-use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{FileKind, Io, Listing, SegmentFileName, Suffix};
+
+use crate::{FileAction, FileError};
 
 /// Bytes at the end of the segment that the checksum covers.
 const TAIL_BYTES: u16 = 128;
@@ -43,13 +44,14 @@ impl Fingerprint {
     ) -> Result<Self, FileError> {
         let path = file_path(dir, base_offset, FileKind::Log);
         let len = u16::try_from(log_bytes).map_or(TAIL_BYTES, |len| len.min(TAIL_BYTES));
-        let (mut tail, start) = (vec![0; len.into()], log_bytes - u64::from(len));
+        let (mut tail, start) = (vec![0; len.into()], log_bytes.saturating_sub(len.into()));
         let read = io
             .open(&path, false)
             .and_then(|file| io.read_full(&file, &|| path.clone(), &mut tail, start))
             .map_err(|error| FileError::io(&path, FileAction::Read, error))?;
+        tail.truncate(read);
         let index_bytes = file_len(dir, base_offset, FileKind::OffsetIndex)?.unwrap_or(0);
-        Ok(Self { base_offset, log_bytes, index_bytes, tail_crc: crc32c(&tail[..read]) })
+        Ok(Self { base_offset, log_bytes, index_bytes, tail_crc: crc32c(&tail) })
     }
 
     pub(super) fn compare(self, io: &Io, dir: &Path) -> Result<Comparison, FileError> {
@@ -86,7 +88,11 @@ impl fmt::Display for Fingerprint {
 ///
 /// A roll writes its producer snapshot at the new segment's base offset. Only a close or a
 /// completed recovery writes one past it, so the sealed segments were flushed or verified.
-pub(super) fn infer_recovery_point(dir: &Path) -> Result<Offset, FileError> {
+///
+/// # Errors
+///
+/// Returns [`FileError::Io`] if a system call fails.
+pub fn infer_recovery_point(dir: &Path) -> Result<Offset, FileError> {
     let snapshot = newest(dir, FileKind::Snapshot)?;
     Ok(newest(dir, FileKind::Log)?.filter(|base| snapshot > Some(*base)).unwrap_or_default())
 }

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::path::Path;
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::{FileError, replace_file, stage_file};
 use alluvium_segment::{Io, files};
 
 use super::checksummed::{self, Stored};
+use crate::{FileError, replace_file, stage_file};
 
 const KEYS: [&str; 3] = ["compacted.below", "accepted", "lost.start"];
 
@@ -31,6 +31,10 @@ impl Ledger {
     pub const FILE_NAME: &'static str = files::GAP_LEDGER;
 
     /// Reads the file in `dir`. A missing or corrupt file has no entries.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
     pub fn read(io: &Io, dir: &Path) -> Result<Self, FileError> {
         let (path, mut ledger) = (dir.join(Self::FILE_NAME), Self::default());
         match checksummed::read(io, &path, KEYS)? {
@@ -48,11 +52,19 @@ impl Ledger {
     }
 
     /// Replaces the file atomically and durably.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
     pub fn write(&self, io: &Io, dir: &Path) -> Result<(), FileError> {
         replace_file(io, &dir.join(Self::FILE_NAME), self.encode().as_bytes())
     }
 
     /// Like [`write`](Self::write), but leaves the directory fsync to the caller.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
     pub fn stage(&self, io: &Io, dir: &Path) -> Result<(), FileError> {
         stage_file(io, &dir.join(Self::FILE_NAME), self.encode().as_bytes())
     }
@@ -66,7 +78,7 @@ impl Ledger {
                 .join(",")
         };
         let (accepted, lost_start) = (list(&self.accepted), list(self.lost_start.as_slice()));
-        checksummed::encode(KEYS, &[self.compacted_below.to_string(), accepted, lost_start])
+        checksummed::encode(KEYS, &[self.compacted_below.to_string(), accepted, lost_start], 10)
     }
 
     /// Records that gaps in `range` are valid.
@@ -82,7 +94,9 @@ impl Ledger {
         self.accepted.insert(first, range);
         if self.accepted.len() > MAX_RANGES {
             let oldest = self.accepted.remove(0);
-            self.accepted[0].start = oldest.start;
+            if let Some(next) = self.accepted.first_mut() {
+                next.start = oldest.start;
+            }
         }
     }
 
@@ -97,6 +111,7 @@ impl Ledger {
     }
 
     /// Returns the first part of `gap` that is not accepted and ends after `offset`.
+    #[must_use]
     pub fn unaccepted(&self, gap: Range<Offset>, offset: Offset) -> Option<Range<Offset>> {
         let starts = [gap.start].into_iter().chain(self.accepted.iter().map(|it| it.end));
         let ends = self.accepted.iter().map(|it| it.start).chain([gap.end]);
@@ -105,11 +120,13 @@ impl Ledger {
     }
 
     /// Returns the offset from which neither compaction nor an accepted range explains a gap.
+    #[must_use]
     pub fn gapless_from(&self) -> Offset {
         self.accepted.last().map(|it| it.end).unwrap_or_default().max(self.compacted_below)
     }
 
     /// Returns whether compaction or an accepted range explains all of `gap`.
+    #[must_use]
     pub fn explains(&self, gap: Range<Offset>) -> bool {
         gap.start < self.compacted_below || self.unaccepted(gap.clone(), gap.start).is_none()
     }
