@@ -1,5 +1,7 @@
 //! Gives the same disks and configs to every entry point, and expects the same answer from each.
 
+mod copies;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use alluvium_log_manager::repair::{Partition, log_dirs};
 use alluvium_log_manager::{
-    CheckpointKeeper, Checkpoints, Clock, DirKind, Log, LogConfig, LogDir, LogOptions, LogState,
-    SystemClock,
+    CheckpointKeeper, Checkpoints, Clock, Copies, DirKind, Log, LogConfig, LogDir, LogOptions,
+    LogState, SystemClock,
 };
 use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::Evidence;
@@ -101,8 +101,12 @@ impl DataDir {
         LogState::read(&Io::new(), &partition.location, &self.checkpoints).map_err(CliError::File)
     }
 
-    /// Returns the high watermark: `None` if it was never recorded, 0 if its file is corrupt.
+    /// Returns the high watermark: 0 if its file is corrupt, and `None` if it was never recorded or
+    /// the log is the only copy.
     pub(crate) fn high_watermark(&self, partition: &Partition) -> Result<Option<Offset>, CliError> {
+        if partition.location.copies()? == Some(Copies::Sole) {
+            return Ok(None);
+        }
         let is_lost = self.checkpoints.is_corrupt(CheckpointKind::HighWatermark);
         Ok(self.state(partition)?.high_watermark.or_else(|| is_lost.then(Offset::default)))
     }
@@ -116,7 +120,6 @@ impl DataDir {
         let state = self.state(partition)?;
         let options = Log::options()
             .config(config)
-            .keep_corruption(partition.keeps_corruption())
             .clean(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
@@ -138,7 +141,7 @@ impl DataDir {
         Ok(LoadConfig::new(SystemClock.now())
             .segment(config.segment())
             .tiered(config.remote_storage())
-            .keep_corruption(partition.keeps_corruption())
+            .copies(partition.location.copies()?.unwrap_or_default())
             .evidence(&Evidence::read(&Io::new(), &partition.path)?)
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)

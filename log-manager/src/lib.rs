@@ -34,7 +34,7 @@ pub use alluvium_record_format::{
 };
 #[doc(no_inline)]
 pub use alluvium_recovery::{
-    self as recovery, CheckpointKind, CleanShutdown, FileError, LoadError, LoadReport,
+    self as recovery, CheckpointKind, CleanShutdown, Copies, FileError, LoadError, LoadReport,
     MetaConflict, ProducerEntry, ProducerError, ProducerStateConfig, Progress, QuarantinedFile,
     ScanConfig, TopicPartition, VerificationGuard, VerificationRequest,
 };

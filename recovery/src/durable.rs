@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
+use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::{Path, PathBuf};
 
 use alluvium_platform::{Shortage, writeback};
@@ -98,7 +99,7 @@ pub(crate) fn repeat_lost_writes(io: &Io, path: &Path, from: u32) -> Result<bool
     let failed = |action| move |e| FileError::io(path, action, e);
     match path.metadata() {
         Ok(found) if found.is_file() && lengths.contains(&found.len()) => {}
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed(FileAction::Open)(e)),
+        Err(e) if e.kind() != NotFound => return Err(failed(FileAction::Open)(e)),
         _ => return Ok(false),
     }
     let file = io.open(path, true).map_err(failed(FileAction::Open))?;
@@ -127,10 +128,17 @@ pub(crate) fn rename(io: &Io, from: &Path, to: &Path) -> Result<(), FileError> {
 /// Deletes a file. A missing file is not an error.
 pub(crate) fn remove(io: &Io, path: &Path) -> Result<(), FileError> {
     match io.remove(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => {
-            Err(FileError::io(path, FileAction::Remove, e))
-        }
+        Err(e) if e.kind() != NotFound => Err(FileError::io(path, FileAction::Remove, e)),
         _ => Ok(()),
+    }
+}
+
+/// Returns whether a name is taken, also by a dangling symlink. Fails if that is unknown.
+pub(crate) fn exists(path: &Path) -> Result<bool, FileError> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(true),
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(false),
+        Err(error) => Err(FileError::io(path, FileAction::Open, error)),
     }
 }
 
@@ -139,7 +147,7 @@ pub(crate) fn read_file(io: &Io, path: &Path, max: u64) -> Result<Vec<u8>, FileE
     let fail = |action| move |e| FileError::io(path, action, e);
     let file = io.open(path, false).map_err(|error| match error.kind() {
         // The target may be on an unmounted disk, so the caller must not assume a default.
-        io::ErrorKind::NotFound if path.is_symlink() => io::Error::other("dangling symlink"),
+        NotFound if path.is_symlink() => io::Error::other("dangling symlink"),
         _ => error,
     });
     let file = file.map_err(fail(FileAction::Open))?;

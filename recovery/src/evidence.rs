@@ -22,6 +22,7 @@
 //! ```
 
 mod checksummed;
+mod copies;
 mod corrupt_marker;
 mod durable_offset;
 mod fingerprint;
@@ -35,6 +36,7 @@ use std::path::Path;
 use alluvium_record_format::Offset;
 use alluvium_segment::Io;
 
+pub use copies::Copies;
 pub(crate) use corrupt_marker::{marker_name, parse_marker};
 pub use durable_offset::DurableOffset;
 pub use fingerprint::infer_recovery_point;

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_segment::{DirLock, Io, PartitionDir, files};
 
-use crate::durable::{read_file, remove};
+use crate::durable::{exists, read_file, remove};
 use crate::{CleanShutdown, FileAction, FileError, sync_directory};
 
 #[doc(hidden)]
@@ -127,15 +127,6 @@ pub fn check_replayed(io: &Io, dir: &Path) -> Result<(), FileError> {
     let corrupt = report.corrupt_files.iter().map(|it| format!("{} is corrupt", it.display()));
     let problem = report.findings.iter().map(ToString::to_string).chain(corrupt).next();
     problem.map_or(Ok(()), |problem| Err(FileError::Unreplayed { path: log_dir.into(), problem }))
-}
-
-/// Returns whether a name is taken, also by a dangling symlink. Fails if that is unknown.
-fn exists(path: &Path) -> Result<bool, FileError> {
-    match path.symlink_metadata() {
-        Ok(_) => Ok(true),
-        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(false),
-        Err(error) => Err(FileError::io(path, FileAction::Open, error)),
-    }
 }
 
 fn read_files(io: &Io, log_dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>, FileError> {

@@ -44,6 +44,8 @@ pub const DURABLE_OFFSET: &str = "alluvium-durable-offset";
 pub const GAP_LEDGER: &str = "alluvium.checkpointed-gaps";
 /// The base offset of a partition's first segment.
 pub const FIRST_SEGMENT: &str = "alluvium.checkpointed-start";
+/// Marks a log directory or a partition that has no replica.
+pub const ONLY_COPY: &str = "alluvium.checkpointed-only-copy";
 /// The remote segments of an unreplicated partition.
 pub const REMOTE_CATALOG: &str = "alluvium-remote-segments";
 /// The prefix of the marker of a segment with known corruption.
@@ -89,6 +91,7 @@ pub const PARTITION_FILES: &[&str] = &[
     DURABLE_OFFSET,
     GAP_LEDGER,
     FIRST_SEGMENT,
+    ONLY_COPY,
     REMOTE_CATALOG,
 ];
 

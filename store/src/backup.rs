@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{
-    CleaningGate, CleaningView, Log, LogManager, MissingOffsets, ReadError, Shortage,
+    CleaningGate, CleaningView, Copies, Log, LogManager, MissingOffsets, ReadError, Shortage,
     ShortagePolicy, StoredConfig, TieringConfig,
 };
 use alluvium_platform::sync::sync_all;
@@ -230,7 +230,10 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
     let starts: OffsetCheckpoint =
         logs.iter().map(|log| (log.partition.clone(), log.view.log_start_offset)).collect();
     starts.write(&Io::new(), CheckpointKind::LogStart, dir)?;
-    let options = LogManager::options(broker_config(dir, &Options::default())?);
+    Copies::mark_sole(&Io::new(), dir)?;
+    // A replica's recovery truncates at the first invalid batch, which the sizes then reveal.
+    let options =
+        LogManager::options(broker_config(dir, &Options::default())?).copies(Copies::Replicated);
     let (manager, _) = options.shortage_policy(ShortagePolicy::Retry).start()?;
     for Snapshot { partition, segment_sizes, .. } in logs {
         let copied: u64 = segment_sizes.iter().copied().map(u64::from).sum();

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-use alluvium_log_manager::{BrokerConfig, CleanShutdown, LogManager, ShortagePolicy, StartReport};
+use alluvium_log_manager::{
+    BrokerConfig, CleanShutdown, Copies, LogManager, ShortagePolicy, StartReport,
+};
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
@@ -54,7 +56,7 @@ impl Engine {
         let gate = CleanerGate::new();
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .shortage_policy(ShortagePolicy::Retry)
-            .keep_corruption(true)
+            .copies(Copies::Sole)
             .commit_journal(options.durability == Durability::Synced)
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;

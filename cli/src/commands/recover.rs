@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::Copies;
 use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::Offset;
@@ -13,7 +14,7 @@ use serde_json::json;
 
 use crate::changes::Changes;
 use crate::console::Console;
-use crate::data_dir::{Bounds, DataDir, drops_records, partition_paths};
+use crate::data_dir::{Bounds, DataDir, drops_records, partition_paths, plan_load};
 use crate::each::{each, each_of};
 use crate::error::CliError;
 use crate::live;
@@ -45,12 +46,25 @@ pub(crate) struct RecoverArgs {
     #[arg(long)]
     all: bool,
 
+    /// Say whether the logs have replicas; by default their files decide
+    #[arg(long, value_name = "KIND", conflicts_with = "all")]
+    copies: Option<CopiesArg>,
+
     /// Print JSON Lines
     #[arg(long)]
     json: bool,
 
     #[command(flatten)]
     topic: TopicArgs,
+}
+
+/// The values of `--copies`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum CopiesArg {
+    /// Truncate at corruption, as Kafka does
+    Replicated,
+    /// Keep the later records and the end offset, as a store does
+    Sole,
 }
 
 const EXAMPLES: &str = "\
@@ -74,9 +88,10 @@ fn run_in(args: &RecoverArgs, dir: &Path, console: &mut Console) -> Result<(), C
     let work = |data: &DataDir, console: &mut Console| {
         each(&paths, console, |partition, console| {
             let config = log_config(&node, partition);
+            let copies = copies(args, data, partition, &config)?;
             let (report, changes) = match &lock {
-                None => preview(args, data, partition, &config)?,
-                Some(lock) => recover(args, data, partition, &config, lock)?,
+                None => preview(args, data, partition, (&config, copies))?,
+                Some(lock) => recover(args, data, partition, (&config, copies), lock)?,
             };
             show(args, partition, &report, &changes, console)
         })
@@ -84,16 +99,43 @@ fn run_in(args: &RecoverArgs, dir: &Path, console: &mut Console) -> Result<(), C
     if lock.is_some() { data.without_shutdown_marker(console, work) } else { work(&data, console) }
 }
 
+/// Returns how to recover a partition. Fails if that is unclear, and decides where the log ends.
+fn copies(
+    args: &RecoverArgs,
+    data: &DataDir,
+    partition: &Partition,
+    config: &LogConfig,
+) -> Result<Copies, CliError> {
+    if args.all || args.copies.is_some() {
+        return Ok(Copies::sole_if(args.copies == Some(CopiesArg::Sole)));
+    }
+    if let Some(copies) = partition.location.copies()? {
+        return Ok(copies);
+    }
+    let load = data.load_config(partition, config)?;
+    let end = |copies| plan_load(partition, &load.copies(copies)).map(|it| it.log_end_offset());
+    let (kept, truncated) = (end(Copies::Sole)?, end(Copies::Replicated)?);
+    if kept <= truncated {
+        return Ok(Copies::Replicated);
+    }
+    let reason = format!(
+        "recovery would move the end offset from {kept} back to {truncated}, and this may be the \
+         only copy; pass `--copies sole` to keep the later records, or `--copies replicated` to \
+         truncate"
+    );
+    Err(CliError::Unsupported { path: partition.path.clone(), reason })
+}
+
 /// Returns what recovery would do to the segments, and to the checkpoint files.
 fn preview(
     args: &RecoverArgs,
     data: &DataDir,
     partition: &Partition,
-    config: &LogConfig,
+    (config, copies): (&LogConfig, Copies),
 ) -> Result<(LoadReport, Changes), CliError> {
-    let mut load = data.load_config(partition, config)?;
+    let mut load = data.load_config(partition, config)?.copies(copies);
     if args.all {
-        load = load.keep_corruption(false).clean_shutdown(false).recovery_point(Offset::default());
+        load = load.clean_shutdown(false).recovery_point(Offset::default());
     }
     let dir = live::read_only(partition);
     let bar = Bar::new(partition);
@@ -113,12 +155,15 @@ fn recover(
     args: &RecoverArgs,
     data: &DataDir,
     partition: &Partition,
-    config: &LogConfig,
+    (config, copies): (&LogConfig, Copies),
     lock: &DirLock,
 ) -> Result<(LoadReport, Changes), CliError> {
-    let mut options = data.options(partition, config.clone())?.lock(lock.clone());
+    let mut options = data
+        .options(partition, config.clone())?
+        .lock(lock.clone())
+        .keep_corruption(copies.is_sole());
     if args.all {
-        options = options.keep_corruption(false).clean(false).recovery_point(Offset::default());
+        options = options.clean(false).recovery_point(Offset::default());
     }
     let epochs = || read_epochs(&Io::new(), &partition.path).ok();
     let epochs_before = epochs();

@@ -16,6 +16,7 @@ mod sync;
 mod trace;
 
 pub use alluvium_node::{CheckpointKeeper, OffsetKeeper};
+pub use alluvium_recovery::Copies;
 pub use alluvium_tasks::{
     Background, Clock, Inline, ManualClock, Scheduler, SystemClock, Task, TaskBoard, TaskFailure,
     TaskKind, TaskQueue, TaskStatus,

@@ -48,7 +48,7 @@ use alluvium_sparse_index::AbortedTxn;
 
 use crate::notify::Notifier;
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{Background, Changed, Clock, LogVersion, OffsetKeeper, TaskKind};
+use crate::{Background, Changed, Clock, Copies, LogVersion, OffsetKeeper, TaskKind};
 
 pub use append::{Appended, LeaderRequest};
 pub use close::Closed;
@@ -148,8 +148,7 @@ pub(crate) struct Shared {
     state: Option<Mutex<StateStore>>,
     /// Whether the log stores its own config. In a managed log directory, the broker owns it.
     stores_config: bool,
-    /// Whether recovery keeps corruption, and therefore needs a stored durable offset.
-    keeps_corruption: bool,
+    copies: Copies,
     /// Whether the manager, instead of the last clone, waits for background tasks.
     is_detached: AtomicBool,
     /// Whether a close has made the final producer snapshot durable.

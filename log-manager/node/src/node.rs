@@ -4,6 +4,7 @@ mod broker_file;
 mod broker_log_dirs;
 mod broker_topics;
 mod cluster_marker;
+mod copies;
 mod dir_kind;
 mod error;
 mod evidence;

@@ -200,12 +200,10 @@ impl Partition {
         self.topic() == "__cluster_metadata"
     }
 
-    /// Returns whether this is a store's log. It has no replica, so it must be opened with
-    /// [`keep_corruption`](alluvium_log::LogOptions::keep_corruption).
+    /// Returns whether [`PartitionPath::copies`] shows that the log is the only copy.
     #[must_use]
     pub fn keeps_corruption(&self) -> bool {
-        alluvium_recovery::evidence::StartFile::exists(&self.path)
-            && !self.location.log_dir().join(alluvium_recovery::MetaProperties::FILE_NAME).exists()
+        matches!(self.location.copies(), Ok(Some(copies)) if copies.is_sole())
     }
 
     /// Returns the offset in a checkpoint file, or in a standalone log's state file.

@@ -13,7 +13,7 @@ use alluvium_record_format::{
     Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Offset, Position,
 };
 use alluvium_recovery::evidence::Evidence;
-use alluvium_recovery::{CheckpointKind, FileError, PartitionMetadata, read_epochs};
+use alluvium_recovery::{CheckpointKind, Copies, FileError, PartitionMetadata, read_epochs};
 use alluvium_segment::{DirLock, EntryHead, Io};
 
 use self::neighbours::{Place, SegmentBounds};
@@ -92,7 +92,8 @@ impl<'a> Salvage<'a> {
         let sources = sources::list(partition, quarantine_only, &mut skipped)?;
         let missing = if quarantine_only { Vec::new() } else { partition.missing_offsets(None)? };
         let mut end = missing.last().map(|last| last.offsets.end);
-        if partition.keeps_corruption() && !quarantine_only {
+        // Skipping offsets harms no log, whereas reusing those of an only copy does.
+        if partition.location.copies()? != Some(Copies::Replicated) && !quarantine_only {
             let evidence = Evidence::read(&Io::new(), &partition.path).unwrap_or_default();
             let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok().flatten();
             end = end.max(Some(evidence.synced_offset(flushed.unwrap_or_default())));
@@ -185,7 +186,8 @@ impl<'a> Salvage<'a> {
             (copier.listener)(SalvageEvent::Missing(missing));
         }
         copier.summary.end = copier.log.log_end_offset();
-        if self.partition.keeps_corruption() {
+        if self.partition.location.copies()? == Some(Copies::Sole) {
+            Copies::mark_sole(&Io::new(), out)?;
             copier.log.track_start();
         }
         copier.log.close()?;

@@ -275,9 +275,11 @@ impl Shared {
             .clock(Arc::clone(&self.clock))
             .background(Arc::clone(&self.background))
             .producers(self.producers)
-            .keep_corruption(self.keeps_corruption)
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
+        if let Some(copies) = dir.copies.get() {
+            options = options.copies(*copies);
+        }
         host::set_managed(&mut options, dir.journal.get().cloned());
         Ok(match dir.lock() {
             Some(lock) => options.lock(lock),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use alluvium_log::host::{self, HostedDir, HostedState};
-use alluvium_log::{Background, DirHealth, LogError, LogState, OffsetKeeper};
+use alluvium_log::{Background, Copies, DirHealth, LogError, LogState, OffsetKeeper};
 use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};
@@ -27,6 +27,8 @@ pub(super) struct DataDir {
     was_clean: OnceLock<bool>,
     /// Its id in `meta.properties`.
     id: OnceLock<Uuid>,
+    /// Unset if each log resolves this itself.
+    pub(super) copies: OnceLock<Copies>,
     /// The commit journal, if the directory is a store's.
     pub(super) journal: OnceLock<Arc<host::Journal>>,
     /// The number of logs, including future replicas.
@@ -70,6 +72,7 @@ impl DataDir {
             lock: Mutex::new(lock),
             was_clean: OnceLock::new(),
             id: OnceLock::new(),
+            copies: OnceLock::new(),
             journal: OnceLock::new(),
             log_count: AtomicUsize::new(0),
             retired: AtomicBool::new(false),

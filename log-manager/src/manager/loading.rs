@@ -193,7 +193,7 @@ impl Shared {
 
     /// Returns whether a checkpointed log without a directory counts as lost.
     pub(super) fn reports_lost_logs(&self) -> bool {
-        self.keeps_corruption && self.dirs.len() == 1
+        matches!(&self.dirs[..], [only] if only.copies.get().is_some_and(|it| it.is_sole()))
     }
 
     fn load(

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log::{Background, Clock, ShortagePolicy, SystemClock};
+use alluvium_log::{Background, Clock, Copies, ShortagePolicy, SystemClock};
 use alluvium_node::{BrokerConfig, LogConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::TopicPartition;
@@ -61,7 +61,8 @@ pub struct ManagerOptions {
     pub(super) detects_tiering: bool,
     /// Whether the commit journal, if there is one, takes appends.
     pub(super) journal: Option<bool>,
-    pub(super) keeps_corruption: bool,
+    pub(super) copies: Option<Copies>,
+    pub(super) marks_sole: bool,
     pub(super) shortage_policy: ShortagePolicy,
     pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
@@ -88,7 +89,8 @@ impl ManagerOptions {
             stores_configs: true,
             detects_tiering: true,
             journal: None,
-            keeps_corruption: false,
+            copies: None,
+            marks_sole: false,
             shortage_policy: ShortagePolicy::FailOver,
             metadata_log_dir: None,
             clock: Arc::new(SystemClock),
@@ -142,10 +144,20 @@ impl ManagerOptions {
         self
     }
 
-    /// Sets [`LogOptions::keep_corruption`](alluvium_log::LogOptions::keep_corruption) for every
-    /// log.
+    /// Declares whether the logs are replicated or the only copy.
+    ///
+    /// [`Copies::Sole`] is recorded in each log directory, for later startups and the repair
+    /// commands. Defaults to [`PartitionPath::copies`](alluvium_node::PartitionPath::copies), or
+    /// else to `Replicated`, as in Kafka.
+    pub fn copies(mut self, copies: Copies) -> Self {
+        (self.copies, self.marks_sole) = (Some(copies), copies.is_sole());
+        self
+    }
+
+    /// Overrides [`copies`](Self::copies) for one startup, and records nothing. `true` means
+    /// [`Copies::Sole`].
     pub fn keep_corruption(mut self, keep: bool) -> Self {
-        self.keeps_corruption = keep;
+        (self.copies, self.marks_sole) = (Some(Copies::sole_if(keep)), false);
         self
     }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use alluvium_log::host::{self, HostedDir};
-use alluvium_log::{DirHealth, LogError, ShortagePolicy, TaskBoard};
-use alluvium_node::{BrokerConfig, Node, UnknownConfig};
+use alluvium_log::{Copies, DirHealth, LogError, ShortagePolicy, TaskBoard};
+use alluvium_node::{BrokerConfig, LogDir, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::journal::{self, JournalReport};
 use alluvium_recovery::{
@@ -134,6 +134,9 @@ impl ManagerOptions {
         let dirs = self.open_dirs(&io, &tasks)?;
         let node = self.read_node()?;
         identity::check(&dirs, &io, self.identity.as_ref())?;
+        for dir in dirs.iter().filter(|dir| dir.is_live()) {
+            self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
+        }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
         let background = self.background.unwrap_or_else(alluvium_log::host::process_default);
         if let (Some(has_appends), [dir]) = (self.journal, dirs.as_slice()) {
@@ -166,7 +169,6 @@ impl ManagerOptions {
                 unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,
                 detects_tiering: self.detects_tiering,
-                keeps_corruption: self.keeps_corruption,
                 has_unstored_configs: AtomicBool::new(false),
                 offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),
@@ -202,6 +204,18 @@ impl ManagerOptions {
             dirs.push(Arc::new(dir));
         }
         Ok(dirs)
+    }
+
+    fn resolve_copies(&self, dir: &DataDir, io: &Io) -> Result<(), FileError> {
+        let resolve = || LogDir::new(dir.path()).copies().transpose();
+        if let Some(copies) = self.copies.map(Ok).or_else(resolve).transpose()? {
+            dir.copies.get_or_init(|| copies);
+        }
+        match self.marks_sole.then(|| Copies::mark_sole(io, dir.path())) {
+            // A shortage must not prevent startup. The next one tries again.
+            Some(Err(error)) if !dir.health().tolerates(&error) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     fn read_node(&self) -> Result<Node, ManagerError> {

@@ -4,7 +4,7 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::SegmentConfig;
 
 use crate::evidence::Evidence;
-use crate::{ProducerStateConfig, ScanConfig};
+use crate::{Copies, ProducerStateConfig, ScanConfig};
 
 /// The inputs of a load. These and the directory's content fully determine the result.
 ///
@@ -121,6 +121,16 @@ impl LoadConfig {
     #[must_use]
     pub const fn rebuild_indexes(self, rebuild_indexes: bool) -> Self {
         Self { rebuild_indexes, ..self }
+    }
+
+    /// Sets whether the log has replicas. [`Copies::Sole`] sets `keep_corruption`.
+    #[must_use]
+    pub const fn copies(self, copies: Copies) -> Self {
+        self.keep_corruption(copies.is_sole())
+    }
+
+    pub(super) const fn is_sole(&self) -> bool {
+        self.keep_corruption
     }
 
     /// Sets whether corruption in synced data stays in place instead of truncating the log.

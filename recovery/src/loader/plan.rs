@@ -289,7 +289,7 @@ fn open_segments(
     let open = |(base, next): (&Offset, _)| {
         let segment = Segment::open(dir, *base, config.segment)
             .map_err(|e| LoadError::segment(&dir.path(), e))?;
-        if config.keep_corruption {
+        if config.is_sole() {
             segment.skip_corruption(next, corrupt.remove(base).unwrap_or_default());
         }
         Ok(segment)

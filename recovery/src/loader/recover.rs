@@ -185,7 +185,7 @@ impl Loader<'_> {
             from_bytes: file_bytes.into(),
             to_bytes: found.kept_bytes.into(),
         };
-        if self.config.keep_corruption {
+        if self.config.is_sole() {
             // Old bytes that reappeared inside a torn write would pass for corruption.
             return self.directory.change_synced(change, found.truncation_reason());
         }
@@ -210,7 +210,7 @@ impl Loader<'_> {
             state,
             &mut self.directory,
             &bases,
-            (&replay, self.config.keep_corruption),
+            (&replay, self.config.is_sole()),
             &mut open,
             &mut warn,
         )
@@ -249,14 +249,7 @@ impl Loader<'_> {
         };
         let mut scratch = Scratch::new(&mut self.directory);
         let mut warn = |warning| self.report.warn(warning);
-        rebuild(
-            state,
-            &mut scratch,
-            &bases,
-            (&replay, self.config.keep_corruption),
-            &mut open,
-            &mut warn,
-        )
-        .map_err(|e| LoadError::file(self.directory.path(), e))
+        rebuild(state, &mut scratch, &bases, (&replay, self.config.is_sole()), &mut open, &mut warn)
+            .map_err(|e| LoadError::file(self.directory.path(), e))
     }
 }

@@ -177,7 +177,7 @@ pub enum Warning {
     /// `partition.metadata` is corrupt. It is left unchanged.
     PartitionMetadataCorrupt(Damage),
     /// The records at these offsets are corrupt or missing. The log continues after them; see
-    /// [`LoadConfig::keep_corruption`](crate::LoadConfig::keep_corruption).
+    /// [`Copies::Sole`](crate::Copies::Sole).
     #[non_exhaustive]
     UnreadableOffsets {
         /// The first unreadable offset.

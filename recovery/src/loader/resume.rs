@@ -33,7 +33,7 @@ impl Loader<'_> {
         let mut names = self.directory.names();
         names.retain(|name| name.suffix == Suffix::None);
         // A checkpoint entry for an empty directory belongs to an earlier log of the same name.
-        if !self.config.keep_corruption || (names.is_empty() && self.durable.is_none()) {
+        if !self.config.is_sole() || (names.is_empty() && self.durable.is_none()) {
             return Ok(());
         }
         evidence.final_snapshot = self.final_snapshot()?;
@@ -76,7 +76,7 @@ impl Loader<'_> {
         found: &Found,
     ) -> Result<bool, FileError> {
         let (base, end) = (recovery.base, found.next_offset);
-        if !self.config.keep_corruption
+        if !self.config.is_sole()
             || recovery.policy == OnCorruption::Keep
             || !self.directory.has_durable_offset
             || found.has_gap
@@ -114,7 +114,7 @@ impl Loader<'_> {
     /// Starts a new segment if the last one is corrupt or ends below the synced offset, and updates
     /// the corruption markers. Appends never follow corruption in the same file.
     pub(super) fn resume_after_corruption(&mut self) -> Result<(), FileError> {
-        let Some((base, end)) = self.end.filter(|_| self.config.keep_corruption) else {
+        let Some((base, end)) = self.end.filter(|_| self.config.is_sole()) else {
             return Ok(());
         };
         if end < self.synced {

@@ -84,7 +84,7 @@ impl Loader<'_> {
             total_bytes: file.len(),
             progress_at: 0,
         };
-        if config.keep_corruption {
+        if config.is_sole() {
             let (end, stop) = scanner.scan_keeping(file)?;
             return scanner.finish(file, end, stop);
         }
@@ -276,9 +276,9 @@ impl Scanner<'_, '_> {
         Ok(match self.loader.directory.next_base(self.recovery.base) {
             _ if self.recovery.policy == OnCorruption::Keep => false,
             // Kafka deletes the later segments even if no offset is missing.
-            Some(next) => config.keep_corruption && end >= next,
+            Some(next) => config.is_sole() && end >= next,
             None => {
-                (config.segment.preallocate_bytes.is_some() || config.keep_corruption)
+                (config.segment.preallocate_bytes.is_some() || config.is_sole())
                     && end >= config.recovery_point
                     && is_zero_from(file, Position::new(position))?
             }

@@ -142,7 +142,7 @@ impl TieredLog {
     /// Fails if a store has lost the records directly before or after `offset`. Only local readers
     /// can tell that a transaction's marker may be among them.
     fn refuse_loss_at(&self, offset: Offset) -> Result<()> {
-        if !self.log.keeps_corruption() {
+        if !self.log.copies().is_sole() {
             return Ok(());
         }
         let touches = |it: &MissingOffsets| (it.offsets.start..=it.offsets.end).contains(&offset);

@@ -70,7 +70,7 @@ impl TieredLog {
             }
         }
         self.remember(&missing);
-        Err(if self.log.keeps_corruption() { ReadError::Missing(missing) } else { error.into() })
+        Err(if self.log.copies().is_sole() { ReadError::Missing(missing) } else { error.into() })
     }
 
     /// Returns the hole or the span that contains `offset`, if `error` says that it is unreadable.

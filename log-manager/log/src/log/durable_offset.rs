@@ -11,7 +11,7 @@ impl Shared {
     /// Creates the file when the log is opened. An existing file may hold a higher offset.
     pub(super) fn create_durable_offset(&self) {
         let path = || self.dir.path().join(DurableOffset::FILE_NAME);
-        if self.keeps_corruption && matches!(path().try_exists(), Ok(false)) {
+        if self.copies.is_sole() && matches!(path().try_exists(), Ok(false)) {
             let _flushing = self.flushing.lock();
             self.store_durable_offset();
         }
@@ -19,7 +19,7 @@ impl Shared {
 
     /// Stores the durable offset after a sync. The caller holds the flush lock.
     pub(super) fn store_durable_offset(&self) {
-        if !self.keeps_corruption {
+        if !self.copies.is_sole() {
             return;
         }
         // A gap below the stored offset that is not in the ledger counts as a loss.
@@ -57,7 +57,7 @@ impl Shared {
         }
         DurableOffset::remove(self.dir.io(), &self.dir.path()).map_err(|it| self.failed(it))?;
         // Recovery detects an interrupted roll only in a log that has the file.
-        if self.keeps_corruption {
+        if self.copies.is_sole() {
             drop(DurableOffset::write(self.dir.io(), &self.dir.path(), Offset::new(0)));
         }
         Ok(())
@@ -66,7 +66,7 @@ impl Shared {
     /// Deletes the stored durable offset once the final producer snapshot records the log end.
     /// Kafka and earlier releases would not lower it when they truncate the log.
     pub(super) fn retire_durable_offset(&self) {
-        if self.keeps_corruption {
+        if self.copies.is_sole() {
             // If this fails, the file remains correct.
             drop(self.dir.io().remove(&self.dir.path().join(DurableOffset::FILE_NAME)));
         }

@@ -84,7 +84,10 @@ impl Gaps {
             first_epoch,
             flushed: match flushed_offset(&evidence, partition, state) {
                 // Power can fail before a manager's first checkpoint. A store syncs before it.
-                Offset::MAX if options.is_managed && !(state.clean || options.keep_corruption) => {
+                Offset::MAX
+                    if options.is_managed
+                        && !(state.clean || options.resolved_copies().is_sole()) =>
+                {
                     state.recovery_point
                 }
                 _ if options.is_full_scan => Offset::MAX,

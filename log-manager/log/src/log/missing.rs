@@ -14,7 +14,7 @@ use super::{CleaningView, Log, LogError, LogState, Shared};
 use crate::gaps::{
     Evidence, GapCheck, Ledger, Scan, StartCheck, has_sparse_batch, read_cleaner_checkpoint,
 };
-use crate::{MissingOffsets, trace};
+use crate::{Copies, MissingOffsets, trace};
 
 impl Log {
     /// Returns the ranges that were lost from the local segments, in order.
@@ -92,11 +92,16 @@ impl Log {
         rest.map_or(Offset::MAX, |rest| rest.start)
     }
 
-    /// Returns whether the log was opened with
-    /// [`keep_corruption`](crate::LogOptions::keep_corruption).
+    /// Returns whether the log is replicated or the only copy.
+    #[must_use]
+    pub fn copies(&self) -> Copies {
+        self.shared.copies
+    }
+
+    /// Returns whether recovery keeps corruption, as it does for [`Copies::Sole`].
     #[must_use]
     pub fn keeps_corruption(&self) -> bool {
-        self.shared.keeps_corruption
+        self.shared.copies.is_sole()
     }
 
     /// Starts recording the base offset of the first segment in the partition directory. The log
@@ -328,7 +333,7 @@ impl Shared {
     /// Makes `scan` count the rest of a segment that ends inside a batch as lost. Readers do not,
     /// because they report the corruption.
     fn with_torn<'a>(&self, scan: &Scan<'a>) -> Scan<'a> {
-        Scan { bases: scan.bases.clone(), is_torn_lost: self.keeps_corruption, ..*scan }
+        Scan { bases: scan.bases.clone(), is_torn_lost: self.copies.is_sole(), ..*scan }
     }
 
     fn with_evidence<T>(

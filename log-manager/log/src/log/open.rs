@@ -6,12 +6,13 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use alluvium_node::{LogConfig, PartitionPath};
+use alluvium_platform::Shortage;
 use alluvium_recovery::{
     LoadConfig, LoadReport, LoadedLog, Progress, journal, load, sync_directory,
 };
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{
-    ActiveSegment, Birth, DirLock, FilePool, PartitionDir, PartitionDirName, ownership,
+    ActiveSegment, Birth, DirLock, FilePool, Io, PartitionDir, PartitionDirName, ownership,
 };
 
 use super::gap_state::Gaps;
@@ -23,7 +24,7 @@ use super::{
     LogPosition, LogState, OPEN, Retry, SegmentList, Shared, Writer,
 };
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{TaskKind, trace};
+use crate::{Copies, TaskKind, trace};
 
 impl Log {
     /// Returns a builder for opening a log.
@@ -41,6 +42,33 @@ impl Log {
     /// See [`LogOptions::open`].
     pub fn open(dir: impl AsRef<Path>, config: LogConfig) -> Result<Self, LogError> {
         Self::options().config(config).open(dir)
+    }
+
+    /// Syncs and stores what the first append and the first read rely on.
+    fn finish_open(&self, was_clean: bool) -> Result<(), LogError> {
+        let shared = &self.shared;
+        if was_clean {
+            let writer = &mut *shared.writer.lock();
+            writer.segments_at_clean_open = Arc::downgrade(&writer.segments);
+        } else if shared.copies.is_sole() {
+            shared.clear_past_end()?;
+        }
+        if shared.durability == Durability::GroupCommit {
+            // After a shortage, the first append tries again.
+            let synced = shared.sync_files(&mut shared.flushing.lock());
+            shared.defer(TaskKind::Flush, synced)?;
+        }
+        // The manager syncs the logs of a journal together.
+        if shared.copies.is_sole() && shared.journal.is_none() {
+            shared.defer(TaskKind::Flush, shared.commit(shared.log_end()).map(drop))?;
+        }
+        shared.show_durable_records();
+        shared.save_state_or_defer()?;
+        drop(shared.defer(TaskKind::Checkpoint, shared.store_config()));
+        if shared.journaled().is_none() {
+            shared.create_durable_offset();
+        }
+        Ok(())
     }
 }
 
@@ -70,7 +98,7 @@ impl LogOptions {
     ///
     /// See [`open`](Self::open).
     pub fn open_with_progress(
-        self,
+        mut self,
         dir: impl AsRef<Path>,
         progress: &mut dyn FnMut(Progress) -> ControlFlow<()>,
     ) -> Result<(Log, LoadReport), LogError> {
@@ -102,6 +130,7 @@ impl LogOptions {
             sync_directory(pool.io(), path.log_dir())?;
         }
         let partition = PartitionDir::open(path.path(), &lock, &pool)?;
+        self.resolve_copies(pool.io(), &path)?;
         let config = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
         let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
@@ -125,22 +154,7 @@ impl LogOptions {
         let opening = Opening { partition, config, health, state, store, stores_config, gaps };
         let log = self.start(opening, loaded)?;
         log.shared.find_missing_at_open(state, evidence)?;
-        if state.clean {
-            let writer = &mut *log.shared.writer.lock();
-            writer.segments_at_clean_open = Arc::downgrade(&writer.segments);
-        } else if log.shared.keeps_corruption {
-            log.shared.clear_past_end()?;
-        }
-        if log.shared.durability == Durability::GroupCommit {
-            // After a shortage, the first append tries again.
-            let synced = log.shared.sync_files(&mut log.shared.flushing.lock());
-            log.shared.defer(TaskKind::Flush, synced)?;
-        }
-        log.shared.save_state_or_defer()?;
-        drop(log.shared.defer(TaskKind::Checkpoint, log.shared.store_config()));
-        if log.shared.journaled().is_none() {
-            log.shared.create_durable_offset();
-        }
+        log.finish_open(state.clean)?;
         let report = log.load_report().clone();
         for file in report.quarantined() {
             let (log, bytes, file) = (log.name(), file.bytes, file.name);
@@ -149,13 +163,28 @@ impl LogOptions {
         Ok((log, report))
     }
 
+    fn resolve_copies(&mut self, io: &Io, partition: &PartitionPath) -> Result<(), LogError> {
+        if self.copies.is_none() {
+            self.copies = partition.copies()?;
+        }
+        // A manager marks its log directory instead.
+        if self.marks_sole && !self.is_managed && !Copies::is_marked_sole(partition.log_dir())? {
+            match Copies::mark_sole(io, partition.path()) {
+                // A full disk must not prevent startup. The next one tries again.
+                Err(error) if Shortage::of(&error).is_some_and(Shortage::is_storage) => {}
+                marked => marked?,
+            }
+        }
+        Ok(())
+    }
+
     fn load_config(&self, config: &LogConfig, state: LogState) -> LoadConfig {
         let disk_full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         LoadConfig::new(self.clock.now())
             .segment(config.segment())
             .tiered(config.remote_storage())
             .rebuild_indexes(self.rebuild_indexes)
-            .keep_corruption(self.keep_corruption)
+            .copies(self.resolved_copies())
             .defer_writes(self.health.as_ref().is_none_or(|health| health.tolerates(&disk_full)))
             .defer_empty_snapshot(self.journal.is_some())
             .producers(self.producers)
@@ -211,7 +240,7 @@ impl LogOptions {
             keeper: self.keeper,
             state: store.map(Mutex::new),
             stores_config,
-            keeps_corruption: self.keep_corruption,
+            copies: self.copies.unwrap_or_default(),
             is_detached: AtomicBool::new(false),
             has_final_state: AtomicBool::new(false),
             load_report: loaded.report,

@@ -8,7 +8,7 @@ use alluvium_recovery::{ProducerStateConfig, ScanConfig};
 use alluvium_segment::{DirLock, FilePool};
 
 use super::{DirHealth, Durability, Journal, LogState};
-use crate::{Background, Clock, Closed, OffsetKeeper, SystemClock};
+use crate::{Background, Clock, Closed, Copies, OffsetKeeper, SystemClock};
 
 /// Options for opening a log, created by [`Log::options`](crate::Log::options).
 ///
@@ -45,7 +45,9 @@ pub struct LogOptions {
     pub(super) producers: ProducerStateConfig,
     pub(super) scan: ScanConfig,
     pub(super) rebuild_indexes: bool,
-    pub(super) keep_corruption: bool,
+    /// `None` until the caller or the resolver has decided.
+    pub(super) copies: Option<Copies>,
+    pub(super) marks_sole: bool,
     /// Whether a log manager opens the log, so that a missing checkpoint entry means no flush.
     pub(crate) is_managed: bool,
     pub(crate) journal: Option<Arc<Journal>>,
@@ -60,7 +62,8 @@ impl LogOptions {
         Self {
             config: None,
             rebuild_indexes: false,
-            keep_corruption: false,
+            copies: None,
+            marks_sole: false,
             is_managed: false,
             journal: None,
             recovery_point: None,
@@ -109,13 +112,37 @@ impl LogOptions {
         self
     }
 
-    /// Sets whether recovery leaves corruption in synced data in place. Defaults to `false`.
+    /// Declares whether the log is replicated or the only copy.
     ///
-    /// Choose this for a log without replicas. Reading a corrupt batch fails, later records stay
-    /// readable, and no offset is reused. By default the log is truncated, as in Kafka.
-    pub fn keep_corruption(mut self, keep: bool) -> Self {
-        self.keep_corruption = keep;
+    /// [`Copies::Sole`] is recorded in the partition directory, for later opens and the repair
+    /// commands. Defaults to [`PartitionPath::copies`](alluvium_node::PartitionPath::copies), or
+    /// else to `Replicated`, as in Kafka.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_log::{Copies, Log};
+    ///
+    /// let disk = tempfile::tempdir()?;
+    /// let dir = disk.path().join("wal-0");
+    /// Log::options().copies(Copies::Sole).open(&dir)?.close()?;
+    /// assert_eq!(Log::options().open(&dir)?.copies(), Copies::Sole);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn copies(mut self, copies: Copies) -> Self {
+        (self.copies, self.marks_sole) = (Some(copies), copies.is_sole());
         self
+    }
+
+    /// Overrides [`copies`](Self::copies) for one open, and records nothing. `true` means
+    /// [`Copies::Sole`].
+    pub fn keep_corruption(mut self, keep: bool) -> Self {
+        (self.copies, self.marks_sole) = (Some(Copies::sole_if(keep)), false);
+        self
+    }
+
+    pub(super) fn resolved_copies(&self) -> Copies {
+        self.copies.unwrap_or_default()
     }
 
     /// Sets the log's config. Defaults to the one that the [`Node`](alluvium_node::Node) resolves.

@@ -264,7 +264,7 @@ impl Writer {
             return self.truncate_epochs(shared, shared.log_end());
         }
         let _span = trace::info_span!("truncate", log, to).entered();
-        if shared.keeps_corruption {
+        if shared.copies.is_sole() {
             // Recovery takes a snapshot past the log end as evidence of lost records.
             while let Some(later) = self.snapshots.newest().filter(|it| *it > offset) {
                 self.snapshots.remove(later, "the snapshot is past the truncation offset")?;

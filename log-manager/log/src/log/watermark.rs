@@ -92,6 +92,15 @@ impl Log {
 }
 
 impl Shared {
+    /// Raises the high watermark of an only copy to its durable offset, at startup. No replica
+    /// would advance it, and the stored one lags after a crash.
+    pub(super) fn show_durable_records(&self) {
+        let durable = self.commits.durable();
+        if self.copies.is_sole() && self.high_watermark.load().offset < durable {
+            self.writer.lock().set_high_watermark(self, durable);
+        }
+    }
+
     /// Returns the last stable offset.
     pub(super) fn last_stable_offset(&self) -> Offset {
         let high_watermark = self.high_watermark.load().offset;

@@ -88,14 +88,7 @@ impl PartitionPath {
     ///
     /// Returns [`FileError::Io`] if that cannot be determined.
     pub fn has_catalog(&self) -> Result<bool, FileError> {
-        let path = self.path().join(files::REMOTE_CATALOG);
-        // A dangling symlink counts, because its target may be on an unmounted disk.
-        match path.symlink_metadata() {
-            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                Ok(false)
-            }
-            found => found.map(|_| true).map_err(|e| FileError::io(&path, FileAction::Open, e)),
-        }
+        super::copies::has_any(self.path(), &[files::REMOTE_CATALOG])
     }
 }
 

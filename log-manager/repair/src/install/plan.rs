@@ -339,7 +339,7 @@ impl Installer {
 /// Returns whether a partition is as a broker creates it: it has never held a record.
 fn is_unused(path: &Path) -> bool {
     let is_state = |name: &std::ffi::OsStr| {
-        let own = [files::STORED_CONFIG, files::GAP_LEDGER, files::FIRST_SEGMENT];
+        let own = [files::STORED_CONFIG, files::GAP_LEDGER, files::FIRST_SEGMENT, files::ONLY_COPY];
         name.to_str().is_some_and(|it| crate::is_state_file(it) || own.contains(&it))
     };
     !path.is_symlink()

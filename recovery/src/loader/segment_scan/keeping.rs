@@ -1,4 +1,4 @@
-//! The scan for [`LoadConfig::keep_corruption`](crate::LoadConfig::keep_corruption).
+//! The scan for [`Copies::Sole`](crate::Copies::Sole), which keeps corruption.
 
 use alluvium_record_format::{BatchHeader, Offset};
 use alluvium_segment::CorruptRange;
