@@ -15,7 +15,7 @@ pub use alluvium_log::{
     OffsetKeeper, OffsetQuery, OwnedRecord, OwnedRecords, Place, ReadBatch, ReadError, ReadOptions,
     RecordDecoder, RecordReader, RecordRef, RecordSource, RetentionFinding, RetentionPlan,
     RetentionRule, RetentionState, RetentionVerdict, Scheduler, SegmentFate, ShortagePolicy,
-    SystemClock, Task, TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
+    SystemClock, Task, TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus, hosting,
 };
 #[doc(no_inline)]
 pub use alluvium_metadata::{self as metadata, MetadataImage};

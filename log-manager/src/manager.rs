@@ -11,7 +11,6 @@ mod identity;
 mod loading;
 mod moving;
 mod options;
-mod parallel;
 mod scrub;
 mod start;
 mod stop;
@@ -25,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use alluvium_log::host::{HostedLog, InFlight, Journal, check_truncation};
+use alluvium_log::hosting::{CommitJournal, InFlight, check_truncation};
 use alluvium_log::{Background, Clock, DirHealth, Log, LogError, TaskBoard};
 use alluvium_node::{BrokerConfig, LogConfig, Node, UnknownConfig};
 use alluvium_record_format::Offset;
@@ -131,7 +130,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn journal(&self) -> Option<&Arc<Journal>> {
+    fn journal(&self) -> Option<&Arc<dyn CommitJournal>> {
         self.dirs.first()?.journal.get()
     }
 }

@@ -95,6 +95,12 @@ pub fn failed_sync(error: io::Error) -> io::Error {
     }
 }
 
+/// Formats an error and its causes on one line.
+pub fn with_causes(error: &dyn Error) -> String {
+    let chain = iter::successors(Some(error), |&error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
 #[derive(Debug)]
 struct FailedSync(io::Error);
 

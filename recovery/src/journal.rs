@@ -15,7 +15,6 @@
 //! ```
 
 mod compare;
-mod file;
 mod format;
 mod report;
 mod restore;
@@ -31,8 +30,6 @@ use alluvium_segment::{DirLock, Io, PartitionDir, files};
 use crate::durable::{exists, read_file, remove};
 use crate::{CleanShutdown, FileAction, FileError, sync_directory};
 
-#[doc(hidden)]
-pub use file::JournalFile;
 pub use format::{Entry, HEADER_BYTES, Lap, MAX_FILE_BYTES, header};
 pub use report::{JournalFinding, JournalOutcome, JournalReport};
 

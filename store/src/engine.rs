@@ -15,6 +15,7 @@ use crate::commit_queue::CommitQueue;
 use crate::config::Config;
 use crate::directory;
 use crate::error::{Error, ErrorKind, Result};
+use crate::journal::Journal;
 use crate::log::LogState;
 use crate::maintenance::{Core, Maintenance};
 use crate::options::{Durability, Options};
@@ -53,11 +54,11 @@ impl Engine {
             reserve.release();
         }
         drop(lock);
-        let gate = CleanerGate::new();
+        let (gate, is_synced) = (CleanerGate::new(), options.durability == Durability::Synced);
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .shortage_policy(ShortagePolicy::Retry)
             .copies(Copies::Sole)
-            .commit_journal(options.durability == Durability::Synced)
+            .journal(move |disk, background| Journal::new(disk, background, is_synced))
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;
         // A short process never reaches the timer. The task board has any failure.

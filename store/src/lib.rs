@@ -14,6 +14,7 @@ mod encode;
 mod engine;
 mod error;
 mod health;
+mod journal;
 mod limits;
 mod log;
 mod maintenance;

@@ -16,7 +16,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("recovery", &["metadata", "segment"]),
     ("node", &["recovery"]),
     ("validation", &["node"]),
-    ("tasks", &["node"]),
+    ("tasks", &["platform", "record-format"]),
     ("log", &["tasks", "validation"]),
     ("repair", &["log"]),
     ("log-manager", &["repair"]),

@@ -2,8 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod gaps;
-#[doc(hidden)]
-pub mod host;
+pub mod hosting;
 mod log;
 pub mod metrics;
 mod notify;

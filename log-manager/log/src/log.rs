@@ -14,7 +14,8 @@ mod gap_state;
 mod group_commit;
 mod health;
 mod in_flight;
-mod journal;
+mod journal_hook;
+mod journaled;
 mod layout;
 mod lookup;
 mod missing;
@@ -29,6 +30,7 @@ mod retention;
 mod retry;
 mod roll;
 mod segments;
+mod shared_sync;
 mod state;
 mod tiering;
 mod truncate;
@@ -54,14 +56,16 @@ pub use append::{Appended, LeaderRequest};
 pub use close::Closed;
 pub use commit::Durability;
 pub use error::{AppendError, LogError};
+pub use group_commit::GroupCommit;
 pub use health::{DirHealth, ShortagePolicy};
-pub use in_flight::InFlight;
-pub use journal::Journal;
+pub use in_flight::{InFlight, Running};
+pub use journal_hook::{CommitJournal, JournalMember};
 pub use lookup::{FoundOffset, OffsetQuery};
 pub use options::LogOptions;
 pub use position::{LogPosition, Place};
 pub use read::{AbortedTransaction, Fetched, Isolation};
 pub use replace::CleaningView;
+pub use shared_sync::{SharedSync, WeakLog};
 pub use state::LogState;
 pub use truncate::check_truncation;
 
@@ -138,7 +142,7 @@ pub(crate) struct Shared {
     first_unstable: ArcSwapOption<LogPosition>,
     durability: Durability,
     commits: Commits,
-    journal: Option<journal::Member>,
+    journal: Option<journaled::Member>,
     /// The offset below which everything is synced; `flush.messages` counts from here. Exceeds the
     /// recovery point only while a transaction index entry is missing.
     flushed: AtomicI64,
@@ -244,7 +248,8 @@ impl Log {
     }
 
     /// Returns the config that [`set_config`](Self::set_config) would put in effect.
-    pub(crate) fn effective_config(&self, config: LogConfig) -> LogConfig {
+    #[must_use]
+    pub fn effective_config(&self, config: LogConfig) -> LogConfig {
         if self.shared.is_tiered() { config.tiered() } else { config }
     }
 
@@ -283,7 +288,8 @@ impl Log {
     }
 
     /// Returns the log start offset to checkpoint, allowing for a truncation in progress.
-    pub(crate) fn log_start_to_checkpoint(&self) -> Option<Offset> {
+    #[must_use]
+    pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
         // Load the limit first: a truncation moves the log start offset before it lifts the limit.
         let limit = self.shared.log_start_limit.load(Ordering::Acquire);
         let start = self.shared.log_start().min(Offset::new(limit));
@@ -359,8 +365,12 @@ impl Log {
         Changed::new(Arc::clone(&self.shared.notifier), seen)
     }
 
-    /// Renames a future replica on promotion. Must succeed at most once.
-    pub(crate) fn take_name(&self, name: String) -> Result<(), SegmentError> {
+    /// Renames a future replica on promotion. [`name`](Self::name) follows only the first rename.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`PartitionDir::rename`].
+    pub fn take_name(&self, name: String) -> Result<(), SegmentError> {
         self.shared.dir.rename(&name)?;
         self.shared.renamed_to.get_or_init(|| name);
         Ok(())
@@ -406,11 +416,10 @@ impl Shared {
     /// Takes the log directory offline after a disk failure or a partially applied change, and
     /// returns the resulting `Offline` error.
     fn disk_failed(&self, error: LogError) -> LogError {
-        let reason = Arc::new(error);
         self.needs_recovery.store(true, Ordering::Release);
-        self.health.fail(&reason);
+        let offline = self.health.take_offline(error);
         self.notifier.notify();
-        LogError::Offline { path: self.health.dir().to_path_buf(), source: reason }
+        offline
     }
 }
 

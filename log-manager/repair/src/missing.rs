@@ -1,7 +1,7 @@
 //! Finds the offsets that a partition has lost.
 
 use alluvium_log::MissingOffsets;
-use alluvium_log::host::DirGaps;
+use alluvium_log::hosting::DirGaps;
 use alluvium_node::TopicConfig;
 use alluvium_segment::Suffix;
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use alluvium_log::host::HostedLog;
 use alluvium_log::{Log, TaskKind};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};

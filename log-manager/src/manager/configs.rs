@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use alluvium_log::host::{self, HostedLog};
+use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, TaskKind};
 use alluvium_node::{ConfigSource, LogConfig, PartitionPath, StoredConfig, UnknownConfig};
 use alluvium_platform::Shortage;
@@ -88,7 +88,7 @@ impl Shared {
         let found = match PartitionPath::resolve(path) {
             Ok(path) => self.node.config(&path),
             Err(error) if Shortage::of(&error).is_some() => {
-                return Err(host::directory_error(path.into(), std::io::Error::other(error)));
+                return Err(hosting::directory_error(path.into(), std::io::Error::other(error)));
             }
             Err(_) => self.node.topic_config(topic),
         };

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_log::host::{self, HostedLog};
+use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, LogOptions};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
@@ -163,7 +163,7 @@ impl Shared {
         // These failures indicate a bad disk, unless they are shortages.
         self.forget(dir, partition, is_future).map_err(|source| dir.file_failed(source))?;
         let failed =
-            |source| dir.log_failed(partition, host::directory_error(path.clone(), source));
+            |source| dir.log_failed(partition, hosting::directory_error(path.clone(), source));
         dir.lock().map_or(Ok(()), |lock| lock.check_in_place()).map_err(failed)?;
         // An existing directory was copied in by an operator, or left by a failed creation.
         let is_made = match std::fs::symlink_metadata(&path) {
@@ -280,7 +280,7 @@ impl Shared {
         if let Some(copies) = dir.copies.get() {
             options = options.copies(*copies);
         }
-        host::set_managed(&mut options, dir.journal.get().cloned());
+        options = options.managed(dir.journal.get().cloned());
         Ok(match dir.lock() {
             Some(lock) => options.lock(lock),
             None => options,

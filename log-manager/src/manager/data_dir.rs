@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use alluvium_log::host::{self, HostedDir, HostedState};
+use alluvium_log::hosting::{CommitJournal, SharedSync};
 use alluvium_log::{Background, Copies, DirHealth, LogError, LogState, OffsetKeeper};
 use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
@@ -16,6 +16,7 @@ use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
 
 use super::ManagerError;
+use super::options::StartJournal;
 
 /// One log directory.
 #[derive(Debug)]
@@ -30,7 +31,7 @@ pub(super) struct DataDir {
     /// Unset if each log resolves this itself.
     pub(super) copies: OnceLock<Copies>,
     /// The commit journal, if the directory is a store's.
-    pub(super) journal: OnceLock<Arc<host::Journal>>,
+    pub(super) journal: OnceLock<Arc<dyn CommitJournal>>,
     /// The number of logs, including future replicas.
     pub(super) log_count: AtomicUsize,
     retired: AtomicBool,
@@ -93,10 +94,14 @@ impl DataDir {
     }
 
     /// Gives an online directory a commit journal. A failure takes it offline.
-    pub(super) fn start_journal(&self, io: Io, background: Arc<dyn Background>, has_appends: bool) {
-        let start = || host::Journal::new(io, self.health.clone(), background, has_appends);
-        match self.is_live().then(start) {
-            Some(Ok(journal)) => drop(self.journal.set(journal)),
+    pub(super) fn start_journal(
+        &self,
+        io: Io,
+        background: Arc<dyn Background>,
+        start: &StartJournal,
+    ) {
+        match self.is_live().then(|| SharedSync::new(io, self.health.clone())) {
+            Some(Ok(disk)) => drop(self.journal.set(start(disk, background))),
             Some(Err(source)) => self.fail(source.into()),
             None => {}
         }
@@ -214,12 +219,12 @@ impl DataDir {
         is_clean: bool,
     ) -> Result<LogState, FileError> {
         let entry = |kind| self.checkpoint(kind)?.offset(partition);
-        let state = host::resolve_state(io, path, entry, is_clean)?;
+        let state = LogState::resolve(io, path, entry, is_clean)?;
         let file = path.join(LogState::FILE_NAME);
         if !file.exists() {
             return Ok(state);
         }
-        for kind in host::CHECKPOINT_ORDER {
+        for kind in LogState::WRITE_ORDER {
             let Some(checkpoint) = self.checkpoint(kind) else { continue };
             // An entry for log start offset 0 would make the partition look tiered.
             let offset = state.entry(kind).filter(|offset| offset.get() > 0);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use alluvium_log::host::{self, HostedLog, backoff_ms};
+use alluvium_log::hosting::{self, backoff_ms};
 use alluvium_log::{LogError, TaskKind};
 use alluvium_recovery::{FileAction, FileError, TopicPartition, sync_directory};
 use alluvium_segment::{PartitionDirName, Segment, files};
@@ -195,7 +195,7 @@ impl Shared {
         segments.iter().filter_map(Weak::upgrade).try_for_each(|it| it.delete_files())?;
         let removed = |result: io::Result<()>| match result {
             Err(source) if source.kind() != ErrorKind::NotFound => {
-                Err(host::directory_error(path.clone(), source))
+                Err(hosting::directory_error(path.clone(), source))
             }
             _ => Ok(()),
         };

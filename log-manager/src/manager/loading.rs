@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_log::{Log, LogError, host};
+use alluvium_log::hosting::parallel_map;
+use alluvium_log::{Log, LogError, hosting};
 use alluvium_node::LogDir;
 use alluvium_recovery::evidence::StartFile;
 use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartition};
@@ -16,7 +17,7 @@ use alluvium_segment::{PartitionDirName, PartitionDirState, files, validate_topi
 
 use super::data_dir::DataDir;
 use super::options::OnProgress;
-use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport, parallel};
+use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport};
 use crate::gate::OwnedCleanerPause;
 
 /// One log to load.
@@ -44,10 +45,14 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let live = self.dirs.iter().zip(&mut report.dirs).filter(|(dir, _)| dir.is_live());
         let load = |(dir, dir_report)| self.load_dir(dir, dir_report, on_progress);
-        parallel::map(live, self.dirs.len(), load).into_iter().collect::<Result<(), _>>()?;
+        parallel_map(live, self.dirs.len(), load).into_iter().collect::<Result<(), _>>()?;
         if let Some(journal) = self.journal() {
             // Spares each log its own syncs before its first commit, which repeats a failed one.
-            drop(journal.sync(&self.logs.iter().map(|it| it.log.clone()).collect::<Vec<_>>()));
+            drop(
+                journal
+                    .disk()
+                    .start_logs(&self.logs.iter().map(|it| it.log.clone()).collect::<Vec<_>>()),
+            );
         }
         Ok(())
     }
@@ -79,7 +84,7 @@ impl Shared {
         let jobs = match self.list(dir, report) {
             Ok(jobs) => jobs,
             Err(source) => {
-                dir.fail(host::directory_error(dir.path().to_path_buf(), source));
+                dir.fail(hosting::directory_error(dir.path().to_path_buf(), source));
                 return Ok(());
             }
         };
@@ -90,7 +95,7 @@ impl Shared {
         };
         notify(StartProgress::Found { dir: dir.path().to_path_buf(), logs: jobs.len() });
         crate::metrics::to_load(jobs.len());
-        let outcomes = parallel::map(jobs, self.config.recovery_threads() as usize, |job| {
+        let outcomes = parallel_map(jobs, self.config.recovery_threads() as usize, |job| {
             if !dir.is_live() {
                 self.set_offline(&job, dir);
                 crate::metrics::loaded();
@@ -275,7 +280,7 @@ fn check_link(path: &Path, dirs: &[Arc<DataDir>]) -> Result<(), LogError> {
     }
     let reject = |reason| {
         let source = io::Error::new(ErrorKind::NotADirectory, reason);
-        Err(host::directory_error(path.to_path_buf(), source))
+        Err(hosting::directory_error(path.to_path_buf(), source))
     };
     let Ok(target) = fs::canonicalize(path) else {
         return reject("the symlink's target is missing; check that its disk is mounted");

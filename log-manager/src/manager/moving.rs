@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log::Log;
-use alluvium_log::host::HostedLog;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{
     FileAction, FileError, PartitionMetadata, TopicPartition, list_quarantine, sync_directory,

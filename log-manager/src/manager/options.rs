@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log::hosting::{CommitJournal, SharedSync};
 use alluvium_log::{Background, Clock, Copies, ShortagePolicy, SystemClock};
 use alluvium_node::{BrokerConfig, LogConfig};
 use alluvium_record_format::Uuid;
@@ -16,6 +17,10 @@ use crate::{CleaningGate, NoCleaner};
 
 /// Startup progress callback.
 pub(super) type OnProgress = Arc<dyn Fn(StartProgress) + Send + Sync>;
+
+/// Creates the commit journal of a log directory.
+pub(super) type StartJournal =
+    dyn Fn(SharedSync, Arc<dyn Background>) -> Arc<dyn CommitJournal> + Send + Sync;
 
 /// Predicate that identifies stray partitions.
 #[derive(Clone)]
@@ -59,8 +64,7 @@ pub struct ManagerOptions {
     pub(super) topics: HashMap<String, LogConfig>,
     pub(super) stores_configs: bool,
     pub(super) detects_tiering: bool,
-    /// Whether the commit journal, if there is one, takes appends.
-    pub(super) journal: Option<bool>,
+    pub(super) journal: Option<Arc<StartJournal>>,
     pub(super) copies: Option<Copies>,
     pub(super) marks_sole: bool,
     pub(super) shortage_policy: ShortagePolicy,
@@ -136,11 +140,18 @@ impl ManagerOptions {
         self
     }
 
-    /// Gives a manager with one log directory the store's commit journal, for new logs and
-    /// optionally for appends. Not part of the stable API.
-    #[doc(hidden)]
-    pub fn commit_journal(mut self, has_appends: bool) -> Self {
-        self.journal = Some(has_appends);
+    /// Gives a manager with one log directory a commit journal, as the store does. With several
+    /// directories, commits sync the segments instead.
+    ///
+    /// `start` runs once the directory is locked and replayed, before any log is loaded.
+    pub fn journal(
+        mut self,
+        start: impl Fn(SharedSync, Arc<dyn Background>) -> Arc<dyn CommitJournal>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        self.journal = Some(Arc::new(start));
         self
     }
 

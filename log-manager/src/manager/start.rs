@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use alluvium_log::host::{self, HostedDir};
+use alluvium_log::hosting;
 use alluvium_log::{Copies, DirHealth, LogError, ShortagePolicy, TaskBoard};
 use alluvium_node::{BrokerConfig, LogDir, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
@@ -138,9 +138,9 @@ impl ManagerOptions {
             self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
         }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
-        let background = self.background.unwrap_or_else(alluvium_log::host::process_default);
-        if let (Some(has_appends), [dir]) = (self.journal, dirs.as_slice()) {
-            dir.start_journal(io, Arc::clone(&background), has_appends);
+        let background = self.background.unwrap_or_else(hosting::process_default);
+        if let (Some(start), [dir]) = (self.journal, dirs.as_slice()) {
+            dir.start_journal(io, Arc::clone(&background), &*start);
         }
         let producers = producer_config(&self.config);
         let now = self.clock.monotonic_ms();
@@ -195,7 +195,7 @@ impl ManagerOptions {
 
     fn open_dirs(&self, io: &Io, tasks: &TaskBoard) -> Result<Vec<Arc<DataDir>>, ManagerError> {
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
-        let health = |path| host::dir_health(path, self.shortage_policy, tasks.clone());
+        let health = |path| DirHealth::sharing(path, self.shortage_policy, tasks.clone());
         for path in self.config.log_dirs() {
             let dir = open_dir(&path, io, health)?;
             if dirs.iter().any(|other| other.path() == dir.path()) {
@@ -257,7 +257,7 @@ fn open_dir(
         Err(source) => {
             let dir = DataDir::new(health(path.to_path_buf()), None);
             let path = path.to_path_buf();
-            dir.fail(host::directory_error(path, source));
+            dir.fail(hosting::directory_error(path, source));
             return Ok(dir);
         }
     };
@@ -266,7 +266,7 @@ fn open_dir(
         Err(source @ LockError::Held { .. }) => Err(ManagerError::Locked { source }),
         Err(source) => {
             let dir = DataDir::new(health(path), None);
-            dir.fail(host::lock_error(source));
+            dir.fail(hosting::lock_error(source));
             Ok(dir)
         }
     }

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_log::hosting::parallel_map;
 use alluvium_log::{Log, LogError};
 use alluvium_recovery::{CleanShutdown, TopicPartition};
 use dashmap::DashMap;
 
 use super::data_dir::DataDir;
-use super::{LogManager, ManagerError, Shared, parallel};
+use super::{LogManager, ManagerError, Shared};
 
 /// The result of shutdown.
 #[derive(Debug, Default)]
@@ -53,7 +54,7 @@ impl LogManager {
         shared.retry_unmade();
         shared.retry_unstored_configs();
         let stop = |dir| shared.stop_dir(dir, broker_epoch);
-        let dirs = parallel::map(&shared.dirs, shared.dirs.len(), stop);
+        let dirs = parallel_map(&shared.dirs, shared.dirs.len(), stop);
         // Seal before clearing the maps, or a concurrent checkpoint would lose the log start
         // offsets. A failed disk starts no new write, and one in progress is not awaited.
         shared.dirs.iter().filter(|dir| dir.is_live()).for_each(|dir| dir.seal());
@@ -80,12 +81,12 @@ impl Shared {
         let threads = self.config.recovery_threads() as usize;
         let closed = if let Some(journal) = dir.journal.get() {
             let (partitions, logs): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
-            let closed =
-                journal.close_logs(&logs, |step| drop(parallel::map(0..logs.len(), threads, step)));
+            journal.stop_tasks();
+            let closed = journal.disk().close_logs(&logs, threads);
             all_clean &= journal.close().is_ok();
             partitions.into_iter().zip(closed).collect()
         } else {
-            parallel::map(logs, threads, close)
+            parallel_map(logs, threads, close)
         };
         for (partition, closed) in closed {
             match closed {

@@ -3,10 +3,10 @@
 
 mod background;
 mod clock;
+mod parallel;
 mod task_board;
 
-pub use background::{Background, Inline, Scheduler, Task, TaskQueue};
-#[doc(hidden)]
-pub use background::{backoff_ms, process_default};
+pub use background::{Background, Inline, Scheduler, Task, TaskQueue, backoff_ms, process_default};
 pub use clock::{Clock, ManualClock, SystemClock};
+pub use parallel::parallel_map;
 pub use task_board::{TaskBoard, TaskFailure, TaskKind, TaskStatus};

@@ -5,8 +5,8 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
+use alluvium_platform::shortage::with_causes;
 use alluvium_record_format::Timestamp;
 use parking_lot::Mutex;
 

@@ -5,7 +5,6 @@ mod checkpoint_files;
 mod directory;
 mod golden_files;
 mod io_faults;
-mod journal;
 mod leader_epochs;
 mod load_corruption;
 mod load_crash;

@@ -125,22 +125,22 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
     Fault {
         name: "early-journal-reuse",
         description: "a journal file is reused before its segments are synced",
-        file: "log-manager/log/src/log/journal/shared_sync.rs",
+        file: "log-manager/log/src/log/shared_sync.rs",
         old: "dirty.retain(|log| log.has_unsynced_batches());",
         new: "dirty.retain(|_| !$on); $old",
     },
     Fault {
         name: "stale-journal-lap",
         description: "a released lap keeps its header, so its entries are replayed",
-        file: "recovery/src/journal/file.rs",
+        file: "store/src/journal/file.rs",
         old: "self.aligned(0, BLOCK_BYTES).fill(0);",
         new: "if $on { return Ok(true); } $old",
     },
     Fault {
         name: "stale-journal-entry",
         description: "records are removed while the journal has them",
-        file: "log-manager/log/src/log/journal/member.rs",
-        old: "let laps = member.coverage.lock().laps;",
+        file: "store/src/journal/member.rs",
+        old: "let laps = self.coverage.lock().laps;",
         new: "if $on { return Ok(()); } $old",
     },
 ];

@@ -10,6 +10,8 @@ use alluvium_segment::{Io, Listing, SegmentFileName};
 use super::{Evidence, GapCheck, MissingOffsets, Scan, StartCheck, StartFile, flushed_offset};
 use crate::{LogError, LogState};
 
+/// Finds the losses in a partition directory without opening its log.
+///
 /// Reads the evidence afresh for each question. List the segments first: their owner updates the
 /// evidence before it changes them.
 #[derive(Debug)]
@@ -21,7 +23,7 @@ pub struct DirGaps {
 
 #[expect(clippy::missing_errors_doc, reason = "each fails only if a file is unreadable")]
 impl DirGaps {
-    /// Without `config`, the partition's node supplies it if it is needed.
+    /// Creates the search. Without `config`, the partition's node supplies it if it is needed.
     pub fn new(partition: PartitionPath, config: Option<&TopicConfig>) -> Self {
         Self { partition, config: config.map(summarize).map(OnceLock::from).unwrap_or_default() }
     }

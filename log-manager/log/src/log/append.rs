@@ -240,7 +240,7 @@ impl Log {
     /// Takes the writer lock, after any step whose failure must precede the write.
     fn lock_for_append(&self, bytes: usize) -> Result<MutexGuard<'_, Writer>, LogError> {
         let may_sync_segment = match self.shared.journaled() {
-            Some(member) => !self.shared.make_journal_room(member, bytes) || !member.has_syncfs,
+            Some(member) => !self.shared.make_journal_room(member, bytes) || !member.has_syncfs(),
             None => self.shared.durability == Durability::GroupCommit,
         };
         if may_sync_segment {

@@ -106,7 +106,11 @@ impl Log {
     /// Renames the directory and abandons the log. If the rename fails, the log is unchanged.
     ///
     /// Returns the segments, whose open files keep their space while a clone of the log exists.
-    pub(crate) fn abandon_as(&self, name: &str) -> Result<Vec<Weak<Segment>>, LogError> {
+    ///
+    /// # Errors
+    ///
+    /// Returns the failure of the rename, or of the journal checkpoint before it.
+    pub fn abandon_as(&self, name: &str) -> Result<Vec<Weak<Segment>>, LogError> {
         let unjournaled = self.shared.leave_journal()?;
         let writer = self.shared.writer.lock();
         self.shared.dir.rename(name)?;
@@ -119,14 +123,15 @@ impl Log {
 
     /// Makes the caller responsible for waiting for background tasks, so that dropping the log
     /// does not block on a failed disk.
-    pub(crate) fn detach_tasks(&self) -> Arc<InFlight> {
+    #[must_use]
+    pub fn detach_tasks(&self) -> Arc<InFlight> {
         self.shared.is_detached.store(true, Ordering::Release);
         Arc::clone(&self.shared.in_flight)
     }
 
     /// Abandons a log on a failed disk without taking the layout lock. Its holder may be waiting
     /// for a checkpoint, which in turn waits for locks that the caller holds.
-    pub(crate) fn abandon_at_once(&self) {
+    pub fn abandon_at_once(&self) {
         let shared = &*self.shared;
         shared.lifecycle.store(CLOSED, Ordering::Release);
         shared.needs_recovery.store(true, Ordering::Release);

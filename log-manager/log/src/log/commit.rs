@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use alluvium_record_format::Offset;
 
 use super::group_commit::GroupCommit;
-use super::journal::Member;
+use super::journaled::Member;
 use super::{Log, LogError, Shared};
 use crate::sync::{AtomicBool, AtomicI64};
 use crate::trace;
@@ -199,7 +199,7 @@ impl Shared {
         match (self.sync_segments(), &self.journal) {
             // A journaled append has reserved no descriptor for this.
             (Err(error), Some(member))
-                if self.health.tolerates(&error) && member.journal.sync_together(&[self]) =>
+                if self.health.tolerates(&error) && member.disk().sync_together(&[self]) =>
             {
                 Ok(started.elapsed())
             }

@@ -21,8 +21,8 @@ pub(super) enum Effect {
     FlushTo(Offset),
     /// Write the leader epoch checkpoint.
     WriteEpochs,
-    /// Release the journal's full lap.
-    CheckpointJournal,
+    /// Tell the journal that the writer lock is released.
+    NotifyJournal,
     /// Complete the work that a shortage interrupted.
     Retry,
     /// Remove files that have been renamed.
@@ -88,8 +88,8 @@ impl Effect {
                     |shared: &Arc<Shared>| shared.report(TaskKind::Flush, shared.write_epochs());
                 (0, task_of(shared, "write leader epochs", work))
             }
-            Self::CheckpointJournal => {
-                return shared.journal.iter().for_each(|it| it.journal.schedule_checkpoint());
+            Self::NotifyJournal => {
+                return shared.journal.iter().for_each(|it| it.hook.unlocked());
             }
             Self::Retry => return shared.schedule_retry(),
             Self::Delete { delay_ms, segments, snapshots } => {

@@ -11,7 +11,7 @@ use crate::sync::broadcast::{Condvar, Mutex, MutexGuard};
 
 /// Coordinates rounds of group commit.
 #[derive(Debug, Default)]
-pub(super) struct GroupCommit {
+pub struct GroupCommit {
     state: Mutex<State>,
     /// Signals the end of a round. Indexed by the parity of the round number.
     done: [Condvar; 2],
@@ -40,7 +40,11 @@ struct State {
 impl GroupCommit {
     /// Joins or leads rounds until `is_over` returns `true` or a callback fails. `work` syncs and
     /// returns the time taken.
-    pub(super) fn join<E>(
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of `is_over`, or that of `work` if this thread ran it.
+    pub fn join<E>(
         &self,
         is_over: impl Fn() -> Result<bool, E>,
         work: impl Fn() -> Result<Duration, E>,

@@ -57,11 +57,14 @@ impl DirHealth {
     }
 
     /// Creates the state of a directory whose background work is recorded on `tasks`.
-    pub(crate) fn sharing(dir: PathBuf, policy: ShortagePolicy, tasks: TaskBoard) -> Self {
+    #[must_use]
+    pub fn sharing(dir: PathBuf, policy: ShortagePolicy, tasks: TaskBoard) -> Self {
         Self(Arc::new(Inner { dir, failure: OnceLock::new(), policy, tasks }))
     }
 
-    pub(crate) fn policy(&self) -> ShortagePolicy {
+    /// Returns whether a full disk takes the directory offline.
+    #[must_use]
+    pub fn policy(&self) -> ShortagePolicy {
         self.0.policy
     }
 
@@ -92,7 +95,7 @@ impl DirHealth {
     }
 
     /// Takes the directory offline. Only the first reason is recorded.
-    pub(crate) fn fail(&self, reason: &Arc<LogError>) {
+    pub fn fail(&self, reason: &Arc<LogError>) {
         if self.0.failure.set(Arc::clone(reason)).is_ok() {
             let dir = self.0.dir.display();
             let _span = trace::error_span!("dir_failure", %dir).entered();
@@ -104,8 +107,20 @@ impl DirHealth {
         }
     }
 
+    /// Like [`fail`](Self::fail), and returns the resulting `Offline` error.
+    #[must_use]
+    pub fn take_offline(&self, reason: LogError) -> LogError {
+        let source = Arc::new(reason);
+        self.fail(&source);
+        LogError::Offline { path: self.0.dir.clone(), source }
+    }
+
     /// Fails if the directory is offline.
-    pub(crate) fn check(&self) -> Result<(), LogError> {
+    ///
+    /// # Errors
+    ///
+    /// Returns `Offline`, with the first failure as its source.
+    pub fn check(&self) -> Result<(), LogError> {
         match self.0.failure.get() {
             None => Ok(()),
             Some(reason) => {

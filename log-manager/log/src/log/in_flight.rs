@@ -22,11 +22,12 @@ struct State {
 
 /// Guard held by a running task.
 #[derive(Debug)]
-pub(super) struct Running(Arc<InFlight>);
+pub struct Running(Arc<InFlight>);
 
 impl InFlight {
     /// Registers a task. Returns `None` if the log is closed.
-    pub(super) fn begin(self: &Arc<Self>) -> Option<Running> {
+    #[must_use]
+    pub fn begin(self: &Arc<Self>) -> Option<Running> {
         let mut state = self.state.lock();
         if state.is_closed {
             return None;

@@ -16,7 +16,7 @@ use alluvium_segment::{
 };
 
 use super::gap_state::Gaps;
-use super::journal::Member;
+use super::journaled::Member;
 use super::pending_deletions::PendingDeletions;
 use super::state::StateStore;
 use super::{

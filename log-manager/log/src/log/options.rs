@@ -7,7 +7,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{ProducerStateConfig, ScanConfig};
 use alluvium_segment::{DirLock, FilePool};
 
-use super::{DirHealth, Durability, Journal, LogState};
+use super::{CommitJournal, DirHealth, Durability, LogState};
 use crate::{Background, Clock, Closed, Copies, OffsetKeeper, SystemClock};
 
 /// Options for opening a log, created by [`Log::options`](crate::Log::options).
@@ -50,7 +50,7 @@ pub struct LogOptions {
     pub(super) marks_sole: bool,
     /// Whether a log manager opens the log, so that a missing checkpoint entry means no flush.
     pub(crate) is_managed: bool,
-    pub(crate) journal: Option<Arc<Journal>>,
+    pub(crate) journal: Option<Arc<dyn CommitJournal>>,
     pub(super) durability: Durability,
     pub(super) lock: Option<DirLock>,
     pub(super) health: Option<DirHealth>,
@@ -225,6 +225,15 @@ impl LogOptions {
     /// Sets when appends become durable.
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
+        self
+    }
+
+    /// Declares that a [host](crate::hosting) owns the log directory. The host has replayed its
+    /// journal, and writes its checkpoints, so a missing entry means that nothing was flushed.
+    ///
+    /// With a `journal`, pass the opened logs to [`start_logs`](super::SharedSync::start_logs).
+    pub fn managed(mut self, journal: Option<Arc<dyn CommitJournal>>) -> Self {
+        (self.is_managed, self.journal) = (true, journal);
         self
     }
 

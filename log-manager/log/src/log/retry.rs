@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::effects::task_of;
 use super::{Effects, LogError, Shared};
-use crate::host::backoff_ms;
+use crate::hosting::backoff_ms;
 use crate::sync::{AtomicBool, AtomicU32};
 use crate::{TaskKind, trace};
 

@@ -66,7 +66,11 @@ impl LogState {
     }
 
     /// Merges a partition's checkpoint entries with the state file in `dir`.
-    pub(crate) fn resolve(
+    ///
+    /// # Errors
+    ///
+    /// See [`read`](Self::read).
+    pub fn resolve(
         io: &Io,
         dir: &Path,
         entry: impl Fn(CheckpointKind) -> Option<Offset>,
@@ -99,7 +103,8 @@ impl LogState {
     }
 
     /// Returns the offset that belongs in a checkpoint.
-    pub(crate) const fn entry(&self, kind: CheckpointKind) -> Option<Offset> {
+    #[must_use]
+    pub const fn entry(&self, kind: CheckpointKind) -> Option<Offset> {
         match kind {
             CheckpointKind::RecoveryPoint => Some(self.recovery_point),
             CheckpointKind::LogStart => Some(self.log_start_offset),
@@ -110,6 +115,6 @@ impl LogState {
 
     /// The order in which state is copied to checkpoints. The recovery point is last, because its
     /// entry makes the checkpoints authoritative.
-    pub(crate) const WRITE_ORDER: [CheckpointKind; 3] =
+    pub const WRITE_ORDER: [CheckpointKind; 3] =
         [CheckpointKind::LogStart, CheckpointKind::HighWatermark, CheckpointKind::RecoveryPoint];
 }

@@ -235,7 +235,7 @@ impl Shared {
         self.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);
         self.flushed.fetch_min(offset.get(), Ordering::AcqRel);
         if let Some(member) = &self.journal {
-            member.lower(offset);
+            member.hook.truncated(offset);
         }
         self.commits.lower(offset);
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use alluvium_platform::shortage::with_causes;
 use alluvium_recovery::{FileAction, FileError};
 
 use super::ConfigSource;
@@ -106,10 +107,4 @@ impl NodeError {
     pub(super) fn io(path: &Path, action: FileAction) -> impl Fn(io::Error) -> Self {
         move |source| Self::file(FileError::io(path, action, source))
     }
-}
-
-/// Formats an error and its causes on one line.
-pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let chain = std::iter::successors(Some(error), |error| error.source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

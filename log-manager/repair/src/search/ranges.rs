@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use alluvium_log::host::last_match;
+use alluvium_log::hosting::last_match;
 use alluvium_record_format::Offset;
 use alluvium_segment::WalkStep;
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex};

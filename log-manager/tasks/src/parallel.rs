@@ -1,4 +1,4 @@
-//! Runs startup and shutdown work on several threads.
+//! Runs work that waits for the disk on several threads.
 
 use std::thread;
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 ///
 /// The calling thread takes part, so the work completes even if no thread can be spawned. A panic
 /// is a bug and is propagated.
-pub(super) fn map<T: Send, R: Send>(
+pub fn parallel_map<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     threads: usize,
     work: impl Fn(T) -> R + Sync,

@@ -4,10 +4,9 @@
 //! of [`Journal::checkpoint`] therefore holds neither a flush lock nor a writer lock.
 
 mod checkpoint;
+mod file;
 mod member;
-mod shared_sync;
 
-use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::mem;
 use std::path::PathBuf;
@@ -15,15 +14,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use alluvium_recovery::journal::{Entry, HEADER_BYTES, JournalFile, header};
-use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::Io;
-pub(super) use member::Member;
+use alluvium_log_manager::hosting::{
+    CommitJournal, GroupCommit, InFlight, JournalMember, SharedSync, WeakLog,
+};
+use alluvium_log_manager::{Background, LogError};
+use alluvium_recovery::journal::{Entry, HEADER_BYTES, header};
 use parking_lot::Mutex;
 
-use super::group_commit::GroupCommit;
-use super::{DirHealth, InFlight, LogError, Shared};
-use crate::{Background, trace};
+use self::file::JournalFile;
+use self::member::Member;
+
+/// The `tracing` target, which the journal shares with its logs.
+const TARGET: &str = "alluvium_log_manager::log";
 
 /// The largest append that is journaled, and the most uncommitted bytes of one log. Above these,
 /// one sync of the segment costs little per byte, and spares the disk a second copy.
@@ -32,14 +34,10 @@ const MAX_UNCOMMITTED_BYTES: usize = 512 << 10;
 
 /// Makes the appends to all logs of a directory durable with one write.
 #[derive(Debug)]
-pub struct Journal {
+pub(crate) struct Journal {
     this: Weak<Self>,
-    io: Io,
-    health: DirHealth,
+    disk: SharedSync,
     background: Arc<dyn Background>,
-    /// The log directory. It stays open, so that syncing its file system needs no descriptor and
-    /// reports every writeback error.
-    dir: File,
     /// Whether batches are journaled, and not only new logs.
     has_appends: bool,
     state: Mutex<State>,
@@ -89,7 +87,7 @@ struct Lap {
     unwritten: Vec<u8>,
     unwritten_count: u32,
     /// The logs that have an entry.
-    members: Vec<Weak<Shared>>,
+    members: Vec<WeakLog>,
     started: Instant,
 }
 
@@ -105,26 +103,17 @@ struct Ticket {
 
 impl Journal {
     /// Creates the journal of a locked log directory that has been replayed. Writes nothing yet.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the directory cannot be opened.
-    pub fn new(
-        io: Io,
-        health: DirHealth,
+    pub(crate) fn new(
+        disk: SharedSync,
         background: Arc<dyn Background>,
         has_appends: bool,
-    ) -> Result<Arc<Self>, FileError> {
-        let path = health.dir();
-        let dir = File::open(path).map_err(|it| FileError::io(path, FileAction::Open, it))?;
-        let next_sequence = (RandomState::new().hash_one(path) >> 2) | 1 << 61;
-        Ok(Arc::new_cyclic(|this| Self {
+    ) -> Arc<Self> {
+        let next_sequence = (RandomState::new().hash_one(disk.health().dir()) >> 2) | 1 << 61;
+        Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             retry: Mutex::default(),
-            io,
-            health,
+            disk,
             background,
-            dir,
             has_appends,
             state: Mutex::new(State { next_sequence, ..State::default() }),
             durable: AtomicU64::new(next_sequence),
@@ -133,7 +122,7 @@ impl Journal {
             group: GroupCommit::default(),
             checkpointing: Mutex::default(),
             tasks: Arc::default(),
-        }))
+        })
     }
 
     /// Returns whether an entry of this size would be accepted now.
@@ -146,7 +135,7 @@ impl Journal {
 
     /// Queues an entry for the next write, unless there is no room. `last_lap` is the lap of the
     /// log's previous entry.
-    fn append(&self, entry: &Entry<'_>, log: &Weak<Shared>, last_lap: u64) -> Option<Ticket> {
+    fn append(&self, entry: &Entry<'_>, log: &WeakLog, last_lap: u64) -> Option<Ticket> {
         let state = &mut *self.state.lock();
         if state.is_closed || self.is_broken.load(Ordering::Acquire) {
             return None;
@@ -167,7 +156,7 @@ impl Journal {
         lap.unwritten_count += 1;
         lap.free_bytes -= bytes;
         if lap.number != last_lap {
-            lap.members.push(Weak::clone(log));
+            lap.members.push(log.clone());
         }
         state.next_sequence += 1;
         Some(Ticket { end: state.next_sequence, lap: lap.number, has_sealed })
@@ -180,7 +169,7 @@ impl Journal {
         if !is_durable() {
             let is_over = || {
                 Ok(is_durable() || {
-                    self.health.check()?;
+                    self.disk.health().check()?;
                     self.is_broken.load(Ordering::Acquire)
                 })
             };
@@ -203,12 +192,44 @@ impl Journal {
             Err(source) => {
                 self.is_broken.store(true, Ordering::Release);
                 let error = self.failed(source);
-                self.health.check()?;
+                self.disk.health().check()?;
                 let error: &dyn std::error::Error = &error;
-                trace::warn!(error, "cannot write the commit journal; syncing the segments");
+                tracing::warn!(target: TARGET, error, "cannot write the commit journal; syncing the segments");
             }
         }
         Ok(started.elapsed())
+    }
+}
+
+impl CommitJournal for Journal {
+    fn disk(&self) -> &SharedSync {
+        &self.disk
+    }
+
+    fn takes_appends(&self) -> bool {
+        self.has_appends
+    }
+
+    fn join(self: Arc<Self>, log: WeakLog) -> Box<dyn JournalMember> {
+        Box::new(Member::new(self, log))
+    }
+
+    fn checkpoint(&self) -> Result<(), LogError> {
+        let last = self.state.lock().lap_count;
+        self.release_through(last)
+    }
+
+    fn stop_tasks(&self) {
+        self.tasks.refuse_and_wait();
+    }
+
+    fn close(&self) -> Result<(), LogError> {
+        self.stop_tasks();
+        self.state.lock().is_closed = true;
+        self.checkpoint()?;
+        let _checkpointing = self.checkpointing.lock();
+        self.delete_spare();
+        Ok(())
     }
 }
 

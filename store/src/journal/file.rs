@@ -1,26 +1,22 @@
 //! One file of the journal, which is filled with zeros first so that no write changes metadata.
-#![expect(clippy::arithmetic_side_effects, reason = "a file has at most 32 MiB")]
-#![expect(clippy::indexing_slicing, reason = "`aligned` sizes the buffer first")]
-#![expect(clippy::missing_errors_doc, reason = "each returns the error of its write")]
-#![expect(clippy::as_conversions, reason = "a `usize` fits in a `u64`")]
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
+use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::Io;
-
-use crate::scan::SECTOR_BYTES;
-use crate::{FileAction, FileError};
 
 /// The alignment of a direct write, in memory and in the file.
 const BLOCK_BYTES: usize = 4096;
+/// The unit that a disk writes atomically.
+const SECTOR_BYTES: usize = 512;
 /// The most bytes in one write.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Writes the laps of one file. Only for `alluvium-log`, which decides when a lap is released.
+/// Writes the laps of one file.
 #[derive(Debug)]
-pub struct JournalFile {
+pub(super) struct JournalFile {
     io: Io,
     path: PathBuf,
     file: File,
@@ -30,12 +26,13 @@ pub struct JournalFile {
     used: usize,
     /// Starts, after its alignment padding, with the used part of the last block.
     buffer: Vec<u8>,
+    /// The content of the file's first block, which a release writes again.
     first_block: Vec<u8>,
 }
 
 impl JournalFile {
     /// Creates a file of `len` zeros. The caller fsyncs the directory.
-    pub fn create(io: &Io, path: PathBuf, len: usize) -> Result<Self, FileError> {
+    pub(super) fn create(io: &Io, path: PathBuf, len: usize) -> Result<Self, FileError> {
         let failed = |error| FileError::io(&path, FileAction::Open, error);
         let buffered = io.open_or_create(&path).map_err(failed)?;
         let direct = io.open_direct(&path).map_err(failed)?;
@@ -47,13 +44,12 @@ impl JournalFile {
     }
 
     /// Returns the size of the file.
-    #[must_use]
-    pub const fn size_bytes(&self) -> usize {
+    pub(super) const fn size_bytes(&self) -> usize {
         self.len
     }
 
     /// Extends a file that holds no lap with durable zeros.
-    pub fn grow(&mut self, len: usize) -> Result<(), FileError> {
+    pub(super) fn grow(&mut self, len: usize) -> Result<(), FileError> {
         while self.len < len {
             let count = (len - self.len).min(CHUNK_BYTES);
             self.aligned(0, count).fill(0);
@@ -64,7 +60,7 @@ impl JournalFile {
     }
 
     /// Durably appends to the lap. The last block is written again, with the same leading bytes.
-    pub fn append(&mut self, bytes: &[u8]) -> Result<(), FileError> {
+    pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), FileError> {
         for chunk in bytes.chunks(CHUNK_BYTES) {
             let kept = self.used % BLOCK_BYTES;
             let end = kept + chunk.len();
@@ -82,20 +78,20 @@ impl JournalFile {
     }
 
     /// Durably erases the header, which ends the lap. Returns `false` if the file is deleted.
-    pub fn release(&mut self) -> Result<bool, FileError> {
+    pub(super) fn release(&mut self) -> Result<bool, FileError> {
         if self.len == 0 {
             return Ok(false);
         }
         self.used = 0;
         self.aligned(0, BLOCK_BYTES).fill(0);
         // Only one sector changes. A torn write must not leave the header without its entries.
-        let (start, sector) = (padding(&self.buffer), SECTOR_BYTES as usize);
+        let (start, sector) = (padding(&self.buffer), SECTOR_BYTES);
         self.buffer[start..][sector..BLOCK_BYTES].copy_from_slice(&self.first_block[sector..]);
         self.write(BLOCK_BYTES, 0).map(|()| true)
     }
 
     /// Records that the caller has deleted the file.
-    pub const fn mark_deleted(&mut self) {
+    pub(super) const fn mark_deleted(&mut self) {
         self.len = 0;
     }
 
@@ -135,4 +131,39 @@ impl JournalFile {
 /// Returns the number of bytes before the first aligned address.
 fn padding(buffer: &[u8]) -> usize {
     buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use alluvium_recovery::journal::{Entry, Lap, header};
+
+    use super::*;
+
+    #[test]
+    fn a_torn_release_leaves_the_whole_lap_or_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("journal");
+        let mut file = JournalFile::create(&Io::new(), path.clone(), 16 << 10).unwrap();
+        for (first, count) in [(100, 9), (109, 3)] {
+            let mut write = header(first).to_vec();
+            for sequence in (first..).take(count) {
+                Entry::new_log("log-0", &[7; 700]).encode(sequence, 0, &mut write);
+                file.append(&write).unwrap();
+                write.clear();
+            }
+            let before = fs::read(&path).unwrap();
+            assert!(file.release().unwrap());
+            let after = fs::read(&path).unwrap();
+            for written in 0..=u8::MAX {
+                let mut torn = before.clone();
+                for at in (0..8).filter(|sector| written & (1 << sector) != 0).map(|it| it * 512) {
+                    torn[at..at + 512].copy_from_slice(&after[at..at + 512]);
+                }
+                let lap = Lap::parse(&torn).unwrap().map(|lap| (lap.entries.len(), lap.is_corrupt));
+                assert_eq!(lap, (written & 1 == 0).then_some((count, false)), "{written:08b}");
+            }
+        }
+    }
 }

@@ -7,15 +7,14 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use alluvium_log_manager::hosting::{CommitJournal, backoff_ms};
+use alluvium_log_manager::{LogError, Task, TaskKind};
 use alluvium_platform::file::disk_space;
 use alluvium_recovery::journal::MAX_FILE_BYTES;
-use alluvium_recovery::{FileAction, FileError, sync_directory};
+use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::files;
 
-use super::{Journal, JournalFile, Slot};
-use crate::host::backoff_ms;
-use crate::log::LogError;
-use crate::{Task, TaskKind, trace};
+use super::{Journal, JournalFile, Slot, TARGET};
 
 const FIRST_FILE_BYTES: usize = 256 << 10;
 /// A checkpoint costs one sync per log, so a lap with more logs must be longer.
@@ -30,38 +29,8 @@ const FREE_SPACE_DIVISOR: u64 = 16;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Journal {
-    /// Syncs every log that has an entry, and releases the entries.
-    ///
-    /// # Errors
-    ///
-    /// Fails like a flush. After a shortage, the call can be repeated.
-    pub fn checkpoint(&self) -> Result<(), LogError> {
-        let last = self.state.lock().lap_count;
-        self.release_through(last)
-    }
-
-    /// Releases all entries and deletes the files. Later commits sync the segments.
-    ///
-    /// # Errors
-    ///
-    /// See [`checkpoint`](Self::checkpoint). The next startup then replays the journal.
-    pub fn close(&self) -> Result<(), LogError> {
-        self.stop_tasks();
-        self.state.lock().is_closed = true;
-        self.checkpoint()?;
-        let _checkpointing = self.checkpointing.lock();
-        self.delete_spare();
-        Ok(())
-    }
-
-    /// Waits for a checkpoint in the background, which keeps the directory locked, and starts no
-    /// other.
-    pub fn stop_tasks(&self) {
-        self.tasks.refuse_and_wait();
-    }
-
     /// Releases the sealed lap in the background. The caller holds no lock of a log.
-    pub(in crate::log) fn schedule_checkpoint(&self) {
+    pub(super) fn schedule_checkpoint(&self) {
         self.schedule(0, |journal| {
             let sealed = journal.state.lock().sealed.as_ref().map_or(0, |lap| lap.number);
             journal.release_through(sealed)
@@ -73,7 +42,7 @@ impl Journal {
         let (failures, was_scheduled) = *retry;
         *retry = (failures.saturating_add(1), true);
         drop(retry);
-        if !was_scheduled && self.health.failure().is_none() {
+        if !was_scheduled && self.disk.health().failure().is_none() {
             self.schedule(backoff_ms(failures), |journal| {
                 journal.retry.lock().1 = false;
                 journal.checkpoint()
@@ -123,7 +92,7 @@ impl Journal {
     }
 
     fn release_locked(&self, lap: u64) -> Result<(), LogError> {
-        let (board, subject) = (self.health.tasks(), files::JOURNAL[0]);
+        let (board, subject) = (self.disk.health().tasks(), files::JOURNAL[0]);
         while self.released.load(Ordering::Acquire) < lap {
             if let Err(error) = self.release_oldest() {
                 board.failed(TaskKind::Flush, subject, &error);
@@ -137,7 +106,7 @@ impl Journal {
     }
 
     fn release_oldest(&self) -> Result<(), LogError> {
-        self.health.check()?;
+        self.disk.health().check()?;
         let mut state = self.state.lock();
         if state.sealed.is_none() {
             state.sealed = state.open.take();
@@ -148,11 +117,11 @@ impl Journal {
         let end = state.next_sequence;
         drop(state);
         let _span =
-            trace::debug_span!("journal_checkpoint", number, logs = members.len()).entered();
+            tracing::debug_span!(target: TARGET, "journal_checkpoint", number, logs = members.len()).entered();
         // Afterwards, no leader writes to this file.
         self.commit(end)?;
         // A log that is gone was deleted, or its creation failed.
-        self.sync_logs(&members.iter().filter_map(Weak::upgrade).collect::<Vec<_>>())?;
+        self.disk.sync_logs(&members)?;
         let is_reusable = self.erase(&slot).map_err(|it| self.failed(it))?;
         if is_reusable && is_too_small {
             self.grow(&mut slot, members.len());
@@ -174,20 +143,19 @@ impl Journal {
         let released = slot.file.lock().release();
         match released {
             // A copy-on-write file system needs space to overwrite a block.
-            Err(error) if self.health.tolerates(&error) => {}
+            Err(error) if self.disk.health().tolerates(&error) => {}
             Ok(false) => {}
             released => return released,
         }
-        let (path, dir) = (&slot.path, self.health.dir());
-        if let Err(error) = self.io.remove(path)
+        let path = &slot.path;
+        if let Err(error) = self.disk.io().remove(path)
             && error.kind() != ErrorKind::NotFound
         {
             return Err(FileError::io(path, FileAction::Remove, error));
         }
         // A later attempt must not take a write to the deleted file for a release.
         slot.file.lock().mark_deleted();
-        let synced = self.io.sync_dir_with(dir, Some(&self.dir));
-        synced.map(|()| false).map_err(|it| FileError::io(dir, FileAction::Sync, it))
+        self.disk.sync_dir().map(|()| false)
     }
 
     fn grow(&self, slot: &mut Slot, log_count: usize) {
@@ -197,7 +165,7 @@ impl Journal {
         if len > slot.len && self.can_afford(len) {
             let mut file = slot.file.lock();
             if let Err(error) = file.grow(len) {
-                trace::debug!(%error, "cannot grow the commit journal");
+                tracing::debug!(target: TARGET, %error, "cannot grow the commit journal");
             }
             slot.len = file.size_bytes();
         }
@@ -205,7 +173,7 @@ impl Journal {
 
     /// Creates the files that do not exist, and returns whether both do.
     fn create_files(&self) -> bool {
-        let mut missing = Vec::from(files::JOURNAL.map(|name| self.health.dir().join(name)));
+        let mut missing = Vec::from(files::JOURNAL.map(|name| self.disk.health().dir().join(name)));
         missing.retain(|path| {
             let state = self.state.lock();
             let laps = [&state.sealed, &state.open].into_iter().flatten();
@@ -215,16 +183,16 @@ impl Journal {
             return missing.is_empty();
         }
         let create = |path: &PathBuf| {
-            let file = JournalFile::create(&self.io, path.clone(), FIRST_FILE_BYTES)?;
+            let file = JournalFile::create(self.disk.io(), path.clone(), FIRST_FILE_BYTES)?;
             Ok(Slot { len: file.size_bytes(), file: Arc::new(file.into()), path: path.clone() })
         };
         let created = missing.iter().map(create).collect::<Result<Vec<_>, _>>();
-        match created.and_then(|it| sync_directory(&self.io, self.health.dir()).map(|()| it)) {
+        match created.and_then(|it| self.disk.sync_dir().map(|()| it)) {
             Ok(files) => self.state.lock().spare.extend(files),
             Err(error) => {
-                trace::debug!(%error, "cannot create the commit journal");
+                tracing::debug!(target: TARGET, %error, "cannot create the commit journal");
                 for path in &missing {
-                    drop(self.io.remove(path));
+                    drop(self.disk.io().remove(path));
                 }
                 return false;
             }
@@ -233,15 +201,15 @@ impl Journal {
     }
 
     /// Deletes the files that hold no lap. One that remains is harmless.
-    fn delete_spare(&self) {
+    pub(super) fn delete_spare(&self) {
         let spare = mem::take(&mut self.state.lock().spare);
         for slot in spare {
-            drop(self.io.remove(&slot.path));
+            drop(self.disk.io().remove(&slot.path));
         }
     }
 
     fn can_afford(&self, bytes: usize) -> bool {
-        disk_space(self.health.dir()).is_ok_and(|space| {
+        disk_space(self.disk.health().dir()).is_ok_and(|space| {
             // Some file systems, such as ramfs, report no capacity.
             space.total_bytes == 0 || space.free_bytes / FREE_SPACE_DIVISOR >= bytes as u64
         })
@@ -249,11 +217,9 @@ impl Journal {
 
     /// Takes the directory offline, unless the error is a shortage.
     pub(super) fn failed(&self, source: FileError) -> LogError {
-        if self.health.tolerates(&source) {
+        if self.disk.health().tolerates(&source) {
             return source.into();
         }
-        let reason = Arc::new(LogError::from(source));
-        self.health.fail(&reason);
-        LogError::Offline { path: self.health.dir().to_path_buf(), source: reason }
+        self.disk.health().take_offline(source.into())
     }
 }

@@ -1,0 +1,42 @@
+//! The API for a program that owns many logs, as `LogManager` and the store do.
+//!
+//! | The host | Calls |
+//! |---|---|
+//! | Locks a log directory | `alluvium_recovery::journal::replay`, [`DirHealth::sharing`] |
+//! | Opens a log | [`LogState::resolve`], [`LogOptions::managed`], [`LogOptions::offset_keeper`] |
+//! | Stores a config | [`Log::effective_config`], [`Log::prepare_config_change`] |
+//! | Writes checkpoints | [`Log::recovery_point`], [`Log::log_start_to_checkpoint`] |
+//! | Promotes a future replica | [`Log::take_name`] |
+//! | Deletes a log | [`Log::abandon_as`] |
+//! | Loses a disk | [`DirHealth::fail`], [`Log::detach_tasks`], [`Log::abandon_at_once`] |
+//! | Syncs or closes many logs | [`SharedSync`] |
+//! | Commits many logs with one write | [`CommitJournal`], [`GroupCommit`] |
+//! | Inspects a log that is not open | [`DirGaps`], [`last_match`] |
+
+use std::io;
+use std::path::PathBuf;
+
+use alluvium_segment::LockError;
+pub use alluvium_tasks::{backoff_ms, parallel_map, process_default};
+
+use crate::LogError;
+pub use crate::gaps::DirGaps;
+pub use crate::log::{
+    CommitJournal, GroupCommit, InFlight, JournalMember, Running, SharedSync, WeakLog,
+    check_truncation,
+};
+pub use crate::reader::last_match;
+#[cfg(doc)]
+use crate::{DirHealth, Log, LogOptions, LogState};
+
+/// Returns the error for a directory that cannot be created, listed or deleted.
+#[must_use]
+pub const fn directory_error(path: PathBuf, source: io::Error) -> LogError {
+    LogError::Directory { path, source }
+}
+
+/// Returns the error for a log directory that cannot be locked.
+#[must_use]
+pub const fn lock_error(source: LockError) -> LogError {
+    LogError::Lock { source }
+}
