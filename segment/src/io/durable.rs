@@ -47,6 +47,8 @@ impl Io {
     ///
     /// Otherwise the caller must sync each of its files, which also shows whether a failure was
     /// theirs. Always returns `false` under a hook, which could not see the files.
+    ///
+    /// After `false`, do not use `file` for this again: Linux reports a writeback error only once.
     #[must_use]
     pub fn sync_file_system(&self, file: &File) -> bool {
         self.hook.is_none() && sync_file_system(file).unwrap_or(false)

@@ -126,8 +126,8 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
         name: "early-journal-reuse",
         description: "a journal file is reused before its segments are synced",
         file: "log-manager/log/src/log/shared_sync.rs",
-        old: "dirty.retain(|log| log.has_unsynced_batches());",
-        new: "dirty.retain(|_| !$on); $old",
+        old: "logs.filter(|log| log.has_unsynced_batches())",
+        new: "$old.filter(|_| !$on)",
     },
     Fault {
         name: "stale-journal-lap",

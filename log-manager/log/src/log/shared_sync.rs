@@ -3,15 +3,21 @@
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use alluvium_platform::file::can_sync_file_system;
+use alluvium_platform::file::{can_sync_file_system, start_writeback};
 use alluvium_recovery::journal::SHARED_SYNC_LOGS;
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::Io;
 use alluvium_tasks::parallel_map;
+use parking_lot::Mutex;
 
 use super::{Closed, DirHealth, Log, LogError, Shared};
+
+/// Concurrent syncs share the file system's commits and the disk's cache flushes.
+const MAX_SYNC_THREADS: usize = 16;
+const LOGS_PER_THREAD: usize = 4;
 
 /// A log for [`SharedSync::sync_logs`]. It does not keep the log open.
 #[derive(Clone, Debug)]
@@ -25,7 +31,10 @@ pub struct SharedSync {
     /// The log directory. It stays open, so that syncing its file system needs no descriptor and
     /// reports every writeback error.
     dir: File,
-    has_syncfs: bool,
+    /// Cleared by the first failure, which may be any log's and is reported only once.
+    has_syncfs: AtomicBool,
+    /// Keeps a `syncfs` from succeeding while a concurrent one takes its error.
+    syncing: Mutex<()>,
 }
 
 /// The progress of closing one log.
@@ -46,7 +55,8 @@ impl SharedSync {
     pub fn new(io: Io, health: DirHealth) -> Result<Self, FileError> {
         let path = health.dir();
         let dir = File::open(path).map_err(|it| FileError::io(path, FileAction::Open, it))?;
-        Ok(Self { io, health, has_syncfs: can_sync_file_system(&dir), dir })
+        let has_syncfs = can_sync_file_system(&dir).into();
+        Ok(Self { io, health, dir, has_syncfs, syncing: Mutex::default() })
     }
 
     /// Returns the handle for file system access.
@@ -78,7 +88,11 @@ impl SharedSync {
     ///
     /// Fails like a flush.
     pub fn start_logs(&self, logs: &[Log]) -> Result<(), LogError> {
-        let synced = self.sync(logs.iter().map(|log| &*log.shared).collect());
+        let mut dirty = unsynced(logs.iter().map(|log| &*log.shared));
+        if dirty.len() >= SHARED_SYNC_LOGS && self.sync_together(&dirty) {
+            dirty.retain(|log| !log.is_on_journal_disk());
+        }
+        let synced = sync_each(&dirty);
         for log in logs {
             log.shared.show_durable_records();
         }
@@ -87,12 +101,16 @@ impl SharedSync {
 
     /// Makes the batches of these logs durable in their segments. Skips a log that was dropped.
     ///
+    /// Appends can wait for this call, so it syncs only the logs' own files. `syncfs` would also
+    /// write the data of every other program.
+    ///
     /// # Errors
     ///
     /// Fails like a flush.
     pub fn sync_logs(&self, logs: &[WeakLog]) -> Result<(), LogError> {
         let logs: Vec<_> = logs.iter().filter_map(|log| log.0.upgrade()).collect();
-        self.sync(logs.iter().map(|log| &**log).collect())
+        self.health.check()?;
+        sync_each(&unsynced(logs.iter().map(|log| &**log)))
     }
 
     /// Returns whether `dir` is on the log directory's file system.
@@ -102,15 +120,7 @@ impl SharedSync {
     }
 
     pub(super) fn has_syncfs(&self) -> bool {
-        self.has_syncfs
-    }
-
-    fn sync(&self, mut dirty: Vec<&Shared>) -> Result<(), LogError> {
-        dirty.retain(|log| log.has_unsynced_batches());
-        if dirty.len() >= SHARED_SYNC_LOGS && self.sync_together(&dirty) {
-            dirty.retain(|log| !log.is_on_journal_disk());
-        }
-        dirty.into_iter().try_for_each(|log| log.sync_batches().map(drop))
+        self.has_syncfs.load(Ordering::Acquire)
     }
 
     /// Syncs the file system, which needs neither space nor a descriptor. Returns whether it did.
@@ -125,7 +135,10 @@ impl SharedSync {
     }
 
     fn sync_file_system(&self) -> bool {
-        self.io.sync_file_system(&self.dir) && self.health.failure().is_none()
+        let _one_at_a_time = self.syncing.lock();
+        let is_synced = self.has_syncfs() && self.io.sync_file_system(&self.dir);
+        self.has_syncfs.store(is_synced, Ordering::Release);
+        is_synced && self.health.failure().is_none()
     }
 
     /// Closes logs like [`Log::close`], and returns the results in the same order. Stop the
@@ -150,6 +163,20 @@ impl SharedSync {
             Closing::Failed(error) => Err(error),
         })
     }
+}
+
+fn unsynced<'a>(logs: impl Iterator<Item = &'a Shared>) -> Vec<&'a Shared> {
+    logs.filter(|log| log.has_unsynced_batches()).collect()
+}
+
+fn sync_each(logs: &[&Shared]) -> Result<(), LogError> {
+    let threads = logs.len().div_ceil(LOGS_PER_THREAD).min(MAX_SYNC_THREADS);
+    // With all blocks allocated first, one commit of the file system covers every log.
+    for log in logs.iter().filter(|_| threads > 1) {
+        // The sync reports any failure.
+        drop(log.segments.load().active().log_file().map(|file| start_writeback(&file)));
+    }
+    parallel_map(logs, threads, |log| log.sync_batches().map(drop)).into_iter().collect()
 }
 
 impl Shared {
