@@ -129,3 +129,33 @@ pub fn write_back_mappings(file: &File) -> io::Result<()> {
 pub fn is_on_ext4(file: &File) -> bool {
     FileSystem::of(file) == FileSystem::Ext4
 }
+
+/// How to change an allocated block of a mapped file. A store through the mapping raises `SIGBUS`
+/// if it needs space that the disk lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MappedWrites {
+    /// Store through the mapping: the block is overwritten in place.
+    InPlace,
+    /// Fault the page in first, with a call that can fail: a reflink may share the block.
+    Prefaulted,
+    /// Use `pwrite`: every change may need a new block.
+    CopyOnWrite,
+}
+
+impl MappedWrites {
+    /// Returns the way for the file system of `file`. The fallback returns `CopyOnWrite`.
+    #[must_use]
+    pub fn of(file: &File) -> Self {
+        // An overlay reports the figures of its upper layer. Btrfs has no inode count, and ZFS has
+        // large blocks.
+        let is_conventional =
+            || rustix::fs::fstatvfs(file).is_ok_and(|it| it.f_files > 0 && it.f_bsize <= 4096);
+        match FileSystem::of(file) {
+            FileSystem::Ext4 | FileSystem::Tmpfs => Self::InPlace,
+            FileSystem::Xfs => Self::Prefaulted,
+            FileSystem::Overlay if is_conventional() => Self::Prefaulted,
+            _ => Self::CopyOnWrite,
+        }
+    }
+}

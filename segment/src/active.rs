@@ -389,10 +389,10 @@ impl ActiveSegment {
         let (offset, time) = self.segment.pin_indexes()?;
         let max_bytes = self.config.max_index_bytes;
         if let Some(index) = offset.mapped() {
-            has_room(index.resize(max_bytes))?;
+            has_room(index.set_capacity(max_bytes))?;
         }
         if let Some(index) = time.mapped() {
-            has_room(index.resize(max_bytes))?;
+            has_room(index.set_capacity(max_bytes))?;
         }
         Ok(Indexes { offset, time })
     }
@@ -426,7 +426,7 @@ impl Drop for ActiveSegment {
 }
 
 /// Checks the result of a resize. An index already larger than the maximum is simply full.
-fn has_room(resized: Result<bool, IndexError>) -> Result<(), SegmentError> {
+fn has_room(resized: Result<(), IndexError>) -> Result<(), SegmentError> {
     match resized {
         Err(error) if !matches!(error.refusal(), Some(Refusal::Length { .. })) => {
             Err(SegmentError::index(error))

@@ -13,7 +13,7 @@
 pub struct SegmentConfig {
     /// Bytes between index entries: `index.interval.bytes`, default 4096.
     pub index_interval_bytes: u32,
-    /// The size of each index while the segment is active: `segment.index.bytes`, default 10 MiB.
+    /// The size to which each index can grow: `segment.index.bytes`, default 10 MiB.
     pub max_index_bytes: u32,
     /// The zero-filled length of an active log file: `segment.bytes` if `preallocate` is set.
     /// Default `None`.

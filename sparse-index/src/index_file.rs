@@ -1,5 +1,6 @@
 //! A memory-mapped file of fixed-size entries, used by the offset and time indexes.
 
+use core::sync::atomic::{AtomicU32, Ordering};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
@@ -9,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use alluvium_platform::blocking;
 use alluvium_platform::cache::page_bytes;
-use alluvium_platform::file::{allocate, write_back_mappings};
+use alluvium_platform::file::{MappedWrites, allocate, write_back_mappings};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{CorruptKind, Corruption, Position};
 use rustix::fs::OFlags;
@@ -26,7 +27,10 @@ use crate::{IndexError, Refusal};
 #[derive(Debug)]
 pub(crate) struct IndexFile {
     map: Map,
-    entry_len: usize,
+    /// The length to which appends may grow the file.
+    capacity_bytes: AtomicU32,
+    entry_len: u8,
+    writes: MappedWrites,
     writer: Mutex<Writer>,
 }
 
@@ -41,7 +45,7 @@ pub(crate) struct Writer {
 }
 
 impl IndexFile {
-    /// Creates a sparse file of `max_bytes`, rounded down to whole entries.
+    /// Creates an empty file that can grow to `max_bytes`, rounded down to whole entries.
     pub(crate) fn create(
         path: &Path,
         entry_len: usize,
@@ -56,11 +60,18 @@ impl IndexFile {
         }
         let file = crate::ownership::create_new(path)
             .map_err(|source| IndexError::io("create", path, 0, source))?;
-        file.set_len(len).map_err(|source| IndexError::io("resize", path, 0, source))?;
-        Self::from_file(path, &file, len, entry_len, len, permit)
+        let created = Self::from_file(path, &file, 0, entry_len, len, permit)?;
+        created.store_capacity(len);
+        Ok(created)
     }
 
-    /// Opens the file at its current length, with address space to grow to `max_bytes`. Entries are
+    fn new(map: Map, entry_len: usize, writes: MappedWrites, writer: Writer) -> Self {
+        let capacity_bytes = u32::try_from(map.file_bytes()).unwrap_or(u32::MAX).into();
+        let entry_len = u8::try_from(entry_len).unwrap_or(u8::MAX);
+        Self { map, capacity_bytes, entry_len, writes, writer: Mutex::new(writer) }
+    }
+
+    /// Opens the file at its current length, which can later grow to `max_bytes`. Entries are
     /// invisible until published.
     pub(crate) fn open(
         path: &Path,
@@ -86,7 +97,7 @@ impl IndexFile {
         let map = Map::new(file, len, max_len, permit.clone())
             .map_err(|source| IndexError::io("map", path, 0, source))?;
         let writer = Writer { path: path.to_path_buf(), identity, reserved: 0..0 };
-        Ok(Self { map, entry_len, writer: Mutex::new(writer) })
+        Ok(Self::new(map, entry_len, MappedWrites::of(file), writer))
     }
 
     /// Opens a sealed segment's index, reading it into memory if it is small.
@@ -110,7 +121,7 @@ impl IndexFile {
         let identity = identity_of(path, &file)?;
         let writer = Writer { path: path.to_path_buf(), identity, reserved: 0..0 };
         let map = Map::in_memory(words, len);
-        Ok(Self { map, entry_len, writer: Mutex::new(writer) })
+        Ok(Self::new(map, entry_len, MappedWrites::CopyOnWrite, writer))
     }
 
     /// Returns a view of the published entries.
@@ -123,13 +134,13 @@ impl IndexFile {
         self.entries_in(self.map.view().valid_bytes())
     }
 
-    /// Returns the number of entries that fit in the file's current length.
+    /// Returns the number of entries that the index can take.
     pub(crate) fn capacity(&self) -> usize {
-        self.entries_in(self.map.file_bytes())
+        self.entries_in(self.capacity_bytes())
     }
 
-    /// Returns the number of entries that fit in the reserved address space.
-    pub(crate) const fn max_capacity(&self) -> usize {
+    /// Returns the number of entries that fit in the maximum length.
+    pub(crate) fn max_capacity(&self) -> usize {
         self.entries_in(self.map.reserved_bytes())
     }
 
@@ -140,7 +151,7 @@ impl IndexFile {
 
     /// Makes the first `entries` entries visible to readers.
     pub(crate) fn publish(&self, entries: usize) {
-        let bytes = entries.saturating_mul(self.entry_len);
+        let bytes = entries.saturating_mul(self.entry_len.into());
         self.map.publish(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
@@ -172,23 +183,23 @@ impl IndexFile {
     /// Call this before accessing the mapping: allocation also detects external truncation.
     pub(crate) fn reserve_slot(&self, writer: &mut Writer) -> Result<Option<usize>, IndexError> {
         let at = self.map.view().valid_bytes();
-        let end = at.saturating_add(self.entry_len);
-        if end > self.map.file_bytes() {
+        let end = at.saturating_add(self.entry_len.into());
+        if end > self.capacity_bytes() {
             return Ok(None);
         }
         self.reserve_range(writer, at, end)?;
         Ok(Some(at))
     }
 
-    /// Allocates disk blocks for `entries` more entries, up to the end of the file.
+    /// Allocates disk blocks for `entries` more entries, up to the capacity.
     pub(crate) fn reserve_slots(
         &self,
         writer: &mut Writer,
         entries: usize,
     ) -> Result<(), IndexError> {
         let at = self.map.view().valid_bytes();
-        let end = at.saturating_add(entries.saturating_mul(self.entry_len));
-        self.reserve_range(writer, at, end.min(self.map.file_bytes()))
+        let end = at.saturating_add(entries.saturating_mul(self.entry_len.into()));
+        self.reserve_range(writer, at, end.min(self.capacity_bytes()))
     }
 
     fn reserve_range(&self, writer: &mut Writer, at: usize, end: usize) -> Result<(), IndexError> {
@@ -200,38 +211,84 @@ impl IndexFile {
     }
 
     /// Stores an 8-byte entry in a reserved slot and publishes it.
-    pub(crate) fn push64(&self, at: usize, word: u64) {
-        if let Some(slot) = self.map.slot64(at) {
-            slot.store(word.to_be(), core::sync::atomic::Ordering::Relaxed);
-            self.publish(self.entries_in(at).saturating_add(1));
+    pub(crate) fn push64(&self, writer: &Writer, at: usize, word: u64) -> Result<(), IndexError> {
+        match self.map.slot64(at).filter(|_| self.can_store(at)) {
+            Some(slot) => slot.store(word.to_be(), Ordering::Relaxed),
+            None => self.write(writer, at, &word.to_be_bytes())?,
         }
+        self.publish_entry_at(at);
+        Ok(())
     }
 
     /// Stores a 12-byte entry in a reserved slot and publishes it.
-    pub(crate) fn push32(&self, at: usize, words: [u32; 3]) {
-        if let Some(slot) = self.map.slot32::<3>(at) {
-            for (slot, word) in slot.iter().zip(words) {
-                slot.store(word.to_be(), core::sync::atomic::Ordering::Relaxed);
+    pub(crate) fn push32(
+        &self,
+        writer: &Writer,
+        at: usize,
+        words: [u32; 3],
+    ) -> Result<(), IndexError> {
+        let words = words.map(u32::to_be);
+        match self.map.slot32::<3>(at).filter(|_| self.can_store(at)) {
+            Some(slot) => {
+                slot.iter().zip(words).for_each(|(it, word)| it.store(word, Ordering::Relaxed));
             }
-            self.publish(self.entries_in(at).saturating_add(1));
+            None => self.write(writer, at, words.as_bytes())?,
         }
+        self.publish_entry_at(at);
+        Ok(())
+    }
+
+    /// Returns whether a store to a reserved slot is safe from a full disk.
+    fn can_store(&self, at: usize) -> bool {
+        match self.writes {
+            MappedWrites::InPlace => true,
+            MappedWrites::Prefaulted => self.map.prefault(at, self.entry_len.into()),
+            _ => false,
+        }
+    }
+
+    fn write(&self, writer: &Writer, at: usize, entry: &[u8]) -> Result<(), IndexError> {
+        let written = self.reopen(writer)?.write_all_at(entry, u64_of(at));
+        written.map_err(|source| writer.io("write", u64_of(at), source))
+    }
+
+    fn publish_entry_at(&self, at: usize) {
+        self.map
+            .publish(u32::try_from(at.saturating_add(self.entry_len.into())).unwrap_or(u32::MAX));
     }
 
     /// Keeps only the first `entries` entries, without changing the file length.
     pub(crate) fn truncate(&self, entries: usize) {
-        let bytes = entries.saturating_mul(self.entry_len);
+        let bytes = entries.saturating_mul(self.entry_len.into());
         self.map.truncate(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
     /// Sets the file length to `bytes`, rounded down to whole entries, and returns whether it
     /// changed. Fails if entries would be lost.
     pub(crate) fn resize(&self, writer: &mut Writer, bytes: u32) -> Result<bool, IndexError> {
+        let len = self.checked_capacity(writer, bytes)?;
+        self.set_len(writer, len).inspect(|_| self.store_capacity(len))
+    }
+
+    /// Like [`resize`](Self::resize), but leaves the growth of the file to the appends.
+    pub(crate) fn set_capacity(&self, writer: &mut Writer, bytes: u32) -> Result<(), IndexError> {
+        let len = self.checked_capacity(writer, bytes)?;
+        self.set_len(writer, self.whole(len.min(self.file_bytes())))?;
+        self.store_capacity(len);
+        Ok(())
+    }
+
+    fn checked_capacity(&self, writer: &Writer, bytes: u32) -> Result<u64, IndexError> {
         let min = u64_of(self.map.view().valid_bytes());
         let max = u64_of(self.map.reserved_bytes());
-        let len = whole_entries(bytes, self.entry_len);
+        let len = whole_entries(bytes, self.entry_len.into());
         if len < min || len > max {
             return Err(writer.refused(Refusal::Length { bytes: len, min, max }));
         }
+        Ok(len)
+    }
+
+    fn set_len(&self, writer: &mut Writer, len: u64) -> Result<bool, IndexError> {
         if len == self.file_bytes() {
             return Ok(false);
         }
@@ -265,8 +322,8 @@ impl IndexFile {
     /// Checks that the file length is a multiple of the entry size.
     pub(crate) fn check_whole(&self) -> Result<(), Corruption> {
         let bytes = self.map.file_bytes();
-        let spare = bytes.checked_rem(self.entry_len).unwrap_or(0);
-        check_length(bytes.saturating_sub(spare), spare, self.entry_len)
+        let spare = bytes.checked_rem(self.entry_len.into()).unwrap_or(0);
+        check_length(bytes.saturating_sub(spare), spare, self.entry_len.into())
     }
 
     /// Adds the file's path to a corruption error.
@@ -274,15 +331,21 @@ impl IndexFile {
         found.map_err(|source| IndexError::corrupt(&self.lock().path, source))
     }
 
-    /// Allocates disk blocks for at least `from..until`. Preallocation grows with the index.
+    /// Extends the file and allocates blocks for at least `from..until`. The step grows with the
+    /// index.
     fn reserve_blocks(&self, writer: &mut Writer, from: u64, until: u64) -> Result<(), IndexError> {
         // A store through the mapping needs blocks for its whole page.
         let step = from.min(MAX_RESERVED_BYTES).max(page_bytes());
         let end = from.saturating_add(step).max(until).next_multiple_of(page_bytes());
-        let end = end.min(self.file_bytes());
-        let file = self.reopen(writer)?;
-        reserve(&file, from, end.saturating_sub(from))
-            .map_err(|source| writer.io("extend", from, source))?;
+        let end = self.whole(end.min(u64_of(self.capacity_bytes())));
+        let (file, old) = (self.reopen(writer)?, self.map.file_bytes());
+        let resize = |len| if usize_of(end) > old { self.map.resize(&file, len) } else { Ok(()) };
+        resize(usize_of(end)).map_err(|source| writer.io("extend", from, source))?;
+        if let Err(source) = reserve(&file, from, end.saturating_sub(from)) {
+            // On a full tmpfs, even reading a hole through a mapping raises `SIGBUS`.
+            let _second_error = resize(old);
+            return Err(writer.io("extend", from, source));
+        }
         writer.reserved = from..end;
         Ok(())
     }
@@ -301,11 +364,21 @@ impl IndexFile {
         Ok(file)
     }
 
-    const fn entries_in(&self, bytes: usize) -> usize {
-        match bytes.checked_div(self.entry_len) {
-            Some(entries) => entries,
-            None => 0,
-        }
+    fn entries_in(&self, bytes: usize) -> usize {
+        bytes.checked_div(self.entry_len.into()).unwrap_or(0)
+    }
+
+    /// Rounds `bytes` down to whole entries. Kafka takes any other length for corruption.
+    fn whole(&self, bytes: u64) -> u64 {
+        whole_entries(u32::try_from(bytes).unwrap_or(u32::MAX), self.entry_len.into())
+    }
+
+    fn capacity_bytes(&self) -> usize {
+        usize_of(self.capacity_bytes.load(Ordering::Relaxed).into())
+    }
+
+    fn store_capacity(&self, bytes: u64) {
+        self.capacity_bytes.store(u32::try_from(bytes).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! This module contains all of the crate's `unsafe` code. The README justifies each use.
 //!
-//! - Address space for the maximum length is reserved once. The address never changes, so readers
-//!   need no lock or reference count.
+//! - A small file has a small mapping. One that outgrows it gets a second, of its maximum length.
+//!   Neither is moved or unmapped, so readers need no lock or reference count.
 //! - Every word is accessed atomically, so concurrent reads and writes are not data races.
 //! - One atomic holds the valid length and a truncation generation. A reader retries if the
 //!   generation changed during its lookup.
@@ -17,7 +17,7 @@ use core::slice;
 use core::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::mm::{MapFlags, ProtFlags, mmap, mmap_anonymous};
@@ -56,18 +56,23 @@ impl fmt::Debug for MapPermit {
     }
 }
 
+/// The size of the first mapping of a file that may grow: enough to index 20 MiB of batches.
+const SMALL_MAPPING_BYTES: usize = 64 << 10;
+
 /// A shared, writable file mapping and its valid length.
 pub(crate) struct Map {
     memory: Memory,
-    /// The fixed size of `memory`. A multiple of the page size for a mapping.
+    /// Supersedes `memory`, which earlier readers may still use.
+    full: OnceLock<Box<MmapRaw>>,
+    /// The maximum file length. A multiple of the page size for a mapping.
     reserved_bytes: usize,
     /// The file length, at most `reserved_bytes`.
     file_bytes: AtomicUsize,
     /// The valid length and truncation generation.
     published: Published,
-    /// The position from which anonymous pages replace the file's pages, if any.
-    anonymous_from: Mutex<Option<usize>>,
-    /// `None` for a read-only copy of the file. Must be dropped after `memory`.
+    /// The position from which anonymous pages replace the file's pages, or `usize::MAX`.
+    anonymous_from: AtomicUsize,
+    /// `None` for a read-only copy of the file. Must be dropped after the mappings.
     permit: Option<MapPermit>,
 }
 
@@ -78,7 +83,7 @@ enum Memory {
 }
 
 impl Map {
-    /// Maps `file`, whose length is `file_bytes`, with address space to grow to `max_bytes`.
+    /// Maps `file`, whose length is `file_bytes`, and may grow to `max_bytes`.
     ///
     /// Maps nothing if both are 0, because `memmap2` would spend a mapping on the empty range.
     pub(crate) fn new(
@@ -88,19 +93,22 @@ impl Map {
         permit: MapPermit,
     ) -> io::Result<Self> {
         let reserved_bytes = round_up(file_bytes.max(max_bytes))?;
-        let memory = match reserved_bytes {
+        let memory = match round_up(file_bytes.max(max_bytes.min(SMALL_MAPPING_BYTES)))? {
             0 => Memory::Heap(Box::default()),
             len => Memory::Mapped(MmapOptions::new().len(len).map_raw(file)?),
         };
-        if max_bytes > 0 {
-            memory.disable_readahead(0, reserved_bytes);
+        if let Memory::Mapped(pages) = &memory
+            && max_bytes > 0
+        {
+            disable_readahead(pages, 0, pages.len());
         }
         Ok(Self {
             memory,
             reserved_bytes,
             file_bytes: AtomicUsize::new(file_bytes),
             published: Published::new(),
-            anonymous_from: Mutex::new(None),
+            full: OnceLock::new(),
+            anonymous_from: AtomicUsize::new(usize::MAX),
             permit: Some(permit),
         })
     }
@@ -113,7 +121,8 @@ impl Map {
             reserved_bytes,
             file_bytes: AtomicUsize::new(bytes.min(reserved_bytes)),
             published: Published::new(),
-            anonymous_from: Mutex::new(None),
+            full: OnceLock::new(),
+            anonymous_from: AtomicUsize::new(usize::MAX),
             permit: None,
         }
     }
@@ -134,7 +143,7 @@ impl Map {
     }
 
     /// Sets the file length to `new_bytes` or the valid length, whichever is greater. Fails if that
-    /// exceeds the reserved address space.
+    /// exceeds the maximum length.
     pub(crate) fn resize(&self, file: &File, new_bytes: usize) -> io::Result<()> {
         if new_bytes > self.reserved_bytes || self.is_in_memory() {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -143,18 +152,26 @@ impl Map {
         let new_bytes = new_bytes.max(usize::try_from(state.valid_bytes).unwrap_or(usize::MAX));
         let old_bytes = self.file_bytes();
         let set_len = |len| file.set_len(u64::try_from(len).unwrap_or(u64::MAX));
+        let map_fully = || MmapOptions::new().len(self.reserved_bytes).map_raw(file);
+        let full = (new_bytes > self.current().1).then(map_fully).transpose()?;
         // Only after a truncation can a reader's view extend past the valid length.
-        if new_bytes < old_bytes && state.generation > 0 {
-            self.map_anonymous_from(new_bytes)?;
-        }
+        let is_exposed = new_bytes < old_bytes && state.generation > 0;
+        let shielded = if is_exposed { self.map_anonymous_from(new_bytes) } else { Ok(()) };
         // Grow the file before remapping its pages, or those readers could fault.
-        if let Err(error) =
-            set_len(new_bytes).and_then(|()| self.restore_file_pages(new_bytes, file))
+        if let Err(error) = shielded
+            .and_then(|()| set_len(new_bytes))
+            .and_then(|()| self.restore_file_pages(new_bytes, file))
         {
             // Restore the length, or the next operation would report an external change.
             let _second_error =
                 set_len(old_bytes).and_then(|()| self.restore_file_pages(old_bytes, file));
             return Err(error);
+        }
+        // The file now covers the view of every reader, so they may switch mappings.
+        if let Some(pages) = full {
+            disable_readahead(&pages, 0, pages.len());
+            self.full.get_or_init(|| Box::new(pages));
+            self.anonymous_from.store(usize::MAX, Ordering::Relaxed);
         }
         self.file_bytes.store(new_bytes, Ordering::Relaxed);
         Ok(())
@@ -176,6 +193,18 @@ impl Map {
         self.words64(self.file_bytes()).get(words_in(at, WORD64))
     }
 
+    /// Makes `len` bytes at `at` writable, and returns `false` if a store would raise `SIGBUS`.
+    pub(crate) fn prefault(&self, at: usize, len: usize) -> bool {
+        #[cfg(target_os = "linux")]
+        if let Some(pages) = self.mappings().last() {
+            // Linux before 5.14 lacks the call.
+            let failure = pages.advise_range(Advice::PopulateWrite, at, len).err();
+            return failure.is_none_or(|error| error.kind() == io::ErrorKind::InvalidInput);
+        }
+        let _ = (self, at, len);
+        false
+    }
+
     /// Returns the last known file length.
     pub(crate) fn file_bytes(&self) -> usize {
         self.file_bytes.load(Ordering::Relaxed)
@@ -192,73 +221,85 @@ impl Map {
 
     /// Returns the first `bytes` as 8-byte words.
     fn words64(&self, bytes: usize) -> &[AtomicU64] {
-        let count = words_in(bytes.min(self.reserved_bytes), WORD64);
+        let (start, len) = self.current();
+        let count = words_in(bytes.min(len), WORD64);
         // SAFETY: the memory is page-aligned or a slice of `AtomicU64`. The words are within
-        // `reserved_bytes`, which stay readable and writable while `self` is borrowed. Only this
-        // process modifies them (`MapPermit::new`), through atomics of one width per map. Every bit
-        // pattern is a valid `AtomicU64`.
-        unsafe { slice::from_raw_parts(self.memory.address(0).cast(), count) }
+        // `len` bytes, which stay readable and writable while `self` is borrowed. Only this index
+        // modifies them (`MapPermit::new`), through the kernel or atomics of one width per map.
+        // Every bit pattern is a valid `AtomicU64`.
+        unsafe { slice::from_raw_parts(start.cast(), count) }
     }
 
     /// Returns the first `bytes` as 4-byte words.
     fn words32(&self, bytes: usize) -> &[AtomicU32] {
-        let count = words_in(bytes.min(self.reserved_bytes), WORD32);
+        let (start, len) = self.current();
+        let count = words_in(bytes.min(len), WORD32);
         // SAFETY: as in `words64`, with words of half the width.
-        unsafe { slice::from_raw_parts(self.memory.address(0).cast(), count) }
+        unsafe { slice::from_raw_parts(start.cast(), count) }
     }
 
     /// Replaces the file pages that start at or after `byte` with anonymous zero pages, so that a
     /// concurrent reader cannot fault when the file shrinks.
     fn map_anonymous_from(&self, byte: usize) -> io::Result<()> {
-        let mut anonymous_from = self.anonymous_from.lock().unwrap_or_else(PoisonError::into_inner);
         let from = round_up(byte)?;
-        let end = anonymous_from.unwrap_or(self.reserved_bytes);
-        let Some(len) = end.checked_sub(from).filter(|len| *len > 0) else { return Ok(()) };
-        let at = self.memory.address(from);
-        let flags = MapFlags::PRIVATE | MapFlags::FIXED | MapFlags::NORESERVE;
-        // SAFETY: `from..from + len` is a page-aligned range inside this map's reservation.
-        // `MAP_FIXED` replaces it atomically, so a concurrent access sees the old or the new page.
-        // All references into it are to atomics, whose values may change at any time.
-        unsafe { mmap_anonymous(at, len, READ_WRITE, flags)? };
-        *anonymous_from = Some(from);
+        // Recorded first, so that the caller can restore the pages after a partial failure.
+        self.anonymous_from.fetch_min(from, Ordering::Relaxed);
+        for pages in self.mappings().filter(|pages| from < pages.len()) {
+            let (at, len) = (address(pages, from), pages.len().saturating_sub(from));
+            let flags = MapFlags::PRIVATE | MapFlags::FIXED | MapFlags::NORESERVE;
+            // SAFETY: `from..from + len` is a page-aligned range inside this mapping. `MAP_FIXED`
+            // replaces it atomically, so a concurrent access sees the old or the new page. All
+            // references into it are to atomics, whose values may change at any time.
+            unsafe { mmap_anonymous(at, len, READ_WRITE, flags)? };
+        }
         Ok(())
     }
 
-    /// Restores the file mapping if any anonymous page starts below `byte`.
+    /// Restores the file's pages that start below `byte`. The later ones stay anonymous.
     fn restore_file_pages(&self, byte: usize, file: &File) -> io::Result<()> {
-        let mut anonymous_from = self.anonymous_from.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(from) = anonymous_from.filter(|from| *from < byte) else { return Ok(()) };
-        if let Some(len) = self.reserved_bytes.checked_sub(from) {
-            let (at, offset) = (self.memory.address(from), u64::try_from(from).unwrap_or(u64::MAX));
-            // SAFETY: as in `map_anonymous_from`, for the range up to the end of the reservation.
-            // `MapPermit` rules out external writes and truncation.
+        let (from, end) = (self.anonymous_from.load(Ordering::Relaxed), round_up(byte)?);
+        for pages in self.mappings().filter(|pages| from < end.min(pages.len())) {
+            let (at, len) = (address(pages, from), end.min(pages.len()).saturating_sub(from));
+            let offset = u64::try_from(from).unwrap_or(u64::MAX);
+            // SAFETY: as in `map_anonymous_from`. `MapPermit` rules out external writes and
+            // truncation.
             unsafe { mmap(at, len, READ_WRITE, MapFlags::SHARED | MapFlags::FIXED, file, offset)? };
-            self.memory.disable_readahead(from, len);
+            disable_readahead(pages, from, len);
         }
-        *anonymous_from = None;
+        self.anonymous_from.fetch_max(end, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns the address and size of the largest memory.
+    #[inline]
+    fn current(&self) -> (*mut c_void, usize) {
+        match (self.full.get(), &self.memory) {
+            (Some(pages), _) => (address(pages, 0), pages.len()),
+            (None, Memory::Mapped(pages)) => (address(pages, 0), pages.len()),
+            (None, Memory::Heap(words)) => {
+                (words.as_ptr().cast_mut().cast(), size_of_val(&**words))
+            }
+        }
+    }
+
+    /// Returns the mappings that a reader may use, smallest first.
+    fn mappings(&self) -> impl Iterator<Item = &MmapRaw> {
+        let first = if let Memory::Mapped(pages) = &self.memory { Some(pages) } else { None };
+        first.into_iter().chain(self.full.get().map(|pages| &**pages))
     }
 }
 
-impl Memory {
-    /// Returns the address of byte `at`.
-    #[inline]
-    fn address(&self, at: usize) -> *mut c_void {
-        let start = match self {
-            Self::Mapped(pages) => pages.as_mut_ptr(),
-            Self::Heap(words) => words.as_ptr().cast_mut().cast(),
-        };
-        start.wrapping_add(at).cast()
-    }
+/// Returns the address of byte `at`.
+#[inline]
+fn address(pages: &MmapRaw, at: usize) -> *mut c_void {
+    pages.as_mut_ptr().wrapping_add(at).cast()
+}
 
-    /// Disables readahead for an active index. Otherwise the first store spends milliseconds
-    /// filling the page cache with megabytes of zeros, which trimming later discards.
-    fn disable_readahead(&self, from: usize, len: usize) {
-        if let Self::Mapped(pages) = self {
-            // A failure affects only performance.
-            pages.advise_range(Advice::Random, from, len).unwrap_or_default();
-        }
-    }
+/// Disables readahead for an active index. Otherwise the first store to a preallocated one spends
+/// milliseconds filling the page cache with megabytes of zeros, which trimming later discards.
+fn disable_readahead(pages: &MmapRaw, from: usize, len: usize) {
+    // A failure affects only performance.
+    pages.advise_range(Advice::Random, from, len).unwrap_or_default();
 }
 
 impl fmt::Debug for Map {

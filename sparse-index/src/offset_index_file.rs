@@ -43,7 +43,7 @@ use crate::{IndexError, MapPermit, OffsetEntry, OffsetNeighbours, Refusal};
 /// // SAFETY: only this index accesses the temporary directory.
 /// let permit = unsafe { MapPermit::new(Arc::new(())) };
 /// let path = dir.path().join("00000000000000000100.index");
-/// let index = OffsetIndexFile::create(&path, Offset::new(100), 10 << 20, &permit)?;
+/// let index = OffsetIndexFile::create_growing(&path, Offset::new(100), 10 << 20, &permit)?;
 ///
 /// index.append(OffsetEntry::new(Offset::new(110), Position::new(4096)))?;
 /// assert_eq!(index.lookup(Offset::new(124)).position, Position::new(4096));
@@ -70,6 +70,21 @@ impl OffsetIndexFile {
     /// Returns [`IndexError::Io`] if the file exists or cannot be created. Fails with
     /// [`Refusal::Length`] if `max_bytes` is smaller than one entry.
     pub fn create(
+        path: &Path,
+        base: Offset,
+        max_bytes: u32,
+        permit: &MapPermit,
+    ) -> Result<Self, IndexError> {
+        let index = Self::create_growing(path, base, max_bytes, permit)?;
+        index.resize(max_bytes).map(|_| index)
+    }
+
+    /// Creates an empty file that grows with its entries, up to `max_bytes`.
+    ///
+    /// # Errors
+    ///
+    /// See [`create`](Self::create).
+    pub fn create_growing(
         path: &Path,
         base: Offset,
         max_bytes: u32,
@@ -138,8 +153,7 @@ impl OffsetIndexFile {
         let full = Refusal::Full { entries: self.len() };
         let at = self.file.reserve_slot(&mut writer)?.ok_or_else(|| writer.refused(full))?;
         let packed = self.check(entry).map_err(|refusal| writer.refused(refusal))?;
-        self.file.push64(at, packed);
-        Ok(())
+        self.file.push64(&writer, at, packed)
     }
 
     /// Removes the entries at or after `offset`, without changing the file length.

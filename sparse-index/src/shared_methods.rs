@@ -38,6 +38,15 @@ macro_rules! shared_methods {
                 self.file.resize(&mut *self.file.writer()?, bytes)
             }
 
+            /// Makes room like [`resize`](Self::resize), but lets the file grow with its entries.
+            ///
+            /// # Errors
+            ///
+            /// See [`resize`](Self::resize).
+            pub fn set_capacity(&self, bytes: u32) -> Result<(), IndexError> {
+                self.file.set_capacity(&mut *self.file.writer()?, bytes)
+            }
+
             /// Truncates the file after its last entry and returns whether the length changed.
             ///
             /// Call this when sealing a segment. An empty index becomes an empty file.
@@ -120,7 +129,7 @@ macro_rules! shared_methods {
                 self.file.len() == 0
             }
 
-            /// Returns the number of entries that fit in the file's current length.
+            /// Returns the number of entries that fit in the index's current capacity.
             #[must_use]
             pub fn max_entries(&self) -> usize {
                 self.file.capacity()

@@ -30,7 +30,7 @@ use crate::{IndexError, MapPermit, Refusal, TimeEntry};
 /// // SAFETY: only this index accesses the temporary directory.
 /// let permit = unsafe { MapPermit::new(Arc::new(())) };
 /// let path = dir.path().join("00000000000000000100.timeindex");
-/// let index = TimeIndexFile::create(&path, Offset::new(100), 10 << 20, &permit)?;
+/// let index = TimeIndexFile::create_growing(&path, Offset::new(100), 10 << 20, &permit)?;
 ///
 /// let entry = TimeEntry::new(Timestamp::new(5_000), Offset::new(110));
 /// assert!(index.maybe_append(entry)?);
@@ -55,6 +55,21 @@ impl TimeIndexFile {
     /// Returns [`IndexError::Io`] if the file exists or cannot be created. Fails with
     /// [`Refusal::Length`] if `max_bytes` is smaller than one entry.
     pub fn create(
+        path: &Path,
+        base: Offset,
+        max_bytes: u32,
+        permit: &MapPermit,
+    ) -> Result<Self, IndexError> {
+        let index = Self::create_growing(path, base, max_bytes, permit)?;
+        index.resize(max_bytes).map(|_| index)
+    }
+
+    /// Creates an empty file that grows with its entries, up to `max_bytes`.
+    ///
+    /// # Errors
+    ///
+    /// See [`create`](Self::create).
+    pub fn create_growing(
         path: &Path,
         base: Offset,
         max_bytes: u32,
@@ -187,7 +202,7 @@ impl TimeIndexFile {
         let Some(words) = self.check(entry).map_err(|refusal| writer.refused(refusal))? else {
             return Ok(false);
         };
-        self.file.push32(slot.ok_or_else(|| writer.refused(full))?, words);
+        self.file.push32(&writer, slot.ok_or_else(|| writer.refused(full))?, words)?;
         Ok(true)
     }
 

@@ -65,11 +65,11 @@ impl ActiveSegment {
         let max_bytes = self.config.max_index_bytes;
         if let Some(index) = indexes.offset.mapped() {
             index.truncate_to(offset).map_err(SegmentError::index)?;
-            has_room(index.resize(max_bytes))?;
+            has_room(index.set_capacity(max_bytes))?;
         }
         if let Some(index) = indexes.time.mapped() {
             index.truncate_to(offset).map_err(SegmentError::index)?;
-            has_room(index.resize(max_bytes))?;
+            has_room(index.set_capacity(max_bytes))?;
         }
         self.segment.mark_indexes_unsynced();
         self.segment.truncate_aborted(offset)?;

@@ -83,8 +83,9 @@ impl Segment {
             }
             let max_bytes = self.config().max_index_bytes;
             let opened = OffsetIndexFile::open(&path, self.base, max_bytes, permit);
-            let index = self
-                .or_create(opened, || OffsetIndexFile::create(&path, self.base, max_bytes, permit));
+            let index = self.or_create(opened, || {
+                OffsetIndexFile::create_growing(&path, self.base, max_bytes, permit)
+            });
             return index
                 .map(|index| OffsetHints::of(Hints::Mapped(index)))
                 .map_err(SegmentError::index);
@@ -109,8 +110,9 @@ impl Segment {
             }
             let max_bytes = self.config().max_index_bytes;
             let opened = TimeIndexFile::open(&path, self.base, max_bytes, permit);
-            let index = self
-                .or_create(opened, || TimeIndexFile::create(&path, self.base, max_bytes, permit));
+            let index = self.or_create(opened, || {
+                TimeIndexFile::create_growing(&path, self.base, max_bytes, permit)
+            });
             return index.map(Hints::Mapped).map_err(SegmentError::index);
         }
         let mut bytes = self.copy_index(&path, TimeIndex::ENTRY_LEN)?;

@@ -30,11 +30,12 @@ fn a_truncation_removes_whole_batches() {
     ] {
         let fixture = Fixture::with_log(&log);
         let mut active = fixture.reopen(0);
+        let index_bytes = fixture.bytes(INDEX).len();
         let removed = truncate(&mut active, target);
         assert_eq!(removed as usize, log.len() - len, "to {target}");
         assert_eq!(fixture.bytes(LOG), log[..len]);
         assert_eq!(active.next_offset(), Offset::new(next));
-        assert_eq!(fixture.bytes(INDEX).len(), 1024, "grown to its capacity");
+        assert_eq!(fixture.bytes(INDEX).len(), index_bytes, "grows only with its entries");
         let largest = active.segment().max_timestamp().unwrap();
         let expected = [(118, 1002), (236, 1005), (354, 1008)];
         let expected = expected.iter().find(|(at, _)| *at == len).map(|(_, time)| *time);

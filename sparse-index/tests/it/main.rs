@@ -4,6 +4,7 @@ mod concurrent;
 mod corruption;
 mod golden_answers;
 mod golden_rebuild;
+mod growth;
 mod lazy;
 mod map_faults;
 mod offset_file;
