@@ -1,21 +1,27 @@
 //! A bounded cache of open log files and indexes, with clock eviction.
 
-use std::collections::VecDeque;
-use std::fmt;
+mod clock;
+
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock};
 
 use alluvium_platform::blocking;
 use arc_swap::ArcSwapOption;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+use self::clock::Clock;
 use crate::descriptors;
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
 use crate::shared_file::{FileShare, SharedFile};
 use crate::truncations::Truncations;
+
+/// The log files of every pool from [`FilePool::for_this_process`].
+static PROCESS_FILES: LazyLock<Arc<Clock>> = LazyLock::new(|| Arc::new(Clock::new(1)));
+/// The application's limit on those files.
+static PROCESS_BUDGET: Mutex<Option<usize>> = Mutex::new(None);
 
 /// Limits the number of open log files and indexes. Share one pool across the process.
 ///
@@ -31,8 +37,10 @@ use crate::truncations::Truncations;
 #[derive(Debug)]
 pub struct FilePool {
     io: Io,
-    files: Clock,
+    files: Arc<Clock>,
     indexes: Clock,
+    /// The limits on files and on indexes when the pool was created.
+    limits: (usize, usize),
 }
 
 impl FilePool {
@@ -55,15 +63,32 @@ impl FilePool {
     /// The default is a quarter of `vm.max_map_count`. Lower it if the process maps many files.
     #[must_use]
     pub fn with_bounds(max_open_files: usize, max_open_indexes: usize, io: Io) -> Arc<Self> {
-        descriptors::grow_table(max_open_files);
-        let (files, indexes) = (Clock::new(max_open_files), Clock::new(max_open_indexes));
-        Arc::new(Self { io, files, indexes })
+        Self::over(Arc::new(Clock::new(max_open_files)), max_open_indexes, io)
     }
 
-    /// Creates a pool that uses up to half of this process's descriptor limit.
+    /// Creates a pool that shares one budget of open log files with every other such pool.
+    ///
+    /// The budget is half of the process's descriptor limit, unless
+    /// [`set_process_budget`](Self::set_process_budget) has set it.
     #[must_use]
     pub fn for_this_process() -> Arc<Self> {
-        Self::new(descriptors::limit() / 2)
+        let budget = PROCESS_BUDGET.lock();
+        PROCESS_FILES.set_max(budget.unwrap_or_else(|| descriptors::limit() / 2), &Io::new());
+        drop(budget);
+        Self::over(Arc::clone(&PROCESS_FILES), max_maps() / 4, Io::new())
+    }
+
+    /// Sets how many log files the pools from [`for_this_process`](Self::for_this_process) keep
+    /// open together (minimum 1). Also applies to existing pools, whose excess files it closes.
+    pub fn set_process_budget(max_open_files: usize) {
+        let mut budget = PROCESS_BUDGET.lock();
+        PROCESS_FILES.set_max(*budget.insert(max_open_files), &Io::new());
+    }
+
+    fn over(files: Arc<Clock>, max_open_indexes: usize, io: Io) -> Arc<Self> {
+        descriptors::grow_table(files.max());
+        let indexes = Clock::new(max_open_indexes);
+        Arc::new(Self { io, limits: (files.max(), indexes.max()), files, indexes })
     }
 
     /// Returns the handle for file system access.
@@ -72,13 +97,13 @@ impl FilePool {
         &self.io
     }
 
-    /// Returns the limit on open log files.
+    /// Returns the limit on open log files, as it was when the pool was created.
     #[must_use]
     pub const fn max_open_files(&self) -> usize {
-        self.files.max
+        self.limits.0
     }
 
-    /// Returns the number of open log files.
+    /// Returns the number of open log files that count toward the limit.
     #[must_use]
     pub fn open_files(&self) -> usize {
         self.files.open()
@@ -87,7 +112,7 @@ impl FilePool {
     /// Returns the limit on open indexes.
     #[must_use]
     pub const fn max_open_indexes(&self) -> usize {
-        self.indexes.max
+        self.limits.1
     }
 
     /// Returns the number of open indexes. Those of active segments are exempt from the limit.
@@ -122,67 +147,6 @@ pub(crate) enum Closing {
     Done,
     Unsynced,
     Busy,
-}
-
-/// A ring of open resources, evicted by the clock (second chance) algorithm.
-struct Clock {
-    max: usize,
-    ring: Mutex<VecDeque<Weak<dyn Pooled>>>,
-}
-
-impl fmt::Debug for Clock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clock").field("max", &self.max).finish_non_exhaustive()
-    }
-}
-
-impl Clock {
-    fn new(max: usize) -> Self {
-        Self { max: max.max(1), ring: Mutex::default() }
-    }
-
-    fn open(&self) -> usize {
-        self.ring.lock().iter().filter_map(Weak::upgrade).filter(|item| item.is_open()).count()
-    }
-
-    /// Adds a newly opened resource and evicts others if the limit is exceeded.
-    fn admit(&self, item: &Arc<dyn Pooled>, io: &Io) {
-        let unsynced = {
-            let mut ring = self.ring.lock();
-            if !item.counted().swap(true, Ordering::Relaxed) {
-                ring.push_back(Arc::downgrade(item));
-            }
-            self.close_some(&mut ring)
-        };
-        for item in unsynced {
-            item.sync_and_close(io);
-        }
-    }
-
-    /// Evicts unused, synced resources down to the limit. Returns the unsynced ones that the caller
-    /// must also evict.
-    fn close_some(&self, ring: &mut VecDeque<Weak<dyn Pooled>>) -> Vec<Arc<dyn Pooled>> {
-        let mut unsynced: Vec<Arc<dyn Pooled>> = Vec::new();
-        // The first pass clears the reference bits, so two passes are enough.
-        for _ in 0..ring.len().saturating_mul(2) {
-            if ring.len() <= self.max {
-                return Vec::new();
-            }
-            let Some(weak) = ring.pop_front() else { break };
-            let Some(item) = weak.upgrade() else { continue };
-            let unused = !item.used().swap(false, Ordering::Relaxed);
-            match if unused { item.close_if_synced() } else { Closing::Busy } {
-                Closing::Done => item.counted().store(false, Ordering::Relaxed),
-                Closing::Unsynced => {
-                    unsynced.push(item);
-                    ring.push_back(weak);
-                }
-                Closing::Busy => ring.push_back(weak),
-            }
-        }
-        unsynced.truncate(ring.len().saturating_sub(self.max));
-        unsynced
-    }
 }
 
 /// A file that the pool may close and that is reopened on demand.

@@ -54,7 +54,7 @@ pub use error::{Error, ErrorKind, Result};
 pub use health::{DiskUse, Health};
 pub use limits::WhenFull;
 pub use log::Log;
-pub use options::{Durability, Options};
+pub use options::{Durability, Options, set_max_open_files};
 pub use read::{Records, read_partition};
 pub use read_only::{ReadOnlyLog, ReadOnlyStore};
 pub use record::{IntoBytes, Record};

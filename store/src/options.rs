@@ -90,3 +90,18 @@ impl Options {
         self
     }
 }
+
+/// Sets how many segment files all stores and logs of this process keep open together.
+///
+/// Defaults to half of the descriptor limit, and applies at once. Above it, opening a file syncs
+/// and closes another. Each store needs five more descriptors, and each running call a few.
+///
+/// # Examples
+///
+/// ```
+/// alluvium_store::set_max_open_files(200);
+/// ```
+#[doc(alias = "ulimit", alias = "descriptors")]
+pub fn set_max_open_files(count: usize) {
+    alluvium_segment::FilePool::set_process_budget(count);
+}

@@ -190,7 +190,7 @@ impl ManagerOptions {
         self
     }
 
-    /// Sets the pool of open files. Defaults to half of the process's file descriptor limit.
+    /// Sets the pool of open files. Defaults to [`FilePool::for_this_process`].
     pub fn pool(mut self, pool: Arc<FilePool>) -> Self {
         self.pool = Some(pool);
         self

@@ -10,6 +10,7 @@ mod consumers;
 mod corruption;
 mod deferred;
 mod examples;
+mod footprint;
 mod full_disk;
 mod gaps;
 mod indexes;
