@@ -85,6 +85,7 @@ impl DataDir {
             None
         } else {
             let lock = lock(&path)?;
+            alluvium_recovery::removal::finish(&Io::new(), &path)?;
             crate::journal::replay(&path, console)?;
             Some(lock)
         };

@@ -23,6 +23,7 @@ mod partition_metadata;
 mod producers;
 mod properties;
 mod quarantine;
+pub mod removal;
 mod replay;
 mod scan;
 mod snapshot;

@@ -46,6 +46,8 @@ pub const GAP_LEDGER: &str = "alluvium.checkpointed-gaps";
 pub const FIRST_SEGMENT: &str = "alluvium.checkpointed-start";
 /// Marks a log directory or a partition that has no replica.
 pub const ONLY_COPY: &str = "alluvium.checkpointed-only-copy";
+/// Names a deleted partition that could not be renamed, and marks that partition.
+pub const REMOVAL: &str = "alluvium.checkpointed-removal";
 /// The remote segments of an unreplicated partition.
 pub const REMOTE_CATALOG: &str = "alluvium-remote-segments";
 /// The prefix of the marker of a segment with known corruption.
@@ -92,6 +94,7 @@ pub const PARTITION_FILES: &[&str] = &[
     GAP_LEDGER,
     FIRST_SEGMENT,
     ONLY_COPY,
+    REMOVAL,
     REMOTE_CATALOG,
 ];
 

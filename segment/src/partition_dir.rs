@@ -135,15 +135,31 @@ impl PartitionDir {
     ///
     /// Returns `InvalidName` if `name` is not a single path component, `ReadOnly` or `Io`.
     pub fn rename(&self, name: &str) -> Result<(), SegmentError> {
+        self.move_to(name, |from, to| self.io().rename(from, to))
+    }
+
+    /// Switches to another name without moving any file, so that a new log can take the old name.
+    /// For a deleted log whose directory cannot be renamed: only its open files stay readable.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidName` or `ReadOnly`.
+    pub fn leave_for(&self, name: &str) -> Result<(), SegmentError> {
+        self.move_to(name, |_, _| Ok(()))
+    }
+
+    fn move_to(
+        &self,
+        name: &str,
+        rename: impl FnOnce(&Path, &Path) -> io::Result<()>,
+    ) -> Result<(), SegmentError> {
         self.lock()?;
         let mut path = self.path.write();
         if Path::new(name).components().count() != 1 || name == ".." || name == "." {
             return Err(SegmentError::InvalidName { name: name.into() });
         }
         let to = path.with_file_name(name);
-        self.io()
-            .rename(&path, &to)
-            .map_err(|source| SegmentError::file(IoOp::Rename, &path, source))?;
+        rename(&path, &to).map_err(|source| SegmentError::file(IoOp::Rename, &path, source))?;
         if let Some((claim, _)) = &self.writable {
             claim.renamed(&path, &to);
         }

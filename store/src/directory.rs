@@ -31,6 +31,8 @@ pub(crate) fn prepare(path: &Path) -> Result<(PathBuf, DirLock)> {
         }
         error => error.into(),
     })?;
+    // First, so that the catalog of a deleted log is not moved back.
+    alluvium_recovery::removal::finish(&Io::new(), &path)?;
     for (dir, name) in partitions {
         #[cfg(feature = "tiered")]
         crate::tiering::recover_catalog(&path, &dir, &name)?;

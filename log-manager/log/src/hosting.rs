@@ -2,7 +2,7 @@
 //!
 //! | The host | Calls |
 //! |---|---|
-//! | Locks a log directory | `alluvium_recovery::journal::replay`, [`DirHealth::sharing`] |
+//! | Locks a log directory | `removal::finish`, `journal::replay`, [`DirHealth::sharing`] |
 //! | Opens a log | [`LogState::resolve`], [`LogOptions::managed`], [`LogOptions::offset_keeper`] |
 //! | Stores a config | [`Log::effective_config`], [`Log::prepare_config_change`] |
 //! | Writes checkpoints | [`Log::recovery_point`], [`Log::log_start_to_checkpoint`] |

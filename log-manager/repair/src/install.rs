@@ -81,6 +81,7 @@ impl Installer {
                 let is_forced = locking == Locking::Always && path.is_dir();
                 if is_forced || files::is_managed(path) || path.join(files::LOCK).exists() {
                     locks.push(dir.lock()?);
+                    alluvium_recovery::removal::finish(&Io::new(), path)?;
                     alluvium_recovery::journal::replay(&Io::new(), path)?;
                 }
             }

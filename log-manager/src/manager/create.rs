@@ -161,6 +161,7 @@ impl Shared {
     ) -> Result<Log, ManagerError> {
         let path = dir.path().join(name.to_string());
         // These failures indicate a bad disk, unless they are shortages.
+        dir.finish_removal(self.pool.io()).map_err(|source| dir.file_failed(source))?;
         self.forget(dir, partition, is_future).map_err(|source| dir.file_failed(source))?;
         let failed =
             |source| dir.log_failed(partition, hosting::directory_error(path.clone(), source));

@@ -10,7 +10,8 @@ use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{
-    CheckpointKind, FileAction, FileError, OffsetCheckpoint, TopicPartition, sync_directory,
+    CheckpointKind, FileAction, FileError, OffsetCheckpoint, TopicPartition, removal,
+    sync_directory,
 };
 use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
@@ -35,6 +36,8 @@ pub(super) struct DataDir {
     /// The number of logs, including future replicas.
     pub(super) log_count: AtomicUsize,
     retired: AtomicBool,
+    /// Serializes the calls to [`removal`].
+    pub(super) removing: Mutex<()>,
     /// Directories renamed to `-stray` during startup.
     strays: Mutex<Vec<String>>,
     /// Lowered before a truncation.
@@ -77,6 +80,7 @@ impl DataDir {
             journal: OnceLock::new(),
             log_count: AtomicUsize::new(0),
             retired: AtomicBool::new(false),
+            removing: Mutex::default(),
             strays: Mutex::default(),
             recovery_points: CachedCheckpoint::new(CheckpointKind::RecoveryPoint),
             log_starts: CachedCheckpoint::new(CheckpointKind::LogStart),
@@ -105,6 +109,12 @@ impl DataDir {
             Some(Err(source)) => self.fail(source.into()),
             None => {}
         }
+    }
+
+    /// Deletes the directory of a deleted log that could not be renamed.
+    pub(super) fn finish_removal(&self, io: &Io) -> Result<(), FileError> {
+        let _removing = self.removing.lock();
+        removal::finish(io, self.path())
     }
 
     pub(super) fn was_clean(&self) -> bool {

@@ -32,6 +32,7 @@ impl LogManager {
     /// Closes a log and renames its directory to `-delete`.
     ///
     /// The files are removed after `log.segment.delete.delay.ms`. Reads in progress continue.
+    /// If the file system cannot rename the directory, as on overlayfs, they are removed at once.
     ///
     /// Source: `LogManager.asyncDelete` in Kafka.
     ///
@@ -89,6 +90,13 @@ impl LogManager {
     }
 }
 
+/// Returns whether a directory cannot be deleted yet. FUSE and NFS keep a deleted file under a
+/// hidden name until its last descriptor is closed.
+fn is_in_use(error: &LogError) -> bool {
+    let kinds = [ErrorKind::DirectoryNotEmpty, ErrorKind::ResourceBusy];
+    matches!(error, LogError::Directory { source, .. } if kinds.contains(&source.kind()))
+}
+
 /// Opens a log directory, so that its fsync after a rename needs no free descriptor.
 pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError> {
     match dir.is_live().then(|| File::open(dir.path())) {
@@ -138,8 +146,14 @@ impl Shared {
         hosted: &Hosted,
     ) -> Result<(), ManagerError> {
         let name = PartitionDirName::new(partition.topic(), partition.partition());
+        let removing = hosted.dir.removing.lock();
         let segments = (hosted.log.abandon_as(&name.to_delete(self.unique()).to_string()))
             .map_err(|source| hosted.dir.log_failed(partition, source))?;
+        drop(removing);
+        if let Err(source) = hosted.dir.finish_removal(self.pool.io()) {
+            // The log is deleted regardless. After a shortage, the scheduled removal tries again.
+            drop(hosted.dir.file_failed(source));
+        }
         hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
         tracing::info!(dir = %hosted.log.dir().path().display(), "scheduled for deletion");
         self.queue_deletion(&hosted.dir, hosted.log.dir().path(), segments);
@@ -172,16 +186,18 @@ impl Shared {
                 self.tasks.succeeded(TaskKind::Deletion, &name, 1);
                 continue;
             };
-            self.tasks.failed(TaskKind::Deletion, &name, &error);
-            if deletion.dir.health().tolerates(&error) {
+            if !is_in_use(&error) {
+                self.tasks.failed(TaskKind::Deletion, &name, &error);
+                if !deletion.dir.health().tolerates(&error) {
+                    deletion.dir.fail(error);
+                    result = result.and(Err(deletion.dir.offline()));
+                    continue;
+                }
                 result = result.and(Err(ManagerError::Log { partition: name, source: error }));
-                deletion.failures = deletion.failures.saturating_add(1);
-                deletion.due = after(now, backoff_ms(deletion.failures));
-                self.deletions.lock().push(deletion);
-            } else {
-                deletion.dir.fail(error);
-                result = result.and(Err(deletion.dir.offline()));
             }
+            deletion.failures = deletion.failures.saturating_add(1);
+            deletion.due = after(now, backoff_ms(deletion.failures));
+            self.deletions.lock().push(deletion);
         }
         result
     }
@@ -189,6 +205,7 @@ impl Shared {
     fn remove_files(&self, deletion: &Deletion) -> Result<(), LogError> {
         let Deletion { dir, path, segments, .. } = deletion;
         let _span = tracing::info_span!("delete_log", dir = %path.display()).entered();
+        dir.finish_removal(self.pool.io())?;
         // Otherwise a power failure could restore the log's name without some of its files.
         sync_directory(self.pool.io(), dir.path())?;
         // This also closes the files, which would keep their space.

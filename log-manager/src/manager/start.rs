@@ -12,7 +12,7 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::journal::{self, JournalReport};
 use alluvium_recovery::{
     CleanShutdown, FileError, LoadReport, ProducerStateConfig, QuarantinedFile, TopicPartition,
-    sync_directory,
+    removal, sync_directory,
 };
 use alluvium_segment::{DirLock, FilePool, Io, LockError, ownership};
 use dashmap::DashMap;
@@ -272,14 +272,14 @@ fn open_dir(
     }
 }
 
-/// Replays a store's journal, then removes the clean-shutdown marker so that a later crash is
-/// detected.
+/// Completes a deletion and replays a store's journal. Then removes the clean-shutdown marker, so
+/// that a later crash is detected.
 fn prepare(dir: &DataDir, io: &Io) -> DirReport {
     let mut report =
         DirReport { path: dir.path().to_path_buf(), id: dir.id(), ..DirReport::default() };
     if dir.is_live() {
-        let prepared = journal::replay(io, dir.path()).and_then(|replayed| {
-            report.journal = replayed;
+        let prepared = removal::finish(io, dir.path()).and_then(|()| {
+            report.journal = journal::replay(io, dir.path())?;
             CleanShutdown::remove(io, dir.path())
         });
         match prepared {

@@ -1,9 +1,11 @@
 //! Log deletion concurrent with reads, flushes and shutdown.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, Scheduler};
 use alluvium_record_format::Offset;
+use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
@@ -77,5 +79,40 @@ fn shutdown_with_no_file_delete_delay_does_not_hang() {
         assert_eq!(bytes_of(&slice).len(), 69);
         drop(slice);
         assert!(file.upgrade().is_none(), "the descriptor is still open");
+    }
+}
+
+/// overlayfs refuses to rename a directory from its lower layer.
+#[test]
+fn a_log_that_cannot_be_renamed_is_whole_or_deleted_after_a_failure_at_any_call() {
+    for limit in 0.. {
+        let (cluster, manager) = with_logs(1, 2);
+        let mut calls = 0..limit;
+        cluster.faults.set(move |call| match call {
+            _ if calls.next().is_none() => IoVerdict::Fail(ErrorKind::Other.into()),
+            IoCall::Rename { from, .. } if from.is_dir() => {
+                IoVerdict::Fail(ErrorKind::CrossesDevices.into())
+            }
+            _ => IoVerdict::Proceed,
+        });
+        let old = manager.log(&t(0)).unwrap();
+        let is_deleted = manager.delete(&t(0)).is_ok();
+        cluster.faults.clear();
+        if is_deleted {
+            // The delayed removal must not touch a new log of the same name.
+            make(&manager, &t(0));
+            cluster.clock.advance_ms(1000);
+            manager.tick();
+            assert_eq!(manager.offline_dirs(), []);
+        }
+        drop((old, manager));
+        let (manager, _) = cluster.start();
+        let end = |number| manager.log(&t(number)).ok().map(|log| log.log_end_offset().get());
+        assert!(end(0) == Some(1) || !(is_deleted || cluster.path("d1/t-0").exists()), "{limit}");
+        assert_eq!(end(1), Some(1));
+        if is_deleted {
+            return assert!(limit > 10);
+        }
+        assert!(limit < 200, "the deletion never succeeds");
     }
 }

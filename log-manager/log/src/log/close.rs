@@ -1,11 +1,12 @@
 //! Closing and abandoning a log.
 
+use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::LeaderEpochCache;
-use alluvium_segment::{ActiveSegment, Segment, Suffix};
+use alluvium_recovery::{LeaderEpochCache, removal};
+use alluvium_segment::{ActiveSegment, Segment, SegmentError, Suffix, ownership};
 
 use super::append::offset_after;
 use super::{CLOSED, InFlight, Log, LogError, Shared, Writer};
@@ -106,6 +107,7 @@ impl Log {
     /// Renames the directory and abandons the log. If the rename fails, the log is unchanged.
     ///
     /// Returns the segments, whose open files keep their space while a clone of the log exists.
+    /// Call [`removal::finish`] next, in case the file system cannot rename the directory.
     ///
     /// # Errors
     ///
@@ -113,11 +115,15 @@ impl Log {
     pub fn abandon_as(&self, name: &str) -> Result<Vec<Weak<Segment>>, LogError> {
         let unjournaled = self.shared.leave_journal()?;
         let writer = self.shared.writer.lock();
-        self.shared.dir.rename(name)?;
+        let is_renamed = self.shared.rename_or_record(name)?;
         self.shared.lifecycle.store(CLOSED, Ordering::Release);
         drop(writer);
         unjournaled.forever();
         self.abandon();
+        if !is_renamed {
+            self.shared.in_flight.refuse_and_wait();
+            self.shared.dir.leave_for(name)?;
+        }
         Ok(self.shared.segments.load().all().map(Arc::downgrade).collect())
     }
 
@@ -143,6 +149,20 @@ impl Log {
 }
 
 impl Shared {
+    /// Renames the directory, or returns `false` after recording its removal instead.
+    fn rename_or_record(&self, name: &str) -> Result<bool, LogError> {
+        match self.dir.rename(name) {
+            Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::CrossesDevices => {}
+            renamed => return Ok(renamed.map(|()| true)?),
+        }
+        // The empty directory shows that the log is deleted and not lost, as a renamed one would.
+        let (io, log_dir) = (self.dir.io(), self.health.dir());
+        let path = log_dir.join(name);
+        let created = ownership::create_dir(&path).and_then(|()| io.sync_dir(log_dir));
+        created.map_err(|source| LogError::Directory { path, source })?;
+        Ok(removal::record(io, log_dir, self.name()).map(|()| false)?)
+    }
+
     /// Returns whether a close has anything to flush.
     pub(super) fn has_unflushed(&self) -> bool {
         self.flushed.load(Ordering::Acquire) < self.log_end().get() || self.has_unsynced_batches()

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use alluvium_node::{LogConfig, PartitionPath};
 use alluvium_platform::Shortage;
 use alluvium_recovery::{
-    LoadConfig, LoadReport, LoadedLog, Progress, journal, load, sync_directory,
+    LoadConfig, LoadReport, LoadedLog, Progress, journal, load, removal, sync_directory,
 };
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{
@@ -120,10 +120,11 @@ impl LogOptions {
         };
         if !self.is_managed {
             let _one_at_a_time = lock.serialize();
+            removal::finish(pool.io(), path.log_dir())?;
             journal::replay(pool.io(), path.log_dir())?;
         }
-        // A replay can have created the directory.
-        let is_new = is_new && !dir.exists();
+        // These can have created or deleted the directory.
+        let is_new = !dir.exists();
         if !dir.is_dir() {
             ownership::create_dir_all(dir).map_err(directory)?;
             // Flushing a log does not sync its own directory entry.
