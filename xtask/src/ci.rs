@@ -20,7 +20,7 @@ const STYLE: &[Stage] = &[
     stage("taplo", "fmt --check --only taplo", &[Taplo]),
     stage("typos", "fmt --check --only typos", &[Typos]),
     stage("workflows", "workflows", &[Actionlint]),
-    stage("deny", "deny", &[Deny]),
+    stage("deny", "deny --offline", &[Deny]),
     stage("layers", "layers", &[]),
     stage("conventions", "conventions", &[]),
     stage("spec", "spec", &[]),

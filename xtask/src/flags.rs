@@ -94,10 +94,12 @@ xflags::xflags! {
         cmd macos {}
         /// Runs the doctests of the packaged crates, and an outside project that uses them.
         cmd packaged {}
-        /// Checks dependency licences, sources and duplicates against `deny.toml`.
+        /// Checks dependency licences, sources, duplicates and advisories against `deny.toml`.
         cmd deny {
-            /// Also checks for known vulnerabilities. Needs network access.
+            /// Fails if the advisory database cannot be fetched.
             optional --advisories
+            /// Skips the advisories, whose result changes from day to day.
+            optional --offline
         }
         /// Checks that the data, flags, metric names and finding codes of each release still work.
         cmd compat {

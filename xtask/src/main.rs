@@ -80,7 +80,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Fallbacks(_) => portable::fallbacks(),
         Cmd::Macos(_) => portable::macos(),
         Cmd::Packaged(_) => packaged::run(),
-        Cmd::Deny(deny) => deny::run(deny.advisories),
+        Cmd::Deny(deny) => deny::run(&deny),
         Cmd::Semver(semver) => semver::run(&semver),
         Cmd::Schedules(schedules) => schedules::run(&schedules),
         Cmd::Simulate(simulate) => simulate::run(&simulate),

@@ -7,7 +7,7 @@ const RELEASED: [&str; 46] = [
     "fmt --check --only rustfmt",
     "fmt --check --only taplo",
     "fmt --check --only typos",
-    "deny",
+    "deny --offline",
     "alerts",
     "layers",
     "conventions",
