@@ -58,9 +58,17 @@ impl Log {
                 format!("cannot trim log `{name}` to {offset}: it is readable to {readable}");
             return Err(Error::new(ErrorKind::OutOfRange, message));
         }
-        // Freeing space comes first, because the checkpoint needs some.
+        // The checkpoint makes the trim atomic, because segments are deleted one at a time.
+        raise_start(&self.raw, offset)?;
+        let is_stored = match core.store_start_offsets() {
+            // Even the reserve is gone, so only the deletion can make room.
+            Err(error) if error.is_storage_full() && !error.must_reopen() => false,
+            stored => stored.map(|()| true)?,
+        };
         let trimmed = core.trim(&self.raw, offset, 1);
-        core.store_start_offsets()?;
+        if !is_stored {
+            core.store_start_offsets()?;
+        }
         trimmed
     }
 }

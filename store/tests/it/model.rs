@@ -1,7 +1,7 @@
 //! Runs random calls against a model in a child process, which is killed at a random time.
 //!
 //! The child prints the state that it expects before each call, and the state after it. The store
-//! must reopen in one of the two, or between them if the call deletes one segment after another.
+//! must reopen in one of the two.
 
 #![expect(clippy::print_stdout, reason = "the child reports to its parent")]
 
@@ -231,32 +231,16 @@ impl World {
     }
 }
 
-/// Returns whether the records are as a kill during a truncation or a trim may leave them.
-fn is_partly_deleted(name: &str, actual: &str, before: &str, after: &str) -> bool {
+/// Returns whether the records are as a kill during a truncation may leave them.
+fn is_partly_truncated(name: &str, actual: &str, before: &str, after: &str) -> bool {
     let records = |state: &str| -> Vec<String> {
         state.split('|').map(|log| log.split('=').nth(1).unwrap_or("").to_owned()).collect()
     };
     let states = records(actual).into_iter().zip(records(before)).zip(records(after));
-    let contains = |whole: &str, part: &str| match name {
-        "truncate" => whole.starts_with(part),
-        // Segments are deleted before the start offset is stored, which may need their space.
-        "trim" => whole.ends_with(part),
-        _ => false,
-    };
-    let positions = |state: &str| -> Vec<String> {
-        state.split('|').map(|log| log.split('=').next().unwrap().to_owned()).collect()
-    };
-    (name == "truncate" || name == "trim" && positions(actual) == positions(before))
+    name == "truncate"
         && states.into_iter().all(|((it, old), new)| {
-            old == it || new == it || (contains(&old, &it) && contains(&it, &new))
+            old == it || new == it || (old.starts_with(&it) && it.starts_with(&new))
         })
-}
-
-#[test]
-fn an_interrupted_trim_may_delete_only_a_prefix_of_its_records() {
-    let is_valid = |actual| is_partly_deleted("trim", actual, "3=1:a 2:b 3:c |", "3=3:c |");
-    assert!(is_valid("3=2:b 3:c |"));
-    assert!(!["3=1:a 3:c |", "3=2:b |", "3=|", "2=2:b 3:c |"].into_iter().any(is_valid));
 }
 
 #[test]
@@ -300,7 +284,8 @@ fn random_calls_and_kills_match_the_model() {
         let is_expected = actual == last[2] || actual == before[2];
         assert!(
             is_expected
-                || (last[0] == "try" && is_partly_deleted(&last[1], &actual, &before[2], &last[2])),
+                || (last[0] == "try"
+                    && is_partly_truncated(&last[1], &actual, &before[2], &last[2])),
             "{last:?}\n{before:?}\n{actual}"
         );
         let health = world.store.health();

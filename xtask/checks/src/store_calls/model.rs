@@ -106,7 +106,6 @@ impl Model {
                     log.add_marker(log.end(), log.end() + ids.len() as u64);
                 }
             }
-            Call::Trim(name, offset) => before.get(name).max_start = *offset,
             Call::Restart(name, _) => {
                 outcomes.push(after(&Call::Trim(name.clone(), before.get(name).end())));
             }
