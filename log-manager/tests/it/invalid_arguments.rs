@@ -17,8 +17,10 @@ use crate::batches::{NOW, batch, l3, marker, patched, sequenced, transactional};
 use crate::cluster::{Cluster, t};
 use crate::disk::{Disk, append, append_marker, bases, follow, read, try_append};
 
-const MAGIC_0: &[u8] = include_bytes!("../golden/4.4.0/magic0/00000000000000000000.log");
-const MAGIC_1: &[u8] = include_bytes!("../golden/4.4.0/magic1/00000000000000000000.log");
+const MAGIC_0: &[u8] =
+    include_bytes!("../../log/tests/golden/4.4.0/magic0/00000000000000000000.log");
+const MAGIC_1: &[u8] =
+    include_bytes!("../../log/tests/golden/4.4.0/magic1/00000000000000000000.log");
 
 const EXTREMES: [i64; 6] = [i64::MIN, i64::MIN + 1, -2, -1, i64::MAX - 1, i64::MAX];
 

@@ -1,6 +1,6 @@
-//! Integration tests for logs and the log manager.
+//! Integration tests for the log manager.
 
-mod append_checks;
+#[path = "../../log/tests/it/batches.rs"]
 mod batches;
 mod bulk_deletion;
 mod checkpoints;
@@ -9,38 +9,19 @@ mod cleaning_gate;
 mod cluster;
 mod config_faults;
 mod dir_identity;
+#[path = "../../log/tests/it/disk.rs"]
 mod disk;
-mod edges;
-mod full_disk;
-mod group_commit;
-mod index_lookups;
 mod invalid_arguments;
-mod io_errors;
 mod log_deletion;
 mod log_metrics;
 mod log_moves;
 mod manager;
-mod node_config;
-mod node_layout;
 mod not_loaded;
-mod old_formats;
 mod one_bad_disk;
-mod producers;
-mod prop_log;
-mod reads;
-mod record_reader;
 mod recreated_partitions;
-mod retention;
 mod scrubber;
-mod segment_replacement;
-mod segment_roll;
-mod settings;
 mod shortages;
 mod shutdown;
-mod slow_disk;
-mod spans;
 mod standalone;
 mod topic_configs;
 mod truncation;
-mod under_load;
-mod wakeups;

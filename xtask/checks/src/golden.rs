@@ -24,7 +24,7 @@ const DISKS: [&str; 2] = ["disk", "legacy"];
 const SETS: [&str; 4] = ["disk", "legacy", "traces", "compaction"];
 
 /// The table of config values that Kafka accepts and rejects.
-const SETTINGS: &str = "log-manager/tests/golden/4.4.0/settings.tsv";
+const SETTINGS: &str = "log-manager/node/tests/golden/4.4.0/settings.tsv";
 
 /// Regenerates and replaces all fixtures. With `check`, compares their deterministic parts instead.
 pub(crate) fn run(check: bool) -> Result<()> {

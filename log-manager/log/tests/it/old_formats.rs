@@ -1,9 +1,10 @@
 //! Leader appends of magic 0 and 1 messages.
 
-use alluvium_log_manager::{InvalidBatch, LeaderAppend, LogConfig, Prepared, ValidationError};
+use alluvium_node::LogConfig;
 use alluvium_record_format::{
     Batch, Entries, Entry, LeaderEpoch, LegacyEntry, Offset, Position, Timestamp, TimestampType,
 };
+use alluvium_validation::{InvalidBatch, LeaderAppend, Prepared, ValidationError};
 
 use crate::batches::NOW;
 

@@ -3,9 +3,10 @@
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use alluvium_log_manager::{ErrorCode, Isolation, Log};
+use alluvium_log::{Isolation, Log};
 use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_segment::IoCall;
+use alluvium_validation::ErrorCode;
 
 use crate::batches::{NOW, batch, marker, sequenced, transactional};
 use crate::disk::{Disk, append, append_marker, append_records, is_about, try_append};

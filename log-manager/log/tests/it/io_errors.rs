@@ -4,9 +4,10 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 
-use alluvium_log_manager::{AppendError, ErrorCode, LogError};
+use alluvium_log::{AppendError, LogError};
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
+use alluvium_validation::ErrorCode;
 
 use crate::batches::{NOW, batch, l3, marker, transactional};
 use crate::disk::{

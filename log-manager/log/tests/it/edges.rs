@@ -4,8 +4,9 @@
 use std::fs::File;
 use std::process::Command;
 
-use alluvium_log_manager::{AppendError, ErrorCode, LeaderRequest, Log};
+use alluvium_log::{AppendError, LeaderRequest, Log};
 use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_validation::ErrorCode;
 use testkit::at_offset;
 use testkit::one_record;
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use alluvium_log_manager::Log;
+use alluvium_log::Log;
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::IoCall;
 

@@ -1,6 +1,6 @@
 //! Configuration values are accepted and rejected as in Kafka.
 
-use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig};
+use alluvium_node::{BrokerConfig, ConfigError, LogConfig};
 
 /// Columns: kind, key, default, accepted values and rejected values.
 const KAFKAS: &str = include_str!("../golden/4.4.0/settings.tsv");
@@ -88,7 +88,7 @@ fn topic_keys_of_other_parts_of_a_broker_are_accepted() {
     for key in LogConfig::OTHER_KEYS {
         let read = LogConfig::from_properties([(*key, "true")]);
         let expected = LogConfig::builder().remote_storage(*key == "remote.storage.enable");
-        let mut tiering = alluvium_log_manager::TieringConfig::default();
+        let mut tiering = alluvium_node::TieringConfig::default();
         tiering.copy_disable = *key == "remote.log.copy.disable";
         tiering.delete_on_disable = *key == "remote.log.delete.on.disable";
         assert_eq!(read, Ok(expected.tiering(tiering).build().unwrap()), "{key}");

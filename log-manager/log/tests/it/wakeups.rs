@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::Instant;
 
-use alluvium_log_manager::Log;
+use alluvium_log::Log;
 use alluvium_record_format::Offset;
 use alluvium_segment::IoCall;
 
@@ -76,6 +76,6 @@ fn reads_and_flushes_do_not_wake_waiters() {
     append(&log, &batch(&[(None, NOW.get())]));
     let seen = log.version();
     log.flush(false).unwrap();
-    log.read(Offset::new(0), 100, alluvium_log_manager::Isolation::LogEnd, true).unwrap();
+    log.read(Offset::new(0), 100, alluvium_log::Isolation::LogEnd, true).unwrap();
     assert!(!log.wait_for_change(seen, Some(Instant::now())));
 }

@@ -7,9 +7,10 @@ use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use alluvium_log_manager::{AppendError, ErrorCode, Log, LogError};
+use alluvium_log::{AppendError, Log, LogError};
 use alluvium_record_format::Offset;
 use alluvium_segment::SegmentError;
+use alluvium_validation::ErrorCode;
 
 use crate::batches::{NOW, batch};
 use crate::disk::{Disk, append, read, try_append};

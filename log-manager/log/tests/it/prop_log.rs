@@ -1,6 +1,6 @@
 //! Checks random log operations against an in-memory model.
 
-use alluvium_log_manager::{Isolation, Log};
+use alluvium_log::{Isolation, Log};
 use alluvium_record_format::{Entries, Entry, Offset, Position};
 use proptest::prelude::*;
 

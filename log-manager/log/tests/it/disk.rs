@@ -5,10 +5,11 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use alluvium_log_manager::{
-    AppendError, Appended, Closed, Isolation, LeaderRequest, Log, LogConfig, LogConfigBuilder,
-    LogError, LogOptions, ManualClock, TaskQueue,
+use alluvium_log::{
+    AppendError, Appended, Closed, Isolation, LeaderRequest, Log, LogError, LogOptions,
+    ManualClock, TaskQueue,
 };
+use alluvium_node::{LogConfig, LogConfigBuilder};
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};
 use alluvium_recovery::ProducerStateConfig;
 use alluvium_segment::{DirLock, FilePool, Io, IoCall, IoHook, IoVerdict, SegmentSlice};

@@ -1,12 +1,13 @@
 //! Validation and rewriting of leader appends.
 
-use alluvium_log_manager::{
-    AppendError, AppendOrigin, CleanupPolicy, CompressionType, ErrorCode, InvalidBatch,
-    InvalidRecord, LeaderAppend, LogConfig, Prepared, ValidationError,
-};
+use alluvium_log::AppendError;
+use alluvium_node::{CleanupPolicy, CompressionType, LogConfig};
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, Codec, Header, LeaderEpoch, Offset, Position,
     ProducerEpoch, ProducerId, SimpleRecord, Timestamp, TimestampType,
+};
+use alluvium_validation::{
+    AppendOrigin, ErrorCode, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, ValidationError,
 };
 use testkit::hex;
 use testkit::one_record;

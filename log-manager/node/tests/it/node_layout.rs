@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{DirKind, LogDir, Node, PartitionPath, ServerProperties};
+use alluvium_node::{DirKind, LogDir, Node, PartitionPath, ServerProperties};
 use tempfile::TempDir;
 
 /// Creates empty files, and directories for the paths that end in a slash.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::Durability;
+use alluvium_log::Durability;
 use alluvium_record_format::Offset;
 use alluvium_segment::IoCall;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use alluvium_log_manager::{Isolation, Log, LogError};
+use alluvium_log::{Isolation, Log, LogError};
 use alluvium_record_format::Offset;
 use alluvium_segment::replace::Replacement;
 use alluvium_segment::{ActiveSegment, Birth, IoCall, IoVerdict, Segment, SegmentConfig, Suffix};

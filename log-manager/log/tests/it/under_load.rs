@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use alluvium_log_manager::{ErrorCode, Isolation, Log};
+use alluvium_log::{Isolation, Log};
 use alluvium_record_format::{Entries, Entry, Offset, Position};
+use alluvium_validation::ErrorCode;
 
 use crate::batches::{NOW, batch};
 use crate::disk::{Disk, append};

@@ -1,16 +1,17 @@
 //! The node model resolves each topic's config, and knows when it cannot.
 
 use std::fs;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 
-use alluvium_log_manager::{
+use alluvium_metadata::{BrokerImage, Message, Struct, schemas};
+use alluvium_node::{
     CleanupPolicy, ClusterMarker, ConfigSource, LogConfig, Node, NodeError, NodeOptions,
     ServerProperties, StoredConfig, TopicConfig, UnknownConfig,
 };
-use alluvium_metadata::{BrokerImage, Message, Struct, schemas};
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp, Uuid};
-use alluvium_recovery::{CleanShutdown, PartitionMetadata};
-use alluvium_segment::Io;
+use alluvium_recovery::{CleanShutdown, LoadConfig, PartitionMetadata, load};
+use alluvium_segment::{DirLock, FilePool, Io, PartitionDir};
 
 const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
 const SEGMENT: &str = "d1/__cluster_metadata-0/00000000000000000000.log";
@@ -227,7 +228,10 @@ fn a_metadata_log_truncated_by_recovery_is_not_trusted_until_it_grows() {
     let mut corrupt = intact.clone();
     corrupt[intact.len() - batch(3, &retention("-1")).len() - 2] ^= 1;
     node.write(SEGMENT, corrupt);
-    crate::standalone::open(&node.path("d1/__cluster_metadata-0")).close().unwrap();
+    let (lock, pool) = (DirLock::acquire(&node.path("d1")).unwrap(), FilePool::new(8));
+    let dir = PartitionDir::open(&node.path("d1/__cluster_metadata-0"), &lock, &pool).unwrap();
+    load(&dir, &LoadConfig::new(Timestamp::new(0)), &mut |_| ControlFlow::Continue(())).unwrap();
+    drop((dir, lock));
     assert!(fs::read(node.path(SEGMENT)).unwrap().len() < intact.len());
     let unknown = node.unknown(node.with_server());
     assert!(matches!(unknown, UnknownConfig::UnreadableMetadataLog { .. }), "{unknown}");

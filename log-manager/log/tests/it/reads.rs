@@ -1,6 +1,6 @@
 //! Reads in offset gaps, inside batches and at the bounds of the log.
 
-use alluvium_log_manager::{Isolation, LogError};
+use alluvium_log::{Isolation, LogError};
 use alluvium_record_format::{Offset, TxnOutcome};
 use testkit::at_offset;
 

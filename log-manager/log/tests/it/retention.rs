@@ -3,10 +3,10 @@
 use std::fs::{File, FileTimes};
 use std::time::{Duration, UNIX_EPOCH};
 
-use alluvium_log_manager::{
-    CleanupPolicy, ErrorCode, Log, LogConfig, RetentionFinding, RetentionRule, SegmentFate,
-};
+use alluvium_log::{Log, RetentionFinding, RetentionRule, SegmentFate};
+use alluvium_node::{CleanupPolicy, LogConfig};
 use alluvium_record_format::Offset;
+use alluvium_validation::ErrorCode;
 
 use crate::batches::{NOW, batch, l3, sequenced};
 use crate::disk::{Disk, append, bases, follow, follow_three_segments, position};
@@ -109,7 +109,7 @@ fn retention_stops_at_the_high_watermark() {
 #[test]
 fn a_record_from_the_future_keeps_its_segment_and_all_later_ones() {
     const FAR: i64 = 75 * 365 * 86_400_000;
-    let limits = |config: alluvium_log_manager::LogConfigBuilder| {
+    let limits = |config: alluvium_node::LogConfigBuilder| {
         config.retention_ms(Some(1000)).message_timestamp_after_max_ms(FAR.unsigned_abs())
     };
     let disk = Disk::with(limits);

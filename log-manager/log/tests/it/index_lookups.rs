@@ -1,6 +1,6 @@
 //! Offset and timestamp lookups through the indexes.
 
-use alluvium_log_manager::OffsetQuery;
+use alluvium_log::OffsetQuery;
 use alluvium_record_format::{Offset, Timestamp};
 use testkit::at_offset;
 use testkit::hex;
