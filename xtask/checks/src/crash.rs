@@ -5,6 +5,7 @@ mod checker;
 mod clients;
 mod crash_points;
 mod disk;
+mod failed_sync;
 mod history;
 mod invariants;
 mod kafka_loader;
@@ -34,6 +35,7 @@ use xtask_rig::rng::Rng;
 pub(crate) use self::checker::check_disk;
 use self::crash_points::CrashPoints;
 use self::disk::{Disk, State};
+use self::failed_sync::Restart;
 pub(crate) use self::history::History;
 use self::kafka_loader::KafkaLoader;
 pub(crate) use self::marks::MARKS;
@@ -46,7 +48,8 @@ const STATES_PER_PASS: u64 = 64;
 /// A deadline that is never reached.
 const FOREVER: Duration = Duration::from_hours(24);
 
-/// One state in this many also gets a second power loss during its recovery.
+/// One state in this many also gets a second power loss during its recovery, and its crash point
+/// also gets a failed sync.
 const NESTED: u64 = 100;
 
 /// Explores crash states, or acts as one of the traced child processes.
@@ -268,7 +271,7 @@ impl<'a> Explorer<'a> {
                     self.digest =
                         crc32c::crc32c_append(self.digest, &(number as u64).to_be_bytes());
                 }
-                if let Some((state, error)) = self.failed_state(state, &history)? {
+                if let Some((state, error)) = self.failed_state(state, &disk, &history)? {
                     return Ok(Some(Failure { at, state, history, error }));
                 }
             }
@@ -283,6 +286,7 @@ impl<'a> Explorer<'a> {
     fn failed_state(
         &mut self,
         state: State,
+        disk: &Disk,
         history: &History,
     ) -> Result<Option<nested::FailedState>> {
         let checked = checker::check_needed_snapshot(&state, history);
@@ -304,10 +308,17 @@ impl<'a> Explorer<'a> {
         let scratch = self.scratch.join("disk");
         let check_state =
             |state: &State, history: &History| checker::check(state, history, &scratch);
-        let (states, failed_state) =
-            nested::explore(&state, history, &mut self.rng, schedule, check_state)?;
-        self.nested += states;
-        Ok(failed_state)
+        for restart in
+            [Restart::after_power_cut(&state), Restart::after_failed_sync(disk, &mut self.rng)]
+        {
+            let (states, failed_state) =
+                nested::explore(restart, history, &mut self.rng, schedule, check_state)?;
+            self.nested += states;
+            if failed_state.is_some() {
+                return Ok(failed_state);
+            }
+        }
+        Ok(None)
     }
 
     fn check_state(&self, state: &State, history: &History) -> Result<()> {

@@ -130,6 +130,13 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
         new: "$old.filter(|_| !$on)",
     },
     Fault {
+        name: "trusting-replay",
+        description: "replay takes equal bytes in the page cache for written, as de766fc0 does",
+        file: "recovery/src/journal.rs",
+        old: "restore::distrust_cache(io, &log_dir.join(name), entries)?;",
+        new: "if !$on { $old }",
+    },
+    Fault {
         name: "stale-journal-lap",
         description: "a released lap keeps its header, so its entries are replayed",
         file: "store/src/journal/file.rs",
@@ -145,8 +152,15 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
     },
 ];
 
-/// Faults in a store's truncations and atomic writes.
+/// Faults in a store's unjournaled appends, truncations and atomic writes.
 pub const STORE_FAULTS: &[Fault] = &[
+    Fault {
+        name: "trusting-load",
+        description: "a load takes valid batches in the page cache for written",
+        file: "recovery/src/loader/failed_sync.rs",
+        old: "if config.clean_shutdown {",
+        new: "if $on || config.clean_shutdown {",
+    },
     Fault {
         name: "early-decision",
         description: "an atomic write is committed before its records are synced",

@@ -11,7 +11,7 @@ use fs_err as fs;
 use super::trace::Event;
 
 /// The disk at one point of a trace.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Disk {
     pub(super) nodes: Vec<Node>,
     /// Directory entry changes that no directory fsync has covered yet.
@@ -20,7 +20,7 @@ pub(super) struct Disk {
     pub(super) last_changed: Option<usize>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Node {
     Dir { now: BTreeMap<String, usize>, durable: BTreeMap<String, usize> },
     File { now: Vec<u8>, durable: Vec<u8>, pending: Vec<DataChange> },

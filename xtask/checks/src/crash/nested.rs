@@ -1,4 +1,4 @@
-//! Simulates a second power loss during recovery.
+//! Simulates a power loss during the recovery from an earlier one, or from a failed sync.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::rng::Rng;
 
-use super::disk::{Disk, State};
+use super::disk::State;
+use super::failed_sync::Restart;
 use super::history::History;
 use super::logs::Logs;
 use super::marks::Marks;
@@ -24,21 +25,21 @@ const CUTS: u64 = 24;
 /// A failing state and its error.
 pub(super) type FailedState = (State, anyhow::Error);
 
-/// Traces the recovery of `state` in a child process and checks crash states of that trace. Returns
-/// the number of states and the first failure.
+/// Traces the recovery of a restart in a child process and checks crash states of that trace.
+/// Returns the number of states and the first failure.
 pub(super) fn explore(
-    state: &State,
+    Restart { cached, mut disk, cause }: Restart,
     history: &History,
     rng: &mut Rng,
     schedule: Schedule,
     check_state: impl Fn(&State, &History) -> Result<()>,
 ) -> Result<(u64, Option<FailedState>)> {
-    let events = recorded(state, schedule)?;
+    let events = recorded(&cached, schedule)?;
     let mut states = 0;
     // Each sample has its own crash point.
     let mut crash_points: Vec<usize> = (0..CUTS).map(|_| rng.index(events.len() + 1)).collect();
     crash_points.sort_unstable();
-    let mut disk = Disk::holding(state);
+    crash_points.push(events.len());
     let mut done = 0;
     for point in crash_points {
         for event in &events[done..point] {
@@ -48,7 +49,8 @@ pub(super) fn explore(
         let left = disk.after_power_cut(rng);
         states += 1;
         if let Err(error) = check_state(&left, history) {
-            let error = error.context(format!("power loss after {point} events of recovery"));
+            let error =
+                error.context(format!("power loss after {point} events of recovery from {cause}"));
             return Ok((states, Some((left, error))));
         }
     }

@@ -18,6 +18,7 @@ use xtask_rig::rng::Rng;
 pub(super) use self::calls::durability as calls_durability;
 use super::crash_points::CrashPoints;
 use super::disk::{Disk, State};
+use super::failed_sync::Restart;
 use super::trace::Event;
 use super::{Schedule, thread_dir, traced};
 use crate::store_calls;
@@ -25,7 +26,8 @@ use crate::store_calls;
 /// The store's directory within the traced one.
 const STORE: &str = "store";
 const STATES_PER_TRACE: u64 = 150;
-/// One state in this many is also cut during its replay, this many times.
+/// One state in this many is also cut during its replay, this many times. As many crash points get
+/// a failed sync, a reopen and such power cuts.
 const NESTED: (u64, usize) = (25, 8);
 
 /// The model of either workload.
@@ -91,18 +93,23 @@ pub(super) fn explore(program: &Path, seed: u64, mutant: Option<&str>) -> Result
             return Ok(Err(error.context(format!("at event {at} with seed {seed}"))));
         }
         for _ in 0..points.samples(at, STATES_PER_TRACE, &mut rng) {
-            let mut all = vec![disk.after_power_cut(&mut rng)];
+            let mut all = vec![(disk.after_power_cut(&mut rng), String::new())];
             if mutant.is_none() && rng.one_in(NESTED.0) {
-                all.extend(cut_during_recovery(program, &all[0], &mut rng)?);
+                let restart = Restart::after_power_cut(&all[0].0);
+                all.extend(cut_during_recovery(program, restart, None, &mut rng)?);
             }
-            for state in all {
+            if rng.one_in(NESTED.0) {
+                let restart = Restart::after_failed_sync(&disk, &mut rng);
+                all.extend(cut_during_recovery(program, restart, mutant, &mut rng)?);
+            }
+            for (state, story) in all {
                 states += 1;
                 if let Err(error) = check(&state, &model) {
                     let name = format!("crash-{}-{seed}-{at}", mutant.unwrap_or("store"));
                     let kept = workspace::scratch().join(name);
                     workspace::empty_dir(&kept).and_then(|()| state.write(&kept))?;
                     let place =
-                        format!("after event {at} with seed {seed}; see {}", kept.display());
+                        format!("after event {at}{story} with seed {seed}; see {}", kept.display());
                     return Ok(Err(error.context(place)));
                 }
             }
@@ -111,13 +118,22 @@ pub(super) fn explore(program: &Path, seed: u64, mutant: Option<&str>) -> Result
     Ok(Ok(states))
 }
 
-fn cut_during_recovery(program: &Path, state: &State, rng: &mut Rng) -> Result<Vec<State>> {
-    let events = record(program, state, ("--recover", 0), None)?;
+/// Returns states from a reopen and from its end, each with its history for an error message.
+fn cut_during_recovery(
+    program: &Path,
+    Restart { cached, mut disk, cause }: Restart,
+    mutant: Option<&str>,
+    rng: &mut Rng,
+) -> Result<Vec<(State, String)>> {
+    let events = record(program, &cached, ("--recover", 0), mutant)?;
     let points: Vec<_> = (0..NESTED.1).map(|_| rng.index(events.len())).collect();
-    let (mut disk, mut states) = (Disk::holding(state), Vec::new());
+    let mut states = Vec::new();
     for (at, event) in events.iter().enumerate() {
         disk.apply(event).with_context(|| format!("during recovery: {event:.200?}"))?;
-        states.extend(points.contains(&at).then(|| disk.after_power_cut(rng)));
+        if points.contains(&at) || at + 1 == events.len() {
+            let story = format!(", {cause} and event {at} of {} of the reopen", events.len());
+            states.push((disk.after_power_cut(rng), story));
+        }
     }
     Ok(states)
 }
