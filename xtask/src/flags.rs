@@ -366,6 +366,16 @@ xflags::xflags! {
             /// Internal: makes the writer create the logs.
             optional --create
         }
+        /// Runs one store scenario on seven file systems, and fails syncs on a thin volume. Needs
+        /// root.
+        cmd file-systems {
+            /// One of ext4, xfs, btrfs, tmpfs, overlayfs, fuse and exfat.
+            optional --only name: String
+            /// Internal: runs in the private namespaces.
+            optional --in-namespace
+            /// Internal: appends to this store until killed.
+            optional --append-to dir: PathBuf
+        }
         /// Compares our output for Kafka-written disks with Kafka's own.
         cmd conformance {
             /// Directories with `clean/`, `dump/`, `view/` and so on, or with legacy logs; default:

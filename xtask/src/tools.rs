@@ -23,6 +23,8 @@ pub enum Tool {
     Cxx,
     /// Checks dependency licences, sources and duplicates.
     Deny,
+    /// [`LoopDisks`](Self::LoopDisks), Btrfs, exFAT and FUSE.
+    FileSystems,
     Go,
     /// Builds each feature alone.
     Hack,
@@ -56,6 +58,7 @@ impl Tool {
             Self::Actionlint => "actionlint",
             Self::Cxx => "c++",
             Self::Deny => "cargo-deny",
+            Self::FileSystems => "file-systems",
             Self::Go => "go",
             Self::Hack => "cargo-hack",
             Self::Java => "javac",
@@ -78,6 +81,12 @@ impl Tool {
     pub fn missing(self) -> Option<String> {
         let is_present = match self {
             Self::Cxx => return missing_for_fuzzing(),
+            Self::FileSystems if missing_for_power_cuts().is_some() => {
+                return missing_for_power_cuts();
+            }
+            Self::FileSystems => ["mkfs.btrfs", "mkfs.exfat", "mount.exfat-fuse", "bindfs"]
+                .into_iter()
+                .all(workspace::has),
             Self::LoopDisks => return missing_for_power_cuts(),
             Self::Root => return missing_privileges(),
             Self::Strace => return missing_for_tracing(),

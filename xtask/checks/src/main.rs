@@ -8,6 +8,7 @@ mod compat;
 mod conformance;
 mod crash;
 mod drills;
+mod file_systems;
 mod fuzz;
 mod golden;
 mod inject;
@@ -33,6 +34,7 @@ fn main() -> std::process::ExitCode {
         Cmd::Conformance(flags) => conformance::run(&flags.dirs),
         Cmd::Crash(flags) => crash::run(&flags),
         Cmd::Drills(_) => drills::run(),
+        Cmd::FileSystems(flags) => file_systems::run(&flags),
         Cmd::Fuzz(flags) => fuzz::run(&flags),
         Cmd::Golden(flags) => golden::run(flags.check),
         Cmd::Inject(flags) => inject::run(&flags),

@@ -1,8 +1,8 @@
 //! The campaigns: their stages, and the code whose change makes each one due.
 
 use xtask::tools::Tool::{
-    self, Cxx, Go, Hack, Java, Kcat, LoopDisks, MacosTarget, Maven, Npm, Promtool, Python, Root,
-    Strace,
+    self, Cxx, FileSystems, Go, Hack, Java, Kcat, LoopDisks, MacosTarget, Maven, Npm, Promtool,
+    Python, Root, Strace,
 };
 
 use super::Campaign;
@@ -30,6 +30,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("inject", "inject --budget 30 --seed {3n+2}", &[Strace, Root]),
             stage("kill", "kill --budget 15 --seed {n}", &[]),
             stage("power-cut", "power-cut --seed {n}", &[LoopDisks]),
+            stage("file-systems", "file-systems", &[FileSystems]),
             stage("schedules", "schedules --seed {n}", &[]),
             stage("raft-example", "raft-example --seed {n}", &[]),
         ],
@@ -40,6 +41,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
                 &["store/tests/shortages", "store/examples-raft", "log-manager/log/schedules"],
             ),
             Paths(CHECKS, &["crash", "inject", "kill", "power_cut", "store_calls", "test_data"]),
+            Paths(CHECKS, &["file_systems"]),
             Paths(RUNNER, &["raft_example", "schedules.rs", "schedules/rustc.sh", "shortages"]),
             RIG,
         ],

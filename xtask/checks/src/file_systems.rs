@@ -1,0 +1,54 @@
+//! `file-systems`: runs one store scenario on each common file system, and fails real syncs.
+
+mod mount;
+mod scenario;
+mod thin_volume;
+
+use std::env;
+
+use anyhow::{Context, Result, bail, ensure};
+use xtask::tools::Tool;
+use xtask::{flags, workspace};
+
+const NAMES: [&str; 7] = ["ext4", "xfs", "btrfs", "tmpfs", "overlayfs", "fuse", "exfat"];
+/// Btrfs is missing because it turns read-only when its device runs out of space.
+const ON_THIN_VOLUME: [&str; 4] = ["ext4", "xfs", "overlayfs", "fuse"];
+
+pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
+    if let Some(store) = &flags.append_to {
+        return scenario::append_until_killed(store);
+    }
+    let only = flags.only.as_deref();
+    ensure!(only.is_none_or(|it| NAMES.contains(&it)), "`--only` takes one of {NAMES:?}");
+    if let Some(name) = only.filter(|_| flags.in_namespace) {
+        ensure!(std::process::id() == 1, "the namespace is shared; run without `--in-namespace`");
+        scenario::run(name)?;
+        println!("{name}: caps, compaction, deletion, backup, a full disk and a kill pass");
+        if ON_THIN_VOLUME.contains(&name) {
+            thin_volume::run(name)?;
+        }
+        return Ok(());
+    }
+    if let Some(reason) = Tool::FileSystems.missing() {
+        bail!("file-systems {reason}");
+    }
+    let mut failed = Vec::new();
+    for name in NAMES.into_iter().filter(|name| only.is_none_or(|it| it == *name)) {
+        // However the child exits, the kernel ends its FUSE servers and removes its mounts.
+        let mut command = workspace::command("timeout");
+        command.args(["--foreground", "--signal=KILL", "600", "unshare", "--pid", "--kill-child"]);
+        command.arg("--mount-proc").arg(env::current_exe().context("cannot find this program")?);
+        if let Err(error) =
+            workspace::run(command.args(["file-systems", "--in-namespace", "--only", name]))
+        {
+            failed.push(format!("{name}: {error:#}"));
+        }
+    }
+    ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    Ok(())
+}
+
+/// Returns the value of the record at `offset`. No sector of it is zero.
+fn value(offset: u64, bytes: usize) -> Vec<u8> {
+    (offset + 1).to_be_bytes().repeat(bytes / 8)
+}

@@ -1,0 +1,117 @@
+//! Fails syncs by exhausting a thin volume, and reopens without a remount.
+//!
+//! Whatever the reopened log has acknowledged or flushed must be there after the next mount.
+
+use std::path::Path;
+
+use alluvium_log_manager::{
+    BrokerConfig, LeaderEpoch, LeaderRequest, Log, LogManager, NewLog, TopicPartition,
+};
+use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
+use alluvium_store::{Durability, Record, Store, read_partition};
+use anyhow::{Context, Result, ensure};
+
+use super::mount::Mount;
+use super::value;
+
+#[derive(Clone, Copy, Debug)]
+enum Writer {
+    Store(Durability),
+    Log,
+    /// As the broker uses it.
+    Manager,
+}
+
+/// Each way to append, and the size of its values.
+const CASES: [(Writer, usize); 5] = [
+    (Writer::Store(Durability::Synced), 1000),
+    // Too large for the journal.
+    (Writer::Store(Durability::Synced), 300_000),
+    (Writer::Store(Durability::Buffered), 20_000),
+    (Writer::Log, 20_000),
+    (Writer::Manager, 20_000),
+];
+
+pub(super) fn run(name: &str) -> Result<()> {
+    for (writer, bytes) in CASES {
+        check(name, writer, bytes)
+            .with_context(|| format!("{writer:?}, values of {bytes} bytes"))?;
+    }
+    println!("{name}: a store, a log and a manager keep their records after a failed sync");
+    Ok(())
+}
+
+fn check(name: &str, writer: Writer, bytes: usize) -> Result<()> {
+    let mount = Mount::create(name, |_| Ok(()))?;
+    let (dir, mut acknowledged) = (mount.root().join("data"), 0);
+    let failed = writer.session(&dir, bytes, |append| {
+        (0..5).try_for_each(|_| append().map(drop))?;
+        mount.exhaust_pool()?;
+        (0..5000).try_for_each(|_| append().map(|end| acknowledged = end))
+    });
+    let failure = format!("{:#}", failed.err().context("no sync has failed")?);
+    ensure!(failure.contains("offline"), "expected a failed sync: {failure}");
+    // A supervisor restarts the program before space is added.
+    drop(writer.session(&dir, bytes, |_| Ok(())));
+    mount.extend_pool()?;
+    let mut end = 0;
+    writer.session(&dir, bytes, |append| append().map(|it| end = it))?;
+    ensure!(end > acknowledged.max(5), "the log ends at {end}, below {acknowledged}");
+    mount.remount()?;
+    let mut records = read_partition(dir.join("events-0"), ..)?;
+    for offset in 0..end {
+        let record =
+            records.next().with_context(|| format!("{offset} of {end} records remain"))??;
+        ensure!(record.value.as_deref() == Some(&value(offset, bytes)), "offset {offset} differs");
+    }
+    drop(records);
+    mount.destroy()
+}
+
+/// Durably appends one record, and returns the end offset.
+type Append<'a> = &'a dyn Fn() -> Result<u64>;
+
+impl Writer {
+    /// Opens the log, runs `work` and closes it.
+    fn session(
+        self,
+        dir: &Path,
+        bytes: usize,
+        work: impl FnOnce(Append<'_>) -> Result<()>,
+    ) -> Result<()> {
+        match self {
+            Self::Store(durability) => {
+                let store = Store::options().durability(durability).open(dir)?;
+                let log = store.log("events")?;
+                work(&|| {
+                    log.append([Record::unkeyed(value(log.end_offset(), bytes))])?;
+                    Ok(log.sync().map(|()| log.end_offset())?)
+                })?;
+                Ok(store.close()?)
+            }
+            Self::Log => {
+                let log = Log::options().open(dir.join("events-0"))?;
+                work(&|| append(&log, bytes))?;
+                Ok(log.close().map(drop)?)
+            }
+            Self::Manager => {
+                let manager =
+                    LogManager::start(BrokerConfig::builder().log_dirs(vec![dir.into()]).build()?)?;
+                let log =
+                    manager.get_or_create(&TopicPartition::new("events", 0), &NewLog::new())?;
+                work(&|| append(&log, bytes))?;
+                Ok(manager.stop(None).map(drop)?)
+            }
+        }
+    }
+}
+
+fn append(log: &Log, bytes: usize) -> Result<u64> {
+    let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+    batch.append(
+        &SimpleRecord::new().value(&value(log.log_end_offset().get().try_into()?, bytes)),
+    )?;
+    log.append_as_leader(&mut batch.finish()?.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))?;
+    log.flush(false)?;
+    Ok(log.advance_high_watermark()?.get().try_into()?)
+}
