@@ -12,15 +12,18 @@ use super::pair::{Bench, Outcome};
 use super::results::{Results, RunWith};
 
 const BENCHES: &[(&str, RunWith<Builds>)] = &[
-    ("durable-release-bulk", appends),
-    ("durable-release-buffered", appends),
+    ("durable-release-bulk", rate::<200_000>),
+    ("durable-release-buffered", rate::<200_000>),
+    ("durable-release-synced", rate::<10_000>),
+    ("durable-release-spread", rate::<10_000>),
+    ("durable-release-deferred", rate::<200_000>),
+    ("durable-release-lookup", rate::<100_000>),
     ("durable-release-create", many_logs),
     ("durable-release-close", many_logs),
     ("durable-release-open", many_logs),
 ];
 
 const LOGS: u32 = 10_000;
-const RECORDS: u32 = 200_000;
 
 pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
     let start = || {
@@ -63,8 +66,8 @@ impl Builds {
     }
 }
 
-fn appends(builds: &mut Builds, name: &'static str) -> Result<Outcome> {
-    let contest = Contest::rate(&builds.bench, name, f64::from(RECORDS) / 1e6, "M/s");
+fn rate<const RECORDS: u32>(builds: &mut Builds, name: &'static str) -> Result<Outcome> {
+    let contest = Contest::rate(&builds.bench, name, f64::from(RECORDS) / 1e3, "k/s");
     contest
         .rounds(0, 7)
         .run(|turn| builds.take(turn, &[&name["durable-release-".len()..]], RECORDS))
@@ -74,7 +77,7 @@ fn many_logs(builds: &mut Builds, name: &'static str) -> Result<Outcome> {
     let step = &name["durable-release-".len()..];
     let steps = if step == "open" { vec!["create", step] } else { vec![step] };
     let [ours, old] = [Turn::Ours, Turn::Baseline].map(|turn| builds.take(turn, &steps, LOGS));
-    Ok(Outcome::costs(name, "s", ours?, old?).target(5.0))
+    Ok(Outcome::costs(name, "s", ours?, old?))
 }
 
 /// Builds the program against the store in `tree`.

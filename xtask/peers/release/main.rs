@@ -1,4 +1,4 @@
-//! Times one step with many logs or bulk appends, and prints the seconds.
+//! Times one step of appends, lookups or work on many logs, and prints the seconds.
 //!
 //! `cargo xtask bench` builds this file against the current store and against a release's.
 
@@ -36,6 +36,10 @@ fn main() -> Result<()> {
         }
         "bulk" => append(dir, Durability::Synced, count, 1_000)?,
         "buffered" => append(dir, Durability::Buffered, count, 1)?,
+        "synced" => spread(dir, 1, count, 1)?,
+        "spread" => spread(dir, 100, count, 1)?,
+        "deferred" => spread(dir, 100, count, 1_000)?,
+        "lookup" => lookup(dir, count as u64)?,
         _ => return Err(format!("unknown step {step}").into()),
     }
     Ok(())
@@ -59,5 +63,40 @@ fn append(dir: &Path, durability: Durability, count: usize, per_batch: usize) ->
     }
     println!("{}", start.elapsed().as_secs_f64());
     assert_eq!(log.end_offset(), count as u64);
+    Ok(())
+}
+
+/// Appends `count` synced records of 256 bytes to the logs in turn, `in_flight` at a time.
+fn spread(dir: &Path, logs: usize, count: usize, in_flight: usize) -> Result<()> {
+    let store = create(dir, logs)?;
+    let logs: Vec<_> = store.log_names().iter().flat_map(|name| store.log(name)).collect();
+    let (mut pending, start) = (Vec::new(), Instant::now());
+    for log in logs.iter().cycle().take(count) {
+        if in_flight == 1 {
+            log.append([Record::unkeyed([7; 256])])?;
+            continue;
+        }
+        pending.push(log.append_deferred([Record::unkeyed([7; 256])])?);
+        if pending.len() == in_flight {
+            pending.drain(..).try_for_each(|append| append.wait().map(drop))?;
+        }
+    }
+    println!("{}", start.elapsed().as_secs_f64());
+    assert_eq!(logs.iter().map(|log| log.end_offset() - 1).sum::<u64>(), count as u64);
+    Ok(())
+}
+
+/// Reads each of `count` records of 500 bytes by its offset, in a scattered order.
+fn lookup(dir: &Path, count: u64) -> Result<()> {
+    let log = Store::options().durability(Durability::Buffered).open(dir)?.log("events")?;
+    for _ in 0..count / 10 {
+        log.append((0..10).map(|_| Record::unkeyed([7; 500])))?;
+    }
+    log.sync()?;
+    let start = Instant::now();
+    for offset in (0..count).map(|index| index * 7919 % count) {
+        assert_eq!(log.get(offset)?.map(|record| record.offset), Some(offset));
+    }
+    println!("{}", start.elapsed().as_secs_f64());
     Ok(())
 }
