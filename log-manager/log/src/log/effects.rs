@@ -1,8 +1,8 @@
 //! Deferred work, collected under the writer lock and scheduled after it is released.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use alluvium_record_format::Offset;
 use alluvium_segment::Segment;
@@ -27,6 +27,8 @@ pub(super) enum Effect {
     Retry,
     /// Remove files that have been renamed.
     Delete { delay_ms: u64, segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf> },
+    /// The same, once the files are among the pending deletions.
+    Unlink { delay_ms: u64, files: Weak<DeletedFiles> },
 }
 
 impl Effects {
@@ -63,6 +65,11 @@ impl Effects {
         self.0.push(Effect::Delete { delay_ms, segments, snapshots });
     }
 
+    /// Adds the requested removals to the pending deletions, where other threads can find them.
+    pub(super) fn publish_deletions(&mut self, shared: &Shared) {
+        self.0 = self.0.drain(..).map(|effect| effect.published(shared)).collect();
+    }
+
     /// Schedules the work. The caller must not hold the log's locks, because it may run inline.
     pub(super) fn run(self, shared: &Arc<Shared>) {
         for effect in self.0 {
@@ -72,6 +79,13 @@ impl Effects {
 }
 
 impl Effect {
+    fn published(self, shared: &Shared) -> Self {
+        let Self::Delete { delay_ms, segments, snapshots } = self else { return self };
+        let files = Arc::new(DeletedFiles::new(segments, snapshots));
+        shared.pending_deletions.keep(&files);
+        Self::Unlink { delay_ms, files: Arc::downgrade(&files) }
+    }
+
     fn run(self, shared: &Arc<Shared>) {
         let (delay_ms, task) = match self {
             Self::FlushTo(offset) => {
@@ -92,10 +106,8 @@ impl Effect {
                 return shared.journal.iter().for_each(|it| it.hook.unlocked());
             }
             Self::Retry => return shared.schedule_retry(),
-            Self::Delete { delay_ms, segments, snapshots } => {
-                let files = Arc::new(DeletedFiles::new(segments, snapshots));
-                shared.pending_deletions.keep(&files);
-                let files = Arc::downgrade(&files);
+            Self::Delete { .. } => return self.published(shared).run(shared),
+            Self::Unlink { delay_ms, files } => {
                 let work = move |shared: &Arc<Shared>| {
                     if let Some(files) = files.upgrade() {
                         shared.unlink_or_retry(&files);

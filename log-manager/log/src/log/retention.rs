@@ -234,8 +234,11 @@ impl Shared {
             loop {
                 // Released after each chunk, so that a waiting truncation can proceed.
                 let layout = self.lock_layout(effects)?;
-                let gone = self.delete_for(rule, config, uploaded, effects)?;
+                let gone = self.delete_for(rule, config, uploaded, effects);
+                // The next holder of the lock finds these segments gone, and may need their space.
+                effects.publish_deletions(self);
                 drop(layout);
+                let gone = gone?;
                 deleted += gone.len();
                 deleted_bytes += bytes_of(&gone);
                 if gone.len() < DELETE_CHUNK {

@@ -1,9 +1,10 @@
 //! Retention by size, time and log start offset.
 
 use std::fs::{File, FileTimes};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-use alluvium_log::{Log, RetentionFinding, RetentionRule, SegmentFate};
+use alluvium_log::{Background, Log, RetentionFinding, RetentionRule, SegmentFate, Task};
 use alluvium_node::{CleanupPolicy, LogConfig};
 use alluvium_record_format::Offset;
 use alluvium_validation::ErrorCode;
@@ -353,4 +354,27 @@ fn the_new_segment_is_durable_before_all_others_are_deleted() {
         position(&calls, "sync-dir") < position(&calls, "rename 00000000000000000000.log.deleted"),
         "{calls:?}"
     );
+}
+
+/// Stands in for a second thread that runs just after a retention pass has released its lock.
+#[derive(Debug, Default)]
+struct FreesSpace(Mutex<Option<Log>>);
+
+impl Background for FreesSpace {
+    fn after(&self, _delay_ms: u64, _task: Task) {
+        let log = self.0.lock().unwrap().take();
+        log.map(|log| log.delete_pending_files()).transpose().unwrap();
+    }
+}
+
+#[test]
+fn the_space_of_a_concurrent_retention_pass_can_be_freed_at_once() {
+    let (disk, other) =
+        (Disk::with(|it| it.retention_bytes(Some(1))), Arc::<FreesSpace>::default());
+    let log = disk.options().background(Arc::<FreesSpace>::clone(&other)).open(disk.dir()).unwrap();
+    follow_three_segments(&log);
+    log.advance_high_watermark().unwrap();
+    *other.0.lock().unwrap() = Some(log.clone());
+    assert_eq!(log.delete_old_segments().unwrap(), 2);
+    assert!(disk.names().iter().all(|name| !name.contains(".deleted")), "{:?}", disk.names());
 }
