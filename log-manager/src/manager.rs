@@ -114,6 +114,7 @@ struct Shared {
     unknown_configs: DashMap<TopicPartition, UnknownConfig>,
     stores_configs: bool,
     detects_tiering: bool,
+    records_copies: bool,
     has_unstored_configs: AtomicBool,
     /// Background tasks of offline logs, which hold their directory's lock until they finish.
     offline_tasks: Mutex<Vec<Arc<InFlight>>>,

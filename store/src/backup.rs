@@ -230,10 +230,10 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
     let starts: OffsetCheckpoint =
         logs.iter().map(|log| (log.partition.clone(), log.view.log_start_offset)).collect();
     starts.write(&Io::new(), CheckpointKind::LogStart, dir)?;
-    Copies::mark_sole(&Io::new(), dir)?;
+    Copies::Sole.record(&Io::new(), dir)?;
     // A replica's recovery truncates at the first invalid batch, which the sizes then reveal.
     let options =
-        LogManager::options(broker_config(dir, &Options::default())?).copies(Copies::Replicated);
+        LogManager::options(broker_config(dir, &Options::default())?).keep_corruption(false);
     let (manager, _) = options.shortage_policy(ShortagePolicy::Retry).start()?;
     for Snapshot { partition, segment_sizes, .. } in logs {
         let copied: u64 = segment_sizes.iter().copied().map(u64::from).sum();

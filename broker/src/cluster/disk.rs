@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use alluvium_log_manager::{
-    BrokerIdentity, ClusterMarker, LogDir, LogManager, ManagerOptions, Node, NodeKind, StartReport,
+    BrokerIdentity, ClusterMarker, Copies, LogDir, LogManager, ManagerOptions, Node, NodeKind,
+    StartReport,
 };
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{CleanShutdown, MetaProperties};
@@ -43,7 +44,8 @@ impl Cluster {
             options = options.topic(topic.name(), defaults.topic(image, topic.name()).log);
         }
         let identity = BrokerIdentity::new(&self.cluster_id, self.node_id).format_new_dirs();
-        let (manager, report) = options.detect_tiering(false).identity(identity).start()?;
+        let options = options.copies(Copies::Replicated).detect_tiering(false);
+        let (manager, report) = options.identity(identity).start()?;
         for dir in manager.live_dirs() {
             ClusterMarker::new(Offset::new(metadata.end)).write(&Io::new(), &dir)?;
         }

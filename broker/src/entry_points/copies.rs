@@ -65,10 +65,13 @@ fn recovery_asks_before_it_truncates_a_log_whose_owner_is_unclear() {
 }
 
 #[test]
-fn a_store_that_kafka_has_formatted_is_replicated() {
+fn a_store_that_has_joined_a_cluster_is_replicated() {
     let root = corrupt_store(Origin::New, Config::new());
     let dir = root.path().join("data");
     fs::write(dir.join(files::META_PROPERTIES), "version=1\nnode.id=1\ncluster.id=c").unwrap();
+    // A `LogManager` with an identity has this file too.
+    assert_eq!(copies(&dir), Some(Copies::Sole));
+    fs::create_dir(dir.join(files::METADATA_LOG)).unwrap();
     assert_eq!(copies(&dir), Some(Copies::Replicated));
 }
 

@@ -187,7 +187,7 @@ impl<'a> Salvage<'a> {
         }
         copier.summary.end = copier.log.log_end_offset();
         if self.partition.location.copies()? == Some(Copies::Sole) {
-            Copies::mark_sole(&Io::new(), out)?;
+            Copies::Sole.record(&Io::new(), out)?;
             copier.log.track_start();
         }
         copier.log.close()?;

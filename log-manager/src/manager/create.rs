@@ -279,7 +279,11 @@ impl Shared {
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
         if let Some(copies) = dir.copies.get() {
-            options = options.copies(*copies);
+            options = if self.records_copies {
+                options.copies(*copies)
+            } else {
+                options.keep_corruption(copies.is_sole())
+            };
         }
         options = options.managed(dir.journal.get().cloned());
         Ok(match dir.lock() {

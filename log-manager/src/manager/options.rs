@@ -66,7 +66,7 @@ pub struct ManagerOptions {
     pub(super) detects_tiering: bool,
     pub(super) journal: Option<Arc<StartJournal>>,
     pub(super) copies: Option<Copies>,
-    pub(super) marks_sole: bool,
+    pub(super) records_copies: bool,
     pub(super) shortage_policy: ShortagePolicy,
     pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
@@ -94,7 +94,7 @@ impl ManagerOptions {
             detects_tiering: true,
             journal: None,
             copies: None,
-            marks_sole: false,
+            records_copies: false,
             shortage_policy: ShortagePolicy::FailOver,
             metadata_log_dir: None,
             clock: Arc::new(SystemClock),
@@ -157,18 +157,18 @@ impl ManagerOptions {
 
     /// Declares whether the logs are replicated or the only copy.
     ///
-    /// [`Copies::Sole`] is recorded in each log directory, for later startups and the repair
+    /// The value is recorded in each log directory, for later startups and the repair
     /// commands. Defaults to [`PartitionPath::copies`](alluvium_node::PartitionPath::copies), or
     /// else to `Replicated`, as in Kafka.
     pub fn copies(mut self, copies: Copies) -> Self {
-        (self.copies, self.marks_sole) = (Some(copies), copies.is_sole());
+        (self.copies, self.records_copies) = (Some(copies), true);
         self
     }
 
-    /// Overrides [`copies`](Self::copies) for one startup, and records nothing. `true` means
-    /// [`Copies::Sole`].
+    /// Overrides [`copies`](Self::copies) for one startup, and changes no marker. `true` means
+    /// [`Copies::Sole`], which also applies to the recovery after a crash.
     pub fn keep_corruption(mut self, keep: bool) -> Self {
-        (self.copies, self.marks_sole) = (Some(Copies::sole_if(keep)), false);
+        (self.copies, self.records_copies) = (Some(Copies::sole_if(keep)), false);
         self
     }
 

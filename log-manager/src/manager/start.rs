@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use alluvium_log::hosting;
-use alluvium_log::{Copies, DirHealth, LogError, ShortagePolicy, TaskBoard};
+use alluvium_log::{DirHealth, LogError, ShortagePolicy, TaskBoard};
 use alluvium_node::{BrokerConfig, LogDir, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::journal::{self, JournalReport};
@@ -169,6 +169,7 @@ impl ManagerOptions {
                 unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,
                 detects_tiering: self.detects_tiering,
+                records_copies: self.records_copies,
                 has_unstored_configs: AtomicBool::new(false),
                 offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),
@@ -211,7 +212,7 @@ impl ManagerOptions {
         if let Some(copies) = self.copies.map(Ok).or_else(resolve).transpose()? {
             dir.copies.get_or_init(|| copies);
         }
-        match self.marks_sole.then(|| Copies::mark_sole(io, dir.path())) {
+        match self.copies.filter(|_| self.records_copies).map(|it| it.record(io, dir.path())) {
             // A shortage must not prevent startup. The next one tries again.
             Some(Err(error)) if !dir.health().tolerates(&error) => Err(error),
             _ => Ok(()),

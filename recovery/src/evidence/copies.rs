@@ -4,8 +4,8 @@ use std::path::Path;
 
 use alluvium_segment::{Io, files};
 
-use crate::durable::{exists, write_file};
-use crate::{FileError, sync_directory};
+use crate::durable::{exists, remove, write_file};
+use crate::{DurableOffset, FileError, sync_directory};
 
 /// Whether another replica has a log's records. `PartitionPath::copies` in `alluvium-node` resolves
 /// it from a disk.
@@ -16,7 +16,7 @@ use crate::{FileError, sync_directory};
 /// | Synced records are missing at the end | Reuses their offsets | Reports and skips them |
 /// | High watermark at startup | The stored one | The durable offset |
 /// | A checkpointed directory is missing | Ignored | Reported as a lost log |
-/// | After each sync | Nothing | Stores the [`DurableOffset`](super::DurableOffset) |
+/// | After each sync | Nothing | Stores the [`DurableOffset`] |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Copies {
@@ -50,16 +50,22 @@ impl Copies {
         exists(&dir.join(files::ONLY_COPY))
     }
 
-    /// Durably marks a log directory or partition directory as the only copy.
+    /// Durably creates or removes the marker of a log directory or partition directory.
     ///
     /// # Errors
     ///
-    /// Returns [`FileError::Io`] if the empty marker file cannot be created.
-    pub fn mark_sole(io: &Io, dir: &Path) -> Result<(), FileError> {
-        if Self::is_marked_sole(dir)? {
-            return Ok(());
+    /// Returns [`FileError::Io`] if a system call fails.
+    pub fn record(self, io: &Io, dir: &Path) -> Result<(), FileError> {
+        if !self.is_sole() {
+            // A replicated log never writes this file, so it counts as a marker too.
+            DurableOffset::remove(io, dir)?;
         }
-        write_file(io, &dir.join(files::ONLY_COPY), &[], false)?;
+        let marker = dir.join(files::ONLY_COPY);
+        match (self, exists(&marker)?) {
+            (Self::Sole, false) => write_file(io, &marker, &[], false)?,
+            (Self::Replicated, true) => remove(io, &marker)?,
+            _ => return Ok(()),
+        }
         sync_directory(io, dir)
     }
 }

@@ -24,7 +24,7 @@ use super::{
     LogPosition, LogState, OPEN, Retry, SegmentList, Shared, Writer,
 };
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{Copies, TaskKind, trace};
+use crate::{TaskKind, trace};
 
 impl Log {
     /// Returns a builder for opening a log.
@@ -169,8 +169,9 @@ impl LogOptions {
             self.copies = partition.copies()?;
         }
         // A manager marks its log directory instead.
-        if self.marks_sole && !self.is_managed && !Copies::is_marked_sole(partition.log_dir())? {
-            match Copies::mark_sole(io, partition.path()) {
+        let copies = self.resolved_copies();
+        if self.records_copies && !(self.is_managed && copies.is_sole()) {
+            match copies.record(io, partition.path()) {
                 // A full disk must not prevent startup. The next one tries again.
                 Err(error) if Shortage::of(&error).is_some_and(Shortage::is_storage) => {}
                 marked => marked?,

@@ -47,7 +47,7 @@ pub struct LogOptions {
     pub(super) rebuild_indexes: bool,
     /// `None` until the caller or the resolver has decided.
     pub(super) copies: Option<Copies>,
-    pub(super) marks_sole: bool,
+    pub(super) records_copies: bool,
     /// Whether a log manager opens the log, so that a missing checkpoint entry means no flush.
     pub(crate) is_managed: bool,
     pub(crate) journal: Option<Arc<dyn CommitJournal>>,
@@ -63,7 +63,7 @@ impl LogOptions {
             config: None,
             rebuild_indexes: false,
             copies: None,
-            marks_sole: false,
+            records_copies: false,
             is_managed: false,
             journal: None,
             recovery_point: None,
@@ -114,7 +114,7 @@ impl LogOptions {
 
     /// Declares whether the log is replicated or the only copy.
     ///
-    /// [`Copies::Sole`] is recorded in the partition directory, for later opens and the repair
+    /// The value is recorded in the partition directory, for later opens and the repair
     /// commands. Defaults to [`PartitionPath::copies`](alluvium_node::PartitionPath::copies), or
     /// else to `Replicated`, as in Kafka.
     ///
@@ -130,14 +130,14 @@ impl LogOptions {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn copies(mut self, copies: Copies) -> Self {
-        (self.copies, self.marks_sole) = (Some(copies), copies.is_sole());
+        (self.copies, self.records_copies) = (Some(copies), true);
         self
     }
 
-    /// Overrides [`copies`](Self::copies) for one open, and records nothing. `true` means
-    /// [`Copies::Sole`].
+    /// Overrides [`copies`](Self::copies) for one open, and changes no marker. `true` means
+    /// [`Copies::Sole`], which also applies to the recovery after a crash.
     pub fn keep_corruption(mut self, keep: bool) -> Self {
-        (self.copies, self.marks_sole) = (Some(Copies::sole_if(keep)), false);
+        (self.copies, self.records_copies) = (Some(Copies::sole_if(keep)), false);
         self
     }
 

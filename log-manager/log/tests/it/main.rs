@@ -2,6 +2,7 @@
 
 mod append_checks;
 mod batches;
+mod copies;
 mod disk;
 mod edges;
 mod full_disk;

@@ -19,14 +19,19 @@ impl LogDir {
     /// Returns [`FileError::Io`] if the directory cannot be examined.
     pub fn copies(&self) -> Result<Option<Copies>, FileError> {
         let dir = self.path();
-        if has_any(dir, &[files::META_PROPERTIES])? {
+        if has_any(dir, &[files::METADATA_LOG, files::BOOTSTRAP, files::CLUSTER_MARKER])? {
             return Ok(Some(Copies::Replicated));
+        }
+        if Copies::is_marked_sole(dir)? {
+            return Ok(Some(Copies::Sole));
+        }
+        if has_any(dir, &[files::META_PROPERTIES])? {
+            return Ok(None);
         }
         // Only a store creates these. The released ones wrote no marker.
         let state_log = PartitionDirName::new(files::STORE_STATE_TOPIC, 0).to_string();
-        let is_sole = Copies::is_marked_sole(dir)?
-            || has_any(dir, &[files::RESERVE, &state_log])?
-            || has_any(dir, &files::JOURNAL)?;
+        let is_sole =
+            has_any(dir, &[files::RESERVE, &state_log])? || has_any(dir, &files::JOURNAL)?;
         Ok(is_sole.then_some(Copies::Sole))
     }
 }
@@ -47,7 +52,7 @@ impl PartitionPath {
     /// use alluvium_recovery::{Copies, Io};
     ///
     /// let disk = tempfile::tempdir()?;
-    /// Copies::mark_sole(&Io::new(), disk.path())?;
+    /// Copies::Sole.record(&Io::new(), disk.path())?;
     /// let partition = PartitionPath::resolve(&disk.path().join("orders-0"))?;
     /// assert_eq!(partition.copies()?, Some(Copies::Sole));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -57,12 +62,21 @@ impl PartitionPath {
         if let Some(copies) = LogDir::new(self.log_dir()).copies()? {
             return Ok(Some(copies));
         }
-        if Copies::is_marked_sole(dir)? || has_any(dir, &[files::DURABLE_OFFSET])? {
+        if Copies::is_marked_sole(dir)? {
+            return Ok(Some(Copies::Sole));
+        }
+        if has_any(self.log_dir(), &[files::META_PROPERTIES])? {
+            return Ok(Some(Copies::Replicated));
+        }
+        if has_any(dir, &[files::DURABLE_OFFSET])? {
             return Ok(Some(Copies::Sole));
         }
         let is_tracked = has_any(dir, &[files::FIRST_SEGMENT])?;
+        let is_standalone =
+            has_any(dir, &[files::LOG_STATE])? && !files::is_managed(self.log_dir());
         // Every log of a store is partition 0, and has a stored config.
-        let is_like_store = self.name().is_none_or(|name| name.partition == 0)
+        let is_like_store = !is_standalone
+            && self.name().is_none_or(|name| name.partition == 0)
             && has_any(dir, &[files::STORED_CONFIG])?;
         match is_like_store.then(|| StoredConfig::read(&Io::new(), dir)) {
             Some(Ok(Some(config))) if has_store_defaults(&config) => return Ok(Some(Copies::Sole)),
@@ -83,7 +97,6 @@ fn has_store_defaults(config: &LogConfig) -> bool {
     let defaults = [
         config.flush_ms() == 1000,
         config.max_message_bytes() == 16 << 20,
-        config.segment_bytes() == 64 << 20,
         config.file_delete_delay_ms() == 0,
     ];
     defaults.into_iter().filter(|it| *it).count() >= 2
