@@ -7,9 +7,8 @@
 //! A writer calls [`finish`] after it has locked the log directory, and before it creates a log.
 //! The caller serializes the calls for one log directory.
 
-use std::fs;
-use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use alluvium_segment::{Io, PartitionDirName, files};
 
@@ -43,17 +42,38 @@ pub fn finish(io: &Io, log_dir: &Path) -> Result<(), FileError> {
     }
     // A killed process may not have synced the record's name.
     sync_directory(io, log_dir)?;
-    let name = String::from_utf8(read_start(io, &record, 255)?).unwrap_or_default();
-    if PartitionDirName::parse(&name).is_some_and(|it| it.validate().is_ok()) {
-        let dir = log_dir.join(name);
+    if let Some(dir) = pending(io, log_dir)? {
         remove_marked(io, &dir).map_err(|e| FileError::io(&dir, FileAction::Remove, e))?;
-        sync_directory(io, log_dir)?;
     }
+    sync_directory(io, log_dir)?;
     remove(io, &record)?;
     sync_directory(io, log_dir)
 }
 
-/// Deletes a directory if it is marked or empty. The mark is deleted last.
+/// Returns the directory that [`finish`] would delete. A reader must treat it as deleted.
+///
+/// # Errors
+///
+/// Returns [`FileError::Io`] if the record or the directory is unreadable.
+pub fn pending(io: &Io, log_dir: &Path) -> Result<Option<PathBuf>, FileError> {
+    let record = log_dir.join(files::REMOVAL);
+    let read = || -> Result<_, FileError> {
+        let name = String::from_utf8(read_start(io, &record, 255)?).unwrap_or_default();
+        let dir = log_dir.join(&name);
+        if PartitionDirName::parse(&name).is_none_or(|it| it.validate().is_err()) {
+            return Ok(None);
+        }
+        let mut entries =
+            fs::read_dir(&dir).map_err(|e| FileError::io(&dir, FileAction::List, e))?;
+        Ok((exists(&dir.join(files::REMOVAL))? || entries.next().is_none()).then_some(dir))
+    };
+    match exists(&record)?.then(read) {
+        Some(Err(error)) if error.is_not_found() => Ok(None),
+        found => found.unwrap_or(Ok(None)),
+    }
+}
+
+/// Deletes a marked or empty directory. The mark is deleted last.
 fn remove_marked(io: &Io, dir: &Path) -> io::Result<()> {
     let mark = dir.join(files::REMOVAL);
     if mark.try_exists()? {
@@ -67,10 +87,7 @@ fn remove_marked(io: &Io, dir: &Path) -> io::Result<()> {
         io.sync_dir(dir)?;
         io.remove(&mark)?;
     }
-    fs::remove_dir(dir).or_else(|error| match error.kind() {
-        ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => Ok(()),
-        _ => Err(error),
-    })
+    fs::remove_dir(dir)
 }
 
 #[test]
@@ -85,6 +102,7 @@ fn a_directory_that_has_replaced_the_recorded_one_is_kept() {
             fs::remove_dir_all(&dir).unwrap();
             create();
         }
+        assert_eq!(pending(&io, disk.path()).unwrap().is_none(), is_replaced);
         finish(&io, disk.path()).unwrap();
         assert_eq!([dir.exists(), dir.join("data").exists()], [is_replaced; 2]);
         assert!(!disk.path().join(files::REMOVAL).exists());

@@ -118,6 +118,11 @@ impl ReadOnlyStore {
     fn dir(&self, name: &str) -> Result<Option<Arc<Path>>> {
         validate_topic(name)?;
         let dir = self.path.join(TopicPartition::new(name, 0).to_string());
+        if alluvium_recovery::removal::pending(&alluvium_segment::Io::new(), &self.path)?.as_ref()
+            == Some(&dir)
+        {
+            return Ok(None);
+        }
         Ok(dir.try_exists().map_err(Error::io("open", &dir))?.then(|| dir.into()))
     }
 

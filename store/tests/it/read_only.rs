@@ -106,3 +106,13 @@ fn nothing_is_created() {
     assert_eq!(kind(Store::open_read_only(&dir).unwrap().log("typo")), ErrorKind::InvalidInput);
     assert!(store.existing_log("typo").unwrap().is_none() && !dir.path().join("typo-0").exists());
 }
+
+#[test]
+fn a_log_whose_removal_was_interrupted_is_deleted_for_readers_too() {
+    let dir = tempfile::tempdir().unwrap();
+    Store::open(&dir).unwrap().log("old").unwrap().append([Record::unkeyed("x")]).unwrap();
+    alluvium_recovery::removal::record(&alluvium_segment::Io::new(), dir.path(), "old-0").unwrap();
+    let reader = Store::open_read_only(&dir).unwrap();
+    assert_eq!(reader.log_names().unwrap(), [""; 0]);
+    assert!(reader.log("old").unwrap_err().to_string().contains("does not exist"));
+}

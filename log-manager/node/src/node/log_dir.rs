@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{
     CheckpointKind, CleanShutdown, FileAction, FileError, MetaProperties, OffsetCheckpoint,
-    TopicPartition,
+    TopicPartition, removal,
 };
 use alluvium_segment::{DirLock, Io, LockError, ownership};
 
@@ -86,6 +86,8 @@ impl LogDir {
     pub fn partitions(&self) -> Result<Vec<PartitionPath>, NodeError> {
         let entries = names(&self.path)?.into_iter();
         let entries = entries.map(|name| PartitionPath::listed(self.path.join(name)));
+        let deleted = removal::pending(&Io::new(), &self.path).map_err(NodeError::file)?;
+        let entries = entries.filter(|it| Some(it.path()) != deleted.as_deref());
         let is_dir = |path: &Path| fs::metadata(path).map_or(path.is_symlink(), |it| it.is_dir());
         Ok(entries.filter(|it| it.topic_partition().is_some() && is_dir(it.path())).collect())
     }
