@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use alluvium_node::StoredConfig;
 use alluvium_record_format::Offset;
-use alluvium_recovery::{SnapshotStore, sync_directory};
+use alluvium_recovery::{FileAction, FileError, SnapshotStore, sync_directory};
 use alluvium_segment::SegmentError;
 use tracing::Span;
 use tracing::field::Empty;
@@ -215,8 +215,11 @@ impl Shared {
                 io.open(&path, true).and_then(|file| io.sync(&file, &|| path.clone()))
             });
             match synced {
+                Err(source) if self.health.tolerates(&source) => {
+                    return Err(LogError::Directory { path: path.clone(), source });
+                }
                 Err(source) if source.kind() != ErrorKind::NotFound => {
-                    return Err(self.failed(LogError::Directory { path: path.clone(), source }));
+                    return Err(self.failed(FileError::io(path, FileAction::Sync, source)));
                 }
                 _ => drop(files.pop()),
             }

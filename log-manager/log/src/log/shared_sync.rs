@@ -18,6 +18,8 @@ use super::{Closed, DirHealth, Log, LogError, Shared};
 /// Concurrent syncs share the file system's commits and the disk's cache flushes.
 const MAX_SYNC_THREADS: usize = 16;
 const LOGS_PER_THREAD: usize = 4;
+/// Each thread holds a descriptor outside the pool's budget, so a small budget gets few.
+const FILES_PER_THREAD: usize = 32;
 
 /// A log for [`SharedSync::sync_logs`]. It does not keep the log open.
 #[derive(Clone, Debug)]
@@ -170,7 +172,9 @@ fn unsynced<'a>(logs: impl Iterator<Item = &'a Shared>) -> Vec<&'a Shared> {
 }
 
 fn sync_each(logs: &[&Shared]) -> Result<(), LogError> {
-    let threads = logs.len().div_ceil(LOGS_PER_THREAD).min(MAX_SYNC_THREADS);
+    let budget = logs.first().map_or(0, |log| log.dir.pool().max_open_files());
+    let threads =
+        logs.len().div_ceil(LOGS_PER_THREAD).min(budget / FILES_PER_THREAD).min(MAX_SYNC_THREADS);
     // With all blocks allocated first, one commit of the file system covers every log.
     for log in logs.iter().filter(|_| threads > 1) {
         // The sync reports any failure.
