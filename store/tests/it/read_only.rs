@@ -110,7 +110,12 @@ fn nothing_is_created() {
 #[test]
 fn a_log_whose_removal_was_interrupted_is_deleted_for_readers_too() {
     let dir = tempfile::tempdir().unwrap();
-    Store::open(&dir).unwrap().log("old").unwrap().append([Record::unkeyed("x")]).unwrap();
+    Store::open(&dir)
+        .unwrap()
+        .log("old")
+        .unwrap()
+        .append([alluvium_store::Record::unkeyed("x")])
+        .unwrap();
     alluvium_recovery::removal::record(&alluvium_segment::Io::new(), dir.path(), "old-0").unwrap();
     let reader = Store::open_read_only(&dir).unwrap();
     assert_eq!(reader.log_names().unwrap(), [""; 0]);
