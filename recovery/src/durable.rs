@@ -102,7 +102,11 @@ pub(crate) fn repeat_lost_writes(io: &Io, path: &Path, from: u32) -> Result<bool
         Err(e) if e.kind() != NotFound => return Err(failed(FileAction::Open)(e)),
         _ => return Ok(false),
     }
-    let file = io.open(path, true).map_err(failed(FileAction::Open))?;
+    let file = match io.open(path, true) {
+        // A load replaces such a file by a rename, or fails when it opens the segment.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(false),
+        opened => opened.map_err(failed(FileAction::Open))?,
+    };
     writeback::repeat_lost_writes(&file, from.into()).map_err(failed(FileAction::Write))
 }
 
