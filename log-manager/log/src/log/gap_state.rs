@@ -1,6 +1,7 @@
 //! Keeps the gap ledger and the start file of an open log current.
 //!
-//! A failed write fails only a compaction. The next flush repeats it.
+//! A failed write fails only a compaction, or a roll at the end of a gap.
+//! The next flush repeats it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -157,6 +158,14 @@ impl Shared {
         if current.start.is_some() {
             current.set_start(first);
         }
+    }
+
+    /// Durably records the valid gap that ends at `base`, if there is one. Once a segment starts at
+    /// `base`, only the ledger tells the gap from a loss.
+    pub(super) fn save_gap_before(&self, base: Offset) -> Result<(), FileError> {
+        let last = Offset::new(base.get() - 1);
+        let is_gap = self.gaps.current.lock().ledger.unaccepted(last..base, last).is_none();
+        if is_gap && !self.may_be_compacted() { self.try_save_gaps() } else { Ok(()) }
     }
 
     /// Writes the files that are out of date, and logs a failure.

@@ -123,7 +123,7 @@ impl Writer {
 
     /// Creates an active segment at `expected` or the log end offset, whichever is larger.
     ///
-    /// Syncs no file: a background flush follows and advances the recovery point. If the files
+    /// Syncs no segment: a background flush follows and advances the recovery point. If the files
     /// cannot be created, the log is unchanged.
     ///
     /// Source: `LocalLog.roll`, `UnifiedLog.roll` in Kafka.
@@ -146,6 +146,7 @@ impl Writer {
         } else if base <= active.base_offset() {
             return Err(LogError::SegmentExists { base });
         } else {
+            shared.save_gap_before(base)?;
             self.sync_side_file_entries(shared)?;
             let next = self.replace_active(shared, config, base);
             let next = next.inspect_err(|_| self.note_leftover(shared, base))?;

@@ -273,3 +273,23 @@ fn a_rename_that_fails_in_retention_takes_the_directory_offline() {
     let log = disk.open_unclean();
     assert_eq!((read(&log, 3).unwrap(), read(&log, 6).unwrap()), (vec![(3, 5)], vec![(6, 8)]));
 }
+
+#[test]
+fn a_valid_gap_that_a_full_disk_keeps_from_the_ledger_never_becomes_a_loss() {
+    for has_room_again in [false, true] {
+        let (disk, log) = Disk::with_three_batches();
+        disk.faults.fail_all(ErrorKind::StorageFull, |call| {
+            matches!(call, IoCall::Write { path, .. } if path.to_string_lossy().contains("-gaps"))
+        });
+        log.truncate_to(Offset::new(5)).unwrap();
+        assert!(log.roll().is_err());
+        if has_room_again {
+            disk.faults.clear();
+            assert_eq!(log.roll().unwrap(), Offset::new(5));
+        }
+        log.flush(true).unwrap();
+        drop(log);
+        disk.faults.clear();
+        assert_eq!(disk.open_clean().missing_offsets().unwrap(), []);
+    }
+}
