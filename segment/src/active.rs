@@ -361,16 +361,21 @@ impl ActiveSegment {
         &mut self,
         operation: impl Fn(&mut Self) -> Result<T, SegmentError>,
     ) -> Result<T, SegmentError> {
-        match operation(self) {
-            // If the `.log` file is missing too, the directory has failed and the error stands.
-            Err(error) if error.is_lost_index() && self.segment.path(FileKind::Log).exists() => {
-                self.indexes = None;
-                self.indexes_have_room = false;
-                self.segment.rebuild_active_indexes()?;
-                operation(self)
-            }
-            result => result,
+        operation(self).or_else(|error| {
+            self.repair_lost_index(error)?;
+            operation(self)
+        })
+    }
+
+    /// Rebuilds both indexes if `error` reports a lost index file. Otherwise returns `error`.
+    fn repair_lost_index(&mut self, error: SegmentError) -> Result<(), SegmentError> {
+        // If the `.log` file is missing too, the directory has failed.
+        if !error.is_lost_index() || !self.segment.path(FileKind::Log).exists() {
+            return Err(error);
         }
+        self.indexes = None;
+        self.indexes_have_room = false;
+        self.segment.rebuild_active_indexes()
     }
 
     /// Returns the indexes, opening or creating them with room for appends.

@@ -29,6 +29,8 @@ const LINUX_ONLY: &[&str] = &[
     // `fallocate`.
     "preallocation::a_",
     "preallocation::recovery_",
+    // Stores through a mapping. The fallback writes each index entry with `pwrite`.
+    "resources::an_append_needs_the_path_only",
     // `/proc/self/io`.
     "log_metrics::a_tick_updates_the_gauges",
 ];

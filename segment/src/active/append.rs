@@ -7,7 +7,7 @@ use alluvium_platform::Shortage;
 use alluvium_record_format::{
     BatchHeader, CorruptKind, Corruption, Entry, Offset, Position, Prefix, Timestamp,
 };
-use alluvium_sparse_index::{BatchInfo, IndexRule, OffsetIndexFile, TimeIndexFile};
+use alluvium_sparse_index::{BatchInfo, IndexError, IndexRule, OffsetIndexFile, TimeIndexFile};
 
 use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation};
 use crate::error::{IoOp, SegmentError};
@@ -206,20 +206,25 @@ impl ActiveSegment {
 
     /// Adds the collected entries. A full index skips them, because entries are only hints.
     fn add_entries(&mut self, indexes: &Indexes) {
-        let added = indexes.offset.mapped().is_none_or(|index| self.add_offsets(index))
-            & indexes.time.mapped().is_none_or(|index| self.add_times(index));
-        self.needs_reindex |= !added;
+        let offsets = indexes.offset.mapped().map_or(Ok(()), |index| self.add_offsets(index));
+        let times = indexes.time.mapped().map_or(Ok(()), |index| self.add_times(index));
+        if let Err(source) = offsets.and(times) {
+            self.needs_reindex = true;
+            // An index on a copy-on-write file system is written by path, so its loss shows here.
+            drop(self.repair_lost_index(SegmentError::Index { source }));
+        }
         self.segment.mark_indexes_unsynced();
         self.indexes_have_room = false;
     }
 
-    fn add_offsets(&self, index: &OffsetIndexFile) -> bool {
-        self.due.iter().all(|due| index.is_full() || index.append(due.offset).is_ok())
+    fn add_offsets(&self, index: &OffsetIndexFile) -> Result<(), IndexError> {
+        let mut due = self.due.iter().take_while(|_| !index.is_full());
+        due.try_for_each(|due| index.append(due.offset))
     }
 
-    fn add_times(&self, index: &TimeIndexFile) -> bool {
-        let mut times = self.due.iter().filter_map(|due| due.time);
-        times.all(|entry| index.is_full() || index.maybe_append(entry).is_ok())
+    fn add_times(&self, index: &TimeIndexFile) -> Result<(), IndexError> {
+        let times = self.due.iter().filter_map(|due| due.time);
+        times.take_while(|_| !index.is_full()).try_for_each(|it| index.maybe_append(it).map(drop))
     }
 }
 
