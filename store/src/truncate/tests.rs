@@ -1,7 +1,6 @@
 //! Opens the directories that a power failure can leave.
 
 use std::fs;
-use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -18,10 +17,7 @@ fn copy_after(change: impl FnOnce(&crate::Log)) -> TempDir {
     // The copy must not run concurrently with the flush that follows a roll.
     log.raw().flush(true).unwrap();
     change(&log);
-    let mut command = Command::new("cp");
-    assert!(
-        command.arg("-R").arg(dir.path().join(".")).arg(copy.path()).status().unwrap().success()
-    );
+    testkit::copy_dir(dir.path(), copy.path(), |_| true);
     copy
 }
 

@@ -10,7 +10,7 @@ use alluvium_store::{Config, ErrorKind, Log, Record, Store, read_partition};
 use tempfile::TempDir;
 
 use crate::gaps::{reopen, segment};
-use crate::support::{edit, small_segments};
+use crate::support::{edit, killed, small_segments};
 
 const JOURNALS: [&str; 2] = ["alluvium-journal-0", "alluvium-journal-1"];
 
@@ -39,13 +39,6 @@ fn filled(config: Config) -> (TempDir, Store, Log) {
     let log = store.log_with("log", small_segments(config)).unwrap();
     append(&log, 0..10);
     (dir, store, log)
-}
-
-/// Copies an open store with its journal, which gives the state after a kill.
-fn killed(store: &Store) -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    testkit::copy_dir(store.path(), dir.path(), |name| name != ".lock");
-    dir
 }
 
 fn journal_in_use(dir: &TempDir) -> PathBuf {

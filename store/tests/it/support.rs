@@ -92,9 +92,6 @@ pub(crate) fn edit(path: impl AsRef<Path>, change: impl FnOnce(&mut Vec<u8>)) {
 /// Copies an idle store's files, which is what a kill leaves.
 pub(crate) fn killed(store: &Store) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
-    let mut command = Command::new("cp");
-    assert!(
-        command.arg("-R").arg(store.path().join(".")).arg(copy.path()).status().unwrap().success()
-    );
+    testkit::copy_dir(store.path(), copy.path(), |name| name != ".lock");
     copy
 }

@@ -60,14 +60,23 @@ pub fn files_below(dir: &Path) -> Vec<PathBuf> {
 
 /// Copies the files for which `keep` holds, except those that a background task renames meanwhile.
 pub fn copy_dir(from: &Path, to: &Path, keep: fn(&str) -> bool) {
-    fs::create_dir_all(to).unwrap();
-    for name in names(from).iter().filter(|name| keep(name)) {
-        if from.join(name).is_dir() {
-            copy_dir(&from.join(name), &to.join(name), keep);
-        } else if let Err(error) = fs::copy(from.join(name), to.join(name)) {
-            assert_eq!(error.kind(), ErrorKind::NotFound);
-        }
+    copy_entries(from, to, keep).unwrap();
+}
+
+fn copy_entries(from: &Path, to: &Path, keep: fn(&str) -> bool) -> std::io::Result<()> {
+    let mut entries = fs::read_dir(from)?.collect::<Result<Vec<_>, _>>()?;
+    entries.sort_by_key(fs::DirEntry::file_name);
+    fs::create_dir_all(to)?;
+    for entry in entries.iter().filter(|it| keep(&it.file_name().to_string_lossy())) {
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let copied = if from.is_dir() {
+            copy_entries(&from, &to, keep)
+        } else {
+            fs::copy(from, to).map(drop)
+        };
+        copied.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) })?;
     }
+    Ok(())
 }
 
 /// Inverts the bits of `mask` in one byte of a file.
