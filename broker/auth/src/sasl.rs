@@ -84,6 +84,7 @@ pub type ScramLookup = Arc<dyn Fn(&str) -> Option<ScramKeys> + Send + Sync>;
 pub struct ServerExchange {
     mechanism: Mechanism,
     session: Session<UserName>,
+    is_first_message: bool,
 }
 
 impl ServerExchange {
@@ -104,7 +105,7 @@ impl ServerExchange {
         });
         let session = config.map(SASLServer::new).map_err(|_unknown| Failed)?;
         let session = session.start_suggested(mechanism.mechname()?).map_err(|_unknown| Failed)?;
-        Ok(Self { mechanism, session })
+        Ok(Self { mechanism, session, is_first_message: true })
     }
 
     /// Handles a client's message. Returns the response, and the user's name after the last one.
@@ -113,7 +114,8 @@ impl ServerExchange {
     ///
     /// Fails on wrong credentials or a malformed message. The exchange is then over.
     pub fn step(mut self, message: &[u8]) -> Result<(Vec<u8>, Progress), Failed> {
-        let (response, is_finished) = step(self.mechanism, &mut self.session, Some(message))?;
+        check_outline(self.mechanism, message, std::mem::take(&mut self.is_first_message))?;
+        let (response, is_finished) = step(&mut self.session, Some(message))?;
         if is_finished {
             return Ok((
                 response,
@@ -153,7 +155,7 @@ impl ClientExchange {
         let client = SASLClient::new(config.map_err(|_unknown| Failed)?);
         let mut session =
             client.start_suggested(&[mechanism.mechname()?]).map_err(|_unknown| Failed)?;
-        let (message, is_finished) = step(mechanism, &mut session, None)?;
+        let (message, is_finished) = step(&mut session, None)?;
         Ok((Self { mechanism, session, is_finished }, message))
     }
 
@@ -166,7 +168,8 @@ impl ClientExchange {
         if self.is_finished {
             return Ok(None);
         }
-        let (message, is_finished) = step(self.mechanism, &mut self.session, Some(response))?;
+        check_outline(self.mechanism, response, false)?;
+        let (message, is_finished) = step(&mut self.session, Some(response))?;
         Ok((!is_finished).then_some((self, message)))
     }
 }
@@ -184,13 +187,9 @@ macro_rules! debug_without_session {
 debug_without_session!(ServerExchange, ClientExchange);
 
 fn step<V: Validation>(
-    mechanism: Mechanism,
     session: &mut Session<V>,
     input: Option<&[u8]>,
 ) -> Result<(Vec<u8>, bool), Failed> {
-    if mechanism != Mechanism::Plain && !input.is_none_or(is_scram_message) {
-        return Err(Failed);
-    }
     let mut output = Vec::new();
     let state = session.step(input, &mut output).map_err(|_may_quote_input| Failed)?;
     Ok((output, state.is_finished()))
@@ -205,17 +204,20 @@ pub fn has_scram_extensions(message: &[u8]) -> bool {
 }
 
 /// Checks the outline of a SCRAM message, because `rsasl` panics on a field shorter than `x=`.
-fn is_scram_message(message: &[u8]) -> bool {
+/// Only the client's first message has a GS2 header.
+fn check_outline(mechanism: Mechanism, message: &[u8], has_header: bool) -> Result<(), Failed> {
     let header =
         [&b"n,,"[..], b"y,,", b"n,", b"y,"].into_iter().find_map(|it| message.strip_prefix(it));
-    header.unwrap_or(message).split(|byte| *byte == b',').all(|field| match field {
+    let mut fields = header.filter(|_| has_header).unwrap_or(message).split(|byte| *byte == b',');
+    let is_valid = fields.all(|field| match field {
         [b'i', b'=', count @ ..] => str::from_utf8(count)
             .is_ok_and(|it| it.parse().is_ok_and(|it: u32| it <= MAX_ITERATIONS)),
         // A `p` in the first field requests channel binding, which Kafka lacks.
         [b'p', ..] if message.starts_with(b"p") => false,
         [_, b'=', _, ..] => true,
         _ => false,
-    })
+    });
+    if is_valid || mechanism == Mechanism::Plain { Ok(()) } else { Err(Failed) }
 }
 
 /// The outcome of an exchange: the user, if the credentials are valid.

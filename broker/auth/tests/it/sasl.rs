@@ -64,6 +64,8 @@ fn short_fields_fail_without_a_panic() {
         "n,,n=app,r",
         "p=x,,n=app,r=x",
         "c=biws,r,p",
+        "n,,c=biws,r=x,p=x",
+        "y,c=biws,r=x,p=x",
     ] {
         assert!(server(mechanism).step(message.as_bytes()).is_err(), "{message}");
         assert!(client(mechanism, "app", "x").0.step(message.as_bytes()).is_err(), "{message}");
