@@ -209,6 +209,15 @@ xflags::xflags! {
         }
         /// Runs the kernel TLS tests on two Debian kernels under QEMU.
         cmd ktls {}
+        /// Checks concurrent calls on a store for linearizability and progress.
+        cmd histories {
+            /// The number of histories; default 10000.
+            optional --count count: u64
+            /// The seed of the first history; default 1.
+            optional --seed seed: u64
+            /// Checks that the wrong results of release de766fc0 are found.
+            optional --release
+        }
         /// Fails the system calls of a running store for lack of space, descriptors or memory.
         cmd shortages {
             /// Faults per kind of store; default 600.

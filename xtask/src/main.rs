@@ -13,6 +13,7 @@ mod deny;
 mod docs;
 mod features;
 mod fmt;
+mod histories;
 mod ktls;
 mod layers;
 mod lint;
@@ -85,6 +86,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Schedules(schedules) => schedules::run(&schedules),
         Cmd::Simulate(simulate) => simulate::run(&simulate),
         Cmd::Mutants(mutants) => mutants::run(&mutants),
+        Cmd::Histories(flags) => histories::run(&flags),
         Cmd::Shortages(flags) => shortages::run(&flags),
         Cmd::Ktls(_) => ktls::run(),
         Cmd::Strace(strace) => strace::run(strace.mib),

@@ -1,0 +1,164 @@
+//! The sequential model of `docs/reference/consistency.md`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
+
+use crate::history::{Batch, Call, KEYS, Outcome, Records, Step};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Log {
+    start: u64,
+    end: u64,
+    /// Includes the trimmed records.
+    records: Records,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct State {
+    logs: [Log; 2],
+    position: u64,
+    /// Whether each `end` is only a lower bound.
+    has_fault: bool,
+}
+
+/// Its state is the set of states that the calls with an unknown outcome allow.
+#[derive(Clone, Debug)]
+struct Store;
+
+impl Model for Store {
+    type State = BTreeSet<State>;
+    type Op = Step;
+    type Metadata = ();
+
+    fn init() -> Self::State {
+        [State::default()].into()
+    }
+
+    fn step(states: &Self::State, Step { call, outcome, .. }: &Step) -> (bool, Self::State) {
+        let apply = |mut state: State| state.apply(call, outcome).then_some(state);
+        let mut next: BTreeSet<_> = states.iter().cloned().filter_map(apply).collect();
+        if *outcome == Outcome::Unknown {
+            next.extend(states.iter().cloned());
+        }
+        (!next.is_empty(), next)
+    }
+}
+
+/// Searches for an order of the steps that the model allows.
+pub(crate) fn check(steps: &[Step]) -> CheckResult {
+    // A consumer's iterator skips what is acknowledged and trimmed while it runs.
+    let is_overtaken = |step: &Step| {
+        let mut trims = steps.iter().filter(|it| matches!(it.call, Call::Trim { log: 0, .. }));
+        matches!(step.call, Call::Poll(_))
+            && trims.any(|it| it.began < step.ended && step.began < it.ended)
+    };
+    let checked = steps.iter().filter(|it| it.outcome != Outcome::Shortage && !is_overtaken(it));
+    let operations = checked.map(|step| Operation::<Store> {
+        client_id: None,
+        call_time: step.began,
+        return_time: step.ended,
+        op: step.clone(),
+        metadata: None,
+    });
+    check_operations_timeout(&operations.collect::<Vec<_>>(), Duration::from_mins(5))
+}
+
+impl Log {
+    fn between(&self, from: u64, to: u64) -> Records {
+        self.records.iter().copied().filter(|it| (from..to).contains(&it.0)).collect()
+    }
+
+    fn kept(&self) -> Records {
+        self.between(self.start, u64::MAX)
+    }
+
+    fn ends_at(&mut self, offset: u64, has_fault: bool) -> bool {
+        let end = std::mem::replace(&mut self.end, offset);
+        end == offset || (has_fault && end < offset)
+    }
+}
+
+impl State {
+    /// Applies a call, and returns whether it can have this outcome.
+    fn apply(&mut self, call: &Call, outcome: &Outcome) -> bool {
+        match (call, outcome) {
+            (Call::Write { batches, is_atomic, acked }, _) => {
+                return self.write(batches, *is_atomic, *acked, outcome);
+            }
+            (&Call::End(log), &Outcome::Offset(end)) => {
+                return self.logs[log].ends_at(end, self.has_fault);
+            }
+            (Call::Fault, _) => self.has_fault = true,
+            (Call::Ack(offset), Outcome::Done | Outcome::Unknown) => {
+                self.position = self.position.max(offset + 1);
+            }
+            (&Call::Trim { log, offset }, Outcome::Done | Outcome::Unknown) => {
+                self.logs[log].start = self.logs[log].start.max(offset);
+            }
+            _ => return self.allows_read(call, outcome),
+        }
+        true
+    }
+
+    fn write(
+        &mut self,
+        batches: &[Batch],
+        is_atomic: bool,
+        acked: Option<(u64, u64)>,
+        outcome: &Outcome,
+    ) -> bool {
+        let is_processed = acked.is_some_and(|(first, _)| first < self.position);
+        let offsets = match outcome {
+            Outcome::Conflict => {
+                let may_differ = |it: &Batch| {
+                    it.expected.is_some_and(|end| self.has_fault || end != self.logs[it.log].end)
+                };
+                return is_processed || batches.iter().any(may_differ);
+            }
+            Outcome::Offsets(offsets) => offsets.clone(),
+            Outcome::Unknown => batches.iter().map(|it| self.logs[it.log].end).collect(),
+            _ => return false,
+        };
+        self.position = acked.map_or(self.position, |(_, last)| last + 1);
+        let append = |(batch, first): (&Batch, u64)| {
+            let log = &mut self.logs[batch.log];
+            let is_next = log.ends_at(first, self.has_fault);
+            log.records.extend((first..).zip(batch.ids.iter().copied()));
+            // A shortage can delay the marker.
+            log.end += batch.ids.len() as u64 + u64::from(is_atomic && !self.has_fault);
+            is_next && batch.expected.is_none_or(|it| it == first)
+        };
+        !is_processed && batches.iter().zip(offsets).all(append)
+    }
+
+    fn allows_read(&self, call: &Call, outcome: &Outcome) -> bool {
+        let (input, position) = (&self.logs[0], self.position);
+        let has_loss = !input.between(position, input.start).is_empty();
+        match (call, outcome) {
+            (&Call::Read { log, from, .. }, Outcome::OutOfRange) => from < self.logs[log].start,
+            (&Call::Read { log, from, to }, Outcome::Records(found)) => {
+                let (log, to) = (&self.logs[log], to.unwrap_or(u64::MAX));
+                (from >= log.start || from >= to) && *found == log.between(from, to)
+            }
+            (&Call::Latest { log, key }, Outcome::Records(found)) => {
+                found.first() == self.logs[log].kept().iter().rfind(|it| it.1 % KEYS == key)
+            }
+            (&Call::Last { log, count }, Outcome::Records(found)) => {
+                found.iter().rev().eq(self.logs[log].kept().iter().rev().take(count))
+            }
+            (Call::Poll(_), Outcome::OutOfRange) => has_loss,
+            (&Call::Poll(count), Outcome::Records(found)) => {
+                !has_loss && found.iter().eq(input.between(position, u64::MAX).iter().take(count))
+            }
+            (&Call::Start(log), &Outcome::Offset(start)) => start == self.logs[log].start,
+            // A position can pass deleted markers.
+            (Call::Position, &Outcome::Offset(found)) => {
+                (position..=position.max(input.start)).contains(&found)
+                    && input.between(position, found).is_empty()
+            }
+            _ => false,
+        }
+    }
+}
