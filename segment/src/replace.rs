@@ -16,7 +16,7 @@ use crate::partition_dir::PartitionDir;
 use crate::segment::Segment;
 
 pub use leftovers::{FileStep, plan_leftovers};
-pub use split::split_overflowed;
+pub use split::{split_by_size, split_overflowed};
 
 /// An in-progress replacement of old segments by new ones.
 ///

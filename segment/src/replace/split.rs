@@ -1,4 +1,4 @@
-//! Splits a segment whose offsets overflow the 32-bit relative offset.
+//! Splits a segment that is too large, or whose offsets overflow the 32-bit relative offset.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -27,29 +27,46 @@ pub fn split_overflowed(
     segment: &Segment,
     config: SegmentConfig,
 ) -> Result<Vec<Arc<Segment>>, SegmentError> {
-    let config = config.preallocate_bytes(None);
-    let age = segment.modified()?;
-    let mut walker = segment.walk(Position::new(0))?;
-    let mut split =
-        Split { source: segment, config, done: Vec::new(), last_offset: None, part: None };
-    while let Some(entry) = walker.next_entry()? {
-        split.take(&entry)?;
+    let mut split = Split::new(segment, config, u64::MAX);
+    split.copy()?;
+    split.flush().map(|()| split.done)
+}
+
+/// Copies a sealed segment into sealed, flushed `.cleaned` segments that each hold at most
+/// `max_bytes`, or one batch. Install them with a [`Replacement`](super::Replacement).
+///
+/// The first keeps the base offset, and each gets its part of the transaction index.
+///
+/// # Errors
+///
+/// Fails like [`split_overflowed`], and then tries to delete its output.
+pub fn split_by_size(
+    segment: &Segment,
+    config: SegmentConfig,
+    max_bytes: u32,
+) -> Result<Vec<Arc<Segment>>, SegmentError> {
+    let mut split = Split::new(segment, config, max_bytes.into());
+    let copied = split.begin(segment.base_offset()).and_then(|()| {
+        split.copy()?;
+        for txn in segment.aborted()? {
+            let part = split.done.iter().rfind(|it| it.base_offset() <= txn.last_offset);
+            part.map_or(Ok(()), |it| it.append_aborted(txn))?;
+        }
+        split.flush()
+    });
+    if copied.is_err() {
+        // The next startup deletes any that remain.
+        split.bases.iter().for_each(|base| drop(remove_cleaned(segment.dir(), *base)));
     }
-    if let Some(damage) = walker.tail() {
-        return Err(SegmentError::corrupt(walker.path(), damage));
-    }
-    split.seal()?;
-    for new in &split.done {
-        new.flush()?;
-        new.set_modified(age)?;
-    }
-    segment.dir().sync_names()?;
-    Ok(split.done)
+    copied.map(|()| split.done)
 }
 
 struct Split<'a> {
     source: &'a Segment,
     config: SegmentConfig,
+    max_bytes: u64,
+    /// The base offset of each part that was begun.
+    bases: Vec<Offset>,
     done: Vec<Arc<Segment>>,
     last_offset: Option<Offset>,
     /// The part being written.
@@ -65,14 +82,43 @@ struct Part {
     pending: Vec<u8>,
 }
 
-impl Split<'_> {
+impl<'a> Split<'a> {
+    fn new(source: &'a Segment, config: SegmentConfig, max_bytes: u64) -> Self {
+        let (config, bases, done) = (config.preallocate_bytes(None), Vec::new(), Vec::new());
+        Self { source, config, max_bytes, bases, done, last_offset: None, part: None }
+    }
+
+    fn copy(&mut self) -> Result<(), SegmentError> {
+        let mut walker = self.source.walk(Position::new(0))?;
+        while let Some(entry) = walker.next_entry()? {
+            self.take(&entry)?;
+        }
+        if let Some(damage) = walker.tail() {
+            return Err(SegmentError::corrupt(walker.path(), damage));
+        }
+        self.seal()
+    }
+
+    fn flush(&self) -> Result<(), SegmentError> {
+        let age = self.source.modified()?;
+        for new in &self.done {
+            new.flush()?;
+            new.set_modified(age)?;
+        }
+        self.source.dir().sync_names()
+    }
+
     fn take(&mut self, entry: &Entry<'_>) -> Result<(), SegmentError> {
         let (first, last) = ends(entry);
         if let Some(before) = self.last_offset.filter(|before| last <= *before) {
             return Err(SegmentError::OutOfOrder { last: before, found: last });
         }
         self.last_offset = Some(last);
-        let fits = |part: &Part| last.relative_to(part.base).is_some();
+        let fits = |part: &Part| {
+            let size = part.written + part.pending.len() as u64;
+            last.relative_to(part.base).is_some()
+                && (size == 0 || size + entry.bytes().len() as u64 <= self.max_bytes)
+        };
         if !self.part.as_ref().is_some_and(fits) {
             self.seal()?;
             self.begin(first)?;
@@ -88,6 +134,7 @@ impl Split<'_> {
     fn begin(&mut self, base: Offset) -> Result<(), SegmentError> {
         let dir = self.source.dir();
         remove_cleaned(dir, base)?;
+        self.bases.push(base);
         let name = SegmentFileName::new(base, FileKind::Log).with_suffix(Suffix::Cleaned);
         let path = dir.file_path(name);
         let source = self.source.log_file()?;
