@@ -1,18 +1,30 @@
 //! Atomic writes across logs and consumer positions.
 //!
-//! Each log gets a transaction. Once their records are durable, one batch in the state log commits
-//! them all and moves the positions. Recovery writes the markers that a crash has left out.
+//! Concurrent writes form a round, which one thread commits with one sync. The protocol is in
+//! `docs/format/store-state.md`.
 
+mod output;
+mod recovery;
+mod rooms;
+mod round;
+
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use alluvium_log_manager::Log as RawLog;
+use parking_lot::Mutex;
+
+pub(crate) use self::recovery::recover;
+pub(crate) use self::rooms::Rooms;
+pub(crate) use self::round::Rounds;
+use crate::commit_queue::Work;
 use crate::consumer::{Ack, Consumer};
-use crate::encode::{check_records, size_bound};
+use crate::encode::size_bound;
 use crate::error::{Error, Result};
-use crate::log::{Log, check_end};
+use crate::log::{Log, LogState};
 use crate::record::Record;
-use crate::state_log::{Change, Entries};
+use crate::room::Waiter;
 use crate::store::Store;
-use crate::transaction::Transaction;
 
 /// Appends to several logs and acknowledgements that take effect together or not at all.
 ///
@@ -39,22 +51,78 @@ use crate::transaction::Transaction;
 #[must_use = "nothing is written until this is committed"]
 #[doc(alias = "WriteBatch")]
 pub struct AtomicWrite {
+    write: Write,
+    /// The name of a log that belongs to another store.
+    foreign: Option<String>,
     store: Store,
+}
+
+/// An atomic write without a handle of the store, so that the commit thread can hold it.
+#[derive(Debug, Default)]
+pub(crate) struct Write {
     appends: Vec<Append>,
-    acks: Vec<(Consumer, Ack)>,
+    acks: Vec<(Target, Ack)>,
+    outcome: Mutex<Option<Result<Vec<u64>>>>,
 }
 
 #[derive(Debug)]
 struct Append {
-    log: Log,
+    log: Target,
     expected: Option<u64>,
     records: Vec<Record<'static>>,
+}
+
+#[derive(Debug)]
+struct Target {
+    raw: RawLog,
+    state: Arc<LogState>,
+}
+
+impl Target {
+    fn id(&self) -> *const LogState {
+        Arc::as_ptr(&self.state)
+    }
+}
+
+/// Returns each log once, sorted by [`Target::id`].
+fn distinct<'a>(logs: impl Iterator<Item = &'a Target>) -> Vec<&'a Target> {
+    let mut logs: Vec<_> = logs.collect();
+    logs.sort_unstable_by_key(|it| it.id());
+    logs.dedup_by_key(|it| it.id());
+    logs
+}
+
+impl Write {
+    fn outputs(&self) -> impl Iterator<Item = &Target> {
+        self.appends.iter().map(|it| &it.log)
+    }
+
+    fn inputs(&self) -> impl Iterator<Item = &Target> {
+        self.acks.iter().map(|it| &it.0)
+    }
+
+    pub(crate) fn size_bound(&self) -> usize {
+        self.appends.iter().map(|it| size_bound(&it.records)).sum()
+    }
+
+    pub(crate) fn appends_to(&self, log: &Arc<LogState>) -> bool {
+        self.outputs().any(|it| Arc::ptr_eq(&it.state, log))
+    }
+
+    /// Returns the keys of the acknowledged consumers.
+    pub(crate) fn consumers(&self) -> impl Iterator<Item = &String> {
+        self.acks.iter().map(|it| &it.1.key)
+    }
+
+    fn take_outcome(&self) -> Result<Vec<u64>> {
+        self.outcome.lock().take().unwrap_or_else(|| Err(round::interrupted()))
+    }
 }
 
 impl Store {
     /// Begins an [`AtomicWrite`].
     pub fn atomic(&self) -> AtomicWrite {
-        AtomicWrite { store: self.clone(), appends: Vec::new(), acks: Vec::new() }
+        AtomicWrite { write: Write::default(), foreign: None, store: self.clone() }
     }
 }
 
@@ -74,65 +142,68 @@ impl AtomicWrite {
         self.push(log, Some(offset), records)
     }
 
-    /// Adds an acknowledgement. The commit fails if `offset` is already acknowledged, so two
-    /// workers cannot both process it.
-    pub fn ack(mut self, consumer: &Consumer, offset: u64) -> Self {
-        self.acks.push((consumer.clone(), consumer.new_ack(offset)));
-        self
+    /// Adds an acknowledgement of `offset` and all earlier records.
+    ///
+    /// The commit fails with `Conflict` if `offset` is already acknowledged, or if another worker
+    /// has moved the consumer since this one read from it. Read its records again after that. A
+    /// worker is one `Consumer` handle in one thread or tokio task.
+    pub fn ack(self, consumer: &Consumer, offset: u64) -> Self {
+        self.push_ack(consumer, consumer.new_ack(offset))
+    }
+
+    /// Like [`ack`](Self::ack) of the last offset, but fails exactly if one of `offsets` is already
+    /// acknowledged. It does not matter where the records were read.
+    pub fn ack_range(self, consumer: &Consumer, offsets: RangeInclusive<u64>) -> Self {
+        self.push_ack(consumer, consumer.new_ack(*offsets.end()).starting_at(*offsets.start()))
     }
 
     /// Commits the write, and returns the first offset of each append in the order of the calls.
     ///
-    /// Takes three syncs, which it shares with concurrent writers, or two in a buffered store.
-    /// Readers can see one log's records shortly before another's.
+    /// Takes one sync, which it shares with concurrent writers. A buffered store has no journal,
+    /// and syncs each log. Readers see all of the write or none of it.
+    ///
+    /// A write that acknowledges jobs of a queue can requeue or forward them at the
+    /// [size cap](crate::Config::max_bytes).
     ///
     /// # Errors
     ///
     /// Returns `Conflict` if a log or a consumer has moved, and `InvalidInput` if one belongs to
     /// another store. Fails like [`Log::append`] and [`Consumer::ack`]. Nothing takes effect then,
-    /// unless the store [must be reopened](Error::must_reopen), which decides the outcome. A write
-    /// that loses a race after its first append still uses up offsets, like an aborted transaction.
+    /// unless the store [must be reopened](Error::must_reopen), which decides the outcome. Only a
+    /// `Storage` error can use up offsets, like an aborted transaction.
     ///
     /// Returns `Full` instead of waiting for room in a log that the write also acknowledges.
-    pub fn commit(mut self) -> Result<Vec<u64>> {
-        let core = Arc::clone(&self.store.engine.core);
-        let logs = self.check()?;
-        let rooms = logs.iter().map(|log| {
-            let appends = self.appends.iter().filter(|it| it.log.is_same(log));
-            let bytes = appends.map(|it| size_bound(&it.records)).sum();
-            // The room may depend on this write's own acknowledgement.
-            let may_wait = self.acks.iter().all(|(consumer, _)| !consumer.log.is_same(log));
-            core.wait_for_room(&log.raw, &log.state, bytes, may_wait)
-        });
-        // Held until the markers are written, so that other writers wait for this one to end.
-        let _rooms = rooms.collect::<Result<Vec<_>>>()?;
-        let mut transactions: Vec<_> = logs.iter().map(Log::transaction).collect();
-        let mut offsets = Vec::new();
-        for Append { log, expected, records } in std::mem::take(&mut self.appends) {
-            if let Some(index) = logs.iter().position(|it| it.is_same(&log)) {
-                offsets.push(transactions[index].append_with_room(records, expected)?);
+    pub fn commit(self) -> Result<Vec<u64>> {
+        self.check_store()?;
+        let (engine, write, mut waiter) = (&self.store.engine, Arc::new(self.write), None);
+        let rooms = loop {
+            match write.rooms(&engine.core)? {
+                Rooms::Granted(rooms) => break rooms,
+                Rooms::Refused(log, seen) => Waiter::on(&mut waiter, &log.usage).sleep(seen),
             }
-        }
-        logs.iter().try_for_each(Log::sync)?;
-        // A power failure must not keep the output and lose the input that it acknowledges.
-        self.acks.iter().try_for_each(|(consumer, _)| consumer.log.sync())?;
-        let decisions: Vec<_> = transactions.iter().filter_map(Transaction::decision).collect();
-        let decided =
-            core.commit_state(|it| Ok([self.ack_changes(it)?, decisions.clone()].concat()));
-        if let Err(error) = decided {
-            if error.must_reopen() {
-                transactions.into_iter().for_each(Transaction::leave_in_doubt);
-            }
-            return Err(error);
-        }
-        // Every marker precedes the first sync, which then covers them all.
-        let ends: Vec<_> = transactions.into_iter().map(Transaction::mark_committed).collect();
-        for (log, end) in logs.iter().zip(ends) {
-            // The write is committed. Maintenance or recovery adds a marker that is missing.
-            drop(end.map(|end| log.publish(end)));
-            log.enforce_size();
-        }
-        Ok(offsets)
+        };
+        drop(waiter);
+        engine.core.commit_writes(std::slice::from_ref(&write), engine.tiering.as_deref());
+        drop(rooms);
+        write.take_outcome()
+    }
+
+    /// The async form of [`commit`](Self::commit). Holds no thread, and works on any runtime.
+    ///
+    /// It is queued like [`Log::append_async`]: dropping the future withdraws the write only while
+    /// that waits for room. A plain append that is queued later can precede it.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `commit`.
+    pub async fn commit_async(self) -> Result<Vec<u64>> {
+        self.check_store()?;
+        let write = Arc::new(self.write);
+        let first = write.outputs().chain(write.inputs()).next();
+        let Some(Target { raw, state }) = first else { return Ok(Vec::new()) };
+        let log = Log { raw: raw.clone(), state: Arc::clone(state), engine: self.store.engine };
+        log.submit(Work::Atomic(Arc::clone(&write))).await?;
+        write.take_outcome()
     }
 
     fn push<'a>(
@@ -141,43 +212,28 @@ impl AtomicWrite {
         expected: Option<u64>,
         records: impl IntoIterator<Item = Record<'a>>,
     ) -> Self {
-        let records = records.into_iter().map(Record::into_owned).collect();
-        self.appends.push(Append { log: log.clone(), expected, records });
+        let (log, records) = (self.target(log), records.into_iter().map(Record::into_owned));
+        self.write.appends.push(Append { log, expected, records: records.collect() });
         self
     }
 
-    /// Returns the distinct logs. Fails for what is already known to be wrong, so that an aborted
-    /// write does not use up offsets.
-    fn check(&self) -> Result<Vec<Log>> {
-        let engine = &self.store.engine;
-        engine.check_open()?;
-        let all = self.appends.iter().map(|it| &it.log).chain(self.acks.iter().map(|it| &it.0.log));
-        if let Some(log) = all.into_iter().find(|log| !Arc::ptr_eq(&log.engine, engine)) {
-            return Err(Error::invalid(format!("log `{}` belongs to another store", log.name())));
-        }
-        // Each log, and the number of records that the earlier appends add to it.
-        let mut counts: Vec<(Log, u64)> = Vec::new();
-        for Append { log, expected, records } in &self.appends {
-            let index = counts.iter().position(|it| it.0.is_same(log)).unwrap_or_else(|| {
-                counts.push((log.clone(), 0));
-                counts.len() - 1
-            });
-            log.state.settle(&engine.core, &log.raw)?;
-            check_end(&log.raw, log.name(), *expected, counts[index].1)?;
-            check_records(&log.raw.config(), records)?;
-            counts[index].1 += records.len() as u64;
-        }
-        let mut logs: Vec<_> = counts.into_iter().map(|(log, _)| log).collect();
-        self.ack_changes(&engine.core.state.entries())?;
-        // Writers that wait for room take it in the same order.
-        logs.sort_by(|one, other| one.name().cmp(other.name()));
-        Ok(logs)
+    fn push_ack(mut self, consumer: &Consumer, ack: Ack) -> Self {
+        let log = self.target(&consumer.log);
+        self.write.acks.push((log, ack));
+        self
     }
 
-    fn ack_changes(&self, entries: &Entries) -> Result<Vec<Change>> {
-        let mut acks: Vec<_> = self.acks.iter().collect();
-        // The highest offset of a consumer comes last, and wins.
-        acks.sort_by_key(|(_, ack)| ack.offset);
-        acks.into_iter().map(|(consumer, ack)| consumer.first_ack(entries, ack)).collect()
+    fn target(&mut self, log: &Log) -> Target {
+        if !Arc::ptr_eq(&log.engine, &self.store.engine) {
+            self.foreign.get_or_insert_with(|| log.name().to_owned());
+        }
+        Target { raw: log.raw.clone(), state: Arc::clone(&log.state) }
+    }
+
+    fn check_store(&self) -> Result<()> {
+        match &self.foreign {
+            Some(name) => Err(Error::invalid(format!("log `{name}` belongs to another store"))),
+            None => self.store.engine.check_open(),
+        }
     }
 }

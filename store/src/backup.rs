@@ -1,29 +1,27 @@
 //! Online backup: copies a prefix of every log, then recovers the copy to verify and index it.
 
+mod log_copy;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Write};
-use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use alluvium_log_manager::{
-    CleaningGate, CleaningView, Copies, Log, LogManager, MissingOffsets, ReadError, Shortage,
-    ShortagePolicy, StoredConfig, TieringConfig,
+    CleaningGate, CleaningView, Copies, LogManager, MissingOffsets, ReadError, Shortage,
+    ShortagePolicy,
 };
-use alluvium_platform::sync::sync_all;
-use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
-use alluvium_segment::{BatchWalker, FileKind, Io, WalkStep};
+use alluvium_segment::Io;
 use parking_lot::Mutex;
 
+pub(crate) use self::log_copy::{LogCopy, Threat};
 use crate::directory::create_dir;
 use crate::engine::{Engine, broker_config, stop_manager};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Options;
 use crate::store::Store;
-
-const COPY_BYTES: u32 = 1 << 20;
 
 /// The partial directories that failed backups could not delete.
 static ABANDONED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
@@ -31,7 +29,6 @@ static ABANDONED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 /// One log at the instant of the backup.
 struct Snapshot {
     partition: TopicPartition,
-    log: Log,
     view: CleaningView,
     segment_sizes: Vec<u32>,
 }
@@ -39,7 +36,8 @@ struct Snapshot {
 impl Store {
     /// Copies all logs, as of one instant, to a new store in `destination`.
     ///
-    /// Appends and reads continue, while retention and compaction pause. The copy is written to
+    /// Appends, reads, size caps, trims and truncations continue. Retention, compaction,
+    /// `delete_log` and the trim of a tiered log wait. The copy is written to
     /// `<destination>.partial`, verified, synced and then renamed. To restore, open it;
     /// transactions that were open at the instant of the backup are aborted.
     ///
@@ -128,8 +126,9 @@ fn resolve_destination(path: &Path, store: &Path) -> Result<PathBuf> {
 
 /// Also downloads the remote segments. Two stores that shared them would delete each other's.
 fn copy_tiers(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
+    let _paused = engine.tiering.as_ref().map(|tiering| tiering.pause());
+    let _no_retention = engine.core.backup_lock.write();
     let Some(tiering) = &engine.tiering else { return copy_logs(engine, to) };
-    let _paused = tiering.pause();
     let mut logs = copy_logs(engine, to)?;
     for log in &mut logs {
         log.segment_sizes.extend(tiering.download(&log.partition.to_string(), &log.view, to)?);
@@ -138,91 +137,37 @@ fn copy_tiers(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
 }
 
 fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
-    let _no_deletion = engine.core.deletion_lock.write();
-    let no_creation = engine.core.logs.lock();
+    let no_deletion = engine.core.deletion_lock.write();
+    let states = engine.core.logs.lock();
     let partitions = engine.core.manager.partitions();
     for partition in &partitions {
         engine.gate.abort_and_pause(partition);
     }
-    let logs = snapshot(engine);
-    drop(no_creation);
-    let copied =
-        logs.and_then(|logs| logs.into_iter().map(|mut log| log.copy(to).map(|()| log)).collect());
+    let logs = snapshot(engine, to);
+    for log in logs.iter().flatten() {
+        match states.get(log.partition.topic()) {
+            Some(state) => *state.backup.lock() = Arc::downgrade(log),
+            // The state log can be rewritten at any time, but is never truncated.
+            None => log.preserve(Threat::DeleteBelow(u64::MAX)),
+        }
+    }
+    drop((states, no_deletion));
+    let copied = logs.and_then(|logs| logs.into_iter().map(|log| log.finish()).collect());
     for partition in &partitions {
         engine.gate.resume(partition);
     }
     copied
 }
 
-fn snapshot(engine: &Engine) -> Result<Vec<Snapshot>> {
-    let _no_appends = engine.core.reserve.block_appends();
+fn snapshot(engine: &Engine, to: &Path) -> Result<Vec<Arc<LogCopy>>> {
+    let _no_round = engine.core.rounds.running.lock();
+    let (_no_appends, pins) = (engine.core.reserve.block_appends(), Arc::default());
     let snapshot = |partition: &TopicPartition| {
-        let log = engine.core.manager.log(partition)?;
-        let view = log.cleaning_view()?;
-        let segment_sizes = view.segments.iter().map(|segment| segment.size_bytes()).collect();
-        Ok(Snapshot { partition: partition.clone(), log, view, segment_sizes })
+        LogCopy::new(partition.clone(), engine.core.manager.log(partition)?, to, &pins)
+            .map(Arc::new)
     };
     // The state log can be created up to here.
     engine.core.manager.partitions().iter().map(snapshot).collect()
-}
-
-impl Snapshot {
-    fn copy(&mut self, store: &Path) -> Result<()> {
-        let dir = create_dir(&store.join(self.partition.to_string()))?;
-        refuse_missing(self.log.missing_offsets()?)?;
-        for (index, segment) in self.view.segments.iter().enumerate() {
-            let (path, size) = (segment.path(FileKind::Log), &mut self.segment_sizes[index]);
-            let next = self.view.segments.get(index + 1).map(|next| next.base_offset());
-            if let Some(next) = next
-                && let Some(intact) = intact_bytes(&self.log, &path, segment.base_offset()..next)?
-            {
-                *size = intact;
-            }
-            let path = dir.join(path.file_name().unwrap_or_default());
-            if *size > 0 || next.is_none() {
-                let copied = copy_prefix(&*segment.log_file()?, *size, &path);
-                copied.map_err(Error::io("copy a segment to", &path))?;
-            } else {
-                File::create_new(&path).map_err(Error::io("create", &path))?;
-            }
-        }
-        self.log.copy_gap_evidence(&self.view, &dir)?;
-        let mut config = self.view.config.to_builder();
-        if self.view.config.remote_storage() {
-            config = config.remote_storage(false).tiering(TieringConfig::default());
-        }
-        // This also fsyncs the directory.
-        Ok(StoredConfig::write(&Io::new(), &dir, &config.build()?)?)
-    }
-}
-
-/// Returns the bytes to copy of a sealed segment if the rest of its `offsets` is an accepted loss.
-fn intact_bytes(log: &Log, path: &Path, offsets: Range<Offset>) -> Result<Option<u32>> {
-    if !log.is_gap_accepted(Offset::new(offsets.end.get().saturating_sub(1))..offsets.end) {
-        return Ok(None);
-    }
-    let (mut next, mut bytes) = (offsets.start, 0);
-    if path.try_exists()? {
-        let mut walker = BatchWalker::open(path)?.headers_only();
-        while let WalkStep::Entry(head) = walker.step()? {
-            next = Offset::new(head.last_offset.get().saturating_add(1));
-            bytes = walker.position().get();
-        }
-    }
-    Ok(log.is_gap_accepted(next..offsets.end).then_some(bytes))
-}
-
-/// Copies with positional reads, because the log shares the file descriptor.
-fn copy_prefix(from: &File, size: u32, to: &Path) -> io::Result<()> {
-    let mut file = File::create_new(to)?;
-    file.set_permissions(from.metadata()?.permissions())?;
-    let mut buffer = Vec::new();
-    for position in (0..size).step_by(COPY_BYTES as usize) {
-        buffer.resize(COPY_BYTES.min(size - position) as usize, 0);
-        from.read_exact_at(&mut buffer, position.into())?;
-        file.write_all(&buffer)?;
-    }
-    sync_all(&file)
 }
 
 /// Recovers the copy, which checks every CRC and builds the indexes and producer state.

@@ -33,6 +33,8 @@ pub(crate) enum Work {
     AppendAt(Vec<u8>, u64),
     /// Writes the acknowledgement, and replies once that is committed.
     Ack(crate::consumer::Ack),
+    /// Commits the write, which then holds its outcome.
+    Atomic(Arc<crate::atomic::Write>),
     /// Appends the batch, replies, and then commits it.
     AppendDeferred(Vec<u8>),
     /// Replies once the records below this offset are on disk, whatever the store's durability.
@@ -51,6 +53,7 @@ struct Job {
     offsets: Option<Range<u64>>,
     /// Whether the job waits for room in its log.
     is_parked: bool,
+    waiter: Option<crate::room::Waiter>,
 }
 
 impl Job {
@@ -59,7 +62,7 @@ impl Job {
             Work::Append(batch) | Work::AppendAt(batch, _) | Work::AppendDeferred(batch) => {
                 Some(batch)
             }
-            Work::Ack(..) | Work::Sync(_) | Work::Commit => None,
+            Work::Atomic(_) | Work::Ack(..) | Work::Sync(_) | Work::Commit => None,
         }
     }
 
@@ -69,7 +72,7 @@ impl Job {
     }
 
     fn is_awaited(&self) -> bool {
-        self.reply.0.as_ref().is_some_and(|slot| Arc::strong_count(slot) > 1)
+        self.reply.0.as_ref().is_some_and(|slot| !slot.lock().is_dropped)
     }
 
     /// Records the result of the write. Only a failure or a deferred append replies at once.
@@ -86,6 +89,9 @@ impl Job {
 struct Slot {
     result: Option<Result<Range<u64>>>,
     waker: Option<Waker>,
+    is_answered: bool,
+    /// Whether the ticket is gone.
+    is_dropped: bool,
 }
 
 /// Completes a [`Ticket`]. Dropping it unanswered fails the ticket, so that no task waits forever.
@@ -97,7 +103,7 @@ impl Reply {
         let Some(slot) = self.0.take() else { return };
         let result = result();
         let mut slot = slot.lock();
-        slot.result = Some(result);
+        (slot.result, slot.is_answered) = (Some(result), true);
         let waker = slot.waker.take();
         drop(slot);
         if let Some(waker) = waker {
@@ -112,11 +118,12 @@ impl Drop for Reply {
     }
 }
 
-/// A submitted job. Dropping it withdraws the job if the queue has had no room for it.
+/// A submitted job. Dropping it withdraws a job that waits for room in the queue or in its log.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     slot: Arc<Mutex<Slot>>,
-    waiting: Option<(Arc<Queue>, u64)>,
+    queue: Arc<Queue>,
+    waiting: Option<u64>,
 }
 
 impl Ticket {
@@ -134,21 +141,33 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if let Some((queue, number)) = &self.waiting {
-            let withdrawn = queue.jobs.lock().waiting.remove(number);
-            drop(withdrawn);
+        let mut slot = self.slot.lock();
+        slot.is_dropped = true;
+        if !slot.is_answered {
+            drop(slot);
+            drop(self.waiting.and_then(|number| self.queue.jobs.lock().waiting.remove(&number)));
+            self.queue.retry_parked();
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+pub(crate) struct Queue {
     jobs: Mutex<Jobs>,
     has_work: Condvar,
 }
 
+impl Queue {
+    /// Makes the thread look at the jobs that wait for room in a log.
+    pub(crate) fn retry_parked(&self) {
+        self.jobs.lock().is_retry_due = true;
+        self.has_work.notify_one();
+    }
+}
+
 #[derive(Debug, Default)]
 struct Jobs {
+    is_retry_due: bool,
     admitted: Vec<Job>,
     admitted_bytes: usize,
     /// The jobs for which there is no room yet, in order. Each has a live future.
@@ -161,7 +180,11 @@ struct Jobs {
 
 impl Jobs {
     fn admit(&mut self, job: Job) {
-        self.admitted_bytes += JOB_BYTES + job.batch().map_or(0, <[u8]>::len);
+        self.admitted_bytes += JOB_BYTES
+            + match &job.work {
+                Work::Atomic(write) => write.size_bound(),
+                _ => job.batch().map_or(0, <[u8]>::len),
+            };
         self.admitted.push(job);
     }
 
@@ -188,7 +211,7 @@ pub(crate) struct CommitQueue {
 
 impl CommitQueue {
     pub(crate) fn new(core: Arc<Core>, tiering: Option<Arc<Tiering>>) -> Self {
-        Self { queue: Arc::default(), core, tiering }
+        Self { queue: Arc::clone(&core.queue), core, tiering }
     }
 
     /// Starts the thread, unless it runs.
@@ -219,6 +242,7 @@ impl CommitQueue {
             reply: Reply(Some(Arc::clone(&slot))),
             offsets: None,
             is_parked: false,
+            waiter: None,
         };
         let jobs = &mut *self.queue.jobs.lock();
         self.start_locked(jobs)?;
@@ -229,9 +253,9 @@ impl CommitQueue {
         } else {
             jobs.waiting_count += 1;
             jobs.waiting.insert(jobs.waiting_count, job);
-            waiting = Some((Arc::clone(&self.queue), jobs.waiting_count));
+            waiting = Some(jobs.waiting_count);
         }
-        Ok(Ticket { slot, waiting })
+        Ok(Ticket { slot, queue: Arc::clone(&self.queue), waiting })
     }
 
     /// Commits a log in the background. There is at most one such job per log.
@@ -245,6 +269,7 @@ impl CommitQueue {
                 reply: Reply(None),
                 offsets: None,
                 is_parked: false,
+                waiter: None,
             };
             let mut jobs = self.queue.jobs.lock();
             // Closing the store commits every log.

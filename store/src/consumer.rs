@@ -1,15 +1,24 @@
 //! Named consumers and their durable positions.
 
+mod ack;
+mod delivery;
+mod workers;
+
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use alluvium_log_manager::Log as RawLog;
-
+pub(crate) use self::ack::Ack;
+pub(crate) use self::delivery::Delivery;
+pub(crate) use self::workers::Advances;
+use self::workers::Workers;
 use crate::commit_queue::Work;
+use crate::cursor::{Cursor, Source};
 use crate::deferred::Boxed;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::{Log, LogState};
-use crate::maintenance::Core;
+use crate::log::{Log, start_offset};
 use crate::read::Records;
+use crate::record_gaps::skip;
 use crate::state_log::{Change, Entries, key, set};
 use crate::tail::Tail;
 use crate::truncate::Delivered;
@@ -43,14 +52,7 @@ pub struct Consumer {
     pub(crate) log: Log,
     key: String,
     delivered: Arc<Delivered>,
-}
-
-/// An acknowledgement, and the truncation epoch in which its record was read.
-#[derive(Debug)]
-pub(crate) struct Ack {
-    key: String,
-    pub(crate) offset: u64,
-    epoch: u64,
+    workers: Workers,
 }
 
 impl Log {
@@ -69,9 +71,13 @@ impl Log {
             return Err(Error::invalid(message));
         }
         let delivered = Arc::new(Delivered::new(Arc::clone(&self.state)));
-        let consumer =
-            Consumer { log: self.clone(), key: key::consumer(self.name(), name), delivered };
-        self.change_consumers(|entries| {
+        let consumer = Consumer {
+            log: self.clone(),
+            key: key::consumer(self.name(), name),
+            delivered,
+            workers: Workers::default(),
+        };
+        self.change_consumers(false, |entries| {
             entries.check_complete()?;
             let start = || set(consumer.key.clone(), self.start_offset());
             Ok(entries.get(&consumer.key).is_none().then(start).into_iter().collect())
@@ -82,7 +88,9 @@ impl Log {
     /// Returns the names and positions of the log's consumers, sorted by name.
     #[must_use]
     pub fn consumers(&self) -> Vec<(String, u64)> {
-        consumers(&self.engine.core.state.entries(), self.name())
+        self.state.visibility.await_atomic_write();
+        let start = self.start_offset();
+        consumers(&self.engine.core.state.entries(), self.name(), start)
     }
 
     /// Durably deletes a consumer, so that a queue no longer keeps records for it.
@@ -92,20 +100,32 @@ impl Log {
     /// Returns `InvalidInput` if the consumer does not exist. Fails like [`append`](Self::append).
     pub fn delete_consumer(&self, name: &str) -> Result<()> {
         let key = key::consumer(self.name(), name);
-        self.change_consumers(|entries| {
+        self.change_consumers(true, |entries| {
             entries.get(&key).ok_or_else(|| unknown(&key, ErrorKind::InvalidInput))?;
             Ok(vec![(key.clone(), None)])
         })
     }
 
     /// Commits a change that a concurrent trim or truncation must not miss.
-    fn change_consumers(&self, decide: impl Fn(&Entries) -> Result<Vec<Change>>) -> Result<()> {
+    fn change_consumers(
+        &self,
+        is_deletion: bool,
+        decide: impl Fn(&Entries) -> Result<Vec<Change>>,
+    ) -> Result<()> {
         let (core, mut trimming) = (&self.engine.core, self.state.trimming.lock());
         *trimming = None;
         self.state.settle(core, &self.raw)?;
+        self.state.gaps_noted.store(0, Ordering::Relaxed);
+        if is_deletion {
+            core.store_queue_start(&self.state)?;
+        }
+        self.state.visibility.await_atomic_write();
+        let _positions = self.state.positions.lock();
         core.commit_state(|entries| {
             self.raw.check_open().map_or_else(|it| Err(it.into()), |()| decide(entries))
-        })
+        })?;
+        core.acknowledged(&self.raw, &self.state);
+        Ok(())
     }
 }
 
@@ -113,8 +133,7 @@ impl Consumer {
     /// Returns the offset at which reading resumes: the one after the last acknowledged record.
     #[must_use]
     pub fn position(&self) -> u64 {
-        let stored = self.log.engine.core.state.entries().number(&self.key);
-        stored.unwrap_or_else(|| self.log.start_offset())
+        self.positions().1
     }
 
     /// Returns the number of offsets from the next unacknowledged record to the readable end.
@@ -123,10 +142,8 @@ impl Consumer {
     /// make it exceed the number of records. Reads one batch.
     #[must_use]
     pub fn lag(&self) -> u64 {
-        let (position, end) = (self.position(), self.log.readable_end_offset());
-        let next = self.log.records(position..end).next();
-        let position = || position.max(self.log.start_offset());
-        next.map_or(0, |next| end.saturating_sub(next.map_or_else(|_| position(), |it| it.offset)))
+        let (position, (end, _)) = (self.position(), self.log.readable_below(None, None));
+        lag(Source::Open(self.log.clone()), position, self.log.start_offset()..end)
     }
 
     /// Iterates over the unacknowledged records that are committed now. See [`Log::records`].
@@ -134,15 +151,22 @@ impl Consumer {
     /// Returns `OutOfRange` if some of them were deleted. [Seek](Self::seek) to the start offset to
     /// accept that.
     pub fn records(&self) -> Records {
-        let mut records = self.log.records(self.position()..);
-        records.cursor.delivered = Some(Arc::clone(&self.delivered));
-        records
+        loop {
+            let (stored, position) = self.positions();
+            let mut records = self.log.records(position..);
+            // The position and the end must be those of one instant.
+            if self.positions().0 == stored {
+                records.cursor.delivered = Some(Delivery::new(self, stored));
+                return records;
+            }
+        }
     }
 
     /// Like [`records`](Self::records), but blocks for new records. See [`Log::tail`].
     pub fn tail(&self) -> Tail {
-        let mut tail = self.log.tail(self.position());
-        tail.cursor.delivered = Some(Arc::clone(&self.delivered));
+        let (stored, position) = self.positions();
+        let mut tail = self.log.tail(position);
+        tail.cursor.delivered = Some(Delivery::new(self, stored));
         tail
     }
 
@@ -180,69 +204,54 @@ impl Consumer {
     /// Returns `OutOfRange` unless `offset` is between the start offset and the readable end.
     /// Fails like [`ack`](Self::ack).
     pub fn seek(&self, offset: u64) -> Result<()> {
-        self.log.change_consumers(|entries| {
+        self.log.change_consumers(false, |entries| {
             entries.get(&self.key).ok_or_else(|| unknown(&self.key, ErrorKind::Closed))?;
-            let range = self.log.start_offset()..=self.log.readable_end_offset();
+            let range = self.log.start_offset()..=from_offset(self.log.raw.last_stable_offset());
             if !range.contains(&offset) {
                 let message = format!("offset {offset} is out of range ({range:?})");
                 return Err(Error::new(ErrorKind::OutOfRange, message));
             }
             Ok(vec![set(self.key.clone(), offset)])
-        })
+        })?;
+        self.note_seek(offset);
+        Ok(())
     }
 
-    pub(crate) fn new_ack(&self, offset: u64) -> Ack {
-        Ack { key: self.key.clone(), offset, epoch: self.delivered.epoch_of(offset) }
+    pub(crate) fn note_seek(&self, offset: u64) {
+        self.workers.seek(offset);
     }
 
-    /// Returns the change that applies `ack`, or `Conflict` if its offset is acknowledged.
-    pub(crate) fn first_ack(&self, entries: &Entries, ack: &Ack) -> Result<Change> {
-        let offset = ack.offset;
-        ack.change(entries, &self.log.raw, &self.log.state)?.ok_or_else(|| {
-            let position = entries.number(&self.key).unwrap_or(0);
-            let (name, log) = (name_in(&self.key), self.log.name());
-            let message = format!(
-                "consumer `{name}` of log `{log}` is at {position}, and has already acknowledged \
-                 offset {offset}"
-            );
-            Error::conflict(message, position)
-        })
-    }
-}
-
-impl Core {
-    /// Writes an acknowledgement to the page cache.
-    pub(crate) fn write_ack(&self, log: &RawLog, state: &LogState, ack: &Ack) -> Result<()> {
-        self.write_state(|entries| Ok(ack.change(entries, log, state)?.into_iter().collect()))
-    }
-}
-
-impl Ack {
-    /// Returns the change that moves the position, unless that is done.
-    fn change(&self, entries: &Entries, log: &RawLog, state: &LogState) -> Result<Option<Change>> {
-        let (key, offset) = (&self.key, self.offset);
-        // The name and keys of a deleted log may belong to a new one.
-        log.check_open()?;
-        entries.get(key).ok_or_else(|| unknown(key, ErrorKind::Closed))?;
-        if entries.number(key).is_some_and(|position| offset < position) {
-            return Ok(None);
+    /// Returns the stored position, and the position after any deleted offsets without a record.
+    fn positions(&self) -> (u64, u64) {
+        self.log.state.visibility.await_atomic_write();
+        let entries = self.log.engine.core.state.entries();
+        let start = start_offset(&self.log.raw);
+        let stored = entries.number(&self.key).unwrap_or(start);
+        let position = skip(&entries, self.log.name(), stored, start);
+        drop(entries);
+        if position != stored {
+            self.log.state.visibility.await_trim();
         }
-        let end = from_offset(log.last_stable_offset());
-        let reason = match state.history.lowest_since(self.epoch) {
-            _ if offset >= end => format!("the log is readable below {end}"),
-            Some(lowest) if lowest <= offset => {
-                format!("the log was truncated at {lowest}; read the consumer's records again")
-            }
-            _ => return Ok(Some(set(key.clone(), offset + 1))),
-        };
-        let message = format!("cannot acknowledge offset {offset}: {reason}");
-        Err(Error::new(ErrorKind::OutOfRange, message))
+        (stored, position)
     }
+}
+
+/// Returns the lowest offset that a consumer of the log may still need.
+pub(crate) fn slowest(entries: &Entries, log: &str) -> Option<u64> {
+    let stored = entries.offsets(key::consumer(log, "")).map(|it| it.1).min()?;
+    Some(skip(entries, log, stored, u64::MAX))
+}
+
+/// Returns the number of offsets from the first record at or after `position` to the end of `log`.
+pub(crate) fn lag(source: Source, position: u64, log: Range<u64>) -> u64 {
+    let next = Cursor::new(source, Some(position), Some(log.end)).next();
+    next.map_or(0, |it| log.end.saturating_sub(it.map_or(position.max(log.start), |it| it.offset)))
 }
 
 /// Returns the names and positions of a log's consumers.
-pub(crate) fn consumers(entries: &Entries, log: &str) -> Vec<(String, u64)> {
-    entries.offsets(key::consumer(log, "")).map(|(key, it)| (name_in(key).to_owned(), it)).collect()
+pub(crate) fn consumers(entries: &Entries, log: &str, start: u64) -> Vec<(String, u64)> {
+    let stored = entries.offsets(key::consumer(log, ""));
+    stored.map(|(key, it)| (name_in(key).to_owned(), skip(entries, log, it, start))).collect()
 }
 
 fn name_in(key: &str) -> &str {

@@ -4,17 +4,16 @@ mod backward;
 mod source;
 
 use std::ops::{Bound, ControlFlow};
-use std::sync::Arc;
 
 use alluvium_log_manager::{OwnedRecords, RecordReader};
 use alluvium_record_format::Timestamp;
 
 pub(crate) use self::backward::Backward;
 pub(crate) use self::source::Source;
+use crate::consumer::Delivery;
 use crate::error::{Error, ErrorKind, Result};
 use crate::read::committed;
 use crate::stored_record::{RecordRef, StoredRecord};
-use crate::truncate::Delivered;
 use crate::units::from_offset;
 
 /// Reads committed records, and notices a truncation before it returns a buffered one.
@@ -31,7 +30,7 @@ pub(crate) struct Cursor {
     /// The source's epoch that `records` and `end` are valid for.
     epoch: u64,
     /// The consumer's record of what its readers have returned.
-    pub(crate) delivered: Option<Arc<Delivered>>,
+    pub(crate) delivered: Option<Delivery>,
     skips_corrupt: bool,
     is_finished: bool,
 }
@@ -76,7 +75,6 @@ impl Cursor {
     }
 
     /// Returns whether [`next`](Self::next) needs no I/O.
-    #[cfg(feature = "tokio")]
     pub(crate) fn is_ready(&self) -> bool {
         let is_buffered = self.records.as_ref().is_some_and(|it| it.buffered() > 0);
         self.is_finished || (is_buffered && !self.is_outdated())
@@ -101,6 +99,9 @@ impl Cursor {
                     other => other.err().map(Err),
                 },
             };
+            if self.next.is_none() || matches!(item, Some(Err(_))) {
+                self.source.await_trim();
+            }
             let error = match item {
                 _ if self.is_outdated() => match self.follow_truncation() {
                     Ok(()) => continue,
@@ -111,6 +112,9 @@ impl Cursor {
                     self.next = Some(record.offset + 1);
                     self.delivered.iter().for_each(|it| it.note(self.epoch, record.offset));
                     return Some(Ok(record));
+                }
+                Some(Err(error)) if error.kind() == ErrorKind::OutOfRange && self.resume() => {
+                    continue;
                 }
                 Some(Err(error)) => self.located(error, self.position()),
                 None => self.last.take()?,
@@ -141,6 +145,7 @@ impl Cursor {
             };
             let visited = reader.as_mut().map_or(Ok(None), |reader| reader.visit(checked));
             let position = reader.and_then(|it| it.position()).map(from_offset);
+            self.source.await_trim();
             match visited {
                 Ok(Some(Some(value))) => return Ok(Some(value)),
                 _ if self.is_outdated() => self.follow_truncation()?,
@@ -163,6 +168,19 @@ impl Cursor {
     #[inline]
     fn is_outdated(&self) -> bool {
         self.source.epoch() != self.epoch
+    }
+
+    /// Moves a consumer's cursor past deleted offsets, if the consumer has lost no record in them.
+    #[cold]
+    fn resume(&mut self) -> bool {
+        let (Source::Open(log), Some(delivery), Some(next)) =
+            (&self.source, &self.delivered, self.next)
+        else {
+            return false;
+        };
+        let Some(next) = delivery.resume(log, next) else { return false };
+        (self.next, self.records) = (Some(next), None);
+        true
     }
 
     /// Drops the buffered records. Fails if a returned record no longer exists.

@@ -65,7 +65,7 @@ impl Log {
     /// Appends `records` without waiting for the disk. [`PendingAppend`] waits for that later.
     ///
     /// The records already survive a process crash. In a synced store, a background thread commits
-    /// them at once, and readers see them after that.
+    /// them at once, and a read waits for that.
     ///
     /// # Errors
     ///
@@ -97,6 +97,7 @@ impl Log {
         let write = |batch: &mut [u8], _| self.write(batch, Condition::Anywhere, true);
         let offsets = encode(&self.raw.config(), settings, records, write)?;
         if is_synced {
+            self.state.visibility.reveal(offsets.end);
             engine.commits.request_commit(&self.raw, &self.state);
         } else {
             self.publish(offsets.end)?;
@@ -118,6 +119,7 @@ impl Log {
         let (log, batch) = (self.clone(), self.encode(records));
         Box::pin(async move {
             let offsets = log.submit(Work::AppendDeferred(batch?)).await?;
+            log.state.visibility.reveal(offsets.end);
             Ok(PendingAppend { log, offsets })
         })
     }

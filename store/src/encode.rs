@@ -1,5 +1,6 @@
 //! Encodes records as one batch, reusing per-thread buffers.
 
+use std::borrow::Borrow;
 use std::cell::Cell;
 
 use alluvium_log_manager::{Clock, CompressionType, LogConfig, SystemClock};
@@ -30,7 +31,7 @@ thread_local! {
 pub(crate) fn encode<'a, T>(
     config: &LogConfig,
     mut settings: BatchSettings,
-    records: impl IntoIterator<Item = Record<'a>>,
+    records: impl IntoIterator<Item = impl Borrow<Record<'a>>>,
     write: impl FnOnce(&mut [u8], i32) -> Result<T>,
 ) -> Result<T> {
     if let CompressionType::Codec(codec) = config.compression_type() {
@@ -43,12 +44,15 @@ pub(crate) fn encode<'a, T>(
     let (now, limit) = (SystemClock.now(), config.max_message_bytes() as usize);
     let mut records = records.into_iter().peekable();
     while let Some(record) = records.next() {
+        let record = record.borrow();
         // Copying a value that is not in the CPU cache would stall. A failed append must not
         // consume the record after the one that failed.
-        if is_certain_to_fit(&record, limit.saturating_sub(builder.size_bytes())) {
-            prefetch(records.peek().and_then(|next| next.value.as_deref()).unwrap_or_default());
+        if is_certain_to_fit(record, limit.saturating_sub(builder.size_bytes())) {
+            prefetch(
+                records.peek().and_then(|next| next.borrow().value.as_deref()).unwrap_or_default(),
+            );
         }
-        push(&mut builder, &record, now)?;
+        push(&mut builder, record, now)?;
         if builder.size_bytes() > limit {
             return Err(Error::invalid(format!(
                 "the append exceeds {limit} bytes; split it or raise `Config::max_batch_bytes`"
@@ -80,7 +84,7 @@ pub(crate) fn check_records(config: &LogConfig, records: &[Record<'_>]) -> Resul
     {
         return Ok(());
     }
-    encode(config, BatchSettings::new(Offset::new(0)), records.iter().cloned(), |_, _| Ok(()))
+    encode(config, BatchSettings::new(Offset::new(0)), records, |_, _| Ok(()))
 }
 
 /// Returns a bound on the size of a batch of these records, even if compression expands it.

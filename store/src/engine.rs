@@ -11,6 +11,7 @@ use alluvium_log_manager::{
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
+use crate::atomic::{self, Rounds};
 use crate::commit_queue::CommitQueue;
 use crate::config::Config;
 use crate::directory;
@@ -40,6 +41,8 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn start(path: &Path, options: &Options) -> Result<Self> {
+        #[cfg(feature = "tokio")]
+        crate::unblocked::await_cancelled_calls(path);
         match Self::try_start(path, options, false) {
             Err(error) if error.is_storage_full() => Self::try_start(path, options, true),
             started => started,
@@ -67,6 +70,9 @@ impl Engine {
         let core = Arc::new(Core {
             durability: options.durability,
             manager: manager.clone(),
+            backup_lock: RwLock::default(),
+            rounds: Rounds::default(),
+            queue: Arc::default(),
             deletion_lock: RwLock::default(),
             logs: Mutex::default(),
             reserve,
@@ -86,6 +92,7 @@ impl Engine {
         let manager = &core.manager;
         // Before any append.
         let tiering = tiering::start(&path, manager, options)?.map(Arc::new);
+        atomic::recover(&core)?;
         let mut logs = BTreeMap::new();
         let is_log = |it: &&TopicPartition| {
             it.partition() == 0
@@ -132,6 +139,12 @@ impl Engine {
     }
 
     pub(crate) fn stop(&self) -> Result<()> {
+        let stopped = self.stop_tasks_and_logs();
+        self.core.logs.lock().values().for_each(|log| log.usage.wake());
+        stopped
+    }
+
+    fn stop_tasks_and_logs(&self) -> Result<()> {
         self.commits.stop();
         let mut maintenance = self.maintenance.lock();
         let Some(thread) = maintenance.take().map(Maintenance::signal) else { return Ok(()) };
@@ -141,10 +154,14 @@ impl Engine {
         // The panic hook has already reported any panic.
         drop(thread.join());
         let core = &self.core;
-        let _no_backup = core.deletion_lock.write();
+        let _no_backup = core.backup_lock.read();
+        let _no_deletion = core.deletion_lock.write();
         self.cleaner.stop();
         // A log keeps the directory locked until the reserve is restored.
         let logs = core.open_logs();
+        let _no_round = core.rounds.running.lock();
+        // After a failure, the next open confirms the last atomic write.
+        drop(core.write_state(|_| Ok(Vec::new())));
         if !logs.is_empty() && core.reserve.is_disk_full() {
             return core.reserve.lend(|| stop_manager(&core.manager));
         }

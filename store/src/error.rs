@@ -128,6 +128,11 @@ impl Error {
         self
     }
 
+    /// Copies an error that requires a reopen.
+    pub(crate) fn for_other_caller(&self) -> Self {
+        Self::new(self.kind, self.to_string()).needing_reopen(self.must_reopen)
+    }
+
     /// Succeeds for a shortage, whose work is retried later, and fails for any other error.
     pub(crate) fn unless_shortage(self) -> Result<()> {
         self.shortage().map(drop).ok_or(self)

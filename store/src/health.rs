@@ -1,5 +1,7 @@
 //! Reports the state of a store's background work and disk use.
 
+mod log_status;
+
 use std::ops::Range;
 use std::path::Path;
 use std::{fmt, fs, io};
@@ -7,6 +9,7 @@ use std::{fmt, fs, io};
 use alluvium_log_manager::{TaskKind, TaskStatus};
 use alluvium_platform::file::disk_space;
 
+pub use self::log_status::{ConsumerStatus, LogStatus};
 use crate::error::Error;
 use crate::missing::{lost_active_segment, unreadable};
 use crate::reserve::allocated_bytes;
@@ -34,6 +37,8 @@ pub struct Health {
     pub tasks: Vec<TaskStatus>,
     /// The number of remote segments that have yet to be deleted from the bucket.
     pub pending_remote_deletions: usize,
+    /// The size, blocked writers, dropped records and consumers of each log, sorted by name.
+    pub logs: Vec<LogStatus>,
     /// The store's disk use.
     pub disk: DiskUse,
 }
@@ -114,6 +119,11 @@ impl Store {
                 .tiering
                 .as_deref()
                 .map_or(0, Tiering::pending_deletions),
+            logs: core
+                .open_logs()
+                .iter()
+                .map(|(log, state)| LogStatus::new(core, log, state))
+                .collect(),
             disk: DiskUse {
                 log_bytes: logs.iter().map(|(log, _)| log.size_bytes()).sum(),
                 used_bytes: used_bytes(&engine.path, 1).ok(),
@@ -127,7 +137,7 @@ impl Store {
 
 impl Health {
     /// Returns whether the store is open, the disk is not full, every log is available and has
-    /// no known loss, and no task's latest run has failed.
+    /// no known loss, no writer has been blocked for a second, and no task's latest run has failed.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.problems().is_empty()
@@ -145,7 +155,8 @@ impl Health {
         let lost = lost.map(|(name, it)| format!("log `{name}`: offsets {it:?} cannot be read"));
         let unknown = self.unknown_configs.iter();
         let unknown = unknown.map(|(name, why)| format!("log `{name}` has no retention: {why}"));
-        let logs = logs.chain(unknown).chain(lost);
+        let logs =
+            logs.chain(unknown).chain(lost).chain(self.logs.iter().filter_map(LogStatus::problem));
         let tasks = self.tasks.iter().filter(|task| !task.failing.is_empty()).map(|task| {
             let subjects = task.failing.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
             let cause = task.last_failure.as_ref().map_or("", |failure| &failure.message);

@@ -10,6 +10,7 @@ mod consumer;
 mod cursor;
 mod deferred;
 mod directory;
+mod drop_oldest;
 mod encode;
 mod engine;
 mod error;
@@ -25,7 +26,9 @@ mod producers;
 mod read;
 mod read_only;
 mod record;
+mod record_gaps;
 mod reserve;
+mod room;
 mod state_log;
 mod store;
 mod stored_record;
@@ -39,6 +42,7 @@ mod truncate;
 #[cfg(feature = "tokio")]
 mod unblocked;
 mod units;
+mod visibility;
 
 /// The layer below this crate. See [`Log::raw`].
 pub use alluvium_log_manager as log_manager;
@@ -51,7 +55,7 @@ pub use config::Config;
 pub use consumer::Consumer;
 pub use deferred::PendingAppend;
 pub use error::{Error, ErrorKind, Result};
-pub use health::{DiskUse, Health};
+pub use health::{ConsumerStatus, DiskUse, Health, LogStatus};
 pub use limits::WhenFull;
 pub use log::Log;
 pub use options::{Durability, Options, set_max_open_files};

@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use alluvium_log_manager::{Appended, LeaderRequest, Log as RawLog, LogError, OffsetQuery};
@@ -11,19 +11,22 @@ use alluvium_record_format::{BatchSettings, Offset};
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
+use crate::backup::LogCopy;
 use crate::encode::encode;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
-use crate::limits::{Limits, Usage};
+use crate::limits::Limits;
 use crate::maintenance::Core;
 use crate::options::Durability;
 use crate::producers::{ProducerPool, TRANSACTION_VERSION, request};
 use crate::read::committed;
 use crate::record::Record;
+use crate::room::Usage;
 use crate::state_log::key;
 use crate::tiering::Tiering;
 use crate::truncate::{History, Truncation};
 use crate::units::{from_offset, signed, to_offset, to_timestamp};
+use crate::visibility::Visibility;
 
 /// An ordered, append-only sequence of records.
 ///
@@ -50,17 +53,26 @@ pub struct Log {
 
 /// The state that the handles of one log share.
 ///
-/// Locks are taken in this order: the deletion lock, `trimming`, `gate`, the reserve, `producers`.
+/// Locks are taken in this order: the deletion lock, `trimming`, `gate`, `positions`, those of
+/// `visibility`, the reserve, `producers`.
 #[derive(Debug, Default)]
 pub(crate) struct LogState {
     name: String,
     /// Held while the start offset rises or a consumer moves back. Holds a queue's slowest position
     /// if a record is known to follow it.
     pub(crate) trimming: Mutex<Option<u64>>,
-    /// Shared by writes. Exclusive for a conditional write, and for a truncation, which it holds.
+    /// Shared by writes. Exclusive for a conditional or atomic write, and for a truncation, which
+    /// it holds.
     pub(crate) gate: RwLock<Option<Truncation>>,
     pub(crate) history: History,
-    pub(crate) usage: Usage,
+    /// Held while a consumer's position changes, which for an atomic write includes the sync.
+    pub(crate) positions: Mutex<()>,
+    pub(crate) visibility: Visibility,
+    pub(crate) usage: Arc<Usage>,
+    /// The running backup's copy of this log.
+    pub(crate) backup: Mutex<Weak<LogCopy>>,
+    /// The offset up to which the gaps that retention can expose are stored.
+    pub(crate) gaps_noted: AtomicU64,
     pub(crate) producers: Mutex<ProducerPool>,
     /// The bytes that can be appended before the size limit needs checking.
     unchecked_bytes: AtomicI64,
@@ -84,7 +96,8 @@ impl LogState {
     /// Completes what a crash interrupted, then syncs the log and makes all of it readable. After
     /// a shortage, the rest is left for the next call or the maintenance thread.
     pub(crate) fn recover(core: &Core, log: &RawLog, name: &str) -> Result<Self> {
-        let state = Self { name: name.to_owned(), ..Self::default() };
+        let usage = Arc::new(Usage::new(&core.queue));
+        let state = Self { name: name.to_owned(), usage, ..Self::default() };
         let entries = core.state.entries();
         state.usage.set_limits(Limits::read(&entries, name));
         let truncation = Truncation::recover(&entries, log, name);
@@ -96,8 +109,9 @@ impl LogState {
         }
         let mut producers = state.producers.lock();
         producers.adopt_open(log, &core.state, name)?;
-        if !state.history.is_truncating() {
-            producers.end_abandoned(log).or_else(Error::unless_shortage)?;
+        if producers.has_abandoned() && !state.history.is_truncating() {
+            let prepared = log.prepare_commit().map_err(Error::from);
+            prepared.and_then(|()| producers.end_abandoned(log)).or_else(Error::unless_shortage)?;
         }
         let is_decided = !producers.has_abandoned();
         drop(producers);
@@ -123,8 +137,44 @@ impl LogState {
         self.unchecked_bytes.store(0, Ordering::Relaxed);
     }
 
+    pub(crate) fn count_written(&self, bytes: usize) {
+        self.unchecked_bytes.fetch_sub(signed(bytes), Ordering::Relaxed);
+    }
+
+    /// Fails unless `end` plus `earlier` records is the expected offset, if there is one.
+    #[inline]
+    pub(crate) fn check_end(
+        &self,
+        log: &RawLog,
+        expected: Option<u64>,
+        end: u64,
+        earlier: u64,
+    ) -> Result<()> {
+        let Some(expected) = expected.filter(|it| *it != end + earlier) else { return Ok(()) };
+        log.check_open()?;
+        let message = format!("log `{}` ends at offset {end}, not at {expected}", self.name);
+        Err(Error::conflict(message, self.visibility.reveal(end)))
+    }
+
     /// Writes a batch to the page cache and returns its offsets. The caller has room for it.
     pub(crate) fn write(
+        &self,
+        core: &Core,
+        log: &RawLog,
+        batch: &mut [u8],
+        condition: Condition,
+    ) -> Result<Range<u64>> {
+        match self.write_once(core, log, batch, condition) {
+            Err(error) if core.free_disk(log, self, &error, batch.len()) => {
+                // The first attempt has set the base offset.
+                batch.iter_mut().take(size_of::<i64>()).for_each(|byte| *byte = 0);
+                self.write_once(core, log, batch, condition)
+            }
+            written => written,
+        }
+    }
+
+    fn write_once(
         &self,
         core: &Core,
         log: &RawLog,
@@ -144,13 +194,13 @@ impl LogState {
         };
         let _writing = core.reserve.admit_append();
         self.producers.lock().end_abandoned(log)?;
-        check_end(log, &self.name, expected, 0)?;
+        self.check_end(log, expected, from_offset(log.log_end_offset()), 0)?;
         let request = match condition {
             Condition::Marker => request(log).coordinator(TRANSACTION_VERSION),
             _ => request(log),
         };
         let appended = append_batch(log, batch, request)?;
-        self.unchecked_bytes.fetch_sub(signed(batch.len()), Ordering::Relaxed);
+        self.count_written(batch.len());
         let end = (appended.last_offset)
             .map_or_else(|| from_offset(log.log_end_offset()), |last| from_offset(last) + 1);
         Ok(appended.first_offset.map_or(end, from_offset)..end)
@@ -166,7 +216,7 @@ impl LogState {
         let _checking = self.checking.lock();
         let before = unchecked.load(Ordering::Relaxed);
         if before <= 0 {
-            let room = signed(core.enforce_size(log, tiering));
+            let room = signed(core.enforce_size(log, self, tiering));
             // Keep what was appended concurrently.
             let add = |now: i64| (now <= before).then(|| room.saturating_add(now - before));
             let _ = unchecked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
@@ -256,15 +306,26 @@ impl Log {
     /// Returns the first offset that retention or a trim has not deleted.
     #[must_use]
     pub fn start_offset(&self) -> u64 {
-        start_offset(&self.raw)
+        let start = start_offset(&self.raw);
+        self.state.visibility.await_trim();
+        start
     }
 
     /// Returns the offset that the next appended record will get.
     ///
-    /// It can be ahead of the [`readable_end_offset`](Self::readable_end_offset).
+    /// Later reads include every record below it, unless a [`Transaction`](crate::Transaction) is
+    /// open. It can be ahead of the [`readable_end_offset`](Self::readable_end_offset).
     #[must_use]
     pub fn end_offset(&self) -> u64 {
-        from_offset(self.raw.log_end_offset())
+        let visibility = &self.state.visibility;
+        visibility.await_atomic_write();
+        visibility.reveal(visibility.end(&self.raw))
+    }
+
+    /// Returns the size of the records in the local segments.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.raw.size_bytes()
     }
 
     /// Returns the offset of the first committed record with a timestamp at or after `time`.
@@ -276,6 +337,7 @@ impl Log {
     /// Fails if the log is closed or cannot be read.
     #[doc(alias = "seek", alias = "offsetsForTimes")]
     pub fn offset_at(&self, time: SystemTime) -> Result<u64> {
+        self.state.visibility.await_atomic_write();
         // Read the bounds first, so that a concurrent append or commit is not skipped.
         let (stable, end) = (self.raw.last_stable_offset(), self.raw.log_end_offset());
         let time = to_timestamp(time).unwrap_or_default();
@@ -309,10 +371,6 @@ impl Log {
         self.state.write(core, &self.raw, batch, condition)
     }
 
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.state, &other.state)
-    }
-
     /// Makes the records below `end` as durable as configured, and then visible to readers.
     pub(crate) fn publish(&self, end: u64) -> Result<()> {
         publish(&self.raw, self.engine.core.durability, to_offset(end))
@@ -340,23 +398,6 @@ pub(crate) fn start_offset(log: &RawLog) -> u64 {
     from_offset(lost.unwrap_or_else(|| log.log_start_offset()))
 }
 
-/// Fails unless the log ends at the expected offset, if there is one, after `earlier` more records.
-#[inline]
-pub(crate) fn check_end(
-    log: &RawLog,
-    name: &str,
-    expected: Option<u64>,
-    earlier: u64,
-) -> Result<()> {
-    let Some(expected) = expected else { return Ok(()) };
-    log.check_open()?;
-    let end = from_offset(log.log_end_offset());
-    if end + earlier == expected {
-        return Ok(());
-    }
-    Err(Error::conflict(format!("log `{name}` ends at offset {end}, not at {expected}"), end))
-}
-
 /// See [`Log::publish`].
 pub(crate) fn publish(log: &RawLog, durability: Durability, end: Offset) -> Result<()> {
     let visible = match durability {
@@ -367,7 +408,7 @@ pub(crate) fn publish(log: &RawLog, durability: Durability, end: Offset) -> Resu
     raise_high_watermark(log, visible)
 }
 
-fn raise_high_watermark(log: &RawLog, visible: Offset) -> Result<()> {
+pub(crate) fn raise_high_watermark(log: &RawLog, visible: Offset) -> Result<()> {
     // Another writer of the same commit has published them.
     if log.high_watermark() >= visible {
         return Ok(());

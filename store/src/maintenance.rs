@@ -11,6 +11,8 @@ use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, Shortage, TaskK
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
+use crate::atomic::Rounds;
+use crate::commit_queue::Queue;
 use crate::compaction::Attempts;
 use crate::error::Result;
 use crate::log::{LogState, publish};
@@ -19,6 +21,7 @@ use crate::options::Durability;
 use crate::reserve::Reserve;
 use crate::state_log::StateLog;
 use crate::tiering::Tiering;
+use crate::units::{from_offset, to_offset};
 
 /// The bounds on the bytes appended between two checks of a size limit.
 const MIN_CHECK_BYTES: u64 = 16 << 10;
@@ -28,12 +31,16 @@ const MAX_CHECK_BYTES: u64 = 16 << 20;
 pub(crate) struct Core {
     pub(crate) durability: Durability,
     pub(crate) manager: LogManager,
-    /// Shared by retention. Exclusive during a backup's copy, a log's deletion and shutdown.
+    /// Exclusive during a backup's copy. Shared by the work that cannot preserve segments for it.
+    pub(crate) backup_lock: RwLock<()>,
+    /// Shared by deletions. Exclusive during a backup's snapshot, a log's deletion and shutdown.
     pub(crate) deletion_lock: RwLock<()>,
     /// The lock also serializes log creation and deletion.
     pub(crate) logs: Mutex<BTreeMap<String, Arc<LogState>>>,
+    pub(crate) rounds: Rounds,
     pub(crate) reserve: Reserve,
     pub(crate) state: StateLog,
+    pub(crate) queue: Arc<Queue>,
 }
 
 /// The maintenance thread. Dropping the sender stops it.
@@ -51,7 +58,8 @@ impl Maintenance {
             let mut attempts = Attempts::default();
             while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
                 core.tick();
-                let _no_backup = core.deletion_lock.read();
+                let Some(_no_backup) = core.backup_lock.try_read() else { continue };
+                let _no_snapshot = core.deletion_lock.read();
                 core.compact_with_reserve(&cleaner, &mut attempts);
             }
         })?;
@@ -66,14 +74,21 @@ impl Maintenance {
 }
 
 impl Core {
-    /// Applies retention to one log and frees the space. The caller holds the deletion lock.
-    pub(crate) fn retain(&self, log: &RawLog) -> Result<()> {
-        self.reserve.retry_if_full(|| retain(log))
+    /// Applies retention to one log and frees the space. The caller holds the backup lock and the
+    /// deletion lock.
+    pub(crate) fn retain(&self, log: &RawLog, state: &LogState) -> Result<()> {
+        self.note_retention_gaps(log, state)?;
+        self.reserve.retry_if_full(|| retain(log)).inspect(|()| state.usage.remeasure(log))
     }
 
     /// Applies `retention.bytes` as soon as it allows a deletion, so that a fast writer cannot
     /// outrun the timer. Returns how many more bytes can be appended before the next check.
-    pub(crate) fn enforce_size(&self, log: &RawLog, tiering: Option<&Tiering>) -> u64 {
+    pub(crate) fn enforce_size(
+        &self,
+        log: &RawLog,
+        state: &LogState,
+        tiering: Option<&Tiering>,
+    ) -> u64 {
         let Some(limit) = log.config().retention_bytes() else { return MAX_CHECK_BYTES };
         // The oldest segment expires once the later ones reach the limit.
         let room = || {
@@ -81,11 +96,13 @@ impl Core {
             limit.saturating_sub(later.sum())
         };
         if room() == 0
-            && let Some(_no_backup) = self.deletion_lock.try_read()
+            && let Some(_no_backup) = self.backup_lock.try_read()
+            && let Some(_no_snapshot) = self.deletion_lock.try_read()
         {
             // The append has succeeded. The log records a failure, and the timers retry.
+            drop(self.note_retention_gaps(log, state));
             drop(tiering.map(|it| it.expire(log)));
-            drop(self.retain(log));
+            drop(self.retain(log, state));
         }
         room().clamp(MIN_CHECK_BYTES, MAX_CHECK_BYTES)
     }
@@ -93,19 +110,42 @@ impl Core {
     /// Completes a truncation and the transactions that a shortage interrupted.
     pub(crate) fn finish_interrupted(&self, log: &RawLog, state: &LogState) -> Result<()> {
         state.settle(self, log)?;
-        if !state.producers.lock().has_abandoned() {
-            return Ok(());
+        let has_abandoned = state.producers.lock().has_abandoned();
+        if has_abandoned {
+            let _gate = state.gate.read();
+            self.write_markers(log, state)?;
         }
-        let _gate = state.gate.read();
-        let abort = || state.producers.lock().end_abandoned(log);
+        // An append can write a missing marker, and then fail without publishing it.
+        let is_behind = from_offset(log.last_stable_offset()) < state.visibility.promised_end(log);
+        if has_abandoned || is_behind { self.publish_decided(log, state) } else { Ok(()) }
+    }
+
+    /// Makes the decided records below `end` readable, unless a `Transaction` hides them.
+    pub(crate) fn release_readers(&self, log: &RawLog, state: &LogState, end: u64) -> Result<()> {
+        self.finish_interrupted(log, state)?;
+        self.publish_decided(log, state)?;
+        if from_offset(log.last_stable_offset()) < end {
+            // This also fails for a closed log, which publishes nothing more.
+            self.reserve.retry_if_full(|| Ok(log.index_aborts()?))?;
+        }
+        Ok(())
+    }
+
+    fn publish_decided(&self, log: &RawLog, state: &LogState) -> Result<()> {
+        let end = to_offset(state.visibility.end(log));
+        if log.high_watermark() < end { publish(log, self.durability, end) } else { Ok(()) }
+    }
+
+    /// Writes the missing markers, if necessary with the reserve's space. The caller holds the gate.
+    pub(crate) fn write_markers(&self, log: &RawLog, state: &LogState) -> Result<()> {
+        let write = || state.producers.lock().end_abandoned(log);
         let admitted = self.reserve.admit_append();
-        let first = abort();
+        let first = write();
         drop(admitted);
         match first {
-            Err(error) if error.is_storage_full() => self.reserve.lend(abort)?,
-            aborted => aborted?,
+            Err(error) if error.is_storage_full() => self.reserve.lend(write),
+            written => written,
         }
-        publish(log, self.durability, log.log_end_offset())
     }
 
     /// Returns the open logs.
@@ -118,12 +158,20 @@ impl Core {
 
     /// Runs the work that is due. Each step records its own failure on the task board.
     fn tick(&self) {
-        let _no_backup = self.deletion_lock.read();
-        self.manager.tick();
+        let no_backup = self.backup_lock.try_read();
+        let _no_snapshot = self.deletion_lock.read();
+        let logs = self.open_logs();
+        if no_backup.is_some() {
+            for (log, state) in &logs {
+                // Retention must run regardless.
+                drop(self.note_retention_gaps(log, state));
+            }
+            self.manager.tick();
+        }
         let [flushes, retention] = [TaskKind::Flush, TaskKind::Retention].map(|it| self.full(it));
-        for (log, state) in self.open_logs() {
-            if retention.contains(log.name()) {
-                drop(self.retain(&log));
+        for (log, state) in logs {
+            if no_backup.is_some() && retention.contains(log.name()) {
+                drop(self.retain(&log, &state));
             }
             drop(free_space(&log));
             // Appends to a deleted file would be lost too. Once it is sealed, reads report it.
@@ -140,7 +188,7 @@ impl Core {
             if let Err(error) = self.delete_acknowledged(&log, &state, 0) {
                 self.manager.tasks().failed(TaskKind::Retention, log.name(), error.get_ref());
             }
-            state.usage.remeasure();
+            state.usage.remeasure(&log);
         }
         if let Err(error) = self.shrink_state() {
             tracing::warn!(%error, "cannot rewrite the state log; will retry");

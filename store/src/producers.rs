@@ -13,6 +13,9 @@ use crate::units::from_offset;
 /// Kafka allocates producer ids from 0, so these do not collide if a broker adopts the log.
 const FIRST_ID: i64 = 1 << 62;
 
+/// The producer of the markers between atomic writes that share a transaction. It has no records.
+pub(crate) const SEPARATOR_ID: ProducerId = ProducerId::new(FIRST_ID - 1);
+
 /// Kafka's transaction protocol in which a producer keeps its epoch across transactions.
 pub(crate) const TRANSACTION_VERSION: i16 = 1;
 
@@ -84,6 +87,11 @@ impl ProducerPool {
         self.abandoned.push((producer, EndTxnMarker::new(outcome, 0)));
     }
 
+    /// Returns whether the log is known to have had a transaction.
+    pub(crate) const fn is_used(&self) -> bool {
+        self.next_id > 0
+    }
+
     pub(crate) const fn has_abandoned(&self) -> bool {
         !self.abandoned.is_empty()
     }
@@ -91,7 +99,6 @@ impl ProducerPool {
     /// Writes the missing markers. Until then, readers stop at these transactions.
     pub(crate) fn end_abandoned(&mut self, log: &Log) -> Result<()> {
         while let Some(&(Producer { id, epoch, .. }, marker)) = self.abandoned.last() {
-            log.prepare_commit()?;
             let request = request(log).coordinator(TRANSACTION_VERSION);
             log.append_as_leader(&mut marker_batch(id, epoch, marker)?, request)?;
             self.abandoned.pop();

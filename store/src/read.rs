@@ -7,10 +7,13 @@ use std::path::Path;
 use alluvium_log_manager::{Isolation, ReadOptions, RecordReader};
 
 use crate::cursor::{Backward, Cursor, Source};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::stored_record::{RecordRef, StoredRecord};
 use crate::units::{from_offset, to_offset};
+
+/// How often a backward read is repeated because a deletion has overtaken it.
+const MAX_OVERTAKEN_READS: usize = 16;
 
 /// An iterator over committed records in offset order. It ends after the first error.
 ///
@@ -119,6 +122,7 @@ impl Log {
     #[must_use]
     #[doc(alias = "last_stable_offset")]
     pub fn readable_end_offset(&self) -> u64 {
+        self.state.visibility.await_atomic_write();
         from_offset(self.raw.last_stable_offset())
     }
 
@@ -212,7 +216,13 @@ impl Log {
     ///
     /// Fails like [`records`](Self::records).
     pub fn last(&self, count: usize) -> Result<Vec<StoredRecord>> {
-        self.records(..).newest(count)
+        let mut retries = 0..MAX_OVERTAKEN_READS;
+        loop {
+            let (start, records) = (self.start_offset(), self.records(..).newest(count)?);
+            if records.len() == count || start == self.start_offset() || retries.next().is_none() {
+                return Ok(records);
+            }
+        }
     }
 
     /// Returns the latest committed record with `key`, or `None` if it is absent or a tombstone.
@@ -224,7 +234,11 @@ impl Log {
     ///
     /// Fails like [`records`](Self::records).
     pub fn latest(&self, key: impl AsRef<[u8]>) -> Result<Option<StoredRecord>> {
-        latest(|it| self.records(it), || Ok(self.readable_end_offset()), key.as_ref())
+        let offsets = || {
+            let (start, (end, error)) = (self.start_offset(), self.readable_below(None, None));
+            error.map_or(Ok(start..end), Err)
+        };
+        latest(|it| self.records(it), offsets, key.as_ref())
     }
 
     /// Reads every committed record, also from the bucket, and returns the offsets that are corrupt
@@ -258,19 +272,22 @@ impl Log {
         }
     }
 
-    fn readable_below(&self, start: Option<u64>, requested: Option<u64>) -> (u64, Option<Error>) {
-        let (log_end, mut readable) = (self.end_offset(), self.readable_end_offset());
-        let mut error = None;
-        if let Some(end) = requested.map(|end| end.min(log_end))
-            && readable < end
-            && start.unwrap_or(0) < end
-        {
-            // The marker that decides a record in the range can be after the range.
-            error = self.publish(log_end).err();
-            if error.is_none() && self.readable_end_offset() < end {
-                // This also fails for a closed log, which publishes nothing more.
-                error = self.raw.index_aborts().err().map(Error::from);
-            }
+    /// Makes the records readable that the read must include. Returns the end of the read, and the
+    /// reason if that is too low.
+    pub(crate) fn readable_below(
+        &self,
+        start: Option<u64>,
+        requested: Option<u64>,
+    ) -> (u64, Option<Error>) {
+        let (visibility, mut error) = (&self.state.visibility, None);
+        visibility.await_atomic_write();
+        let mut end = requested.unwrap_or_else(|| visibility.promised_end(&self.raw));
+        let mut readable = self.readable_end_offset();
+        if readable < end {
+            end = end.min(visibility.end(&self.raw));
+        }
+        if readable < end && start.unwrap_or(0) < end {
+            error = self.engine.core.release_readers(&self.raw, &self.state, end).err();
             readable = self.readable_end_offset();
             if readable >= end {
                 error = None;
@@ -334,22 +351,26 @@ pub(crate) fn bounds(offsets: &impl RangeBounds<u64>) -> (Option<u64>, Option<u6
 /// Compaction can remove the key's record ahead of the search, but only for a newer one.
 pub(crate) fn latest(
     records: impl Fn((Bound<u64>, Bound<u64>)) -> Records,
-    end_offset: impl Fn() -> Result<u64>,
+    offsets: impl Fn() -> Result<Range<u64>>,
     key: &[u8],
 ) -> Result<Option<StoredRecord>> {
     let has_key = |it: &Result<StoredRecord>| {
         it.as_ref().map_or(true, |record| record.key.as_deref() == Some(key))
     };
-    let (mut start, mut end) = (None, end_offset()?);
-    let mut found = None;
-    // Each pass covers the appends during the previous one, so the last ends before a compaction.
-    for _ in 0..3 {
-        let range = (start.map_or(Bound::Unbounded, Bound::Included), Bound::Excluded(end));
-        found = records(range).rfind(has_key).transpose()?.or(found);
-        (start, end) = (Some(end), end_offset()?);
-        if start >= Some(end) {
+    let (mut start, mut before, mut found) = (Bound::Unbounded, offsets()?, None);
+    // Each pass covers the appends during the previous one, so the third ends before a compaction.
+    for pass in 1..=MAX_OVERTAKEN_READS {
+        let newest = records((start, Bound::Excluded(before.end))).rfind(has_key).transpose();
+        let after = offsets()?;
+        let is_trimmed = matches!(start, Bound::Included(start) if start < after.start);
+        found = match newest {
+            Err(error) if error.kind() == ErrorKind::OutOfRange && is_trimmed => found,
+            newest => newest?.or(found),
+        };
+        if after.end <= before.end || (pass >= 3 && after.start == before.start) {
             break;
         }
+        (start, before) = (Bound::Included(before.end), after);
     }
     Ok(found.filter(|record| record.value.is_some()))
 }

@@ -11,6 +11,7 @@ use alluvium_segment::{Io, PartitionDirState, files, validate_topic};
 use crate::consumer::consumers;
 use crate::cursor::{Cursor, Source};
 use crate::error::{Error, ErrorKind, Result};
+use crate::health::ConsumerStatus;
 use crate::read::{Records, bounds, latest};
 use crate::state_log::{self, Entries, key};
 use crate::store::Store;
@@ -115,6 +116,28 @@ impl ReadOnlyStore {
         Ok(log)
     }
 
+    /// Returns each log that has consumers, with their positions and lags. Includes tiered logs.
+    ///
+    /// After a power failure, the positions can be outdated until the store is opened.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state log or one of these logs cannot be read.
+    pub fn consumers(&self) -> Result<Vec<(String, Vec<ConsumerStatus>)>> {
+        let (entries, mut logs) = (self.entries()?, Vec::new());
+        entries.check_complete()?;
+        for name in self.log_names()? {
+            let has_consumer = entries.under(key::consumer(&name, "")).next().is_some();
+            let Some(dir) = self.dir(&name)?.filter(|_| has_consumer) else { continue };
+            let source = Source::Dir(dir);
+            let (start, end) = (source.start_offset()?, source.end_offset()?);
+            let status = |it| ConsumerStatus::new(it, source.clone(), 0..end);
+            let statuses = consumers(&entries, &name, start).into_iter().map(status).collect();
+            logs.push((name, statuses));
+        }
+        Ok(logs)
+    }
+
     fn dir(&self, name: &str) -> Result<Option<Arc<Path>>> {
         validate_topic(name)?;
         let dir = self.path.join(TopicPartition::new(name, 0).to_string());
@@ -158,6 +181,9 @@ impl ReadOnlyLog {
         }
         if unrestored(&entries, &self.name, offsets.end).is_some() {
             return Ok(Some("has an interrupted truncation".into()));
+        }
+        if entries.under(key::tentative(&key::all(&self.name))).next().is_some() {
+            return Ok(Some("has an interrupted atomic write".into()));
         }
         for (_, last) in entries.offsets(key::decision(&self.name, "")) {
             // Only an open transaction keeps the reader from passing its record.
@@ -218,7 +244,7 @@ impl ReadOnlyLog {
     ///
     /// Fails like [`records`](Self::records).
     pub fn latest(&self, key: impl AsRef<[u8]>) -> Result<Option<StoredRecord>> {
-        latest(|it| self.records(it), || self.end_offset(), key.as_ref())
+        latest(|it| self.records(it), || Ok(self.start_offset()?..self.end_offset()?), key.as_ref())
     }
 
     /// Reads every committed record, and returns the offsets that are corrupt or lost.
@@ -237,6 +263,7 @@ impl ReadOnlyLog {
     /// Fails if the store's state log cannot be read.
     pub fn consumers(&self) -> Result<Vec<(String, u64)>> {
         let entries = self.store.entries()?;
-        entries.check_complete().map(|()| consumers(&entries, &self.name))
+        entries.check_complete()?;
+        Ok(consumers(&entries, &self.name, self.start_offset()?))
     }
 }

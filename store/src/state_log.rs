@@ -116,7 +116,7 @@ pub(crate) fn is_foreign(source: Source) -> Result<bool> {
     let first = std::iter::from_fn(|| cursor.next()).find(|it| !it.as_ref().is_err_and(is_loss));
     Ok(first.transpose()?.is_some_and(|record| {
         let kind = record.key_str().and_then(|key| key.split('/').nth(1));
-        !matches!(kind, Some("consumer" | "limit" | "commit" | "truncation" | "lost"))
+        !matches!(kind, Some("consumer" | "limit" | "commit" | "truncation" | "gap" | "lost"))
     }))
 }
 
@@ -136,6 +136,8 @@ pub(crate) struct StateLog {
     partition: TopicPartition,
     /// Also serializes the writes. Taken after every other lock.
     entries: Mutex<Entries>,
+    /// The changes that are in the table but not in the log. Locked while `entries` is held.
+    unwritten: Mutex<Vec<Change>>,
     /// Whether an application owns a log of this name, so that the table must stay empty.
     is_foreign: AtomicBool,
 }
@@ -145,7 +147,8 @@ impl StateLog {
     pub(crate) fn load(manager: &LogManager) -> Result<Self> {
         let partition = TopicPartition::new(NAME, 0);
         let (manager, entries) = (manager.clone(), Mutex::default());
-        let this = Self { manager, partition, entries, is_foreign: AtomicBool::new(false) };
+        let (unwritten, is_foreign_log) = (Mutex::default(), AtomicBool::new(false));
+        let this = Self { manager, partition, entries, unwritten, is_foreign: is_foreign_log };
         let Some(log) = this.log()? else { return Ok(this) };
         sync(&log, log.log_end_offset())?;
         if log.config().min_compaction_lag_ms() != config()?.min_compaction_lag_ms() {
@@ -193,16 +196,25 @@ impl StateLog {
     pub(crate) fn write(&self, decide: &dyn Fn(&Entries) -> Result<Vec<Change>>) -> Result<()> {
         let entries = &mut *self.entries.lock();
         let changes = decide(entries)?;
-        if !changes.is_empty() {
+        let unwritten = &mut *self.unwritten.lock();
+        if !(changes.is_empty() && unwritten.is_empty()) {
             let log = self.log()?.map_or_else(|| self.create(), Ok)?;
             // A lack of descriptors must fail the change before it is written.
             log.prepare_commit()?;
-            append(&log, changes.iter().map(|(key, value)| (key, value.as_ref())))?;
+            append(&log, unwritten.iter().chain(&changes).map(|(key, it)| (key, it.as_ref())))?;
+            unwritten.clear();
         }
         for change in changes {
             entries.apply(change);
         }
         Ok(())
+    }
+
+    /// Changes the table at once, and the log with its next write.
+    pub(crate) fn apply_unwritten(&self, changes: Vec<Change>) {
+        let entries = &mut *self.entries.lock();
+        changes.iter().cloned().for_each(|change| entries.apply(change));
+        self.unwritten.lock().extend(changes);
     }
 
     /// Rewrites the log if it exceeds `min_bytes`, and most of it is outdated.
@@ -272,9 +284,11 @@ impl Core {
         self.state.log()?.map_or(Ok(()), |log| publish(&log, self.durability, log.log_end_offset()))
     }
 
-    /// Rewrites the state log if most of it is outdated. The caller holds the deletion lock.
+    /// Rewrites the state log if most of it is outdated, and adds the unwritten changes. The caller
+    /// holds the deletion lock.
     pub(crate) fn shrink_state(&self) -> Result<()> {
-        self.reserve.retry_if_full(|| self.state.shrink(MIN_REWRITE_BYTES))
+        self.reserve.retry_if_full(|| self.state.shrink(MIN_REWRITE_BYTES))?;
+        self.write_state(|_| Ok(Vec::new()))
     }
 }
 
@@ -336,6 +350,22 @@ pub(crate) mod key {
     /// Returns the prefix of all decisions if `producer` is empty.
     pub(crate) fn decision(log: &str, producer: impl std::fmt::Display) -> String {
         format!("{log}/commit/{producer}")
+    }
+
+    /// Returns the log and the producer of a decision.
+    pub(crate) fn parse_decision(key: &str) -> Option<(&str, i64)> {
+        let (log, rest) = key.split_once('/')?;
+        Some((log, rest.strip_prefix("commit/")?.parse().ok()?))
+    }
+
+    /// Returns the key that holds the value of `key` until its atomic write is known to be durable.
+    pub(crate) fn tentative(key: &str) -> String {
+        format!("/commit/{key}")
+    }
+
+    /// Returns the prefix of all gaps if `start` is empty.
+    pub(crate) fn gap(log: &str, start: impl std::fmt::Display) -> String {
+        format!("{log}/gap/{start}")
     }
 
     pub(crate) fn limit(log: &str, name: &str) -> String {

@@ -131,14 +131,17 @@ impl Store {
         self.engine.check_open()?;
         self.check_name(name)?;
         let core = &self.engine.core;
-        let _no_backup = core.deletion_lock.write();
+        let _no_backup = core.backup_lock.read();
+        let _no_deletion = core.deletion_lock.write();
         let mut logs = core.logs.lock();
+        let no_round = core.rounds.running.lock();
         let (tiering, partition) = (self.engine.tiering.as_ref(), TopicPartition::new(name, 0));
         core.reserve.retry_if_full(|| {
             let _catalog = tiering.map(|it| it.prepare_deletion(&partition)).transpose()?;
             Ok(core.manager.delete(&partition)?)
         })?;
-        logs.remove(name);
+        drop(no_round);
+        logs.remove(name).inspect(|log| log.usage.wake());
         core.state.log_deleted(name);
         self.engine.cleaner.clear_uncleanable(&partition);
         // The log is deleted regardless. The task board has any failure.
@@ -161,14 +164,15 @@ impl Store {
         let (engine, core) = (&self.engine, &self.engine.core);
         engine.check_open()?;
         let mut result = engine.tiering.as_deref().map_or(Ok(()), Tiering::run);
-        let no_backup = core.deletion_lock.read();
+        let no_backup = (core.backup_lock.read(), core.deletion_lock.read());
         // `tick` skips a log that a background thread is compacting.
         let paused = engine.cleaner.pause_threads();
         result = result.and(core.manager.remove_deleted_logs().map_err(Error::from));
         let logs = core.open_logs();
         for (log, state) in &logs {
             result = result.and(core.finish_interrupted(log, state));
-            result = result.and(core.delete_acknowledged(log, state, 0)).and(core.retain(log));
+            result =
+                result.and(core.delete_acknowledged(log, state, 0)).and(core.retain(log, state));
         }
         result = result.and(core.shrink_state());
         for waiting in engine.cleaner.uncleanable().iter().filter(|it| it.shortage().is_some()) {
@@ -231,6 +235,10 @@ impl Store {
         if let Some(state) = logs.get(name) {
             let raw = core.manager.get_or_create(&partition, &NewLog::new())?;
             if let Some((config, limits)) = config {
+                let _trimming = state.trimming.lock();
+                if !limits.is_queue {
+                    core.store_queue_start(state)?;
+                }
                 // A shorter retention is a way out of a full disk.
                 let set = || core.reserve.retry_if_full(|| self.set_config(name, &raw, &config));
                 self.with_limits(name, limits, set)?;

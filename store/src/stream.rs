@@ -2,17 +2,19 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 
 use crate::consumer::Consumer;
+use crate::cursor::Source;
 use crate::error::Result;
 use crate::log::Log;
 use crate::stored_record::StoredRecord;
 use crate::tail::Tail;
-use crate::unblocked::unblock;
+use crate::unblocked::{OnDrop, unblock};
 
 type Item = Option<Result<StoredRecord>>;
 type Fetch = Pin<Box<dyn Future<Output = Result<(Tail, Item)>> + Send>>;
@@ -101,8 +103,13 @@ impl fmt::Debug for RecordStream {
 async fn fetch(mut tail: Tail) -> Result<(Tail, Item)> {
     loop {
         let changed = tail.cursor.source.raw().map(|log| log.changed(log.version()));
+        let store = match &tail.cursor.source {
+            Source::Open(log) => log.engine.path.clone(),
+            _ => PathBuf::new(),
+        };
         let polled;
-        (polled, tail) = unblock(move || (tail.read_or_pause(), tail)).await?;
+        (polled, tail) =
+            unblock(store, OnDrop::Cancel, move || (tail.read_or_pause(), tail)).await?;
         if let Poll::Ready(item) = polled {
             return Ok((tail, item));
         }

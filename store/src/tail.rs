@@ -94,6 +94,12 @@ impl Tail {
 
     /// Reads the next record, or returns `Pending` if the tail has caught up.
     pub(crate) fn read(&mut self) -> Poll<Option<Result<StoredRecord>>> {
+        if let Source::Open(log) = &self.cursor.source
+            && !self.cursor.is_ready()
+        {
+            // After a failure, the tail waits for the maintenance thread.
+            drop(log.readable_below(None, None));
+        }
         let item = self.cursor.next();
         let is_complete = || {
             let end = self.cursor.source.raw().map(|log| from_offset(log.last_stable_offset()));

@@ -1,7 +1,6 @@
 //! Atomic multi-batch writes to one log.
 
 use std::mem;
-use std::ops::Range;
 
 use alluvium_record_format::{BatchSettings, EndTxnMarker, Offset, TxnOutcome};
 
@@ -10,7 +9,6 @@ use crate::error::{Error, Result};
 use crate::log::{Condition, Log};
 use crate::producers::{Producer, marker_batch};
 use crate::record::Record;
-use crate::state_log::{Change, key, set};
 
 /// A group of appends to one log that become visible together or not at all.
 ///
@@ -41,8 +39,6 @@ pub struct Transaction {
     log: Log,
     producer: Producer,
     needs_marker: bool,
-    /// The offset of the last record.
-    last_offset: u64,
     has_failed: bool,
 }
 
@@ -51,13 +47,7 @@ impl Log {
     /// several logs, use [`Store::atomic`](crate::Store::atomic).
     pub fn transaction(&self) -> Transaction {
         let producer = self.state.producers.lock().acquire();
-        Transaction {
-            log: self.clone(),
-            producer,
-            needs_marker: false,
-            last_offset: 0,
-            has_failed: false,
-        }
+        Transaction { log: self.clone(), producer, needs_marker: false, has_failed: false }
     }
 }
 
@@ -71,38 +61,17 @@ impl Transaction {
     pub fn append<'a>(&mut self, records: impl IntoIterator<Item = Record<'a>>) -> Result<u64> {
         // Consumers cannot pass the first record, so they may never make room.
         let may_wait = !self.needs_marker;
-        self.write(records, |log, batch| log.write(batch, Condition::Anywhere, may_wait))
-    }
-
-    /// Like [`append`](Self::append), for a caller that has reserved room under the size cap.
-    pub(crate) fn append_with_room(
-        &mut self,
-        records: Vec<Record<'_>>,
-        expected: Option<u64>,
-    ) -> Result<u64> {
-        let condition = expected.map_or(Condition::Anywhere, Condition::At);
-        self.write(records, |log, it| log.state.write(&log.engine.core, &log.raw, it, condition))
-    }
-
-    fn write<'a>(
-        &mut self,
-        records: impl IntoIterator<Item = Record<'a>>,
-        write: impl FnOnce(&Log, &mut [u8]) -> Result<Range<u64>>,
-    ) -> Result<u64> {
         self.check_usable()?;
         let Producer { id, epoch, sequence } = self.producer;
         let settings = BatchSettings::new(Offset::new(0)).producer(id, epoch, Some(sequence));
         // Stays set if the append fails or the caller's iterator panics.
         self.has_failed = true;
         encode(&self.log.raw().config(), settings.transactional(true), records, |batch, count| {
-            let written = write(&self.log, batch);
+            let written = self.log.write(batch, Condition::Anywhere, may_wait);
             // A marker without records would move the end offset after the failure is reported.
             let is_unwritten = |it: &Error| !it.must_reopen() && !self.may_be_open();
             self.needs_marker |= count > 0 && !written.as_ref().is_err_and(is_unwritten);
             let offsets = written?;
-            if count > 0 {
-                self.last_offset = offsets.end - 1;
-            }
             self.producer.sequence = sequence.wrapping_add(count);
             self.has_failed = false;
             Ok(offsets.start)
@@ -114,22 +83,6 @@ impl Transaction {
         let Ok(producers) = self.log.raw.active_producers() else { return true };
         let own = producers.iter().find(|it| it.producer_id == self.producer.id);
         own.is_some_and(|it| it.current_txn_first_offset.is_some())
-    }
-
-    /// Returns the entry of the state log that commits the transaction, if it has records.
-    pub(crate) fn decision(&self) -> Option<Change> {
-        let key = key::decision(self.log.name(), self.producer.id.get());
-        self.needs_marker.then(|| set(key, self.last_offset))
-    }
-
-    /// Writes the marker of a decided transaction, or leaves that for later. Returns its end.
-    pub(crate) fn mark_committed(mut self) -> Option<u64> {
-        self.mark(TxnOutcome::Commit, TxnOutcome::Commit).ok().flatten()
-    }
-
-    /// Leaves the transaction open, for recovery to decide.
-    pub(crate) fn leave_in_doubt(mut self) {
-        (self.needs_marker, self.has_failed) = (false, true);
     }
 
     /// Commits the transaction with the store's [`Durability`](crate::Durability).
@@ -164,15 +117,15 @@ impl Transaction {
     }
 
     fn end(&mut self, outcome: TxnOutcome) -> Result<()> {
-        let Some(end) = self.mark(outcome, TxnOutcome::Abort)? else { return Ok(()) };
+        let Some(end) = self.mark(outcome)? else { return Ok(()) };
         self.log.publish(end).inspect_err(|_| self.has_failed = true)?;
         self.log.enforce_size();
         Ok(())
     }
 
     /// Writes the marker, if one is needed, and returns the offset after it. After a failure, the
-    /// pool writes a marker with the outcome `otherwise`.
-    fn mark(&mut self, outcome: TxnOutcome, otherwise: TxnOutcome) -> Result<Option<u64>> {
+    /// pool writes an abort marker.
+    fn mark(&mut self, outcome: TxnOutcome) -> Result<Option<u64>> {
         if !mem::take(&mut self.needs_marker) {
             return Ok(None);
         }
@@ -180,7 +133,7 @@ impl Transaction {
         let written = marker_batch(id, epoch, EndTxnMarker::new(outcome, 0))
             .and_then(|mut batch| state.write(&engine.core, raw, &mut batch, Condition::Marker));
         if written.is_err() {
-            state.producers.lock().abandon(self.producer, otherwise);
+            state.producers.lock().abandon(self.producer, TxnOutcome::Abort);
             self.has_failed = true;
         }
         written.map(|offsets| Some(offsets.end))

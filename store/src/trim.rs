@@ -2,11 +2,12 @@
 
 use alluvium_log_manager::Log as RawLog;
 
+use crate::backup::Threat;
+use crate::consumer::slowest;
 use crate::cursor::{Cursor, Source};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogState, sync};
 use crate::maintenance::{Core, free_space};
-use crate::state_log::{key, set};
 use crate::units::{from_offset, to_offset};
 
 /// An active segment of this size is sealed once it holds trimmed records.
@@ -21,7 +22,7 @@ impl Log {
     /// segments are deleted in the background. An `offset` below the start offset changes nothing.
     /// Costs two syncs, and up to six more if it frees a segment.
     ///
-    /// Readers and consumers below `offset` get `OutOfRange`.
+    /// Readers below `offset`, and consumers that lose a record, get `OutOfRange`.
     ///
     /// # Errors
     ///
@@ -42,7 +43,10 @@ impl Log {
     /// ```
     #[doc(alias = "purge", alias = "truncate_front", alias = "delete_records")]
     pub fn trim(&self, offset: u64) -> Result<()> {
-        let _no_backup = self.engine.core.deletion_lock.read();
+        // A backup cannot preserve remote segments.
+        let _no_backup =
+            self.raw.config().remote_storage().then(|| self.engine.core.backup_lock.read());
+        let _no_snapshot = self.engine.core.deletion_lock.read();
         let _trimming = self.state.trimming.lock();
         self.state.settle(&self.engine.core, &self.raw)?;
         self.trim_locked(offset)
@@ -51,13 +55,17 @@ impl Log {
     /// The caller holds the deletion lock and the log's trim lock.
     pub(crate) fn trim_locked(&self, offset: u64) -> Result<()> {
         self.sync()?;
-        let (core, readable) = (&self.engine.core, self.readable_end_offset());
+        let (core, (readable, error)) =
+            (&self.engine.core, self.readable_below(None, Some(offset)));
+        error.map_or(Ok(()), Err)?;
         if offset > readable {
             let name = self.name();
             let message =
                 format!("cannot trim log `{name}` to {offset}: it is readable to {readable}");
             return Err(Error::new(ErrorKind::OutOfRange, message));
         }
+        core.note_gap(&self.raw, &self.state, offset)?;
+        let raising = self.state.visibility.raising_start.lock();
         // The checkpoint makes the trim atomic, because segments are deleted one at a time.
         raise_start(&self.raw, offset)?;
         let is_stored = match core.store_start_offsets() {
@@ -65,7 +73,8 @@ impl Log {
             Err(error) if error.is_storage_full() && !error.must_reopen() => false,
             stored => stored.map(|()| true)?,
         };
-        let trimmed = core.trim(&self.raw, offset, 1);
+        drop(raising);
+        let trimmed = core.trim(&self.raw, &self.state, offset, 1);
         if !is_stored {
             core.store_start_offsets()?;
         }
@@ -79,20 +88,46 @@ impl Core {
         self.reserve.retry_if_full(|| Ok(self.manager.checkpoint_log_start_offsets()?))
     }
 
+    /// Stores a queue's start offset, before its consumers stop implying it. The caller holds the
+    /// log's trim lock.
+    pub(crate) fn store_queue_start(&self, state: &LogState) -> Result<()> {
+        if state.usage.limits().is_queue { self.store_start_offsets() } else { Ok(()) }
+    }
+
+    /// Deletes the segments below the start offset, also during a backup.
+    fn delete_trimmed(&self, log: &RawLog, state: &LogState) -> Result<()> {
+        state.preserve(Threat::DeleteBelow(from_offset(log.log_start_offset())));
+        let frees_segment = has_dead_segment(log);
+        let deleted = self.reserve.retry_if_full(|| {
+            let deleted = log.delete_segments_below_start().map_err(Error::from);
+            deleted.and(free_space(log))
+        });
+        if frees_segment && !has_dead_segment(log) {
+            state.usage.freed();
+        }
+        deleted
+    }
+
     /// Raises the start offset in memory, and deletes the segments below it. Rolls a log that
     /// becomes empty if its active segment has `roll_bytes`.
     ///
     /// The caller holds the deletion lock and the log's trim lock.
-    pub(crate) fn trim(&self, log: &RawLog, offset: u64, roll_bytes: u32) -> Result<()> {
+    pub(crate) fn trim(
+        &self,
+        log: &RawLog,
+        state: &LogState,
+        offset: u64,
+        roll_bytes: u32,
+    ) -> Result<()> {
         raise_start(log, offset)?;
-        self.retain(log)?;
+        self.delete_trimmed(log, state)?;
         let (start, Some(&(base, bytes))) = (log.log_start_offset(), log.segments().last()) else {
             return Ok(());
         };
         let is_empty = start >= log.log_end_offset();
         if base < start && bytes >= if is_empty { roll_bytes.min(ROLL_BYTES) } else { ROLL_BYTES } {
             self.reserve.retry_if_full(|| Ok(log.roll()?))?;
-            self.retain(log)?;
+            self.delete_trimmed(log, state)?;
         }
         Ok(())
     }
@@ -110,9 +145,7 @@ impl Core {
         }
         let mut unread = state.trimming.lock();
         state.settle(self, log)?;
-        let consumers = || key::consumer(state.name(), "");
-        let slowest = self.state.entries().offsets(consumers()).map(|it| it.1).min();
-        let Some(mut slowest) = slowest else { return Ok(()) };
+        let Some(mut slowest) = slowest(&self.state.entries(), state.name()) else { return Ok(()) };
         let end = from_offset(log.last_stable_offset());
         if slowest < end && *unread != Some(slowest) {
             let mut rest = Cursor::new(Source::Raw(log.clone()), Some(slowest), Some(end));
@@ -120,10 +153,7 @@ impl Core {
                 *unread = Some(slowest);
             } else {
                 // Only markers and aborted records are left, which no consumer acknowledges.
-                self.write_state(|entries| {
-                    let passed = entries.offsets(consumers()).filter(|it| it.1 < end);
-                    Ok(passed.map(|(key, _)| set(key.clone(), end)).collect())
-                })?;
+                self.note_gap(log, state, end)?;
                 slowest = end;
             }
         }
@@ -132,7 +162,7 @@ impl Core {
             return Ok(());
         }
         self.state.sync()?;
-        self.trim(log, slowest.min(end), QUEUE_ROLL_BYTES)
+        self.trim(log, state, slowest.min(end), QUEUE_ROLL_BYTES)
     }
 }
 

@@ -10,11 +10,14 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use std::sync::atomic::Ordering;
+
 use alluvium_log_manager::Log as RawLog;
 use alluvium_record_format::{Batch, LeaderEpoch, Position};
 
 pub(crate) use self::delivered::Delivered;
 pub(crate) use self::history::History;
+use crate::backup::Threat;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogState, sync};
 use crate::maintenance::Core;
@@ -63,6 +66,7 @@ fn outdated(entries: &Entries, name: &str, end: u64) -> Vec<Change> {
     let decisions = entries.offsets(key::decision(name, "")).filter(|it| it.1 >= end);
     (consumers.map(|(key, _)| set(key.clone(), end)))
         .chain(decisions.map(|(key, _)| (key.clone(), None)))
+        .chain(crate::record_gaps::truncation(entries, name, end))
         .chain(entries.removal(key::kept_batch(name)))
         .collect()
 }
@@ -131,6 +135,7 @@ impl Log {
         self.change_end(|| {
             // Otherwise a crash could bring back trimmed records, or keep some of the others.
             // The checkpoint comes first, because a trim deletes one segment at a time.
+            self.engine.core.note_gap(&self.raw, &self.state, self.end_offset())?;
             raise_start(&self.raw, self.end_offset())?;
             self.engine.core.store_start_offsets()?;
             self.trim_locked(self.end_offset())?;
@@ -142,7 +147,7 @@ impl Log {
     /// Runs the truncation that `plan` returns with its offset, while appends wait.
     fn change_end(&self, plan: impl FnOnce() -> Result<Option<(u64, Truncation)>>) -> Result<()> {
         let (core, state, name) = (&*self.engine.core, &*self.state, self.name());
-        let _no_backup = core.deletion_lock.read();
+        let _no_snapshot = core.deletion_lock.read();
         let mut trimming = state.trimming.lock();
         *trimming = None;
         if self.raw.config().remote_storage() {
@@ -158,6 +163,9 @@ impl Log {
         }
         self.sync()?;
         let Some((offset, truncation)) = plan()? else { return Ok(()) };
+        let _positions = state.positions.lock();
+        // Recovery must not judge an earlier atomic write by the truncated log.
+        core.commit_state(|_| Ok(Vec::new()))?;
         if let Some(kept) = &truncation.kept {
             core.commit_state(|_| Ok(vec![(key::kept_batch(name), Some(kept.clone()))]))?;
         }
@@ -180,7 +188,7 @@ impl LogState {
 
 impl Core {
     /// Runs the remaining steps. Each can be repeated after a shortage.
-    fn finish_truncation(
+    pub(crate) fn finish_truncation(
         &self,
         log: &RawLog,
         state: &LogState,
@@ -191,6 +199,10 @@ impl Core {
         // The name may belong to a new log by now.
         log.check_open()?;
         if let Some(cut) = truncation.cut {
+            state.preserve(match cut {
+                Cut::From(offset) => Threat::TruncateFrom(offset),
+                Cut::Restart(_) => Threat::DeleteBelow(u64::MAX),
+            });
             self.reserve.retry_if_full(|| match cut {
                 Cut::From(offset) => {
                     Ok(manager.truncate_to(partition, to_offset(offset)).map(drop)?)
@@ -216,7 +228,8 @@ impl Core {
         self.commit_state(|entries| Ok(outdated(entries, state.name(), end)))?;
         // Only corruption hides a transaction from the plan.
         state.producers.lock().adopt_open(log, &self.state, state.name())?;
-        state.usage.remeasure();
+        state.usage.freed();
+        state.gaps_noted.store(0, Ordering::Relaxed);
         state.config_changed();
         *pending = None;
         state.history.end();

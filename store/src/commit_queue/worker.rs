@@ -1,5 +1,6 @@
 //! The loop of the commit thread.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,11 +8,12 @@ use std::sync::atomic::Ordering;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset};
 
 use super::{Job, Jobs, Queue, Work};
+use crate::atomic::{Rooms, Write};
 use crate::error::Error;
-use crate::limits::ROOM_POLL;
-use crate::log::{Condition, publish, sync};
+use crate::log::{Condition, LogState, publish, sync};
 use crate::maintenance::Core;
 use crate::merge::merge;
+use crate::room::{Need, Waiter};
 use crate::tiering::Tiering;
 use crate::units::{from_offset, to_offset};
 
@@ -21,17 +23,63 @@ pub(super) struct Worker {
     pub(super) tiering: Option<Arc<Tiering>>,
 }
 
+/// The jobs that wait for room, in order.
+#[derive(Default)]
+struct Parked {
+    jobs: Vec<Job>,
+    full_logs: Vec<Arc<LogState>>,
+    /// The consumers that they acknowledge, each with the full log.
+    consumers: BTreeMap<String, Arc<LogState>>,
+}
+
+impl Parked {
+    fn is_full(&self, log: &Arc<LogState>) -> bool {
+        self.full_logs.iter().any(|it| Arc::ptr_eq(it, log))
+    }
+
+    /// Returns the full log of a job that `write` must follow. A consumer follows only its own
+    /// writes, because the producers wait for it.
+    fn ahead_of(&self, write: &Write) -> Option<&Arc<LogState>> {
+        if write.consumers().next().is_some() {
+            return write.consumers().find_map(|it| self.consumers.get(it));
+        }
+        self.full_logs.iter().find(|it| write.appends_to(it))
+    }
+
+    fn park(&mut self, job: &mut Job, full: Arc<LogState>) {
+        job.is_parked = true;
+        Waiter::on(&mut job.waiter, &full.usage);
+        if let Work::Atomic(write) = &job.work {
+            self.consumers.extend(write.consumers().map(|it| (it.clone(), Arc::clone(&full))));
+        }
+        if !self.is_full(&full) {
+            self.full_logs.push(full);
+        }
+    }
+}
+
 impl Worker {
     pub(super) fn run(&self) {
         let _guard = Closing(&self.queue);
         let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-        let mut parked = Vec::new();
-        while let Some(mut jobs) = self.next_round(mem::take(&mut parked)) {
+        let mut parked = Parked::default();
+        while let Some(mut jobs) = self.next_round(&mut parked) {
+            // An atomic write that has waited precedes the newer appends, which could starve it.
+            let waited = jobs
+                .iter()
+                .take_while(|it| it.is_parked && matches!(it.work, Work::Atomic(_)))
+                .count();
+            let (waited, rest) = jobs.split_at_mut(waited);
+            self.commit_atomic(waited, &mut parked);
             // Every write precedes the first commit, which then covers them all.
-            self.write_all(&mut jobs, &mut builder);
+            self.write_all(rest, &mut parked, &mut builder);
+            self.commit_atomic(rest, &mut parked);
+            if jobs.iter().any(|it| it.is_parked && !it.is_awaited()) {
+                self.queue.retry_parked();
+            }
             for job in jobs {
                 if job.is_parked {
-                    parked.push(job);
+                    parked.jobs.push(job);
                 } else {
                     self.commit(job);
                 }
@@ -40,26 +88,51 @@ impl Worker {
     }
 
     /// Writes the jobs in order. Parks one whose log is full, and those that must follow it.
-    fn write_all(&self, jobs: &mut [Job], builder: &mut BatchBuilder) {
-        let mut full_logs = Vec::new();
+    fn write_all(&self, jobs: &mut [Job], parked: &mut Parked, builder: &mut BatchBuilder) {
         for mut rest in jobs.chunk_by_mut(|one, other| Arc::ptr_eq(&one.state, &other.state)) {
             while let Some(first) = rest.first_mut() {
-                let log = Arc::as_ptr(&first.state);
-                first.is_parked = first.is_ordered() && full_logs.contains(&log);
+                first.is_parked = first.is_ordered() && parked.is_full(&first.state);
                 let count = if first.is_parked { 1 } else { self.write_leading(rest, builder) };
-                if rest[0].is_parked && !full_logs.contains(&log) {
-                    full_logs.push(log);
+                if rest[0].is_parked {
+                    let full = Arc::clone(&rest[0].state);
+                    parked.park(&mut rest[0], full);
                 }
                 rest = &mut rest[count..];
             }
         }
     }
 
+    /// Commits the atomic writes that have room as one round, and parks the others.
+    fn commit_atomic(&self, jobs: &mut [Job], parked: &mut Parked) {
+        let (mut writes, mut held) = (Vec::new(), Vec::new());
+        for job in jobs {
+            let Work::Atomic(write) = &job.work else { continue };
+            job.is_parked = false;
+            if let Some(full) = parked.ahead_of(write).cloned() {
+                parked.park(job, full);
+                continue;
+            }
+            match write.rooms(&self.core) {
+                Ok(Rooms::Granted(rooms)) => {
+                    held.extend(rooms);
+                    writes.push(Arc::clone(write));
+                    job.written(Ok(0..0));
+                }
+                Ok(Rooms::Refused(full, _)) => parked.park(job, full),
+                Err(error) => job.written(Err(error)),
+            }
+        }
+        self.core.commit_writes(&writes, self.tiering.as_deref());
+        drop(held);
+    }
+
     fn commit(&self, mut job: Job) {
+        job.waiter = None;
         let Some(offsets) = job.offsets.take() else { return };
         let end = to_offset(offsets.end);
         let committed = match job.work {
             Work::Sync(_) => sync(&job.log, end),
+            Work::Atomic(_) => Ok(()),
             Work::Ack(..) => self.core.publish_state(),
             _ => publish(&job.log, self.core.durability, end),
         };
@@ -68,23 +141,17 @@ impl Worker {
         job.reply.send(|| committed.map(|()| offsets));
     }
 
-    /// Returns the jobs that are still parked, followed by the new ones.
-    fn next_round(&self, mut parked: Vec<Job>) -> Option<Vec<Job>> {
-        parked.retain(Job::is_awaited);
+    /// Returns the new jobs, after the parked ones if those may have room.
+    fn next_round(&self, parked: &mut Parked) -> Option<Vec<Job>> {
         let mut jobs = self.queue.jobs.lock();
-        let is_idle = |it: &mut Jobs| it.admitted.is_empty() && !it.is_closed;
-        if parked.is_empty() {
-            self.queue.has_work.wait_while(&mut jobs, is_idle);
-        } else {
-            self.queue.has_work.wait_while_for(&mut jobs, is_idle, ROOM_POLL);
+        let is_idle = |it: &mut Jobs| it.admitted.is_empty() && !it.is_closed && !it.is_retry_due;
+        self.queue.has_work.wait_while(&mut jobs, is_idle);
+        let new = Some(jobs.take()).filter(|it| !(it.is_empty() && jobs.is_closed))?;
+        if !mem::take(&mut jobs.is_retry_due) {
+            return Some(new);
         }
-        let (round, is_closed) = (jobs.take(), jobs.is_closed);
         drop(jobs);
-        if parked.is_empty() || (is_closed && round.is_empty()) {
-            return Some(round).filter(|round| !round.is_empty());
-        }
-        parked.extend(round);
-        Some(parked)
+        Some(mem::take(parked).jobs.into_iter().filter(Job::is_awaited).chain(new).collect())
     }
 
     /// Writes or parks at least the first of these jobs of one log, and returns how many.
@@ -94,9 +161,9 @@ impl Worker {
         let counts = (jobs.len() > 1)
             .then(|| merge(&log.config(), plain.map_while(Job::batch), builder))
             .flatten();
-        let room = counts
-            .as_ref()
-            .and_then(|_| self.core.try_room(log, state, builder.size_bytes()).ok().flatten());
+        let room = counts.as_ref().and_then(|_| {
+            self.core.try_room(log, state, Need::of(builder.size_bytes())).ok().flatten()
+        });
         let (Some(counts), true) = (counts, room.is_some()) else {
             drop(room);
             self.write(&mut jobs[0]);
@@ -114,11 +181,7 @@ impl Worker {
         for (job, count) in jobs.iter_mut().zip(&counts) {
             match &written {
                 Ok(_) => job.written(Ok(next..next + count)),
-                Err(error) => {
-                    job.written(Err(
-                        Error::new(error.kind(), error.to_string()).needing_reopen(true)
-                    ));
-                }
+                Err(error) => job.written(Err(error.for_other_caller())),
             }
             (job.is_parked, next) = (false, next + count);
         }
@@ -132,6 +195,7 @@ impl Worker {
             _ => Condition::Anywhere,
         };
         let written = match work {
+            Work::Atomic(_) => return,
             Work::Sync(end) => Ok(*end..*end),
             Work::Ack(ack) => self.core.write_ack(log, state, ack).map(|()| 0..0),
             Work::Commit => {
@@ -139,7 +203,7 @@ impl Worker {
                 Ok(0..from_offset(log.log_end_offset()))
             }
             Work::Append(batch) | Work::AppendAt(batch, _) | Work::AppendDeferred(batch) => {
-                match self.core.try_room(log, state, batch.len()).transpose() {
+                match self.core.try_room(log, state, Need::of(batch.len())).transpose() {
                     Some(room) => {
                         room.and_then(|_room| state.write(&self.core, log, batch, condition))
                     }

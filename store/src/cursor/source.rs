@@ -61,9 +61,17 @@ impl Source {
         if let Self::Open(log) = self { log.state.history.lowest_since(epoch) } else { None }
     }
 
+    pub(super) fn await_trim(&self) {
+        if let Self::Open(log) = self {
+            log.state.visibility.await_trim();
+        }
+    }
+
     pub(crate) fn start_offset(&self) -> Result<u64> {
         if let Some(log) = self.raw() {
-            return Ok(start_offset(log));
+            let start = start_offset(log);
+            self.await_trim();
+            return Ok(start);
         }
         match self.reader(ReadOptions::new().offsets(to_offset(0)..))?.next_batch() {
             Err(ReadError::OutOfRange { start, .. }) => Ok(from_offset(start)),

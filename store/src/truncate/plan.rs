@@ -10,6 +10,7 @@ use super::{Cut, Truncation};
 use crate::cursor::Source;
 use crate::error::{Error, Result};
 use crate::log::Log;
+use crate::producers::SEPARATOR_ID;
 use crate::units::{from_offset, to_offset};
 
 /// Plans a truncation at `offset`, which is below the end offset. The caller blocks appends.
@@ -107,7 +108,9 @@ fn for_each_transactional(
         let error: ReadError = match batches.next_batch() {
             Ok(Some(batch)) => {
                 let meta = batch.meta();
-                if let Some(producer) = meta.producer_id.filter(|_| meta.is_transactional) {
+                if let Some(producer) =
+                    meta.producer_id.filter(|it| meta.is_transactional && *it != SEPARATOR_ID)
+                {
                     visit(meta, producer);
                 }
                 continue;

@@ -5,10 +5,12 @@ mod backup;
 mod backward;
 #[cfg(feature = "tiered")]
 mod bucket_outage;
+mod concurrency;
 mod configs;
 mod consumers;
 mod corruption;
 mod deferred;
+mod draining;
 mod examples;
 mod footprint;
 mod full_disk;

@@ -112,8 +112,9 @@ fn a_write_does_not_wait_for_its_own_acknowledgement() {
     let (consumer, _slow) = (log.consumer("c").unwrap(), log.consumer("slow").unwrap());
     while log.append(record()).is_ok() {}
     store.log_with("log", Config::queue().max_bytes(CAP, WhenFull::Wait)).unwrap();
-    let requeue = store.atomic().append(&log, record()).ack(&consumer, 0);
-    assert_eq!(kind(requeue.commit()), ErrorKind::Full);
+    let requeue = |offset| store.atomic().append(&log, record()).ack(&consumer, offset).commit();
+    assert_eq!((0..100).find_map(|it| requeue(it).err()).unwrap().kind(), ErrorKind::Full);
+    assert!(consumer.position() > 0 && disk_bytes(&store, "log") <= CAP);
 }
 
 #[test]

@@ -257,8 +257,8 @@ impl Expected {
             let possible = self.positions.get(name).map_or(&[None][..], Vec::as_slice);
             let position = found.positions.get(name).copied();
             let is_same = |it: &Option<u64>| match (it.map(|it| it.min(end)), position) {
-                // A queue moves its consumers past markers and aborted records.
-                (Some(one), Some(other)) if is_queue => {
+                // A position passes the markers and aborted records that are deleted.
+                (Some(one), Some(other)) if is_queue || (one < other && other <= start) => {
                     self.records.range(one.min(other)..one.max(other)).next().is_none()
                 }
                 // Recovery lowers a position to the end offset before it adds a missing marker.

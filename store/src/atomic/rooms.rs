@@ -1,0 +1,88 @@
+//! Takes room for an atomic write under the size caps of all its logs, or of none.
+
+use std::sync::Arc;
+
+use super::{Append, Target, Write, distinct};
+use crate::consumer::slowest;
+use crate::cursor::{Cursor, Source};
+use crate::encode::{check_records, size_bound};
+use crate::error::Result;
+use crate::log::LogState;
+use crate::maintenance::Core;
+use crate::room::{Need, Purpose, Room, waits_for_itself};
+
+pub(crate) enum Rooms {
+    Granted(Vec<Room>),
+    /// The full log, and its generation before the refusal.
+    Refused(Arc<LogState>, u64),
+}
+
+impl Write {
+    pub(crate) fn rooms(&self, core: &Core) -> Result<Rooms> {
+        let capped = distinct(self.outputs().filter(|it| it.state.usage.has_cap()));
+        if !capped.is_empty() {
+            self.check_early(core)?;
+        }
+        let mut rooms = Vec::new();
+        for log in capped {
+            let seen = log.state.usage.generation();
+            match self.room(core, log)? {
+                Some(room) => rooms.push(room),
+                None => return Ok(Rooms::Refused(Arc::clone(&log.state), seen)),
+            }
+        }
+        Ok(Rooms::Granted(rooms))
+    }
+
+    fn room(&self, core: &Core, log: &Target) -> Result<Option<Room>> {
+        let usage = &log.state.usage;
+        let is_input = self.inputs().any(|it| it.id() == log.id());
+        let purpose = match usage.limits().is_queue {
+            true if is_input => Purpose::Requeue,
+            true if self.inputs().any(|it| it.state.usage.is_full_queue(&it.raw)) => {
+                Purpose::Forward
+            }
+            _ => Purpose::Produce,
+        };
+        let bytes = self.batches(log).map(|it| size_bound(&it.records)).sum();
+        let need = Need { bytes, purpose, may_overdraw: &|| self.unblocks_queue(core, log) };
+        match core.try_room(&log.raw, &log.state, need)? {
+            None if is_input && !usage.drops_oldest() => Err(waits_for_itself(&log.state)),
+            room => Ok(room),
+        }
+    }
+
+    fn batches(&self, log: &Target) -> impl Iterator<Item = &Append> {
+        self.appends.iter().filter(move |it| it.log.id() == log.id())
+    }
+
+    /// Returns whether the full `queue` cannot drain without this write, which adds no job.
+    fn unblocks_queue(&self, core: &Core, queue: &Target) -> bool {
+        let added: usize = self.batches(queue).map(|it| it.records.len()).sum();
+        queue.state.usage.limits().is_queue
+            && self.acks.iter().any(|(input, ack)| {
+                let position = ack.position(&core.state.entries(), &input.raw, &input.state);
+                let is_awaited = if input.id() == queue.id() {
+                    slowest(&core.state.entries(), input.state.name()) >= Some(position)
+                } else {
+                    queue.state.usage.refuse_forward(&input.state.usage)
+                };
+                let (source, end) = (Source::Raw(input.raw.clone()), ack.offset.saturating_add(1));
+                let mut acked = Cursor::new(source, Some(position), Some(end));
+                is_awaited && (0..added).all(|_| acked.next().is_some())
+            })
+    }
+
+    /// Fails for what is already known to be wrong, so that the write neither waits nor deletes.
+    fn check_early(&self, core: &Core) -> Result<()> {
+        for Append { log, expected, records } in &self.appends {
+            log.state.settle(core, &log.raw)?;
+            let end = log.state.visibility.end(&log.raw);
+            // Earlier writes can still move the end to a higher offset.
+            log.state.check_end(&log.raw, expected.filter(|it| *it < end), end, 0)?;
+            check_records(&log.raw.config(), records)?;
+        }
+        let entries = core.state.entries();
+        self.acks.iter().try_for_each(|(log, ack)| ack.check_early(&entries, &log.raw, &log.state))
+    }
+}

@@ -1,0 +1,185 @@
+//! Commits the waiting atomic writes together.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Instant;
+use std::{io, mem, slice};
+
+use alluvium_log_manager::hosting::{GroupCommit, directory_error};
+use alluvium_record_format::TxnOutcome;
+use parking_lot::Mutex;
+
+use super::output::Output;
+use super::{Target, Write, distinct};
+use crate::consumer::Advances;
+use crate::error::{Error, ErrorKind, Result};
+use crate::maintenance::Core;
+use crate::state_log::{Change, key, set};
+use crate::tiering::Tiering;
+use crate::units::to_offset;
+
+/// The atomic writes of one store.
+#[derive(Debug, Default)]
+pub(crate) struct Rounds {
+    /// Held during a round. Taken after the list of logs, and before any log's locks.
+    pub(crate) running: Mutex<()>,
+    waiting: Mutex<Vec<Arc<Write>>>,
+    group: GroupCommit,
+}
+
+impl Core {
+    /// Blocks until each of `writes` has its outcome. The caller has room for them.
+    pub(crate) fn commit_writes(&self, writes: &[Arc<Write>], tiering: Option<&Tiering>) {
+        self.join_round(writes);
+        for write in writes {
+            let has_freed = |error: &Error| {
+                write
+                    .outputs()
+                    .any(|it| self.free_disk(&it.raw, &it.state, error, write.size_bound()))
+            };
+            if write.outcome.lock().take_if(|it| it.as_ref().is_err_and(has_freed)).is_some() {
+                self.join_round(slice::from_ref(write));
+            }
+            write.outputs().for_each(|it| it.state.enforce_size(self, &it.raw, tiering));
+        }
+    }
+
+    fn join_round(&self, writes: &[Arc<Write>]) {
+        let Some(last) = writes.last() else { return };
+        self.rounds.waiting.lock().extend_from_slice(writes);
+        let lead = || {
+            let (_running, started) = (self.rounds.running.lock(), Instant::now());
+            let writes = mem::take(&mut *self.rounds.waiting.lock());
+            let mut replies = Replies { writes, outcomes: Vec::new() };
+            replies.outcomes = self.outcomes(&replies.writes);
+            Ok::<_, Infallible>(started.elapsed())
+        };
+        let Ok(()) = self.rounds.group.join(|| Ok(last.outcome.lock().is_some()), lead);
+    }
+
+    fn outcomes(&self, writes: &[Arc<Write>]) -> Vec<Result<Vec<u64>>> {
+        match Round::run(self, writes) {
+            Ok(outcomes) => outcomes,
+            Err(error) if writes.len() == 1 => vec![Err(error)],
+            Err(error) if error.must_reopen() => {
+                writes.iter().map(|_| Err(error.for_other_caller())).collect()
+            }
+            // Nothing has taken effect, and one write must not fail the others.
+            Err(_) => writes.chunks(1).flat_map(|write| self.outcomes(write)).collect(),
+        }
+    }
+}
+
+/// Guard that gives every write of a round an outcome, even if the leader panics.
+struct Replies {
+    writes: Vec<Arc<Write>>,
+    outcomes: Vec<Result<Vec<u64>>>,
+}
+
+impl Drop for Replies {
+    fn drop(&mut self) {
+        let mut outcomes = self.outcomes.drain(..);
+        for write in self.writes.drain(..) {
+            *write.outcome.lock() = outcomes.next().or_else(|| Some(Err(interrupted())));
+        }
+    }
+}
+
+pub(super) fn interrupted() -> Error {
+    Error::new(ErrorKind::Storage, "a panic interrupted the atomic write").needing_reopen(true)
+}
+
+struct Round<'a> {
+    core: &'a Core,
+    /// Sorted by [`Target::id`].
+    outputs: Vec<Output<'a>>,
+    /// The new position of each acknowledged consumer, and its log.
+    positions: BTreeMap<&'a str, (u64, &'a Target)>,
+    advances: Advances,
+}
+
+impl<'a> Round<'a> {
+    /// Returns the outcome of each write. After an error, none has taken effect, unless the store
+    /// must be reopened.
+    fn run(core: &'a Core, writes: &'a [Arc<Write>]) -> Result<Vec<Result<Vec<u64>>>> {
+        let logs = distinct(writes.iter().flat_map(|it| it.outputs()));
+        let outputs = logs.iter().map(|log| Output::lock(core, log)).collect::<Result<_>>()?;
+        let inputs = distinct(writes.iter().flat_map(|it| it.inputs()));
+        let _positions: Vec<_> = inputs.iter().map(|it| it.state.positions.lock()).collect();
+        let mut round =
+            Self { core, outputs, positions: BTreeMap::new(), advances: Advances::default() };
+        let outcomes = writes.iter().map(|write| round.add(write)).collect();
+        let positions = round.positions.iter().map(|(key, it)| set((*key).to_owned(), it.0));
+        let changes: Vec<_> =
+            round.outputs.iter().filter_map(Output::decision).chain(positions).collect();
+        if changes.is_empty() {
+            return Ok(outcomes);
+        }
+        if let Err(error) = round.write(&changes) {
+            return Err(round.fail(error, logs.first().or(inputs.first()).copied()));
+        }
+        let all = logs.iter().chain(&inputs);
+        let publishing: Vec<_> = all.map(|it| it.state.visibility.publishing.lock()).collect();
+        core.confirm(changes);
+        round.outputs.iter_mut().for_each(|it| it.end(core, TxnOutcome::Commit));
+        drop(publishing);
+        for log in &inputs {
+            core.acknowledged(&log.raw, &log.state);
+        }
+        Ok(outcomes)
+    }
+
+    /// Adds a write if its conditions hold after the earlier ones. Performs no I/O.
+    fn add(&mut self, write: &'a Write) -> Result<Vec<u64>> {
+        let offsets: Result<_> =
+            write.appends.iter().map(|it| self.output(&it.log).add(it)).collect();
+        let outcome = offsets.and_then(|offsets| self.add_acks(write).map(|()| offsets));
+        write.outputs().for_each(|log| self.output(log).end_write(outcome.is_ok()));
+        outcome
+    }
+
+    fn output(&mut self, log: &Target) -> &mut Output<'a> {
+        let index = self.outputs.partition_point(|it| it.log.id() < log.id());
+        &mut self.outputs[index]
+    }
+
+    fn add_acks(&mut self, write: &'a Write) -> Result<()> {
+        for (log, ack) in &write.acks {
+            let entries = self.core.state.entries();
+            let moved = self.positions.get(&*ack.key).map(|it| it.0);
+            ack.check_exclusive(&entries, (&log.raw, &log.state), moved, &mut self.advances)?;
+        }
+        for (log, ack) in &write.acks {
+            let (position, _) = self.positions.entry(&ack.key).or_insert((0, log));
+            *position = (ack.offset + 1).max(*position);
+            ack.advance(&mut self.advances);
+        }
+        Ok(())
+    }
+
+    /// Makes the batches and the tentative entries durable.
+    fn write(&mut self, changes: &[Change]) -> Result<()> {
+        // A power failure must not keep the output and lose the input that it acknowledges.
+        for (position, log) in self.positions.values() {
+            log.raw.commit(to_offset(*position))?;
+        }
+        self.outputs.iter_mut().try_for_each(|it| it.write(self.core))?;
+        let tentative = |(key, value): &Change| (key::tentative(key), value.clone());
+        // If the journal has the batches, this one sync covers them too.
+        self.core.commit_state(|_| Ok(changes.iter().map(tentative).collect()))?;
+        self.outputs.iter().try_for_each(Output::sync).map_err(|it| it.needing_reopen(true))
+    }
+
+    /// Aborts the round. If it may be durable, takes the store offline, so that recovery decides.
+    fn fail(mut self, error: Error, log: Option<&Target>) -> Error {
+        self.advances.undo();
+        if let Some(Target { raw, .. }) = log.filter(|_| error.must_reopen()) {
+            let cause = io::Error::other(error.to_string());
+            drop(raw.dir_failed(directory_error(raw.dir().path(), cause)));
+        } else {
+            self.outputs.iter_mut().for_each(|it| it.end(self.core, TxnOutcome::Abort));
+        }
+        error
+    }
+}

@@ -1,0 +1,123 @@
+//! Checks and writes acknowledgements.
+
+use std::sync::atomic::Ordering;
+
+use alluvium_log_manager::Log as RawLog;
+
+use super::workers::{Advances, Expected};
+use super::{Consumer, name_in, unknown};
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::{LogState, start_offset};
+use crate::maintenance::Core;
+use crate::record_gaps::skip;
+use crate::state_log::{Change, Entries, set};
+use crate::units::from_offset;
+
+#[derive(Debug)]
+pub(crate) struct Ack {
+    pub(crate) key: String,
+    pub(crate) offset: u64,
+    /// The truncation epoch in which the record was read.
+    epoch: u64,
+    /// The first offset that the caller has processed, or `None` if `expected[0]` decides.
+    first: Option<u64>,
+    expected: Vec<Expected>,
+}
+
+impl Consumer {
+    pub(crate) fn new_ack(&self, offset: u64) -> Ack {
+        let (expected, is_delivered) = self.workers.expectations(offset);
+        let (epoch, first) = (self.delivered.epoch_of(offset), (!is_delivered).then_some(offset));
+        Ack { key: self.key.clone(), offset, epoch, first, expected }
+    }
+}
+
+impl Core {
+    /// Writes an acknowledgement to the page cache.
+    pub(crate) fn write_ack(&self, log: &RawLog, state: &LogState, ack: &Ack) -> Result<()> {
+        state.visibility.await_atomic_write();
+        let _positions = state.positions.lock();
+        self.write_state(|entries| Ok(ack.change(entries, log, state)?.into_iter().collect()))?;
+        ack.advance(&mut Advances::default());
+        self.acknowledged(log, state);
+        Ok(())
+    }
+}
+
+impl Ack {
+    pub(crate) fn starting_at(self, first: u64) -> Self {
+        Self { first: Some(first.min(self.offset)), ..self }
+    }
+
+    /// Returns the consumer's position.
+    pub(crate) fn position(&self, entries: &Entries, log: &RawLog, state: &LogState) -> u64 {
+        skip(entries, state.name(), entries.number(&self.key).unwrap_or(0), start_offset(log))
+    }
+
+    /// Records that the worker has finished the records up to this one.
+    pub(crate) fn advance(&self, advances: &mut Advances) {
+        self.expected.iter().for_each(|it| advances.push(it, self.offset + 1));
+    }
+
+    /// Fails if no earlier write can still make the acknowledgement valid.
+    pub(crate) fn check_early(
+        &self,
+        entries: &Entries,
+        log: &RawLog,
+        state: &LogState,
+    ) -> Result<()> {
+        if entries.number(&self.key).is_some_and(|position| position <= self.offset) {
+            return Ok(());
+        }
+        self.check_exclusive(entries, (log, state), None, &mut Advances::default())
+    }
+
+    /// Fails with `Conflict` if another worker may have processed one of the records. `moved` is
+    /// the position after the round's earlier writes.
+    pub(crate) fn check_exclusive(
+        &self,
+        entries: &Entries,
+        (log, state): (&RawLog, &LogState),
+        moved: Option<u64>,
+        advances: &mut Advances,
+    ) -> Result<()> {
+        self.change(entries, log, state)?;
+        let stored = moved.or_else(|| entries.number(&self.key)).unwrap_or(0);
+        let first = self.first.unwrap_or(self.offset);
+        let expected = self.expected.first().filter(|_| self.first.is_none());
+        let reason = if first < stored {
+            format!("has already acknowledged offset {first}")
+        } else if expected.is_some_and(|it| it.load(Ordering::SeqCst) != stored) {
+            "has moved since this worker read from it; read its records again".to_owned()
+        } else {
+            return Ok(());
+        };
+        // A worker that continues with its next record must not acknowledge an unprocessed one.
+        self.advance(advances);
+        let position = moved.unwrap_or_else(|| self.position(entries, log, state));
+        let (name, log) = (name_in(&self.key), state.name());
+        let message = format!("consumer `{name}` of log `{log}` is at {position}, and {reason}");
+        Err(Error::conflict(message, position))
+    }
+
+    /// Returns the change that moves the position, unless that is done.
+    fn change(&self, entries: &Entries, log: &RawLog, state: &LogState) -> Result<Option<Change>> {
+        let (key, offset) = (&self.key, self.offset);
+        // The name and keys of a deleted log may belong to a new one.
+        log.check_open()?;
+        entries.get(key).ok_or_else(|| unknown(key, ErrorKind::Closed))?;
+        if entries.number(key).is_some_and(|position| offset < position) {
+            return Ok(None);
+        }
+        let end = from_offset(log.last_stable_offset());
+        let reason = match state.history.lowest_since(self.epoch) {
+            _ if offset >= end => format!("the log is readable below {end}"),
+            Some(lowest) if lowest <= offset => {
+                format!("the log was truncated at {lowest}; read the consumer's records again")
+            }
+            _ => return Ok(Some(set(key.clone(), offset + 1))),
+        };
+        let message = format!("cannot acknowledge offset {offset}: {reason}");
+        Err(Error::new(ErrorKind::OutOfRange, message))
+    }
+}

@@ -1,0 +1,105 @@
+//! Deletes the oldest segment of a `DropOldest` log, at its cap or on a full disk.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use alluvium_log_manager::{Log as RawLog, LogError, Replacement};
+use alluvium_platform::file::disk_space;
+use alluvium_segment::replace::split_by_size;
+
+use crate::backup::Threat;
+use crate::cursor::{Cursor, Source};
+use crate::error::{Error, Result};
+use crate::log::{LogState, sync};
+use crate::maintenance::{Core, free_space};
+use crate::room::second_base;
+use crate::units::from_offset;
+
+impl Core {
+    pub(crate) fn may_drop(&self, state: &LogState) -> bool {
+        state.usage.drops_oldest() && self.state.entries().check_complete().is_ok()
+    }
+
+    /// Deletes the segment that ends at `next`, or splits it if it predates the cap. The caller
+    /// holds the deletion lock.
+    pub(crate) fn drop_oldest(&self, log: &RawLog, state: &LogState, next: u64) -> Result<()> {
+        sync(log, log.log_end_offset())?;
+        let _trimming = state.trimming.lock();
+        state.settle(self, log)?;
+        if second_base(log) != Some(next) || split_first(log, state, next)? {
+            return Ok(());
+        }
+        let start = from_offset(log.log_start_offset());
+        let end = next.min(from_offset(log.last_stable_offset())).max(start);
+        let count = count_records(log, state, start, end);
+        self.note_gap(log, state, end)?;
+        let trimmed = self.trim(log, state, end, u32::MAX);
+        if from_offset(log.log_start_offset()) >= end {
+            state.usage.dropped.fetch_add(count, Ordering::Relaxed);
+        }
+        trimmed
+    }
+
+    /// Drops segments after a write of `bytes` has failed on a full disk. Returns whether to repeat
+    /// the write. The caller holds no lock of the store.
+    #[cold]
+    pub(crate) fn free_disk(
+        &self,
+        log: &RawLog,
+        state: &LogState,
+        error: &Error,
+        bytes: usize,
+    ) -> bool {
+        if !error.is_storage_full() || error.must_reopen() || !self.may_drop(state) {
+            return false;
+        }
+        let (_no_snapshot, before) = (self.deletion_lock.read_recursive(), log.size_bytes());
+        let is_full = || {
+            let space = disk_space(&log.dir().path());
+            self.reserve.is_disk_full() || space.is_ok_and(|it| it.free_bytes < bytes as u64)
+        };
+        // The limit keeps one call from emptying the log if the space does not return.
+        while let Some(next) = second_base(log)
+            && before.saturating_sub(log.size_bytes()) <= bytes as u64
+            && is_full()
+        {
+            state.preserve(Threat::FreeBelow(next));
+            if self.drop_oldest(log, state, next).is_err() || second_base(log) == Some(next) {
+                break;
+            }
+        }
+        log.size_bytes() < before || !is_full()
+    }
+}
+
+/// Splits the first segment if it is larger than the config allows, and returns whether it was.
+fn split_first(log: &RawLog, state: &LogState, next: u64) -> Result<bool> {
+    let view = log.cleaning_view()?;
+    let (limit, [first, _, ..]) = (view.config.roll_bytes(), &view.segments[..]) else {
+        return Ok(false);
+    };
+    if first.size_bytes() <= limit
+        || from_offset(view.log_start_offset) >= next
+        || first.first_batch()?.is_none_or(|batch| batch.size_bytes >= first.size_bytes())
+    {
+        return Ok(false);
+    }
+    state.preserve(Threat::DeleteBelow(next));
+    let parts = split_by_size(first, view.config.segment(), limit)?;
+    match log.replace_segments(Replacement::new(log.dir(), parts, vec![Arc::clone(first)])?) {
+        Ok(()) | Err(LogError::SegmentsChanged { .. }) => free_space(log).map(|()| true),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Counts the records in `start..end`. Reads them only if the log has had transactions.
+fn count_records(log: &RawLog, state: &LogState, start: u64, end: u64) -> u64 {
+    let (mut count, has_markers) = (0, state.producers.lock().is_used());
+    let add = |_: crate::RecordRef<'_>| {
+        count += 1;
+        ControlFlow::<()>::Continue(())
+    };
+    let records = Cursor::new(Source::Raw(log.clone()), Some(start), Some(end));
+    if has_markers && records.visit(add).is_ok() { count } else { end - start }
+}

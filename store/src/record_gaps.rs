@@ -1,0 +1,105 @@
+//! Remembers which deleted offsets held no record, so that a consumer there has lost nothing.
+//!
+//! Markers and aborted records take offsets that no consumer acknowledges.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use alluvium_log_manager::Log as RawLog;
+
+use crate::cursor::{Cursor, Source};
+use crate::error::{ErrorKind, Result};
+use crate::log::LogState;
+use crate::maintenance::Core;
+use crate::read::Records;
+use crate::state_log::{Change, Entries, key, set};
+use crate::units::from_offset;
+
+fn gaps<'a>(entries: &'a Entries, log: &str) -> impl Iterator<Item = (&'a String, Range<u64>)> {
+    let all = entries.offsets(key::gap(log, ""));
+    all.filter_map(|(key, end)| Some((key, key.rsplit('/').next()?.parse().ok()?..end)))
+}
+
+/// Moves `position` past the offsets below `limit` that are known to have no record.
+pub(crate) fn skip(entries: &Entries, log: &str, position: u64, limit: u64) -> u64 {
+    if position >= limit {
+        return position;
+    }
+    let ends = gaps(entries, log).filter(|it| it.1.contains(&position)).map(|it| it.1.end);
+    ends.max().map_or(position, |end| end.min(limit))
+}
+
+/// Returns the changes that end every gap by `end`.
+pub(crate) fn truncation(entries: &Entries, log: &str, end: u64) -> Vec<Change> {
+    let past = gaps(entries, log).filter(|it| it.1.end > end);
+    past.map(|(key, gap)| if gap.start < end { set(key.clone(), end) } else { (key.clone(), None) })
+        .collect()
+}
+
+impl Core {
+    /// Durably stores the gap that ends at `end`, before that becomes the start offset. The caller
+    /// holds the log's trim lock.
+    pub(crate) fn note_gap(&self, log: &RawLog, state: &LogState, end: u64) -> Result<()> {
+        let (name, floor) = (state.name(), from_offset(log.local_log_start_offset()));
+        if end <= floor
+            || crate::consumer::slowest(&self.state.entries(), name).is_none_or(|it| it >= end)
+        {
+            return Ok(());
+        }
+        let before = Cursor::new(Source::Raw(log.clone()), Some(floor), Some(end));
+        let start = match Records::new(before).next_back().transpose() {
+            Ok(last) => last.map_or(floor, |record| record.offset + 1),
+            Err(error) if error.kind() == ErrorKind::Storage => return Err(error),
+            // Unreadable offsets count as records.
+            Err(_) => end,
+        };
+        if skip(&self.state.entries(), name, start, end) >= end {
+            return Ok(());
+        }
+        match self.commit_state(|entries| Ok(addition(entries, log, name, start..end))) {
+            // Even the reserve is gone, so only the deletion can make room.
+            Err(error) if error.is_storage_full() && !error.must_reopen() => Ok(()),
+            stored => stored,
+        }
+    }
+
+    /// Stores the gaps before the offsets to which retention can raise the start offset.
+    pub(crate) fn note_retention_gaps(&self, log: &RawLog, state: &LogState) -> Result<()> {
+        let config = log.config();
+        if config.retention_ms().is_none() && config.retention_bytes().is_none() {
+            return Ok(());
+        }
+        let (_trimming, stable) = (state.trimming.lock(), log.last_stable_offset());
+        let bases = log.segments().into_iter().map(|it| it.0).filter(|it| *it < stable);
+        for end in bases.chain([stable]).map(from_offset) {
+            if end > state.gaps_noted.load(Ordering::Relaxed) {
+                self.note_gap(log, state, end)?;
+                state.gaps_noted.store(end, Ordering::Relaxed);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the changes that add a gap, and remove those that no consumer can need.
+fn addition(entries: &Entries, log: &RawLog, name: &str, new: Range<u64>) -> Vec<Change> {
+    let [start, local_start] =
+        [log.log_start_offset(), log.local_log_start_offset()].map(from_offset);
+    let positions = entries.offsets(key::consumer(name, "")).map(|it| it.1);
+    let mut needed: Vec<_> =
+        log.segments().iter().map(|it| from_offset(it.0)).chain(positions).collect();
+    needed.sort_unstable();
+    let is_needed = |gap: &Range<u64>| {
+        let next = needed.get(needed.partition_point(|it| *it < gap.start));
+        next.is_some_and(|it| *it <= gap.end)
+            || gap.end > new.end
+            || (gap.end >= start && gap.start <= local_start)
+    };
+    let joined = gaps(entries, name).map(|it| it.1).filter(|it| it.end >= new.start);
+    let first = joined.map(|it| it.start).fold(new.start, u64::min);
+    let unused = gaps(entries, name).filter(|it| !is_needed(&it.1));
+    unused
+        .map(|(key, _)| (key.clone(), None))
+        .chain([set(key::gap(name, first), new.end)])
+        .collect()
+}

@@ -1,0 +1,156 @@
+//! Logs at their size cap or on a full disk keep moving.
+
+use std::task::{Context, Waker};
+use std::{fs, thread};
+
+use alluvium_store::{Config, Log, LogStatus, Record, Store, WhenFull};
+
+use crate::support::{disk_bytes, eventually, offsets, open, open_busy};
+
+const CAP: u64 = 8 << 20;
+
+fn job() -> [Record<'static>; 1] {
+    [Record::unkeyed(vec![7; 100_000])]
+}
+
+fn full_queue(store: &Store, name: &str) -> Log {
+    let open = |policy| store.log_with(name, Config::queue().max_bytes(CAP, policy)).unwrap();
+    let queue = open(WhenFull::Fail);
+    queue.consumer("c").unwrap();
+    while queue.append(job()).is_ok() {}
+    open(WhenFull::Wait)
+}
+
+fn status(store: &Store, name: &str) -> LogStatus {
+    store.health().logs.into_iter().find(|it| it.name == name).unwrap()
+}
+
+#[test]
+fn a_worker_requeues_every_job_within_the_cap() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_busy(&dir);
+    for name in ["atomic", "plain"] {
+        let queue = full_queue(&store, name);
+        let (worker, count) = (queue.consumer("c").unwrap(), queue.records(..).count());
+        for offset in worker.tail().take(2 * count).map(|it| it.unwrap().offset) {
+            if name == "atomic" {
+                store.atomic().append(&queue, job()).ack(&worker, offset).commit().unwrap();
+            } else {
+                queue.append(job()).and_then(|_| worker.ack(offset)).unwrap();
+            }
+            assert!(disk_bytes(&store, name) <= CAP);
+        }
+        assert_eq!(worker.records().count(), count);
+    }
+}
+
+#[test]
+fn two_full_queues_exchange_their_jobs() {
+    let (_dir, store, _) = open();
+    let queues = ["one", "two"].map(|name| full_queue(&store, name));
+    let forward = |from: &Log, to: &Log| {
+        let worker = from.consumer("c").unwrap();
+        for job_read in worker.tail().take(100) {
+            store
+                .atomic()
+                .append(to, job())
+                .ack(&worker, job_read.unwrap().offset)
+                .commit()
+                .unwrap();
+        }
+    };
+    let counts = || queues.each_ref().map(|it| it.consumer("c").unwrap().records().count());
+    let before = counts();
+    thread::scope(|scope| {
+        scope.spawn(|| forward(&queues[0], &queues[1]));
+        forward(&queues[1], &queues[0]);
+    });
+    assert_eq!(counts(), before);
+}
+
+#[test]
+fn waiting_futures_show_in_the_health_and_dropped_ones_write_nothing() {
+    let (_dir, store, log) = open();
+    let queue = full_queue(&store, "queue");
+    let write =
+        |_| Box::pin(store.atomic().append(&log, job()).append(&queue, job()).commit_async());
+    let mut futures: Vec<_> = (0..20).map(write).collect();
+    for future in &mut futures {
+        assert!(future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+    eventually(|| store.health().to_string().contains("blocked writers: 20"));
+    futures.truncate(3);
+    eventually(|| status(&store, "queue").blocked_writers == 3);
+    assert_eq!(status(&store, "queue").consumers[0].lag, queue.end_offset());
+    queue.consumer("c").unwrap().ack(queue.end_offset() - 1).unwrap();
+    eventually(|| store.health().is_healthy());
+    assert_eq!(offsets(log.records(..)), [0, 2, 4]);
+}
+
+#[test]
+fn a_lower_cap_keeps_the_newest_records_and_no_aborted_one() {
+    let (dir, store, log) = open();
+    let mut written = Vec::new();
+    for _ in 0..60 {
+        written.push(log.append(job()).unwrap());
+        log.transaction().append(job()).unwrap();
+    }
+    store.log_with("log", Config::new().max_bytes(CAP, WhenFull::DropOldest)).unwrap();
+    written.push(log.append(job()).unwrap());
+    assert!(log.size_bytes() > CAP / 2 && disk_bytes(&store, "log") <= CAP);
+    let kept = &written[status(&store, "log").dropped_records.try_into().unwrap()..];
+    assert_eq!(offsets(log.records(..)), kept);
+    drop((store, log));
+    assert_eq!(offsets(Store::open(&dir).unwrap().log("log").unwrap().records(..)), kept);
+}
+
+#[test]
+fn a_ring_keeps_the_newest_records_on_a_full_disk() {
+    let test = "draining::a_ring_keeps_the_newest_records_on_a_full_disk";
+    if testkit::child::delegate_on("tmpfs", "size=12m", test) {
+        return;
+    }
+    let (dir, store, _) = open();
+    let ring = store.log_with("log", Config::new().max_bytes(CAP, WhenFull::DropOldest)).unwrap();
+    (0..50).for_each(|_| _ = store.atomic().append(&ring, job()).commit().unwrap());
+    fs::write(dir.path().join("filler"), vec![1; 12 << 20]).unwrap_err();
+    for _ in 0..50 {
+        ring.append(job()).unwrap();
+        store.atomic().append(&ring, job()).commit().unwrap();
+    }
+    assert!(ring.records(..).count() >= 25);
+}
+
+#[test]
+fn a_write_whose_marker_finds_the_disk_full_is_visible_whole() {
+    let test = "draining::a_write_whose_marker_finds_the_disk_full_is_visible_whole";
+    if testkit::child::delegate_on("tmpfs", "size=12m", test) {
+        return;
+    }
+    // The sizes move the end of the file's last page across the record and its marker.
+    for bytes in (3_760..3_920).step_by(20) {
+        let (dir, store, one) = open();
+        let two = store.log("two").unwrap();
+        let record = |bytes| [Record::unkeyed(vec![0; bytes])];
+        let write =
+            |bytes| store.atomic().append(&one, record(1)).append(&two, record(bytes)).commit();
+        write(1).unwrap();
+        fs::write(dir.path().join("filler"), vec![1; 12 << 20]).unwrap_err();
+        let count = 1 + usize::from(write(bytes).is_ok());
+        assert_eq!([&one, &two].map(|it| offsets(it.records(..)).len()), [count; 2]);
+    }
+}
+
+#[cfg(feature = "tokio")]
+#[test]
+fn a_dropped_stream_releases_the_store() {
+    let (dir, store, log) = open();
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    let (_entered, (_release, released)) = (runtime.enter(), std::sync::mpsc::channel::<()>());
+    runtime.spawn_blocking(move || released.recv());
+    let mut read = Box::pin(async move { log.stream(0).next().await });
+    assert!(read.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    drop((read, store));
+    Store::open(&dir).unwrap();
+}
