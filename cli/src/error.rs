@@ -21,6 +21,9 @@ pub(crate) enum CliError {
     /// A checkpoint, snapshot or metadata file is corrupt or unreadable.
     #[error(transparent)]
     File(#[from] FileError),
+    /// A store's consumers could not be read.
+    #[error(transparent)]
+    Store(#[from] alluvium_store::Error),
     /// A partition could not be compacted.
     #[error(transparent)]
     Clean { source: CleanError },

@@ -1,8 +1,13 @@
 //! `alluvium groups`: committed offsets and lag.
 
-use alluvium_log_manager::inspect::GroupLag;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use alluvium_log_manager::inspect::{GroupLag, PartitionLag};
 use alluvium_metadata::{GroupType, InternalLog};
 use alluvium_record_format::{Offset, Timestamp, Uuid};
+use alluvium_segment::files;
+use alluvium_store::Store;
 use alluvium_tiered::PartitionId;
 use clap::Args;
 use serde_json::{Value, json};
@@ -20,7 +25,7 @@ use crate::spool::RemoteCommits;
 ///
 /// Replays the local partitions of the group and share coordinators' topics. Lag is measured
 /// against the log end offset, and only for partitions in the given directories or bucket.
-/// Read-only.
+/// In an embedded store, lists the consumers. Read-only.
 #[derive(Args, Debug)]
 pub(crate) struct GroupsArgs {
     /// Only this group (repeatable)
@@ -36,6 +41,39 @@ pub(crate) struct GroupsArgs {
 
     #[command(flatten)]
     bucket: BucketArgs,
+}
+
+/// A Kafka group, or the consumers of a store that share a name.
+struct Group {
+    id: String,
+    kind: &'static str,
+    members: Option<usize>,
+    partitions: Vec<PartitionLag>,
+}
+
+impl From<GroupLag> for Group {
+    fn from(GroupLag { id, group_type, members, partitions, .. }: GroupLag) -> Self {
+        Self { id, kind: group_type.name(), members, partitions }
+    }
+}
+
+fn store_groups(dir: &Path) -> Result<impl Iterator<Item = Group>, CliError> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (log, consumers) in Store::open_read_only(dir)?.consumers()? {
+        for it in consumers {
+            let mut row = PartitionLag::default();
+            [row.offset, row.log_end] =
+                [it.position, it.end_offset].map(|it| it.try_into().ok().map(Offset::new));
+            (row.topic, row.lag) = (Some(log.clone()), it.lag.try_into().ok());
+            groups.entry(it.name).or_default().push(row);
+        }
+    }
+    Ok(groups.into_iter().map(|(id, partitions)| Group {
+        id,
+        kind: "store",
+        members: None,
+        partitions,
+    }))
 }
 
 /// Runs the command.
@@ -75,7 +113,7 @@ fn run_remote(url: &str, args: &GroupsArgs, console: &mut Console) -> Result<(),
             .and_then(|offset| end.get().checked_sub(offset.get()));
         (it.topic, it.log_end) = (Some(id.topic.clone()), Some(*end));
     }
-    print(groups, args, console)
+    print(groups.into_iter().map(Group::from).collect(), args, console)
 }
 
 fn run_once(args: &GroupsArgs, console: &mut Console) -> Result<(), CliError> {
@@ -88,19 +126,25 @@ fn run_once(args: &GroupsArgs, console: &mut Console) -> Result<(), CliError> {
     let is_shown = |group: &&GroupLag| args.group.is_empty() || args.group.contains(&group.id);
     let has_share_group =
         groups.iter().filter(is_shown).any(|it| it.group_type == GroupType::Share);
+    let mut groups: Vec<_> = groups.into_iter().map(Group::from).collect();
+    let state_log = format!("{}-0", files::STORE_STATE_TOPIC);
+    let state_logs = disks.inventory.replicas().iter().filter(|it| it.path.ends_with(&state_log));
+    let dirs = state_logs.filter_map(|it| it.path.parent());
+    let stores: Vec<_> = dirs.filter(|it| !it.join(files::META_PROPERTIES).exists()).collect();
+    for dir in &stores {
+        groups.extend(store_groups(dir)?);
+    }
     let printed = print(groups, args, console);
-    disks.note_missing(InternalLog::ConsumerOffsets, console)?;
+    if stores.is_empty() {
+        disks.note_missing(InternalLog::ConsumerOffsets, console)?;
+    }
     if has_share_group {
         disks.note_missing(InternalLog::ShareGroupState, console)?;
     }
     printed
 }
 
-fn print(
-    mut groups: Vec<GroupLag>,
-    args: &GroupsArgs,
-    console: &mut Console,
-) -> Result<(), CliError> {
+fn print(mut groups: Vec<Group>, args: &GroupsArgs, console: &mut Console) -> Result<(), CliError> {
     groups.retain(|group| args.group.is_empty() || args.group.contains(&group.id));
     if args.json {
         for group in &groups {
@@ -120,7 +164,7 @@ fn print(
     }
 }
 
-fn object(group: &GroupLag) -> Value {
+fn object(group: &Group) -> Value {
     let offsets = group.partitions.iter().map(|it| {
         json!({
             "topic": it.topic,
@@ -135,14 +179,14 @@ fn object(group: &GroupLag) -> Value {
     });
     json!({
         "group": group.id,
-        "type": group.group_type.name(),
+        "type": group.kind,
         "members": group.members,
         "offsets": offsets.collect::<Value>(),
     })
 }
 
 /// Returns one row per partition, or one row for a group without offsets.
-fn rows(group: &GroupLag) -> impl Iterator<Item = [String; 8]> {
+fn rows(group: &Group) -> impl Iterator<Item = [String; 8]> {
     (0..group.partitions.len().max(1)).map(|index| {
         let position = group.partitions.get(index);
         let name = position.map(|it| {
@@ -150,7 +194,7 @@ fn rows(group: &GroupLag) -> impl Iterator<Item = [String; 8]> {
         });
         [
             group.id.clone(),
-            group.group_type.name().to_owned(),
+            group.kind.to_owned(),
             cell(group.members),
             cell(name),
             cell(position.and_then(|it| it.offset)),

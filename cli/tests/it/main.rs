@@ -43,6 +43,7 @@ mod retain;
 mod salvage_neighbours;
 mod search;
 mod stat;
+mod store_consumers;
 mod stray;
 mod topic_configs;
 mod unreadable_evidence;
