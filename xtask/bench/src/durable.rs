@@ -11,7 +11,7 @@ use super::outcome::Quartiles;
 use super::pair::{Bench, Outcome};
 use super::results::{Results, RunWith};
 
-/// Each name is `durable-SHAPE-CRATE`, optionally followed by a file system.
+/// Each name is `durable-[atomic-]SHAPE-CRATE`, optionally followed by a file system.
 const BENCHES: &[(&str, RunWith<Rig>)] = &[
     ("durable-small-okaywal", compare),
     ("durable-large-okaywal", compare),
@@ -25,6 +25,9 @@ const BENCHES: &[(&str, RunWith<Rig>)] = &[
     ("durable-logs-fjall", compare),
     ("durable-tasks-fjall", compare),
     ("durable-spread-fjall", compare),
+    ("durable-atomic-small-sqlite", compare),
+    ("durable-atomic-writers-sqlite", compare),
+    ("durable-atomic-tasks-sqlite", compare),
     ("durable-small-okaywal-ext4", compare),
     ("durable-large-okaywal-ext4", compare),
     ("durable-writers-okaywal-ext4", compare),
@@ -66,12 +69,14 @@ impl Rig {
 }
 
 fn compare(rig: &mut Rig, name: &'static str) -> Result<Outcome> {
-    let mut parts = name.split('-').skip(1);
+    let work = if name.starts_with("durable-atomic") { "durable-atomic" } else { "durable" };
+    let mut parts = name[work.len()..].split('-').skip(1);
     let (shape, peer) = parts.next().zip(parts.next()).context("malformed name")?;
     let home = tempfile::tempdir_in(workspace::scratch())?;
     let image = parts.next().map(|file_system| format(home.path(), file_system)).transpose()?;
     let target = match shape {
         "small" | "large" => 1.0,
+        _ if peer == "sqlite" => 4.0,
         "writers" | "logs" => 1.2,
         _ => 7.0,
     };
@@ -89,7 +94,7 @@ fn compare(rig: &mut Rig, name: &'static str) -> Result<Outcome> {
             command = workspace::command("unshare");
             command.args(["--mount", "sh", "-c", script]).arg(image).arg(&rig.binary);
         }
-        command.args([&format!("durable-{shape}"), turn.side(peer), "none"]).arg(home.path());
+        command.args([&format!("{work}-{shape}"), turn.side(peer), "none"]).arg(home.path());
         let text = String::from_utf8(workspace::output(&mut command)?)?;
         let figures = text.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
         details[turn as usize].push(figures.clone());

@@ -51,7 +51,8 @@ pub(crate) trait Engine: Send + Sync + Sized + 'static {
 }
 
 pub(crate) fn run(shape: &str, side: &str, dir: &Path) -> Result<()> {
-    let (writers, logs, bytes, is_async) = match shape {
+    let atomic = shape.strip_prefix("atomic-");
+    let (writers, logs, bytes, is_async) = match atomic.unwrap_or(shape) {
         "small" => (1, 1, 256, false),
         "large" => (1, 1, 16 << 10, false),
         "writers" => (16, 1, 256, false),
@@ -62,6 +63,8 @@ pub(crate) fn run(shape: &str, side: &str, dir: &Path) -> Result<()> {
     };
     let shape = Shape { writers, logs, bytes, is_async };
     match side {
+        "alluvium" if atomic.is_some() => measure::<crate::atomic::Alluvium>(shape, dir),
+        "sqlite" if atomic.is_some() => measure::<crate::atomic::Sqlite>(shape, dir),
         "alluvium" => measure::<Alluvium>(shape, dir),
         "okaywal" => measure::<okaywal::WriteAheadLog>(shape, dir),
         "limit" => measure::<crate::limit::Journaled>(shape, dir),

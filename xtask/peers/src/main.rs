@@ -2,6 +2,7 @@
 //!
 //! Every turn reads its output back and fails if it differs from the input.
 
+mod atomic;
 mod batches;
 #[path = "../../bench/src/corpus.rs"]
 mod corpus;
