@@ -12,6 +12,7 @@ mod event;
 mod model;
 mod records;
 mod round;
+mod transfers;
 mod writer;
 
 use std::env;
@@ -32,7 +33,7 @@ use self::round::Subject;
 const BUDGET: u64 = 45;
 
 /// The seconds past the budget after which the run counts as hung.
-const GRACE: u64 = 300;
+const GRACE: u64 = 900;
 
 /// The number of power cuts before switching to an empty store, which keeps the checks short.
 const CUTS_PER_STORE: u64 = 10;
@@ -45,6 +46,9 @@ pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
     let (seed, budget) = (flags.seed.unwrap_or(1), flags.budget.unwrap_or(BUDGET));
     if let Some(mount_point) = &flags.write_in {
         let durability = if flags.buffered { Durability::Buffered } else { Durability::Synced };
+        if mount_point.ends_with(transfers::STORE) {
+            return transfers::run_child(mount_point, durability, seed);
+        }
         let run = if mount_point.ends_with(calls::STORE) { calls::run_child } else { child::run };
         return run(mount_point, durability, flags.create, seed);
     }
@@ -66,6 +70,9 @@ pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
                 .with_context(|| format!("file system image kept in {}", disk.image().display()))?;
             println!("{name}: {counts}");
             println!("{name}: {cuts} power cuts in {calls} calls with truncations and consumers");
+            let count = transfers::cut_repeatedly(&disk, durability, &mut rng)
+                .with_context(|| format!("{name}, transfers, seed {seed}"))?;
+            println!("{name}: {} power cuts in {count} concurrent transfers", transfers::CUTS);
             fs::remove_file(disk.image())?;
         }
     }

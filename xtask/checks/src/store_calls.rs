@@ -5,6 +5,7 @@
 
 mod mark;
 mod model;
+pub(crate) mod transfers;
 mod workload;
 
 pub(crate) use self::mark::{Call, Mark, observe};

@@ -24,7 +24,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         stages: &[
             stage("shortages", "shortages --seed {n}", &[]),
             stage("crash", "crash --budget 30 --kafka 80 --seed {n}", &[Strace, Java, Maven]),
-            stage("crash", "crash --store --budget 25 --seed {n}", &[Strace]),
+            stage("crash", "crash --store --budget 60 --seed {n}", &[Strace]),
             // These seeds select a `LogManager` and standalone logs.
             stage("inject", "inject --budget 30 --seed {3n+1}", &[Strace, Root]),
             stage("inject", "inject --budget 30 --seed {3n+2}", &[Strace, Root]),
@@ -44,6 +44,17 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Paths(CHECKS, &["file_systems"]),
             Paths(RUNNER, &["raft_example", "schedules.rs", "schedules/rustc.sh", "shortages"]),
             RIG,
+        ],
+    },
+    Campaign {
+        name: "consistency",
+        stages: &[
+            stage("histories", "histories --release", &[]),
+            stage("histories", "histories --seed {n}", &[]),
+        ],
+        inputs: &[
+            Crates(&["store", "log-manager/log"]),
+            Paths("xtask", &["histories", "src/histories"]),
         ],
     },
     Campaign {

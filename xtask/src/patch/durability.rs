@@ -22,7 +22,7 @@ pub fn patches() -> Vec<Patch> {
         let on = format!("std::env::var_os({VARIABLE:?}).is_some_and(|name| name == {name:?})");
         Patch { file, old, new: new.replace("$old", old).replace("$on", &on) }
     };
-    [WRITE_FAULTS, RECOVERY_FAULTS, JOURNAL_FAULTS, STORE_FAULTS]
+    [WRITE_FAULTS, RECOVERY_FAULTS, JOURNAL_FAULTS, STORE_FAULTS, ATOMIC_FAULTS]
         .into_iter()
         .flatten()
         .map(patch)
@@ -152,7 +152,25 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
     },
 ];
 
-/// Faults in a store's unjournaled appends, truncations and atomic writes.
+/// Faults in a store's atomic writes.
+pub const ATOMIC_FAULTS: &[Fault] = &[
+    Fault {
+        name: "early-decision",
+        description: "the decision of an atomic write counts without its batches",
+        file: "store/src/atomic/round.rs",
+        old: "(key::tentative(key), value.clone())",
+        new: "if $on { (key.clone(), value.clone()) } else { $old }",
+    },
+    Fault {
+        name: "unsynced-output",
+        description: "an atomic write does not sync the batches that bypass the journal",
+        file: "store/src/atomic/output.rs",
+        old: "Ok(self.log.raw.commit(to_offset(self.next)).map(drop)?)",
+        new: "if $on { return Ok(()); } $old",
+    },
+];
+
+/// Faults in a store's unjournaled appends and truncations.
 pub const STORE_FAULTS: &[Fault] = &[
     Fault {
         name: "trusting-load",
@@ -160,13 +178,6 @@ pub const STORE_FAULTS: &[Fault] = &[
         file: "recovery/src/loader/failed_sync.rs",
         old: "if config.clean_shutdown {",
         new: "if $on || config.clean_shutdown {",
-    },
-    Fault {
-        name: "early-decision",
-        description: "an atomic write is committed before its records are synced",
-        file: "store/src/atomic.rs",
-        old: "logs.iter().try_for_each(Log::sync)?;",
-        new: "if !$on { $old }",
     },
     Fault {
         name: "unsaved-kept-batch",

@@ -9,7 +9,8 @@ use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use xtask::patch::durability::{
-    Fault, JOURNAL_FAULTS, RECOVERY_FAULTS, STORE_FAULTS, VARIABLE, WRITE_FAULTS, patches,
+    ATOMIC_FAULTS, Fault, JOURNAL_FAULTS, RECOVERY_FAULTS, STORE_FAULTS, VARIABLE, WRITE_FAULTS,
+    patches,
 };
 use xtask::{patch, workspace};
 
@@ -31,11 +32,16 @@ type Explore = fn(&Path, u64, &str) -> Result<Result<()>>;
 /// Some faults, the seeds whose workloads reach them, and their explorer.
 type Group = (&'static [Fault], fn(&u64) -> bool, Explore);
 
-const GROUPS: [Group; 4] = [
+const GROUPS: [Group; 5] = [
     // Several mutants are in the manager, which a standalone workload does not use.
     (WRITE_FAULTS, |seed| !is_standalone(*seed), explore_writes),
     (RECOVERY_FAULTS, |_| true, explore_in_mutant),
-    (JOURNAL_FAULTS, |seed| store::calls_durability(*seed).is_none(), explore_store),
+    (
+        JOURNAL_FAULTS,
+        |seed| store::calls_durability(*seed).is_none() && !store::selects_transfers(*seed),
+        explore_store,
+    ),
+    (ATOMIC_FAULTS, |seed| store::selects_transfers(*seed), explore_store),
     (STORE_FAULTS, |seed| store::calls_durability(*seed).is_some(), explore_store),
 ];
 

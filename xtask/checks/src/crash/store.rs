@@ -1,6 +1,7 @@
 //! Explores the states that a power failure leaves of a store and its commit journal.
 //!
-//! Odd seeds run a workload for the journal, and even seeds the one of `store_calls`.
+//! Even seeds run the workload of `store_calls`. Odd ones alternate between one for the journal
+//! and concurrent transfers.
 
 mod calls;
 mod model;
@@ -9,7 +10,7 @@ mod workload;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use alluvium_store::Store;
+use alluvium_store::{Durability, Store};
 use anyhow::{Context, Result};
 use fs_err as fs;
 use xtask::workspace;
@@ -19,9 +20,10 @@ pub(super) use self::calls::durability as calls_durability;
 use super::crash_points::CrashPoints;
 use super::disk::{Disk, State};
 use super::failed_sync::Restart;
+use super::marks::Marks;
 use super::trace::Event;
 use super::{Schedule, thread_dir, traced};
-use crate::store_calls;
+use crate::store_calls::{self, transfers};
 
 /// The store's directory within the traced one.
 const STORE: &str = "store";
@@ -30,20 +32,34 @@ const STATES_PER_TRACE: u64 = 150;
 /// a failed sync, a reopen and such power cuts.
 const NESTED: (u64, usize) = (25, 8);
 
-/// The model of either workload.
+pub(super) const fn selects_transfers(seed: u64) -> bool {
+    seed % 4 == 3
+}
+
+/// The model of each workload.
 enum Model {
+    Transfers(transfers::Committed),
     Journal(model::Model),
     Calls(store_calls::Model),
 }
 
 impl Model {
     fn new(seed: u64) -> Self {
+        if selects_transfers(seed) {
+            return Self::Transfers(transfers::Committed::default());
+        }
         let calls = calls::durability(seed).map(store_calls::Model::new);
         calls.map_or_else(|| Self::Journal(model::Model::default()), Self::Calls)
     }
 
     fn take(&mut self, mark: &str) -> Result<()> {
         match self {
+            Self::Transfers(model) => {
+                let numbers = mark.strip_prefix("acked ").and_then(|it| it.split_once(' '));
+                let (thread, offset) = numbers.context("malformed mark")?;
+                model.take(thread.parse()?, offset.parse()?);
+                Ok(())
+            }
             Self::Journal(model) => model.take(mark),
             Self::Calls(model) => model.take(calls::parse(mark)?),
         }
@@ -51,6 +67,7 @@ impl Model {
 
     fn check(&self, store: &Store) -> Result<()> {
         match self {
+            Self::Transfers(model) => model.check(store),
             Self::Journal(model) => model.check(store),
             Self::Calls(model) => model.check(&store_calls::observe(store)?),
         }
@@ -71,6 +88,14 @@ pub(super) fn run(seed: u64, budget: Duration) -> Result<()> {
 
 /// Runs the workload that `seed` selects in a traced directory.
 pub(super) fn workload(root: &Path, seed: u64) -> Result<()> {
+    if selects_transfers(seed) {
+        let durability = if seed % 8 == 3 { Durability::Synced } else { Durability::Buffered };
+        let marks = std::sync::Mutex::new(Marks::new(root)?);
+        let report = |thread, offset| {
+            marks.lock().expect("no panic").emit(&format!("acked {thread} {offset}"))
+        };
+        return transfers::run(&root.join(STORE), (durability, seed), 25, &report);
+    }
     calls::durability(seed)
         .map_or_else(|| workload::run(root, seed), |it| calls::run(root, it, seed))
 }
