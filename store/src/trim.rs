@@ -8,6 +8,7 @@ use crate::cursor::{Cursor, Source};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogState, sync};
 use crate::maintenance::{Core, free_space};
+use crate::record_gaps::skip;
 use crate::units::{from_offset, to_offset};
 
 /// An active segment of this size is sealed once it holds trimmed records.
@@ -154,7 +155,7 @@ impl Core {
             } else {
                 // Only markers and aborted records are left, which no consumer acknowledges.
                 self.note_gap(log, state, end)?;
-                slowest = end;
+                slowest = skip(&self.state.entries(), state.name(), slowest, end);
             }
         }
         let start = from_offset(log.log_start_offset());

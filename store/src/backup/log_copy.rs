@@ -90,6 +90,10 @@ impl LogCopy {
         let (mut progress, mut buffer) = (self.progress.lock(), Vec::new());
         self.prepare(&mut progress)?;
         for index in 0..progress.pieces.len() {
+            if progress.pieces[index].size == 0 {
+                // This only copies the permissions, and the source may be gone.
+                drop(self.copy(index, &mut progress.pieces[index], 0..0, &mut buffer));
+            }
             while progress.failure.is_none() && !progress.pieces[index].uncopied.is_empty() {
                 let Range { start, end } = progress.pieces[index].uncopied;
                 let chunk = start..end.min(start.saturating_add(COPY_BYTES));
