@@ -133,7 +133,9 @@ impl Consumer {
     /// Returns the offset at which reading resumes: the one after the last acknowledged record.
     #[must_use]
     pub fn position(&self) -> u64 {
-        self.positions().1
+        let (_, position) = self.positions();
+        self.workers.swap_asked(Some(position));
+        position
     }
 
     /// Returns the number of offsets from the next unacknowledged record to the readable end.
@@ -142,7 +144,7 @@ impl Consumer {
     /// make it exceed the number of records. Reads one batch.
     #[must_use]
     pub fn lag(&self) -> u64 {
-        let (position, (end, _)) = (self.position(), self.log.readable_below(None, None));
+        let (position, (end, _)) = (self.positions().1, self.log.readable_below(None, None));
         lag(Source::Open(self.log.clone()), position, self.log.start_offset()..end)
     }
 

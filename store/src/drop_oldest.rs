@@ -16,6 +16,9 @@ use crate::maintenance::{Core, free_space};
 use crate::room::second_base;
 use crate::units::from_offset;
 
+/// How often a write frees space on a full disk. Concurrent writers can take that space first.
+pub(crate) const FULL_DISK_RETRIES: usize = 4;
+
 impl Core {
     pub(crate) fn may_drop(&self, state: &LogState) -> bool {
         state.usage.drops_oldest() && self.state.entries().check_complete().is_ok()

@@ -12,6 +12,7 @@ use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
 use crate::backup::LogCopy;
+use crate::drop_oldest::FULL_DISK_RETRIES;
 use crate::encode::encode;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -164,14 +165,15 @@ impl LogState {
         batch: &mut [u8],
         condition: Condition,
     ) -> Result<Range<u64>> {
-        match self.write_once(core, log, batch, condition) {
-            Err(error) if core.free_disk(log, self, &error, batch.len()) => {
-                // The first attempt has set the base offset.
-                batch.iter_mut().take(size_of::<i64>()).for_each(|byte| *byte = 0);
-                self.write_once(core, log, batch, condition)
+        for _ in 0..FULL_DISK_RETRIES {
+            match self.write_once(core, log, batch, condition) {
+                Err(error) if core.free_disk(log, self, &error, batch.len()) => {}
+                written => return written,
             }
-            written => written,
+            // The attempt has set the base offset.
+            batch.iter_mut().take(size_of::<i64>()).for_each(|byte| *byte = 0);
         }
+        self.write_once(core, log, batch, condition)
     }
 
     fn write_once(

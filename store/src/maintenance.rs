@@ -136,7 +136,7 @@ impl Core {
         if log.high_watermark() < end { publish(log, self.durability, end) } else { Ok(()) }
     }
 
-    /// Writes the missing markers, if necessary with the reserve's space. The caller holds the gate.
+    /// Writes the missing markers, if necessary with the reserve. The caller holds the gate.
     pub(crate) fn write_markers(&self, log: &RawLog, state: &LogState) -> Result<()> {
         let write = || state.producers.lock().end_abandoned(log);
         let admitted = self.reserve.admit_append();

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use super::output::Output;
 use super::{Target, Write, distinct};
 use crate::consumer::Advances;
+use crate::drop_oldest::FULL_DISK_RETRIES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::Core;
 use crate::state_log::{Change, key, set};
@@ -38,7 +39,9 @@ impl Core {
                     .outputs()
                     .any(|it| self.free_disk(&it.raw, &it.state, error, write.size_bound()))
             };
-            if write.outcome.lock().take_if(|it| it.as_ref().is_err_and(has_freed)).is_some() {
+            let take_failure =
+                |_| write.outcome.lock().take_if(|it| it.as_ref().is_err_and(has_freed));
+            for _ in (0..FULL_DISK_RETRIES).map_while(take_failure) {
                 self.join_round(slice::from_ref(write));
             }
             write.outputs().for_each(|it| it.state.enforce_size(self, &it.raw, tiering));

@@ -27,7 +27,9 @@ pub(crate) struct Ack {
 impl Consumer {
     pub(crate) fn new_ack(&self, offset: u64) -> Ack {
         let (expected, is_delivered) = self.workers.expectations(offset);
-        let (epoch, first) = (self.delivered.epoch_of(offset), (!is_delivered).then_some(offset));
+        // The caller may have read the log itself, from the position.
+        let asked = self.workers.swap_asked(None).map_or(offset, |it| it.min(offset));
+        let (epoch, first) = (self.delivered.epoch_of(offset), (!is_delivered).then_some(asked));
         Ack { key: self.key.clone(), offset, epoch, first, expected }
     }
 }

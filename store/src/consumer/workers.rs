@@ -7,8 +7,8 @@ use std::thread::{self, ThreadId};
 
 use parking_lot::Mutex;
 
-/// Beyond this many workers with unacknowledged records, the one that read first is forgotten.
-const MAX_WORKERS: usize = 4096;
+/// Beyond this many reads with unacknowledged records, the oldest is forgotten.
+const MAX_READS: usize = 4096;
 
 /// The stored position that a worker expects: where it began to read, or after its last
 /// acknowledgement.
@@ -32,57 +32,84 @@ impl Caller {
 }
 
 #[derive(Debug)]
-struct Worker {
+struct Read {
     handle: u64,
     caller: Caller,
     expected: Expected,
-    /// The offset after the last record delivered. Each of the worker's readers holds a reference.
+    /// The offset after the last record delivered. The reader holds a reference.
     end: Arc<AtomicU64>,
 }
 
-/// One handle's view of the workers that use it and its clones, in the order of their last read.
+/// One handle's view of the reads through it and its clones, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Workers {
     handle: u64,
-    all: Arc<Mutex<Vec<Worker>>>,
+    all: Arc<Mutex<Vec<Read>>>,
+    /// The position that each caller has asked for since its last acknowledgement.
+    asked: Arc<Mutex<Vec<(Caller, u64)>>>,
 }
 
 impl Clone for Workers {
     fn clone(&self) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
-        Self { handle: NEXT.fetch_add(1, Ordering::Relaxed), all: Arc::clone(&self.all) }
+        Self {
+            handle: NEXT.fetch_add(1, Ordering::Relaxed),
+            all: Arc::clone(&self.all),
+            asked: Arc::clone(&self.asked),
+        }
     }
 }
 
 impl Workers {
-    /// Records a read from the stored `position`. Returns the worker's `expected` and `end`.
+    /// Records a read from the stored `position`. Returns its `expected` and `end`.
     pub(super) fn begin_read(&self, position: u64) -> (Expected, Arc<AtomicU64>) {
         let (handle, caller, all) = (self.handle, Caller::current(), &mut *self.all.lock());
-        let own = all.iter().position(|it| (it.handle, it.caller) == (handle, caller));
-        let end = own.map(|index| all.remove(index).end).unwrap_or_default();
-        all.retain(|it| Arc::strong_count(&it.end) > 1 || it.end.load(Ordering::SeqCst) > position);
-        all.drain(..all.len().saturating_sub(MAX_WORKERS - 1));
-        // A new value, because a cancelled acknowledgement can still advance the previous one.
-        let expected = Arc::new(AtomicU64::new(position));
-        all.push(Worker { handle, caller, expected: Arc::clone(&expected), end: Arc::clone(&end) });
+        // A finished read matters while it has unacknowledged records that no later one repeats.
+        let mut repeated = position;
+        all.reverse();
+        all.retain(|it| {
+            let (end, mut covered) = (it.end.load(Ordering::SeqCst), position);
+            if (it.handle, it.caller) == (handle, caller) {
+                (covered, repeated) = (repeated, repeated.max(end));
+            }
+            Arc::strong_count(&it.end) > 1 || end > covered
+        });
+        all.reverse();
+        all.drain(..all.len().saturating_sub(MAX_READS - 1));
+        let (expected, end) = (Arc::new(AtomicU64::new(position)), Arc::default());
+        all.push(Read { handle, caller, expected: Arc::clone(&expected), end: Arc::clone(&end) });
         (expected, end)
     }
 
-    /// Returns what the workers expect for whom the caller may be acknowledging `offset`, newest
-    /// first, and whether that offset was delivered to them.
+    /// Returns what the reads expect for which the caller may be acknowledging `offset`, and
+    /// whether one has delivered it. The newest such read comes first.
     pub(super) fn expectations(&self, offset: u64) -> (Vec<Expected>, bool) {
         let (caller, all) = (Caller::current(), self.all.lock());
-        let likeness = |it: &Worker| {
-            (offset < it.end.load(Ordering::SeqCst), it.handle == self.handle, it.caller == caller)
+        let likeness = |it: &Read| (it.handle == self.handle, it.caller == caller);
+        let has_delivered = |it: &Read| offset < it.end.load(Ordering::SeqCst);
+        let Some(best) = all.iter().max_by_key(|it| (has_delivered(it), likeness(it))) else {
+            return (Vec::new(), false);
         };
-        let Some(best) = all.iter().map(likeness).max() else { return (Vec::new(), false) };
-        let closest = all.iter().rev().filter(|it| likeness(it) >= best);
-        (closest.map(|it| Arc::clone(&it.expected)).collect(), best.0)
+        let alike = all.iter().filter(|it| likeness(it) == likeness(best));
+        (
+            [best].into_iter().chain(alike).map(|it| Arc::clone(&it.expected)).collect(),
+            has_delivered(best),
+        )
+    }
+
+    /// Replaces the position that the caller has asked for, and returns the previous one.
+    pub(super) fn swap_asked(&self, position: Option<u64>) -> Option<u64> {
+        let (caller, asked) = (Caller::current(), &mut *self.asked.lock());
+        let previous = asked.iter().position(|it| it.0 == caller).map(|at| asked.remove(at).1);
+        asked.drain(..asked.len().saturating_sub(MAX_READS - 1));
+        asked.extend(position.map(|it| (caller, it)));
+        previous
     }
 
     /// Records that this handle has set the position.
     pub(super) fn seek(&self, position: u64) {
-        let own = |it: &&Worker| (it.handle, it.caller) == (self.handle, Caller::current());
+        self.swap_asked(None);
+        let own = |it: &&Read| (it.handle, it.caller) == (self.handle, Caller::current());
         self.all
             .lock()
             .iter()

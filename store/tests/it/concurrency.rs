@@ -153,3 +153,16 @@ fn a_backup_is_one_instant_of_logs_that_are_trimmed_and_truncated() {
         }
     });
 }
+
+#[test]
+fn an_overlap_is_refused_after_a_peek_and_after_a_read_of_the_log_itself() {
+    let (_dir, store, log) = open();
+    log.append(numbered(0..10)).unwrap();
+    let [first, peeking, direct] = [(); 3].map(|()| log.consumer("c").unwrap());
+    assert_eq!([peeking.records(), log.records(direct.position()..)].map(Iterator::count), [10; 2]);
+    first.ack(4).unwrap();
+    assert_eq!(offsets(peeking.records().take(1)), [5]);
+    for worker in [&peeking, &direct] {
+        assert_eq!(kind(store.atomic().ack(worker, 9).commit()), ErrorKind::Conflict);
+    }
+}
