@@ -138,6 +138,17 @@ impl LogState {
         self.unchecked_bytes.store(0, Ordering::Relaxed);
     }
 
+    /// Writes the missing markers. The next read or maintenance pass publishes them.
+    #[inline]
+    pub(crate) fn end_abandoned(&self, log: &RawLog) -> Result<()> {
+        let mut producers = self.producers.lock();
+        if producers.has_abandoned() {
+            producers.end_abandoned(log)?;
+            self.visibility.reveal(from_offset(log.log_end_offset()));
+        }
+        Ok(())
+    }
+
     pub(crate) fn count_written(&self, bytes: usize) {
         self.unchecked_bytes.fetch_sub(signed(bytes), Ordering::Relaxed);
     }
@@ -195,7 +206,7 @@ impl LogState {
             }
         };
         let _writing = core.reserve.admit_append();
-        self.producers.lock().end_abandoned(log)?;
+        self.end_abandoned(log)?;
         self.check_end(log, expected, from_offset(log.log_end_offset()), 0)?;
         let request = match condition {
             Condition::Marker => request(log).coordinator(TRANSACTION_VERSION),

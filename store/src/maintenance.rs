@@ -138,7 +138,7 @@ impl Core {
 
     /// Writes the missing markers, if necessary with the reserve. The caller holds the gate.
     pub(crate) fn write_markers(&self, log: &RawLog, state: &LogState) -> Result<()> {
-        let write = || state.producers.lock().end_abandoned(log);
+        let write = || state.end_abandoned(log);
         let admitted = self.reserve.admit_append();
         let first = write();
         drop(admitted);

@@ -138,6 +138,9 @@ fn a_write_whose_marker_finds_the_disk_full_is_visible_whole() {
         fs::write(dir.path().join("filler"), vec![1; 12 << 20]).unwrap_err();
         let count = 1 + usize::from(write(bytes).is_ok());
         assert_eq!([&one, &two].map(|it| offsets(it.records(..)).len()), [count; 2]);
+        for log in [&one, &two] {
+            assert_eq!(log.readable_end_offset(), log.end_offset());
+        }
     }
 }
 
