@@ -16,6 +16,7 @@ use crate::consumer::Advances;
 use crate::drop_oldest::FULL_DISK_RETRIES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::Core;
+use crate::options::Durability;
 use crate::state_log::{Change, key, set};
 use crate::tiering::Tiering;
 use crate::units::to_offset;
@@ -165,7 +166,10 @@ impl<'a> Round<'a> {
     fn write(&mut self, changes: &[Change]) -> Result<()> {
         // A power failure must not keep the output and lose the input that it acknowledges.
         for (position, log) in self.positions.values() {
-            log.raw.commit(to_offset(*position))?;
+            log.raw.commit(match self.core.durability {
+                Durability::Synced => to_offset(*position),
+                Durability::Buffered => log.raw.log_end_offset(),
+            })?;
         }
         self.outputs.iter_mut().try_for_each(|it| it.write(self.core))?;
         let tentative = |(key, value): &Change| (key::tentative(key), value.clone());

@@ -86,3 +86,14 @@ fn recovery_commits_a_decided_write_and_no_later_transaction() {
         assert_eq!(values(&store.log(name).unwrap()), ["0"]);
     }
 }
+
+#[test]
+fn a_buffered_store_syncs_all_of_an_acknowledged_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = crate::support::open_busy(&dir);
+    let log = store.log("log").unwrap();
+    log.append_deferred(numbered(0..1)).unwrap().wait().unwrap();
+    let later = log.append_deferred(numbered(1..2)).unwrap();
+    store.atomic().ack(&log.consumer("c").unwrap(), 0).commit().unwrap();
+    assert!(later.is_durable());
+}
