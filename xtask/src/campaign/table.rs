@@ -24,7 +24,10 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         stages: &[
             stage("shortages", "shortages --seed {n}", &[]),
             stage("crash", "crash --budget 30 --kafka 80 --seed {n}", &[Strace, Java, Maven]),
-            stage("crash", "crash --store --budget 60 --seed {n}", &[Strace]),
+            stage("crash", "crash --store --budget 25 --seed {n}", &[Strace]),
+            // These seeds start with concurrent transfers, synced and buffered.
+            stage("crash", "crash --store --budget 10 --seed 3", &[Strace]),
+            stage("crash", "crash --store --budget 10 --seed 7", &[Strace]),
             // These seeds select a `LogManager` and standalone logs.
             stage("inject", "inject --budget 30 --seed {3n+1}", &[Strace, Root]),
             stage("inject", "inject --budget 30 --seed {3n+2}", &[Strace, Root]),
