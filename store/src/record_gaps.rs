@@ -40,15 +40,30 @@ impl Core {
     /// Durably stores the gap that ends at `end`, before that becomes the start offset. The caller
     /// holds the log's trim lock.
     pub(crate) fn note_gap(&self, log: &RawLog, state: &LogState, end: u64) -> Result<()> {
-        let (name, floor) = (state.name(), from_offset(log.local_log_start_offset()));
+        self.note_gap_in(Source::Raw(log.clone()), log, state, end)
+    }
+
+    /// Like [`note_gap`](Self::note_gap). An open `source` includes the remote segments.
+    pub(crate) fn note_gap_in(
+        &self,
+        source: Source,
+        log: &RawLog,
+        state: &LogState,
+        end: u64,
+    ) -> Result<()> {
+        let (name, local_start) = (state.name(), from_offset(log.local_log_start_offset()));
+        let is_open = matches!(source, Source::Open(_));
+        let floor = if is_open { from_offset(log.log_start_offset()) } else { local_start };
         if end <= floor
             || crate::consumer::slowest(&self.state.entries(), name).is_none_or(|it| it >= end)
         {
             return Ok(());
         }
-        let before = Cursor::new(Source::Raw(log.clone()), Some(floor), Some(end));
+        let before = Cursor::new(source, Some(floor), Some(end));
         let start = match Records::new(before).next_back().transpose() {
             Ok(last) => last.map_or(floor, |record| record.offset + 1),
+            // A trim also works while the bucket is unreachable.
+            Err(_) if floor < local_start => return self.note_gap(log, state, end),
             Err(error) if error.kind() == ErrorKind::Storage => return Err(error),
             // Unreadable offsets count as records.
             Err(_) => end,

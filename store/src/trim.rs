@@ -65,7 +65,7 @@ impl Log {
                 format!("cannot trim log `{name}` to {offset}: it is readable to {readable}");
             return Err(Error::new(ErrorKind::OutOfRange, message));
         }
-        core.note_gap(&self.raw, &self.state, offset)?;
+        core.note_gap_in(Source::Open(self.clone()), &self.raw, &self.state, offset)?;
         let raising = self.state.visibility.raising_start.lock();
         // The checkpoint makes the trim atomic, because segments are deleted one at a time.
         raise_start(&self.raw, offset)?;
@@ -99,10 +99,7 @@ impl Core {
     fn delete_trimmed(&self, log: &RawLog, state: &LogState) -> Result<()> {
         state.preserve(Threat::DeleteBelow(from_offset(log.log_start_offset())));
         let frees_segment = has_dead_segment(log);
-        let deleted = self.reserve.retry_if_full(|| {
-            let deleted = log.delete_segments_below_start().map_err(Error::from);
-            deleted.and(free_space(log))
-        });
+        let deleted = self.reserve.retry_if_full(|| delete_below_start(log));
         if frees_segment && !has_dead_segment(log) {
             state.usage.freed();
         }
@@ -169,11 +166,12 @@ impl Core {
 
 /// Deletes the segments that a crash left below the start offset. Recovery does not repair them.
 pub(crate) fn finish_interrupted_trim(log: &RawLog) -> Result<()> {
-    if has_dead_segment(log) {
-        log.delete_segments_below_start()?;
-        free_space(log)?;
-    }
-    Ok(())
+    if has_dead_segment(log) { delete_below_start(log) } else { Ok(()) }
+}
+
+fn delete_below_start(log: &RawLog) -> Result<()> {
+    // A call that fails can still have deleted some segments.
+    log.delete_segments_below_start().map_err(Error::from).and(free_space(log))
 }
 
 /// Returns whether the first segment is entirely below the start offset.

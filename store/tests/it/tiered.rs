@@ -240,3 +240,19 @@ fn a_segment_lost_before_its_upload_is_reported_from_both_tiers() {
         store.backup(disk.path("copy")).unwrap();
     }
 }
+
+#[test]
+fn a_consumer_loses_nothing_when_a_remote_marker_is_trimmed() {
+    let disk = Disk(tempfile::tempdir().unwrap());
+    let store = disk.open("bucket").unwrap();
+    let log = store.log_with("log", config()).unwrap();
+    let [done, idle] = ["done", "idle"].map(|it| log.consumer(it).unwrap());
+    store.atomic().append(&log, [Record::unkeyed("first")]).commit().unwrap();
+    done.ack(0).unwrap();
+    fill(&log);
+    store.run_maintenance().unwrap();
+    assert!(log.raw().local_log_start_offset().get() > 2);
+    log.trim(2).unwrap();
+    assert_eq!(done.records().next().unwrap().unwrap().offset, 2);
+    assert_eq!(idle.records().next().unwrap().unwrap_err().kind(), ErrorKind::OutOfRange);
+}
