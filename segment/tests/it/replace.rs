@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::replace::{
-    FileStep, ReplaceStep, Replacement, plan_leftovers, split_overflowed,
+    FileStep, ReplaceStep, Replacement, plan_leftovers, split_by_size, split_overflowed,
 };
 use alluvium_segment::{
     ActiveSegment, FileKind, Io, IoCall, Segment, SegmentError, SegmentFileName, Suffix,
@@ -320,4 +320,14 @@ fn a_segment_of_an_old_format_is_split_byte_for_byte() {
     let parts = new.iter().map(|segment| fs::read(segment.path(FileKind::Log)).unwrap());
     assert_eq!(parts.collect::<Vec<_>>().concat(), log);
     assert_eq!(fs::read(new[1].path(FileKind::OffsetIndex)).unwrap(), [0, 0, 0, 1, 0, 0, 0, 26]);
+}
+
+#[test]
+fn a_split_by_size_keeps_the_base_offset_and_every_batch() {
+    let batches = [batch(5, 2, 1000), batch(7, 2, 1000), batch(20, 2, 1000)];
+    let fixture = Fixture::with_log(&batches.concat());
+    let (old, limit) = (fixture.open(0), u32::try_from(2 * batches[0].len()).unwrap());
+    let new = split_by_size(&old, every_batch(), limit).unwrap();
+    Replacement::new(&fixture.dir, new, vec![old]).unwrap().run_to(usize::MAX).unwrap();
+    assert_eq!(load(&fixture), [(0, vec![(5, 6), (7, 8)]), (20, vec![(20, 21)])]);
 }

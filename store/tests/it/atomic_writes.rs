@@ -5,7 +5,7 @@ use std::thread;
 
 use alluvium_store::{ErrorKind, Record, Store};
 
-use crate::support::{first_segment, killed, kind, numbered, open, values};
+use crate::support::{edit, first_segment, killed, kind, numbered, open, values};
 
 #[test]
 fn one_of_several_conditional_appends_wins_each_offset() {
@@ -96,4 +96,33 @@ fn a_buffered_store_syncs_all_of_an_acknowledged_log() {
     let later = log.append_deferred(numbered(1..2)).unwrap();
     store.atomic().ack(&log.consumer("c").unwrap(), 0).commit().unwrap();
     assert!(later.is_durable());
+}
+
+#[test]
+fn a_tentative_decision_counts_only_with_all_its_batches() {
+    for kept in [0, 1] {
+        let (_dir, store, log) = open();
+        let (one, two) = (store.log("one").unwrap(), store.log("two").unwrap());
+        log.append(numbered(0..1)).unwrap();
+        let write = store.atomic().append(&one, numbered(0..1)).append(&two, numbered(0..1));
+        write.ack(&log.consumer("c").unwrap(), 0).commit().unwrap();
+        let copy = killed(&store);
+        for name in ["alluvium-journal-0", "alluvium-journal-1"] {
+            fs::remove_file(copy.path().join(name)).unwrap();
+        }
+        // The state log keeps the new consumer and the tentative entries.
+        for (name, batches) in [("one", 1), ("two", kept), ("__alluvium_state", 2)] {
+            let segment = first_segment(copy.path(), name);
+            edit(&segment, |bytes| {
+                let length =
+                    |at: usize| u32::from_be_bytes(bytes[at + 8..][..4].try_into().unwrap());
+                let end = (0..batches).fold(0, |at, _| at + 12 + length(at) as usize);
+                bytes.truncate(end);
+            });
+            drop(fs::remove_file(segment.with_file_name("alluvium-durable-offset")));
+        }
+        let store = Store::open(&copy).unwrap();
+        assert_eq!(["one", "two"].map(|it| values(&store.log(it).unwrap()).len()), [kept; 2]);
+        assert_eq!(store.log("log").unwrap().consumers(), [("c".to_owned(), kept as u64)]);
+    }
 }
