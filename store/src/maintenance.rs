@@ -109,20 +109,26 @@ impl Core {
 
     /// Completes a truncation and the transactions that a shortage interrupted.
     pub(crate) fn finish_interrupted(&self, log: &RawLog, state: &LogState) -> Result<()> {
+        let has_abandoned = self.write_interrupted(log, state)?;
+        // An append can write a missing marker, and then fail without publishing it.
+        let is_behind = from_offset(log.last_stable_offset()) < state.visibility.promised_end(log);
+        if has_abandoned || is_behind { self.publish_decided(log, state) } else { Ok(()) }
+    }
+
+    /// Completes a truncation and writes the missing markers. Returns whether one was missing.
+    fn write_interrupted(&self, log: &RawLog, state: &LogState) -> Result<bool> {
         state.settle(self, log)?;
         let has_abandoned = state.producers.lock().has_abandoned();
         if has_abandoned {
             let _gate = state.gate.read();
             self.write_markers(log, state)?;
         }
-        // An append can write a missing marker, and then fail without publishing it.
-        let is_behind = from_offset(log.last_stable_offset()) < state.visibility.promised_end(log);
-        if has_abandoned || is_behind { self.publish_decided(log, state) } else { Ok(()) }
+        Ok(has_abandoned)
     }
 
     /// Makes the decided records below `end` readable, unless a `Transaction` hides them.
     pub(crate) fn release_readers(&self, log: &RawLog, state: &LogState, end: u64) -> Result<()> {
-        self.finish_interrupted(log, state)?;
+        self.write_interrupted(log, state)?;
         self.publish_decided(log, state)?;
         if from_offset(log.last_stable_offset()) < end {
             // This also fails for a closed log, which publishes nothing more.
