@@ -18,7 +18,7 @@ pub(crate) use self::recovery::recover;
 pub(crate) use self::rooms::Rooms;
 pub(crate) use self::round::Rounds;
 use crate::commit_queue::Work;
-use crate::consumer::{Ack, Consumer};
+use crate::consumer::{Ack, Caller, Consumer};
 use crate::encode::size_bound;
 use crate::error::{Error, Result};
 use crate::log::{Log, LogState};
@@ -177,7 +177,7 @@ impl AtomicWrite {
         self.check_store()?;
         let (engine, write, mut waiter) = (&self.store.engine, Arc::new(self.write), None);
         let rooms = loop {
-            match write.rooms(&engine.core)? {
+            match write.rooms(&engine.core, Caller::current(), true)? {
                 Rooms::Granted(rooms) => break rooms,
                 Rooms::Refused(log, seen) => Waiter::on(&mut waiter, &log.usage).sleep(seen),
             }

@@ -14,6 +14,7 @@ use alluvium_log_manager::Log as RawLog;
 use parking_lot::{Condvar, Mutex};
 
 use self::worker::Worker;
+use crate::consumer::Caller;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::LogState;
 use crate::maintenance::Core;
@@ -48,6 +49,7 @@ struct Job {
     log: RawLog,
     state: Arc<LogState>,
     work: Work,
+    caller: Caller,
     reply: Reply,
     /// The offsets to commit, once the job is written.
     offsets: Option<Range<u64>>,
@@ -57,6 +59,11 @@ struct Job {
 }
 
 impl Job {
+    fn new(log: RawLog, state: Arc<LogState>, work: Work, reply: Reply) -> Self {
+        let caller = Caller::current();
+        Self { log, state, work, caller, reply, offsets: None, is_parked: false, waiter: None }
+    }
+
     fn batch(&self) -> Option<&[u8]> {
         match &self.work {
             Work::Append(batch) | Work::AppendAt(batch, _) | Work::AppendDeferred(batch) => {
@@ -235,15 +242,7 @@ impl CommitQueue {
     /// Queues a job behind all earlier ones.
     pub(crate) fn submit(&self, log: RawLog, state: Arc<LogState>, work: Work) -> Result<Ticket> {
         let slot = Arc::<Mutex<Slot>>::default();
-        let job = Job {
-            log,
-            state,
-            work,
-            reply: Reply(Some(Arc::clone(&slot))),
-            offsets: None,
-            is_parked: false,
-            waiter: None,
-        };
+        let job = Job::new(log, state, work, Reply(Some(Arc::clone(&slot))));
         let jobs = &mut *self.queue.jobs.lock();
         self.start_locked(jobs)?;
         let mut waiting = None;
@@ -261,16 +260,7 @@ impl CommitQueue {
     /// Commits a log in the background. There is at most one such job per log.
     pub(crate) fn request_commit(&self, log: &RawLog, state: &Arc<LogState>) {
         if !state.is_commit_queued.swap(true, Ordering::AcqRel) {
-            let (log, state) = (log.clone(), Arc::clone(state));
-            let job = Job {
-                log,
-                state,
-                work: Work::Commit,
-                reply: Reply(None),
-                offsets: None,
-                is_parked: false,
-                waiter: None,
-            };
+            let job = Job::new(log.clone(), Arc::clone(state), Work::Commit, Reply(None));
             let mut jobs = self.queue.jobs.lock();
             // Closing the store commits every log.
             if !jobs.is_closed {

@@ -1,6 +1,7 @@
 //! Named consumers and their durable positions.
 
 mod ack;
+mod callers;
 mod delivery;
 mod workers;
 
@@ -9,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 pub(crate) use self::ack::Ack;
+pub(crate) use self::callers::{Callers, Role};
 pub(crate) use self::delivery::Delivery;
-pub(crate) use self::workers::Advances;
 use self::workers::Workers;
+pub(crate) use self::workers::{Advances, Caller};
 use crate::commit_queue::Work;
 use crate::cursor::{Cursor, Source};
 use crate::deferred::Boxed;
@@ -53,6 +55,7 @@ pub struct Consumer {
     key: String,
     delivered: Arc<Delivered>,
     workers: Workers,
+    callers: Arc<Callers>,
 }
 
 impl Log {
@@ -71,18 +74,14 @@ impl Log {
             return Err(Error::invalid(message));
         }
         let delivered = Arc::new(Delivered::new(Arc::clone(&self.state)));
-        let consumer = Consumer {
-            log: self.clone(),
-            key: key::consumer(self.name(), name),
-            delivered,
-            workers: Workers::default(),
-        };
+        let key = key::consumer(self.name(), name);
         self.change_consumers(false, |entries| {
             entries.check_complete()?;
-            let start = || set(consumer.key.clone(), self.start_offset());
-            Ok(entries.get(&consumer.key).is_none().then(start).into_iter().collect())
+            let start = || set(key.clone(), self.start_offset());
+            Ok(entries.get(&key).is_none().then(start).into_iter().collect())
         })?;
-        Ok(consumer)
+        let callers = Arc::clone(self.state.callers.lock().entry(key.clone()).or_default());
+        Ok(Consumer { log: self.clone(), key, delivered, workers: Workers::default(), callers })
     }
 
     /// Returns the names and positions of the log's consumers, sorted by name.
@@ -103,7 +102,9 @@ impl Log {
         self.change_consumers(true, |entries| {
             entries.get(&key).ok_or_else(|| unknown(&key, ErrorKind::InvalidInput))?;
             Ok(vec![(key.clone(), None)])
-        })
+        })?;
+        self.state.callers.lock().remove(&key);
+        Ok(())
     }
 
     /// Commits a change that a concurrent trim or truncation must not miss.
@@ -135,6 +136,7 @@ impl Consumer {
     pub fn position(&self) -> u64 {
         let (_, position) = self.positions();
         self.workers.swap_asked(Some(position));
+        self.callers.reads.swap_asked(Some(position));
         position
     }
 
@@ -221,6 +223,7 @@ impl Consumer {
 
     pub(crate) fn note_seek(&self, offset: u64) {
         self.workers.seek(offset);
+        self.callers.reads.seek(offset);
     }
 
     /// Returns the stored position, and the position after any deleted offsets without a record.

@@ -110,7 +110,7 @@ impl Cursor {
                 Some(Ok(record)) => {
                     let record = StoredRecord::new(record);
                     self.next = Some(record.offset + 1);
-                    self.delivered.iter().for_each(|it| it.note(self.epoch, record.offset));
+                    self.delivered.iter_mut().for_each(|it| it.note(self.epoch, record.offset));
                     return Some(Ok(record));
                 }
                 Some(Err(error)) if error.kind() == ErrorKind::OutOfRange && self.resume() => {
@@ -138,7 +138,7 @@ impl Cursor {
                 }
                 let offset = from_offset(record.offset);
                 *next = Some(offset + 1);
-                self.delivered.iter().for_each(|it| it.note(epoch, offset));
+                self.delivered.iter_mut().for_each(|it| it.note(epoch, offset));
                 let timestamp_ms = record.timestamp.map(Timestamp::get);
                 let (key, value, headers) = (record.key, record.value, record.headers);
                 visit(RecordRef { offset, timestamp_ms, key, value, headers }).map_break(Some)

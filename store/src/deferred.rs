@@ -27,7 +27,8 @@ impl Log {
     ///
     /// A queued append proceeds even if its future is dropped. The queue holds 8 MiB. Beyond that,
     /// futures wait in the order of their first poll, and dropping one withdraws its append. The
-    /// same holds while a log waits at its [size cap](crate::Config::max_bytes).
+    /// same holds while a log waits at its [size cap](crate::Config::max_bytes), except that a
+    /// task which moves a queue's job precedes the other tasks.
     ///
     /// # Errors
     ///

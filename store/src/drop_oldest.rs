@@ -18,8 +18,30 @@ use crate::units::from_offset;
 
 /// How often a write frees space on a full disk. Concurrent writers can take that space first.
 pub(crate) const FULL_DISK_RETRIES: usize = 4;
+/// No smaller segment is rolled early.
+const MIN_ROLL_BYTES: u64 = 1 << 20;
 
 impl Core {
+    /// Rolls a `DropOldest` log whose active segment has an eighth of the size of the others. On a
+    /// full disk, a log far below its cap could otherwise free space only by losing most records.
+    /// Returns how many more bytes can be appended before the next check.
+    pub(crate) fn roll_early(&self, log: &RawLog, state: &LogState) -> u64 {
+        let segments = if state.usage.drops_oldest() { log.segments() } else { Vec::new() };
+        let Some(active) = segments.last().map(|it| u64::from(it.1)) else { return u64::MAX };
+        let limit = MIN_ROLL_BYTES.max(log.size_bytes().saturating_sub(active) / 8);
+        if active < limit || limit >= log.config().roll_bytes().into() {
+            return limit.saturating_sub(active);
+        }
+        let no_snapshot = self.deletion_lock.try_read_recursive();
+        let no_truncation = state.trimming.try_lock();
+        if no_snapshot.is_some() && no_truncation.is_some() && !state.history.is_truncating() {
+            // The append has succeeded, and the next one repeats this.
+            drop(log.roll());
+            state.usage.remeasure(log);
+        }
+        0
+    }
+
     pub(crate) fn may_drop(&self, state: &LogState) -> bool {
         state.usage.drops_oldest() && self.state.entries().check_complete().is_ok()
     }
@@ -76,20 +98,29 @@ impl Core {
     }
 }
 
-/// Splits the first segment if it is larger than the config allows, and returns whether it was.
+/// Splits the first segment if it is larger than the config allows and part of it can stay. Returns
+/// whether it did.
 fn split_first(log: &RawLog, state: &LogState, next: u64) -> Result<bool> {
     let view = log.cleaning_view()?;
     let (limit, [first, _, ..]) = (view.config.roll_bytes(), &view.segments[..]) else {
         return Ok(false);
     };
+    let (size, cap) =
+        (u64::from(first.size_bytes()), state.usage.limits().cap.map_or(0, |it| it.0));
+    let later = log.size_bytes().saturating_sub(size);
     if first.size_bytes() <= limit
+        || later >= cap
         || from_offset(view.log_start_offset) >= next
         || first.first_batch()?.is_none_or(|batch| batch.size_bytes >= first.size_bytes())
     {
         return Ok(false);
     }
     state.preserve(Threat::DeleteBelow(next));
-    let parts = split_by_size(first, view.config.segment(), limit)?;
+    let parts = match split_by_size(first, view.config.segment(), limit).map_err(Error::from) {
+        // Without space for the copy, the whole segment is deleted if enough records remain.
+        Err(error) if error.is_storage_full() && later >= size.min(cap / 2) => return Ok(false),
+        parts => parts?,
+    };
     match log.replace_segments(Replacement::new(log.dir(), parts, vec![Arc::clone(first)])?) {
         Ok(()) | Err(LogError::SegmentsChanged { .. }) => free_space(log).map(|()| true),
         Err(error) => Err(error.into()),

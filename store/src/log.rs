@@ -1,5 +1,6 @@
 //! The log handle: appends, syncs and offsets.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -12,6 +13,7 @@ use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
 use crate::backup::LogCopy;
+use crate::consumer::Callers;
 use crate::drop_oldest::FULL_DISK_RETRIES;
 use crate::encode::encode;
 use crate::engine::Engine;
@@ -68,6 +70,8 @@ pub(crate) struct LogState {
     pub(crate) history: History,
     /// Held while a consumer's position changes, which for an atomic write includes the sync.
     pub(crate) positions: Mutex<()>,
+    /// The callers of each consumer that was opened, by its key.
+    pub(crate) callers: Mutex<BTreeMap<String, Arc<Callers>>>,
     pub(crate) visibility: Visibility,
     pub(crate) usage: Arc<Usage>,
     /// The running backup's copy of this log.
@@ -229,7 +233,8 @@ impl LogState {
         let _checking = self.checking.lock();
         let before = unchecked.load(Ordering::Relaxed);
         if before <= 0 {
-            let room = signed(core.enforce_size(log, self, tiering));
+            let room = core.enforce_size(log, self, tiering);
+            let room = signed(room.min(core.roll_early(log, self)));
             // Keep what was appended concurrently.
             let add = |now: i64| (now <= before).then(|| room.saturating_add(now - before));
             let _ = unchecked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);

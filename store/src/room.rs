@@ -2,12 +2,14 @@
 
 mod usage;
 
+use std::sync::Arc;
+
 use alluvium_log_manager::Log as RawLog;
 
 pub(crate) use self::usage::{Room, Usage, Waiter};
-use crate::consumer::slowest;
+use crate::consumer::{Caller, Role, slowest};
 use crate::error::{Error, ErrorKind, Result};
-use crate::limits::WhenFull;
+use crate::limits::{Limits, WhenFull};
 use crate::log::LogState;
 use crate::maintenance::Core;
 use crate::units::{from_offset, signed};
@@ -53,6 +55,43 @@ impl Core {
         if room.is_some() { Ok(room) } else { self.make_room(log, state, bytes, need) }
     }
 
+    /// Like [`try_room`](Self::try_room) for a plain append, which may be moving a job.
+    #[inline]
+    pub(crate) fn try_room_as(
+        &self,
+        log: &RawLog,
+        state: &LogState,
+        bytes: usize,
+        caller: impl FnOnce() -> Caller,
+    ) -> Result<Option<Room>> {
+        match self.try_room(log, state, Need::of(bytes)) {
+            Ok(Some(room)) => Ok(Some(room)),
+            Err(error) if error.kind() != ErrorKind::Full => Err(error),
+            refused => match self.purpose(state, caller()) {
+                Purpose::Produce => refused,
+                purpose => self.try_room(log, state, Need { purpose, ..Need::of(bytes) }),
+            },
+        }
+    }
+
+    /// Infers the purpose of a refused write without an acknowledgement from its caller's jobs.
+    pub(crate) fn purpose(&self, log: &LogState, caller: Caller) -> Purpose {
+        let least = match log.usage.limits() {
+            Limits { is_queue: true, cap: Some((_, WhenFull::Wait)) } => Role::BetweenJobs,
+            Limits { is_queue: true, cap: Some((_, WhenFull::Fail)) } => Role::HoldsJob,
+            _ => return Purpose::Produce,
+        };
+        let closes_cycle = |source: &Arc<LogState>| {
+            source.usage.has_cap()
+                && self.role(source, caller) >= least
+                && log.usage.refuse_forward(&source.usage)
+        };
+        if self.role(log, caller) >= least || self.logs.lock().values().any(closes_cycle) {
+            return Purpose::Requeue;
+        }
+        Purpose::Produce
+    }
+
     /// Blocks until there is room for `bytes`. Without `may_wait`, fails instead.
     #[inline]
     pub(crate) fn wait_for_room(
@@ -62,18 +101,18 @@ impl Core {
         bytes: usize,
         may_wait: bool,
     ) -> Result<Room> {
-        let (mut need, mut waiter) = (Need::of(bytes), None);
+        let mut waiter = None;
+        let blocks_queue = || {
+            matches!(
+                state.usage.limits(),
+                Limits { is_queue: true, cap: Some((_, WhenFull::Wait)) }
+            ) && self.role(state, Caller::current()) == Role::BlocksQueue
+        };
         loop {
             let seen = state.usage.generation();
-            match self.try_room(log, state, need)? {
+            match self.try_room_as(log, state, bytes, Caller::current)? {
                 Some(room) => return Ok(room),
-                None if !may_wait => return Err(waits_for_itself(state)),
-                None if need.purpose == Purpose::Produce
-                    && state.usage.limits().is_queue
-                    && self.caller_holds_job(state) =>
-                {
-                    need.purpose = Purpose::Requeue;
-                }
+                None if !may_wait || blocks_queue() => return Err(waits_for_itself(state)),
                 None => Waiter::on(&mut waiter, &state.usage).sleep(seen),
             }
         }

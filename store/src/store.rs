@@ -141,7 +141,9 @@ impl Store {
             Ok(core.manager.delete(&partition)?)
         })?;
         drop(no_round);
-        logs.remove(name).inspect(|log| log.usage.wake());
+        // An atomic write to this log can be waiting for room in another.
+        logs.values().filter(|it| it.usage.has_cap()).for_each(|it| it.usage.wake());
+        logs.remove(name);
         core.state.log_deleted(name);
         self.engine.cleaner.clear_uncleanable(&partition);
         // The log is deleted regardless. The task board has any failure.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 
-use crate::consumer::Consumer;
+use crate::consumer::{Consumer, Delivery};
 use crate::cursor::Source;
 use crate::error::Result;
 use crate::log::Log;
@@ -88,7 +88,8 @@ impl Stream for RecordStream {
         let Some(fetch) = &mut self.fetch else { return Poll::Ready(None) };
         let fetched = ready!(fetch.as_mut().poll(context));
         self.fetch = None;
-        let (tail, item) = fetched?;
+        let (mut tail, item) = fetched?;
+        tail.cursor.delivered.iter_mut().for_each(Delivery::claim);
         self.idle = Some(tail);
         Poll::Ready(item)
     }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::{Append, Target, Write, distinct};
-use crate::consumer::slowest;
+use crate::consumer::{Caller, Role, slowest};
 use crate::cursor::{Cursor, Source};
 use crate::encode::{check_records, size_bound};
 use crate::error::Result;
+use crate::limits::WhenFull;
 use crate::log::LogState;
 use crate::maintenance::Core;
 use crate::room::{Need, Purpose, Room, waits_for_itself};
@@ -18,7 +19,8 @@ pub(crate) enum Rooms {
 }
 
 impl Write {
-    pub(crate) fn rooms(&self, core: &Core) -> Result<Rooms> {
+    /// `blocks` is whether a refusal would block the thread of `caller`.
+    pub(crate) fn rooms(&self, core: &Core, caller: Caller, blocks: bool) -> Result<Rooms> {
         let capped = distinct(self.outputs().filter(|it| it.state.usage.has_cap()));
         if !capped.is_empty() {
             self.check_early(core)?;
@@ -26,7 +28,7 @@ impl Write {
         let mut rooms = Vec::new();
         for log in capped {
             let seen = log.state.usage.generation();
-            match self.room(core, log)? {
+            match self.room(core, log, caller, blocks)? {
                 Some(room) => rooms.push(room),
                 None => return Ok(Rooms::Refused(Arc::clone(&log.state), seen)),
             }
@@ -34,18 +36,34 @@ impl Write {
         Ok(Rooms::Granted(rooms))
     }
 
-    fn room(&self, core: &Core, log: &Target) -> Result<Option<Room>> {
+    fn room(
+        &self,
+        core: &Core,
+        log: &Target,
+        caller: Caller,
+        blocks: bool,
+    ) -> Result<Option<Room>> {
+        let bytes = self.batches(log).map(|it| size_bound(&it.records)).sum();
+        if self.acks.is_empty() {
+            return core.try_room_as(&log.raw, &log.state, bytes, || caller);
+        }
         let usage = &log.state.usage;
         let is_input = self.inputs().any(|it| it.id() == log.id());
+        let is_worker = core.role(&log.state, caller) > Role::Producer;
         let purpose = match usage.limits().is_queue {
-            true if is_input => Purpose::Requeue,
+            true if is_input || is_worker => Purpose::Requeue,
             true if self.inputs().any(|it| it.state.usage.is_full_queue(&it.raw)) => {
                 Purpose::Forward
             }
             _ => Purpose::Produce,
         };
-        let bytes = self.batches(log).map(|it| size_bound(&it.records)).sum();
-        let need = Need { bytes, purpose, may_overdraw: &|| self.unblocks_queue(core, log) };
+        // A thread that serves both queues frees no space while it waits.
+        let stalls = || {
+            let cap = usage.limits().cap.filter(|it| it.1 == WhenFull::Wait);
+            blocks && is_worker && cap.is_some_and(|it| log.raw.size_bytes() <= it.0)
+        };
+        let need =
+            Need { bytes, purpose, may_overdraw: &|| self.unblocks_queue(core, log, stalls()) };
         match core.try_room(&log.raw, &log.state, need)? {
             None if is_input && !usage.drops_oldest() => Err(waits_for_itself(&log.state)),
             room => Ok(room),
@@ -57,7 +75,7 @@ impl Write {
     }
 
     /// Returns whether the full `queue` cannot drain without this write, which adds no job.
-    fn unblocks_queue(&self, core: &Core, queue: &Target) -> bool {
+    fn unblocks_queue(&self, core: &Core, queue: &Target, stalls_worker: bool) -> bool {
         let added: usize = self.batches(queue).map(|it| it.records.len()).sum();
         queue.state.usage.limits().is_queue
             && self.acks.iter().any(|(input, ack)| {
@@ -65,7 +83,7 @@ impl Write {
                 let is_awaited = if input.id() == queue.id() {
                     slowest(&core.state.entries(), input.state.name()) >= Some(position)
                 } else {
-                    queue.state.usage.refuse_forward(&input.state.usage)
+                    queue.state.usage.refuse_forward(&input.state.usage) || stalls_worker
                 };
                 let (source, end) = (Source::Raw(input.raw.clone()), ack.offset.saturating_add(1));
                 let mut acked = Cursor::new(source, Some(position), Some(end));
@@ -76,6 +94,7 @@ impl Write {
     /// Fails for what is already known to be wrong, so that the write neither waits nor deletes.
     fn check_early(&self, core: &Core) -> Result<()> {
         for Append { log, expected, records } in &self.appends {
+            log.raw.check_open()?;
             log.state.settle(core, &log.raw)?;
             let end = log.state.visibility.end(&log.raw);
             // Earlier writes can still move the end to a higher offset.

@@ -1,6 +1,6 @@
 //! The loop of the commit thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,11 +9,12 @@ use alluvium_record_format::{BatchBuilder, BatchSettings, Offset};
 
 use super::{Job, Jobs, Queue, Work};
 use crate::atomic::{Rooms, Write};
+use crate::consumer::Caller;
 use crate::error::Error;
 use crate::log::{Condition, LogState, publish, sync};
 use crate::maintenance::Core;
 use crate::merge::merge;
-use crate::room::{Need, Waiter};
+use crate::room::{Need, Purpose, Waiter};
 use crate::tiering::Tiering;
 use crate::units::{from_offset, to_offset};
 
@@ -28,6 +29,7 @@ pub(super) struct Worker {
 struct Parked {
     jobs: Vec<Job>,
     full_logs: Vec<Arc<LogState>>,
+    callers: HashSet<Caller>,
     /// The consumers that they acknowledge, each with the full log.
     consumers: BTreeMap<String, Arc<LogState>>,
 }
@@ -37,17 +39,23 @@ impl Parked {
         self.full_logs.iter().any(|it| Arc::ptr_eq(it, log))
     }
 
+    /// Returns whether a write to a full log may precede the parked ones, which wait for its caller.
+    fn may_pass(&self, core: &Core, full: &LogState, caller: Caller) -> bool {
+        !self.callers.contains(&caller) && core.purpose(full, caller) != Purpose::Produce
+    }
+
     /// Returns the full log of a job that `write` must follow. A consumer follows only its own
     /// writes, because the producers wait for it.
-    fn ahead_of(&self, write: &Write) -> Option<&Arc<LogState>> {
+    fn ahead_of(&self, core: &Core, write: &Write, caller: Caller) -> Option<&Arc<LogState>> {
         if write.consumers().next().is_some() {
             return write.consumers().find_map(|it| self.consumers.get(it));
         }
-        self.full_logs.iter().find(|it| write.appends_to(it))
+        self.full_logs.iter().find(|it| write.appends_to(it) && !self.may_pass(core, it, caller))
     }
 
     fn park(&mut self, job: &mut Job, full: Arc<LogState>) {
         job.is_parked = true;
+        self.callers.insert(job.caller);
         Waiter::on(&mut job.waiter, &full.usage);
         if let Work::Atomic(write) = &job.work {
             self.consumers.extend(write.consumers().map(|it| (it.clone(), Arc::clone(&full))));
@@ -91,8 +99,14 @@ impl Worker {
     fn write_all(&self, jobs: &mut [Job], parked: &mut Parked, builder: &mut BatchBuilder) {
         for mut rest in jobs.chunk_by_mut(|one, other| Arc::ptr_eq(&one.state, &other.state)) {
             while let Some(first) = rest.first_mut() {
-                first.is_parked = first.is_ordered() && parked.is_full(&first.state);
-                let count = if first.is_parked { 1 } else { self.write_leading(rest, builder) };
+                let follows = first.is_ordered() && parked.is_full(&first.state);
+                first.is_parked =
+                    follows && !parked.may_pass(&self.core, &first.state, first.caller);
+                let count = match (first.is_parked, follows) {
+                    (true, _) => 1,
+                    (false, true) => self.write_leading(&mut rest[..1], builder),
+                    (false, false) => self.write_leading(rest, builder),
+                };
                 if rest[0].is_parked {
                     let full = Arc::clone(&rest[0].state);
                     parked.park(&mut rest[0], full);
@@ -108,11 +122,11 @@ impl Worker {
         for job in jobs {
             let Work::Atomic(write) = &job.work else { continue };
             job.is_parked = false;
-            if let Some(full) = parked.ahead_of(write).cloned() {
+            if let Some(full) = parked.ahead_of(&self.core, write, job.caller).cloned() {
                 parked.park(job, full);
                 continue;
             }
-            match write.rooms(&self.core) {
+            match write.rooms(&self.core, job.caller, false) {
                 Ok(Rooms::Granted(rooms)) => {
                     held.extend(rooms);
                     writes.push(Arc::clone(write));
@@ -189,7 +203,7 @@ impl Worker {
     }
 
     fn write(&self, job: &mut Job) {
-        let Job { log, state, work, .. } = job;
+        let Job { log, state, work, caller, .. } = job;
         let condition = match work {
             Work::AppendAt(_, offset) => Condition::At(*offset),
             _ => Condition::Anywhere,
@@ -203,7 +217,7 @@ impl Worker {
                 Ok(0..from_offset(log.log_end_offset()))
             }
             Work::Append(batch) | Work::AppendAt(batch, _) | Work::AppendDeferred(batch) => {
-                match self.core.try_room(log, state, Need::of(batch.len())).transpose() {
+                match self.core.try_room_as(log, state, batch.len(), || *caller).transpose() {
                     Some(room) => {
                         room.and_then(|_room| state.write(&self.core, log, batch, condition))
                     }

@@ -1,10 +1,11 @@
 //! Checks and writes acknowledgements.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_log_manager::Log as RawLog;
 
-use super::workers::{Advances, Expected};
+use super::workers::{Advances, Caller, Expected};
 use super::{Consumer, name_in, unknown};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{LogState, start_offset};
@@ -19,18 +20,36 @@ pub(crate) struct Ack {
     pub(crate) offset: u64,
     /// The truncation epoch in which the record was read.
     epoch: u64,
-    /// The first offset that the caller has processed, or `None` if `expected[0]` decides.
-    first: Option<u64>,
+    start: Start,
+    /// The expectations that it advances.
     expected: Vec<Expected>,
+}
+
+/// Where the records begin that the caller has processed.
+#[derive(Debug)]
+enum Start {
+    Offset(u64),
+    /// At the position that a read through the same handle or a clone expects.
+    OwnRead(Expected),
+    /// No later than the position that the caller's read through another handle expects.
+    OtherRead(Expected),
 }
 
 impl Consumer {
     pub(crate) fn new_ack(&self, offset: u64) -> Ack {
-        let (expected, is_delivered) = self.workers.expectations(offset);
+        let (mut expected, is_delivered) = self.workers.expectations(offset);
+        let reads = self.callers.reads.reads_of(Caller::current());
+        *self.callers.last_to_ack.lock() = Some(Caller::current());
         // The caller may have read the log itself, from the position.
-        let asked = self.workers.swap_asked(None).map_or(offset, |it| it.min(offset));
-        let (epoch, first) = (self.delivered.epoch_of(offset), (!is_delivered).then_some(asked));
-        Ack { key: self.key.clone(), offset, epoch, first, expected }
+        let asked = [&self.workers, &self.callers.reads].map(|it| it.swap_asked(None));
+        let start = match (expected.first(), asked, reads.iter().rfind(|it| offset < it.1)) {
+            (Some(own), ..) if is_delivered => Start::OwnRead(Arc::clone(own)),
+            (_, [None, _], Some((other, _))) => Start::OtherRead(Arc::clone(other)),
+            (_, [own, other], _) => Start::Offset(own.or(other).unwrap_or(offset)),
+        };
+        expected.extend(reads.into_iter().map(|it| it.0));
+        let epoch = self.delivered.epoch_of(offset);
+        Ack { key: self.key.clone(), offset, epoch, start, expected }
     }
 }
 
@@ -48,7 +67,7 @@ impl Core {
 
 impl Ack {
     pub(crate) fn starting_at(self, first: u64) -> Self {
-        Self { first: Some(first.min(self.offset)), ..self }
+        Self { start: Start::Offset(first), ..self }
     }
 
     /// Returns the consumer's position.
@@ -68,6 +87,7 @@ impl Ack {
         log: &RawLog,
         state: &LogState,
     ) -> Result<()> {
+        log.check_open()?;
         if entries.number(&self.key).is_some_and(|position| position <= self.offset) {
             return Ok(());
         }
@@ -85,11 +105,14 @@ impl Ack {
     ) -> Result<()> {
         self.change(entries, log, state)?;
         let stored = moved.or_else(|| entries.number(&self.key)).unwrap_or(0);
-        let first = self.first.unwrap_or(self.offset);
-        let expected = self.expected.first().filter(|_| self.first.is_none());
+        let (first, expected) = match &self.start {
+            Start::Offset(first) => (self.offset.min(*first), stored),
+            Start::OwnRead(expected) => (self.offset, expected.load(Ordering::SeqCst)),
+            Start::OtherRead(first) => (self.offset.min(first.load(Ordering::SeqCst)), stored),
+        };
         let reason = if first < stored {
             format!("has already acknowledged offset {first}")
-        } else if expected.is_some_and(|it| it.load(Ordering::SeqCst) != stored) {
+        } else if expected != stored {
             "has moved since this worker read from it; read its records again".to_owned()
         } else {
             return Ok(());

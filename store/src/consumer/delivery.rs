@@ -1,28 +1,24 @@
 //! A reader's link to its consumer.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::workers::Expected;
-use super::{Consumer, slowest};
-use crate::log::{Log, LogState};
-use crate::maintenance::Core;
+use super::workers::{Caller, Expected};
+use super::{Callers, Consumer};
+use crate::log::Log;
 use crate::record_gaps::skip;
 use crate::truncate::Delivered;
-
-thread_local! {
-    /// The log's address and the offset of the last record that a consumer gave this thread.
-    static LAST: Cell<(usize, u64)> = const { Cell::new((0, 0)) };
-}
 
 #[derive(Debug)]
 pub(crate) struct Delivery {
     key: String,
-    log_address: usize,
     delivered: Arc<Delivered>,
     expected: Expected,
     end: Arc<AtomicU64>,
+    callers: Arc<Callers>,
+    /// The owner and the `end` of this read in `callers`.
+    caller: Caller,
+    caller_end: Arc<AtomicU64>,
 }
 
 impl Delivery {
@@ -30,15 +26,27 @@ impl Delivery {
     pub(super) fn new(consumer: &Consumer, position: u64) -> Self {
         let (expected, end) = consumer.workers.begin_read(position);
         let (key, delivered) = (consumer.key.clone(), Arc::clone(&consumer.delivered));
-        Self { key, log_address: Arc::as_ptr(&consumer.log.state).addr(), delivered, expected, end }
+        let (callers, caller) = (Arc::clone(&consumer.callers), Caller::current());
+        let (_, caller_end) = callers.reads.begin_read(position);
+        Self { key, delivered, expected, end, callers, caller, caller_end }
     }
 
     /// Records that the reader returned the record at `offset` in a truncation epoch.
     #[inline]
-    pub(crate) fn note(&self, epoch: u64, offset: u64) {
+    pub(crate) fn note(&mut self, epoch: u64, offset: u64) {
         self.delivered.note(epoch, offset);
         self.end.fetch_max(offset + 1, Ordering::SeqCst);
-        LAST.set((self.log_address, offset));
+        self.caller_end.fetch_max(offset + 1, Ordering::SeqCst);
+        self.claim();
+    }
+
+    /// Records that the current thread or task receives the reader's records.
+    #[inline]
+    pub(crate) fn claim(&mut self) {
+        let caller = Caller::current();
+        if std::mem::replace(&mut self.caller, caller) != caller {
+            self.callers.reads.reassign(&self.caller_end, caller);
+        }
     }
 
     /// Returns where to continue if `next` is deleted, but no unacknowledged record after it.
@@ -51,14 +59,5 @@ impl Delivery {
             self.expected.fetch_max(stored, Ordering::SeqCst);
         }
         (next < start && resumed >= start).then_some(resumed)
-    }
-}
-
-impl Core {
-    /// Returns whether this thread has read a job of the log that is not yet acknowledged.
-    pub(crate) fn caller_holds_job(&self, log: &LogState) -> bool {
-        let (address, offset) = LAST.get();
-        address == std::ptr::from_ref(log).addr()
-            && slowest(&self.state.entries(), log.name()).is_some_and(|it| it <= offset)
     }
 }

@@ -14,20 +14,22 @@ const MAX_READS: usize = 4096;
 /// acknowledgement.
 pub(super) type Expected = Arc<AtomicU64>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Caller {
+/// A tokio task, or else a thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Caller {
     Thread(ThreadId),
     #[cfg(feature = "tokio")]
     Task(tokio::task::Id),
 }
 
 impl Caller {
-    fn current() -> Self {
+    pub(crate) fn current() -> Self {
+        thread_local!(static THREAD: ThreadId = thread::current().id());
         #[cfg(feature = "tokio")]
         if let Some(task) = tokio::task::try_id() {
             return Self::Task(task);
         }
-        Self::Thread(thread::current().id())
+        Self::Thread(THREAD.with(|it| *it))
     }
 }
 
@@ -95,6 +97,19 @@ impl Workers {
             [best].into_iter().chain(alike).map(|it| Arc::clone(&it.expected)).collect(),
             has_delivered(best),
         )
+    }
+
+    /// Returns the `expected` and `end` of each read by `caller`, oldest first.
+    pub(super) fn reads_of(&self, caller: Caller) -> Vec<(Expected, u64)> {
+        let parts = |it: &Read| (Arc::clone(&it.expected), it.end.load(Ordering::SeqCst));
+        self.all.lock().iter().filter(|it| it.caller == caller).map(parts).collect()
+    }
+
+    /// Records that the reader which holds `end` has moved to `caller`.
+    pub(super) fn reassign(&self, end: &Arc<AtomicU64>, caller: Caller) {
+        if let Some(read) = self.all.lock().iter_mut().rfind(|it| Arc::ptr_eq(&it.end, end)) {
+            read.caller = caller;
+        }
     }
 
     /// Replaces the position that the caller has asked for, and returns the previous one.

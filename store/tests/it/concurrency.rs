@@ -166,3 +166,17 @@ fn an_overlap_is_refused_after_a_peek_and_after_a_read_of_the_log_itself() {
         assert_eq!(kind(store.atomic().ack(worker, 9).commit()), ErrorKind::Conflict);
     }
 }
+
+#[test]
+fn an_overlap_is_refused_if_each_call_opens_the_consumer() {
+    let (_dir, store, log) = open();
+    log.append(numbered(0..10)).unwrap();
+    let consumer = || log.consumer("c").unwrap();
+    let ack = |offset| store.atomic().ack(&consumer(), offset).commit();
+    assert_eq!(consumer().records().count(), 10);
+    ack(1).and_then(|_| ack(3)).unwrap();
+    thread::scope(|scope| drop(scope.spawn(|| ack(5).unwrap())));
+    assert_eq!(kind(ack(9)), ErrorKind::Conflict);
+    assert_eq!(offsets(consumer().records()), [6, 7, 8, 9]);
+    ack(9).unwrap();
+}

@@ -3,9 +3,9 @@
 use std::task::{Context, Waker};
 use std::{fs, thread};
 
-use alluvium_store::{Config, Log, LogStatus, Record, Store, WhenFull};
+use alluvium_store::{Config, Consumer, ErrorKind, Log, LogStatus, Record, Store, WhenFull};
 
-use crate::support::{disk_bytes, eventually, offsets, open, open_busy};
+use crate::support::{disk_bytes, eventually, kind, offsets, open, open_busy};
 
 const CAP: u64 = 8 << 20;
 
@@ -45,18 +45,90 @@ fn a_worker_requeues_every_job_within_the_cap() {
 }
 
 #[test]
+fn a_plain_requeue_succeeds_where_a_producer_fails() {
+    let (_dir, store, _) = open();
+    full_queue(&store, "queue");
+    let queue = store.log_with("queue", Config::queue().max_bytes(CAP, WhenFull::Fail)).unwrap();
+    let worker = queue.consumer("c").unwrap();
+    let jobs = worker.tail().take(30);
+    assert_eq!(kind(queue.append(job())), ErrorKind::Full);
+    let requeue = |offset| queue.append(job()).and_then(|_| worker.ack(offset)).unwrap();
+    thread::scope(|scope| drop(scope.spawn(|| jobs.for_each(|it| requeue(it.unwrap().offset)))));
+    assert!(disk_bytes(&store, "queue") <= CAP);
+}
+
+#[test]
+fn a_worker_that_multiplies_its_job_gets_an_error_instead_of_waiting_for_itself() {
+    let (_dir, store, _) = open();
+    let queue = full_queue(&store, "queue");
+    let worker = queue.consumer("c").unwrap();
+    worker.ack(offsets(worker.records().take(2))[0]).unwrap();
+    let error = (0..100).find_map(|_| queue.append(job()).err()).unwrap();
+    assert_eq!(error.kind(), ErrorKind::Full);
+    assert!(disk_bytes(&store, "queue") <= CAP);
+}
+
+#[cfg(feature = "tokio")]
+#[test]
+fn an_async_requeue_precedes_the_waiting_producers() {
+    let (_dir, store, _) = open();
+    let queue = full_queue(&store, "queue");
+    let (worker, producer) = (queue.consumer("c").unwrap(), queue.clone());
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.spawn(async move { while producer.append_async(job()).await.is_ok() {} });
+    let mut jobs = worker.stream();
+    let task = runtime.spawn(async move {
+        for _ in 0..100 {
+            let offset = jobs.next().await.unwrap().unwrap().offset;
+            queue.append_async(job()).await.unwrap();
+            worker.ack_async(offset).await.unwrap();
+        }
+    });
+    runtime.block_on(task).unwrap();
+    assert!(disk_bytes(&store, "queue") <= CAP);
+}
+
+#[test]
+fn one_thread_exchanges_groups_of_jobs_between_two_full_queues() {
+    let (_dir, store, _) = open();
+    let queues = ["one", "two"].map(|name| full_queue(&store, name));
+    let workers = queues.each_ref().map(|it| it.consumer("c").unwrap());
+    let before = queues.each_ref().map(|it| it.records(..).count());
+    for from in [0, 1].repeat(20) {
+        let group = offsets(workers[from].records().take(9));
+        let write = store.atomic().append(&queues[1 - from], group.iter().flat_map(|_| job()));
+        write.ack(&workers[from], group[8]).commit().unwrap();
+    }
+    assert_eq!(workers.map(|it| it.records().count()), before);
+}
+
+#[test]
+fn a_waiting_write_fails_once_its_other_log_is_deleted() {
+    let (_dir, store, log) = open();
+    let write = store.atomic().append(&full_queue(&store, "queue"), job()).append(&log, job());
+    let writer = thread::spawn(|| write.commit());
+    eventually(|| status(&store, "queue").blocked_writers == 1);
+    store.delete_log("log").unwrap();
+    assert_eq!(kind(writer.join().unwrap()), ErrorKind::Closed);
+}
+
+#[test]
 fn two_full_queues_exchange_their_jobs() {
+    exchange_jobs(|store, to, worker, offset| {
+        store.atomic().append(to, job()).ack(worker, offset).commit().unwrap();
+    });
+    exchange_jobs(|_, to, worker, offset| {
+        to.append(job()).and_then(|_| worker.ack(offset)).unwrap();
+    });
+}
+
+fn exchange_jobs(move_job: fn(&Store, &Log, &Consumer, u64)) {
     let (_dir, store, _) = open();
     let queues = ["one", "two"].map(|name| full_queue(&store, name));
     let forward = |from: &Log, to: &Log| {
         let worker = from.consumer("c").unwrap();
         for job_read in worker.tail().take(100) {
-            store
-                .atomic()
-                .append(to, job())
-                .ack(&worker, job_read.unwrap().offset)
-                .commit()
-                .unwrap();
+            move_job(&store, to, &worker, job_read.unwrap().offset);
         }
     };
     let counts = || queues.each_ref().map(|it| it.consumer("c").unwrap().records().count());
@@ -119,6 +191,27 @@ fn a_ring_keeps_the_newest_records_on_a_full_disk() {
         store.atomic().append(&ring, job()).commit().unwrap();
     }
     assert!(ring.records(..).count() >= 25);
+}
+
+#[test]
+fn a_ring_far_below_its_cap_serves_eight_writers_on_a_full_disk() {
+    let test = "draining::a_ring_far_below_its_cap_serves_eight_writers_on_a_full_disk";
+    if testkit::child::delegate_on("tmpfs", "size=48m", test) {
+        return;
+    }
+    for cap in [1 << 30, CAP] {
+        let (dir, store, _) = open();
+        let ring = |cap| store.log_with("log", Config::new().max_bytes(cap, WhenFull::DropOldest));
+        let append = |ring: &Log, count| (0..count).for_each(|_| _ = ring.append(job()).unwrap());
+        append(&ring(1 << 30).unwrap(), 200);
+        fs::write(dir.path().join("filler"), vec![1; 48 << 20]).unwrap_err();
+        let ring = ring(cap).unwrap();
+        ring.append(job()).unwrap();
+        assert!(ring.size_bytes() > cap.min(20_000_000) / 2);
+        thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(|| append(&ring, 50)))));
+        assert!(ring.size_bytes() > cap.min(20_000_000) / 2 && disk_bytes(&store, "log") <= cap);
+        assert_eq!(offsets(ring.records(..)), (ring.start_offset()..601).collect::<Vec<_>>());
+    }
 }
 
 #[test]
