@@ -84,6 +84,11 @@ impl Core {
             let space = disk_space(&log.dir().path());
             self.reserve.is_disk_full() || space.is_ok_and(|it| it.free_bytes < bytes as u64)
         };
+        let is_small = (bytes as u64..=2 * MIN_ROLL_BYTES).contains(&before);
+        if is_small && second_base(log).is_none() && is_full() {
+            let _no_truncation = state.trimming.lock();
+            drop(self.reserve.retry_if_full(|| Ok(log.roll()?)));
+        }
         // The limit keeps one call from emptying the log if the space does not return.
         while let Some(next) = second_base(log)
             && before.saturating_sub(log.size_bytes()) <= bytes as u64

@@ -129,9 +129,12 @@ impl ReadOnlyStore {
         for name in self.log_names()? {
             let has_consumer = entries.under(key::consumer(&name, "")).next().is_some();
             let Some(dir) = self.dir(&name)?.filter(|_| has_consumer) else { continue };
+            let is_tiered = PartitionPath::listed(dir.to_path_buf()).has_catalog()?;
             let source = Source::Dir(dir);
             let (start, end) = (source.start_offset()?, source.end_offset()?);
-            let status = |it| ConsumerStatus::new(it, source.clone(), 0..end);
+            // The bucket can have the records before the local ones.
+            let first = if is_tiered { 0 } else { start };
+            let status = |it| ConsumerStatus::new(it, source.clone(), first..end);
             let statuses = consumers(&entries, &name, start).into_iter().map(status).collect();
             logs.push((name, statuses));
         }

@@ -1,6 +1,7 @@
 //! Takes room for an atomic write under the size caps of all its logs, or of none.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::{Append, Target, Write, distinct};
 use crate::consumer::{Caller, Role, slowest};
@@ -10,7 +11,10 @@ use crate::error::Result;
 use crate::limits::WhenFull;
 use crate::log::LogState;
 use crate::maintenance::Core;
-use crate::room::{Need, Purpose, Room, waits_for_itself};
+use crate::room::{Need, Purpose, Room, second_base, waits_for_itself};
+
+/// No write overdraws a queue that holds this many times its cap.
+const MAX_OVERDRAFT: u64 = 4;
 
 pub(crate) enum Rooms {
     Granted(Vec<Room>),
@@ -24,6 +28,10 @@ impl Write {
         let capped = distinct(self.outputs().filter(|it| it.state.usage.has_cap()));
         if !capped.is_empty() {
             self.check_early(core)?;
+        }
+        for (input, ack) in self.acks.iter().filter(|_| !capped.is_empty()) {
+            let position = ack.position(&core.state.entries(), &input.raw, &input.state);
+            input.state.usage.forwarded_from.store(position, Ordering::Relaxed);
         }
         let mut rooms = Vec::new();
         for log in capped {
@@ -77,13 +85,18 @@ impl Write {
     /// Returns whether the full `queue` cannot drain without this write, which adds no job.
     fn unblocks_queue(&self, core: &Core, queue: &Target, stalls_worker: bool) -> bool {
         let added: usize = self.batches(queue).map(|it| it.records.len()).sum();
-        queue.state.usage.limits().is_queue
+        let (usage, limits) = (&queue.state.usage, queue.state.usage.limits());
+        // A worker that has left the first segment waits for a slower consumer, not for this write.
+        let worker = usage.forwarded_from.load(Ordering::Relaxed);
+        let awaits_worker = second_base(&queue.raw).is_none_or(|next| worker <= next);
+        limits.is_queue
+            && limits.cap.is_some_and(|it| queue.raw.size_bytes() / MAX_OVERDRAFT < it.0)
             && self.acks.iter().any(|(input, ack)| {
                 let position = ack.position(&core.state.entries(), &input.raw, &input.state);
                 let is_awaited = if input.id() == queue.id() {
                     slowest(&core.state.entries(), input.state.name()) >= Some(position)
                 } else {
-                    queue.state.usage.refuse_forward(&input.state.usage) || stalls_worker
+                    (usage.refuse_forward(&input.state.usage) || stalls_worker) && awaits_worker
                 };
                 let (source, end) = (Source::Raw(input.raw.clone()), ack.offset.saturating_add(1));
                 let mut acked = Cursor::new(source, Some(position), Some(end));

@@ -23,7 +23,7 @@ pub(crate) enum Role {
     BetweenJobs,
     /// The caller has read a job that is not yet acknowledged.
     HoldsJob,
-    /// The caller holds a job of the slowest consumer, and has made its last acknowledgement.
+    /// The caller holds a job of the slowest consumer, and no other made its last acknowledgement.
     BlocksQueue,
 }
 
@@ -32,16 +32,16 @@ impl Core {
     pub(crate) fn role(&self, log: &LogState, caller: Caller) -> Role {
         let role = |key: &str, callers: &Callers| {
             let end = callers.reads.reads_of(caller).into_iter().map(|it| it.1).max()?;
-            let has_acked = *callers.last_to_ack.lock() == Some(caller);
+            let has_acked = callers.last_to_ack.lock().map(|it| it == caller);
             let entries = self.state.entries();
             let position = entries.number(key)?;
             Some(match (position < end, has_acked) {
-                (true, true) if slowest(&entries, log.name()) >= Some(position) => {
+                (true, None | Some(true)) if slowest(&entries, log.name()) >= Some(position) => {
                     Role::BlocksQueue
                 }
                 (true, _) => Role::HoldsJob,
-                (false, true) => Role::BetweenJobs,
-                (false, false) => Role::Producer,
+                (false, Some(true)) => Role::BetweenJobs,
+                (false, _) => Role::Producer,
             })
         };
         let consumers = log.callers.lock();

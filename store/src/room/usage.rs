@@ -25,6 +25,8 @@ pub(crate) struct Usage {
     commit_queue: Weak<Queue>,
     /// The records that `DropOldest` has deleted since the store was opened.
     pub(crate) dropped: AtomicU64,
+    /// The position of the consumer that last tried to move a job to a capped log.
+    pub(crate) forwarded_from: AtomicU64,
 }
 
 #[derive(Debug, Default)]

@@ -62,9 +62,11 @@ fn a_worker_that_multiplies_its_job_gets_an_error_instead_of_waiting_for_itself(
     let (_dir, store, _) = open();
     let queue = full_queue(&store, "queue");
     let worker = queue.consumer("c").unwrap();
-    worker.ack(offsets(worker.records().take(2))[0]).unwrap();
+    assert_eq!(offsets(worker.records().take(2)), [0, 1]);
     let error = (0..100).find_map(|_| queue.append(job()).err()).unwrap();
     assert_eq!(error.kind(), ErrorKind::Full);
+    worker.ack(0).unwrap();
+    assert_eq!(kind(queue.append(job())), ErrorKind::Full);
     assert!(disk_bytes(&store, "queue") <= CAP);
 }
 
@@ -249,4 +251,61 @@ fn a_dropped_stream_releases_the_store() {
     assert!(read.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     drop((read, store));
     Store::open(&dir).unwrap();
+}
+
+#[test]
+fn a_cycle_stops_near_the_cap_for_an_idle_consumer() {
+    let (_dir, store, _) = open();
+    let config = || Config::queue().max_bytes(CAP, WhenFull::Fail);
+    let queues =
+        ["one", "two"].map(|it| store.log_with(full_queue(&store, it).name(), config()).unwrap());
+    queues[0].consumer("idle").unwrap();
+    for from in [0, 1].repeat(300) {
+        let worker = queues[from].consumer("c").unwrap();
+        for offset in offsets(worker.records().take(1)) {
+            let moved =
+                store.atomic().append(&queues[1 - from], job()).ack(&worker, offset).commit();
+            assert!(moved.is_ok() || kind(moved) == ErrorKind::Full);
+        }
+    }
+    assert!(queues[0].size_bytes() <= CAP);
+}
+
+#[test]
+fn requeued_jobs_cannot_grow_without_limit() {
+    let (_dir, store, _) = open();
+    let queue = full_queue(&store, "queue");
+    let worker = queue.consumer("c").unwrap();
+    let grow = |offset| {
+        let larger = [Record::unkeyed(vec![7; 1_000_000])];
+        store.atomic().append(&queue, larger).ack(&worker, offset).commit().err()
+    };
+    assert_eq!(
+        offsets(worker.records()).into_iter().find_map(grow).unwrap().kind(),
+        ErrorKind::Full
+    );
+    assert!(queue.size_bytes() < 4 * CAP + (1 << 20));
+}
+
+#[test]
+fn a_ring_of_one_small_segment_takes_new_records_on_a_full_disk() {
+    let test = "draining::a_ring_of_one_small_segment_takes_new_records_on_a_full_disk";
+    if testkit::child::delegate_on("tmpfs", "size=12m", test) {
+        return;
+    }
+    let (dir, store, _) = open();
+    let ring = store.log_with("log", Config::new().max_bytes(CAP, WhenFull::DropOldest)).unwrap();
+    (0..5).for_each(|_| _ = ring.append(job()).unwrap());
+    fs::write(dir.path().join("filler"), vec![1; 12 << 20]).unwrap_err();
+    (0..30).for_each(|_| _ = ring.append(job()).unwrap());
+    assert_eq!(ring.last(1).unwrap()[0].offset, 34);
+}
+
+#[test]
+fn a_reader_of_the_directory_counts_no_deleted_record_as_lag() {
+    let (dir, store, log) = open();
+    log.consumer("c").unwrap();
+    log.append(crate::support::numbered(0..10)).and_then(|_| log.trim(4)).unwrap();
+    let (_, listed) = Store::open_read_only(&dir).unwrap().consumers().unwrap().remove(0);
+    assert_eq!((listed[0].lag, listed), (6, status(&store, "log").consumers));
 }
