@@ -37,7 +37,9 @@ enum Start {
 
 impl Consumer {
     pub(crate) fn new_ack(&self, offset: u64) -> Ack {
-        let (mut expected, is_delivered) = self.workers.expectations(offset);
+        let is_acknowledged =
+            || self.log.engine.core.state.entries().number(&self.key) > Some(offset);
+        let (mut expected, is_delivered) = self.workers.expectations(offset, is_acknowledged);
         let reads = self.callers.reads.reads_of(Caller::current());
         *self.callers.last_to_ack.lock() = Some(Caller::current());
         // The caller may have read the log itself, from the position.

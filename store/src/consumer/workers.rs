@@ -69,12 +69,14 @@ impl Workers {
         // A finished read matters while it has unacknowledged records that no later one repeats.
         let mut repeated = position;
         all.reverse();
-        all.retain(|it| {
+        all.retain_mut(|it| {
+            // Checked first, because `end` is final only once the reader is gone.
+            let is_open = Arc::get_mut(&mut it.end).is_none();
             let (end, mut covered) = (it.end.load(Ordering::SeqCst), position);
             if (it.handle, it.caller) == (handle, caller) {
                 (covered, repeated) = (repeated, repeated.max(end));
             }
-            Arc::strong_count(&it.end) > 1 || end > covered
+            is_open || end > covered
         });
         all.reverse();
         all.drain(..all.len().saturating_sub(MAX_READS - 1));
@@ -85,7 +87,11 @@ impl Workers {
 
     /// Returns what the reads expect for which the caller may be acknowledging `offset`, and
     /// whether one has delivered it. The newest such read comes first.
-    pub(super) fn expectations(&self, offset: u64) -> (Vec<Expected>, bool) {
+    pub(super) fn expectations(
+        &self,
+        offset: u64,
+        is_acknowledged: impl FnOnce() -> bool,
+    ) -> (Vec<Expected>, bool) {
         let (caller, all) = (Caller::current(), self.all.lock());
         let likeness = |it: &Read| (it.handle == self.handle, it.caller == caller);
         let has_delivered = |it: &Read| offset < it.end.load(Ordering::SeqCst);
@@ -93,10 +99,16 @@ impl Workers {
             return (Vec::new(), false);
         };
         let alike = all.iter().filter(|it| likeness(it) == likeness(best));
-        (
-            [best].into_iter().chain(alike).map(|it| Arc::clone(&it.expected)).collect(),
-            has_delivered(best),
-        )
+        let expected = [best].into_iter().chain(alike).map(|it| Arc::clone(&it.expected)).collect();
+        let (is_own, is_delivered) = (likeness(best) == (true, true), has_delivered(best));
+        drop(all);
+        // The caller's own read is forgotten once its records are acknowledged. Its late
+        // acknowledgement must not count for another worker.
+        if is_own || (is_delivered && !is_acknowledged()) {
+            (expected, is_delivered)
+        } else {
+            (Vec::new(), false)
+        }
     }
 
     /// Returns the `expected` and `end` of each read by `caller`, oldest first.

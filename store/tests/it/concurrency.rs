@@ -180,3 +180,18 @@ fn an_overlap_is_refused_if_each_call_opens_the_consumer() {
     assert_eq!(offsets(consumer().records()), [6, 7, 8, 9]);
     ack(9).unwrap();
 }
+
+#[test]
+fn a_late_acknowledgement_does_not_hide_the_overlap_of_another_worker() {
+    let (_dir, store, log) = open();
+    log.append(numbered(0..5)).unwrap();
+    let fast = log.consumer("c").unwrap();
+    let (late, slow) = (fast.clone(), fast.clone());
+    for (worker, count) in [(&fast, 1), (&late, 1), (&slow, 3)] {
+        assert_eq!(worker.records().take(count).count(), count);
+    }
+    fast.ack(0).unwrap();
+    drop(fast.records());
+    late.ack(0).unwrap();
+    assert_eq!(kind(store.atomic().ack(&slow, 2).commit()), ErrorKind::Conflict);
+}
