@@ -72,10 +72,13 @@ impl Write {
         };
         let need =
             Need { bytes, purpose, may_overdraw: &|| self.unblocks_queue(core, log, stalls()) };
-        match core.try_room(&log.raw, &log.state, need)? {
-            None if is_input && !usage.drops_oldest() => Err(waits_for_itself(&log.state)),
-            room => Ok(room),
-        }
+        let refusal = match core.try_room(&log.raw, &log.state, need) {
+            Ok(None) if is_input && !usage.drops_oldest() => waits_for_itself(&log.state),
+            Ok(room) => return Ok(room),
+            Err(error) => error,
+        };
+        // Another worker may have acknowledged the job meanwhile, which forfeits the overdraft.
+        self.check_early(core).and(Err(refusal))
     }
 
     fn batches(&self, log: &Target) -> impl Iterator<Item = &Append> {
@@ -116,5 +119,34 @@ impl Write {
         }
         let entries = core.state.entries();
         self.acks.iter().try_for_each(|(log, ack)| ack.check_early(&entries, &log.raw, &log.state))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Config, ErrorKind, Record, Store};
+
+    #[test]
+    fn a_requeue_that_loses_its_job_while_taking_room_is_a_conflict() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let config = Config::queue().set("internal.segment.bytes", 32 << 10);
+        let queue = store.log_with("jobs", config.max_bytes(320 << 10, WhenFull::Wait)).unwrap();
+        let consumer = queue.consumer("worker").unwrap();
+        let job = || [Record::unkeyed(vec![0; 8_000])];
+        for _ in 0..25 {
+            queue.append(job()).unwrap();
+        }
+        let atomic = (0..18).fold(store.atomic(), |it, _| it.append(&queue, job()));
+        let write = atomic.ack(&consumer, 0).write;
+        let refusal = || {
+            let room =
+                write.room(&store.engine.core, &write.appends[0].log, Caller::current(), true);
+            room.err().map(|it| it.kind())
+        };
+        assert_eq!(refusal(), Some(ErrorKind::Full));
+        store.atomic().ack(&consumer, 0).commit().unwrap();
+        assert_eq!(refusal(), Some(ErrorKind::Conflict));
     }
 }
