@@ -29,6 +29,8 @@ pub(crate) struct MapSummary {
     pub(crate) bytes: u64,
     /// Offset of the first record that did not fit in the map.
     pub(crate) first_unmapped: Option<Offset>,
+    /// The first mapped batch whose transaction has no marker.
+    pub(crate) first_open: Option<Offset>,
 }
 
 impl MapSummary {
@@ -90,10 +92,8 @@ pub(crate) fn build(
         }
         build.summary.latest = Some(Offset::new(next.get().saturating_sub(1)));
     }
-    // The caller's list of aborted transactions is authoritative.
-    if options.aborted.is_none() {
-        build.confirm_commits(segments)?;
-    }
+    build.confirm_commits(segments)?;
+    build.summary.first_open = build.transactions.first_unconfirmed();
     Ok(build.summary)
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::Segment;
 
+use crate::bounds;
 use crate::build::{MapSummary, build};
 use crate::error::CleanError;
 use crate::group::{group, overlapping};
@@ -59,7 +60,7 @@ pub struct Cleaner {
     unfinished: Vec<Offset>,
 }
 
-/// Compacts a log that no broker has open.
+/// Compacts the segments of a log that is not open. See [`clean_log`](crate::clean_log) otherwise.
 ///
 /// Calls [`Cleaner::clean`] with the default [`CleanerConfig`] and the [`Offline`] host. See the
 /// [crate documentation](crate) for an example.
@@ -119,6 +120,7 @@ impl Cleaner {
     ///
     /// - [`CleanError::Corrupt`] or [`CleanError::Rebuild`] if a batch is corrupt. Its segment and
     ///   all later segments are left unchanged.
+    /// - [`CleanError::Refused`] if `segments` are outdated, out of order or incomplete.
     /// - [`CleanError::Segment`] if a segment cannot be read, written or replaced.
     /// - [`CleanError::MapTooSmall`] or [`CleanError::OutOfMemory`] if the offset map is unusable.
     /// - [`CleanError::NoRoom`] if the output does not fit in [`CleanHost::disk_space`].
@@ -157,6 +159,9 @@ impl Cleaner {
         options: &CleanOptions,
         host: &mut dyn CleanHost,
     ) -> Result<CleanReport, CleanError> {
+        bounds::check(segments, options)?;
+        let options = &mut options.clone();
+        bounds::narrow(segments, options).map_err(CleanError::segment)?;
         let (offsets, bytes) = dirty_size(segments, options);
         let mut status =
             StatusBitmaps::new(StatusBitmaps::bytes_for(offsets).min(self.max_status_bytes));
@@ -168,6 +173,15 @@ impl Cleaner {
             let codec_reader = self.codec_scratch.as_mut().map(|scratch| &mut scratch.reader);
             let readers = (&mut self.scratch.reader, codec_reader);
             let summary = build((&mut self.map, &mut status), readers, segments, options, host)?;
+            if let Some(open) = summary
+                .first_open
+                .filter(|it| !options.is_stable && *it < options.first_uncleanable)
+            {
+                // The map has records that may still be aborted.
+                options.first_uncleanable = open;
+                bounds::narrow(segments, options).map_err(CleanError::segment)?;
+                continue;
+            }
             if !summary.is_full() || size.capacity == self.max_map.capacity {
                 break summary;
             }
@@ -177,6 +191,7 @@ impl Cleaner {
         };
         let mut report = self.report(options, summary);
         let Some(latest) = summary.latest else { return Ok(report) };
+        bounds::flush(segments, options).map_err(CleanError::segment)?;
         let rewrite = Rewrite {
             rules: Rules {
                 map: &self.map,

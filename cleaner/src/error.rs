@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use alluvium_log_manager::{LogError, ManagerError};
 use alluvium_record_format::{BuildError, Corruption, Offset, Position};
-use alluvium_segment::SegmentError;
+use alluvium_segment::{PartitionDir, SegmentError};
 use alluvium_sparse_index::IndexError;
 
 /// An error that ended a compaction run.
@@ -85,6 +85,16 @@ pub enum CleanError {
     /// Compaction panicked, which is a bug in this library. The panic hook reports the message.
     #[error("compaction panicked")]
     Panicked,
+    /// The run could delete records that must stay. Nothing was changed.
+    #[error("cannot compact {}: {reason}", path.display())]
+    #[non_exhaustive]
+    Refused {
+        /// Path of the partition directory.
+        path: PathBuf,
+        /// The violated condition.
+        reason: String,
+    },
+
     /// The host cancelled the run. The log is intact.
     #[error("compaction was cancelled")]
     Stopped,
@@ -135,6 +145,10 @@ impl CleanError {
                     ..
                 }
         )
+    }
+
+    pub(crate) fn refused(dir: &PartitionDir, reason: impl Into<String>) -> Self {
+        Self::Refused { path: dir.path(), reason: reason.into() }
     }
 
     /// Wraps a [`SegmentError`], for use with `map_err` in a [`CleanHost`](crate::CleanHost).

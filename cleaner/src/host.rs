@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_platform::file::DiskSpace;
+use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::replace::{FileStep, Replacement};
 use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 
@@ -130,8 +131,29 @@ impl CleanHost for LeaveOld {
 
 /// Swaps in the new segments and renames the old files to `.deleted`.
 fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
+    let checked = replacement.check().map_err(CleanError::segment);
+    checked.and_then(|()| note_gap(replacement)).inspect_err(|_| replacement.discard())?;
     replacement.to_swap().map_err(CleanError::segment)?;
     replacement.retire().map_err(CleanError::segment)
+}
+
+/// Records that compaction explains a gap after the new segments, which a log would take for a
+/// loss. A broker's directory has its cleaner checkpoint for that.
+fn note_gap(replacement: &Replacement) -> Result<(), CleanError> {
+    let ([.., old], [.., new]) = (replacement.old_segments(), replacement.new_segments()) else {
+        return Ok(());
+    };
+    let (io, dir) = (old.dir().io(), old.dir().path());
+    let [end, new_end] = [old, new].map(|it| it.next_offset().map_err(CleanError::segment));
+    let end = end?;
+    if new_end? >= end || dir.parent().is_some_and(alluvium_segment::files::is_managed) {
+        return Ok(());
+    }
+    let written = Ledger::read(io, &dir).and_then(|mut ledger| {
+        ledger.compacted_below = ledger.compacted_below.max(end);
+        ledger.write(io, &dir)
+    });
+    written.map_err(|source| CleanError::Log { source: source.into() })
 }
 
 /// Deletes the files of `old`, and each producer snapshot whose base offset is not in `new`.

@@ -3,6 +3,7 @@
 
 mod aborted;
 mod bits;
+mod bounds;
 mod build;
 mod clean;
 mod error;
@@ -14,6 +15,7 @@ mod lags;
 mod manager;
 mod memory;
 mod offset_map;
+mod open_log;
 mod options;
 mod output;
 mod pipeline;
@@ -55,6 +57,7 @@ pub use manager::{
     RetryPolicy, Round, Uncleanable,
 };
 pub use offset_map::OffsetMap;
+pub use open_log::clean_log;
 pub use options::{ActiveProducers, CleanOptions, CleanerConfig};
 pub use report::{CleanReport, CleanedGroup, CleanedSegment, Counts};
 

@@ -156,11 +156,17 @@ impl fmt::Debug for Shared {
 impl LogCleaner {
     /// Creates a cleaner for `logs` without starting any threads.
     ///
-    /// `gate` must be the gate that the log manager was started with. Compaction of each log
-    /// resumes at its [`cleaner_checkpoint`](LogManager::cleaner_checkpoint).
+    /// The log manager uses `gate` from now on, even if it started without it. Compaction of each
+    /// log resumes at its [`cleaner_checkpoint`](LogManager::cleaner_checkpoint).
     #[must_use]
     pub fn new(logs: LogManager, gate: Arc<CleanerGate>, config: LogCleanerConfig) -> Self {
         Self::with_clock(logs, gate, config, Arc::new(SystemClock))
+    }
+
+    /// Creates a cleaner with its own gate and the `log.cleaner.*` settings of `logs`.
+    #[must_use]
+    pub fn for_manager(logs: &LogManager) -> Self {
+        Self::new(logs.clone(), CleanerGate::new(), LogCleanerConfig::of(logs.config()))
     }
 
     /// Like [`new`](Self::new), with a custom clock.
@@ -172,6 +178,7 @@ impl LogCleaner {
         clock: Arc<dyn Clock>,
     ) -> Self {
         metrics::dead(0);
+        logs.add_cleaning_gate(&(Arc::clone(&gate) as _));
         let shared = Arc::new(Shared {
             logs,
             gate,

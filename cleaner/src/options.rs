@@ -20,6 +20,8 @@ use alluvium_sparse_index::AbortedTxn;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct CleanerConfig {
     /// Maximum size of the offset map (`log.cleaner.dedupe.buffer.size`). Defaults to 128 MiB.
     pub map_bytes: usize,
@@ -91,6 +93,10 @@ pub struct CleanOptions {
     pub(crate) producers: ActiveProducers,
     pub(crate) aborted: Option<Vec<AbortedTxn>>,
     pub(crate) dry_run: bool,
+    /// Whether the topic, if one is given, is compacted.
+    pub(crate) compacts: bool,
+    /// Whether the range is known to end at or below the last stable offset.
+    pub(crate) is_stable: bool,
 }
 
 impl CleanOptions {
@@ -99,8 +105,11 @@ impl CleanOptions {
     /// `now` determines which tombstones and transaction markers have expired. The other settings
     /// start at Kafka's defaults, with no active producers.
     ///
-    /// `first_uncleanable` must be a segment's base offset, and must not exceed the high watermark
-    /// or the last stable offset. That segment and all later ones are left unchanged.
+    /// A run stops earlier, at the segment that has a writer, the high watermark or an open
+    /// transaction. That segment and all later ones are left unchanged.
+    ///
+    /// `first_dirty` is 0, or the [`next_dirty_offset`](crate::CleanReport::next_dirty_offset) of
+    /// the previous run. Records below it supersede no others.
     #[must_use]
     pub fn new(first_dirty: Offset, first_uncleanable: Offset, now: Timestamp) -> Self {
         Self {
@@ -115,14 +124,18 @@ impl CleanOptions {
             producers: ActiveProducers::default(),
             aborted: None,
             dry_run: false,
+            compacts: true,
+            is_stable: false,
         }
     }
 
     /// Sets [`delete_retention_ms`](Self::delete_retention_ms),
     /// [`segment_bytes`](Self::segment_bytes), [`max_record_bytes`](Self::max_record_bytes) and
-    /// [`segment`](Self::segment) from a topic's configuration.
+    /// [`segment`](Self::segment) from a topic's configuration. A run refuses a topic that is not
+    /// compacted.
     #[must_use]
-    pub fn topic(self, config: &LogConfig) -> Self {
+    pub fn topic(mut self, config: &LogConfig) -> Self {
+        self.compacts = config.cleanup_policy().compacts();
         let record_bytes = config.max_decompressed_message_bytes();
         self.delete_retention_ms(i64::try_from(config.delete_retention_ms()).unwrap_or(i64::MAX))
             .segment_bytes(config.segment_bytes())

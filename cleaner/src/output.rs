@@ -216,7 +216,7 @@ impl<'a> Output<'a> {
     fn write(&mut self) -> Result<(), SegmentError> {
         if let Some(active) = &mut self.active {
             active.set_uncached(!self.cached);
-            let start = u64::from(active.append(&self.pending)?.get());
+            let start = u64::from(active.append_trusting_crc(&self.pending)?.get());
             let end = start + self.pending.len() as u64;
             if !self.cached {
                 self.uncached.push(start..end);

@@ -6,6 +6,7 @@ use alluvium_record_format::Offset;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "CleanerStats")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CleanReport {
     /// The first offset that is still dirty. Store it as the cleaner checkpoint.
     pub next_dirty_offset: Offset,
@@ -26,6 +27,7 @@ pub struct CleanReport {
 /// Record and byte counts of a segment rewrite.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Counts {
     /// Number of records evaluated (`messagesRead` in Kafka).
     ///
@@ -43,6 +45,7 @@ pub struct Counts {
 /// Consecutive segments that were merged and replaced together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CleanedGroup {
     /// The input segments, in offset order.
     pub segments: Vec<CleanedSegment>,
@@ -51,6 +54,7 @@ pub struct CleanedGroup {
 /// The result of compacting one input segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CleanedSegment {
     /// The segment's base offset.
     pub base_offset: Offset,

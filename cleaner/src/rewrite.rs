@@ -72,7 +72,7 @@ impl Scratch {
         if retained.is_unchanged() && !needs_horizon {
             return Ok(batch.bytes());
         }
-        let mut settings = BatchSettings::of(header);
+        let mut settings = BatchSettings::of(header).lenient(true);
         if needs_horizon {
             settings = settings.delete_horizon(rules.horizon());
         }
@@ -297,7 +297,7 @@ impl Rewrite<'_> {
             }
             if std::mem::take(&mut is_first) {
                 let codec = entry.codec().unwrap_or(Codec::None);
-                let mut settings = BatchSettings::new(record.offset()).codec(codec);
+                let mut settings = BatchSettings::new(record.offset()).codec(codec).lenient(true);
                 if entry.timestamp_type() == Some(TimestampType::LogAppendTime) {
                     settings = settings.log_append_time(Timestamp::new(entry.timestamp_raw()));
                 }

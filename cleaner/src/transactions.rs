@@ -1,7 +1,7 @@
 //! Tracks which batches are aborted and which transaction markers are still needed.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap};
 
 use alluvium_record_format::{BatchHeader, Offset};
 use alluvium_sparse_index::AbortedTxn;
@@ -15,8 +15,8 @@ pub(crate) struct Transactions {
     pending: BinaryHeap<Reverse<Aborted>>,
     /// Ongoing aborted transactions by producer ID, each with whether a batch was seen.
     aborted: BTreeMap<i64, (AbortedTxn, bool)>,
-    /// Producers with a non-aborted transactional batch since their last marker.
-    committed: BTreeSet<i64>,
+    /// Producers with a non-aborted transactional batch since their last marker, and its offset.
+    committed: BTreeMap<i64, Offset>,
 }
 
 /// An aborted transaction, ordered by first offset.
@@ -51,7 +51,11 @@ impl Transactions {
             *seen = true;
             return true;
         }
-        self.committed.insert(producer);
+        let first = self.committed.entry(producer).or_insert(Offset::MAX);
+        // An emptied batch supersedes nothing.
+        if !header.is_empty() {
+            *first = header.base_offset().min(*first);
+        }
         false
     }
 
@@ -66,7 +70,7 @@ impl Transactions {
                 Some((txn, true)) => Marker::Aborts(txn),
                 _ => Marker::Obsolete,
             },
-            Some(COMMIT) if self.committed.remove(&producer) => Marker::Needed,
+            Some(COMMIT) if self.committed.remove(&producer).is_some() => Marker::Needed,
             None | Some(COMMIT) => Marker::Obsolete,
             Some(_) => Marker::Needed,
         }
@@ -79,7 +83,7 @@ impl Transactions {
             txn.producer_id.get() == producer && txn.last_offset == header.last_offset()
         };
         control_type == Some(ABORT)
-            && self.committed.contains(&producer)
+            && self.committed.contains_key(&producer)
             && !self.aborted.contains_key(&producer)
             && !self.pending.iter().any(is_listed)
     }
@@ -87,6 +91,10 @@ impl Transactions {
     /// Returns whether any batch was taken for committed before its marker was seen.
     pub(crate) fn has_unconfirmed(&self) -> bool {
         !self.committed.is_empty()
+    }
+
+    pub(crate) fn first_unconfirmed(&self) -> Option<Offset> {
+        self.committed.values().min().copied()
     }
 
     /// Ends the producer's transaction at a marker after the scanned range.

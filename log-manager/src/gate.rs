@@ -1,10 +1,12 @@
 //! The interface through which the log manager pauses compaction.
 
+use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::TopicPartition;
+use parking_lot::Mutex;
 
 /// Pauses compaction of a log while the log manager truncates, deletes or moves it.
 ///
@@ -51,16 +53,78 @@ impl CleaningGate for NoCleaner {
     fn resume(&self, _partition: &TopicPartition) {}
 }
 
+/// The gate that a manager was started with, and those of the cleaners that were created later.
+#[derive(Debug)]
+pub(crate) struct Gates {
+    first: Arc<dyn CleaningGate>,
+    state: Mutex<Added>,
+}
+
+#[derive(Debug, Default)]
+struct Added {
+    gates: Vec<Weak<dyn CleaningGate>>,
+    /// The number of pauses in effect for each log.
+    pauses: HashMap<TopicPartition, usize>,
+}
+
+impl Gates {
+    pub(crate) fn new(first: Arc<dyn CleaningGate>) -> Self {
+        Self { first, state: Mutex::default() }
+    }
+
+    pub(crate) fn add(&self, gate: &Arc<dyn CleaningGate>) {
+        let Added { gates, pauses } = &mut *self.state.lock();
+        gates.retain(|it| it.strong_count() > 0);
+        let weak = Arc::downgrade(gate);
+        if !Arc::ptr_eq(gate, &self.first) && !gates.iter().any(|it| it.ptr_eq(&weak)) {
+            for (partition, count) in pauses {
+                (0..*count).for_each(|_| gate.pause(partition));
+            }
+            gates.push(weak);
+        }
+    }
+
+    pub(crate) fn checkpoint_moved(&self, partition: &TopicPartition, to: Option<Offset>) {
+        self.all(|_| ()).for_each(|gate| gate.checkpoint_moved(partition, to));
+    }
+
+    pub(crate) fn runs_retention(&self) -> bool {
+        self.all(|_| ()).any(|gate| gate.runs_retention())
+    }
+
+    fn abort_and_pause(&self, partition: &TopicPartition) {
+        let count = |it: &mut Added| *it.pauses.entry(partition.clone()).or_default() += 1;
+        self.all(count).for_each(|gate| gate.abort_and_pause(partition));
+    }
+
+    fn resume(&self, partition: &TopicPartition) {
+        let count = |it: &mut Added| {
+            if let Some((partition, count @ 2..)) = it.pauses.remove_entry(partition) {
+                it.pauses.insert(partition, count - 1);
+            }
+        };
+        self.all(count).for_each(|gate| gate.resume(partition));
+    }
+
+    /// Returns the gates as of `change`, without holding the lock.
+    fn all(&self, change: impl FnOnce(&mut Added)) -> impl Iterator<Item = Arc<dyn CleaningGate>> {
+        let mut state = self.state.lock();
+        change(&mut state);
+        let added: Vec<_> = state.gates.iter().filter_map(Weak::upgrade).collect();
+        std::iter::once(Arc::clone(&self.first)).chain(added)
+    }
+}
+
 /// A guard that pauses compaction of a log until it is dropped.
 #[must_use]
 pub(crate) struct CleanerPause<'a> {
-    gate: &'a dyn CleaningGate,
+    gate: &'a Gates,
     partition: &'a TopicPartition,
 }
 
 impl<'a> CleanerPause<'a> {
     /// Cancels any running compaction and prevents new ones.
-    pub(crate) fn new(gate: &'a dyn CleaningGate, partition: &'a TopicPartition) -> Self {
+    pub(crate) fn new(gate: &'a Gates, partition: &'a TopicPartition) -> Self {
         gate.abort_and_pause(partition);
         Self { gate, partition }
     }
@@ -87,13 +151,13 @@ impl Drop for CleanerPause<'_> {
 #[derive(Debug)]
 #[must_use]
 pub(crate) struct OwnedCleanerPause {
-    gate: Arc<dyn CleaningGate>,
+    gate: Arc<Gates>,
     partition: TopicPartition,
 }
 
 impl OwnedCleanerPause {
     /// Cancels any running compaction and prevents new ones.
-    pub(crate) fn new(gate: &Arc<dyn CleaningGate>, partition: &TopicPartition) -> Self {
+    pub(crate) fn new(gate: &Arc<Gates>, partition: &TopicPartition) -> Self {
         gate.abort_and_pause(partition);
         Self { gate: Arc::clone(gate), partition: partition.clone() }
     }

@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "serde")]
+mod as_text;
 mod gate;
 mod manager;
 pub mod metrics;

@@ -7,6 +7,7 @@ mod create;
 mod data_dir;
 mod delete;
 mod error;
+mod host;
 mod identity;
 mod loading;
 mod moving;
@@ -16,25 +17,25 @@ mod start;
 mod stop;
 mod stray;
 mod tasks;
+mod truncate;
 mod unloaded;
 mod unmade;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 
-use alluvium_log::hosting::{CommitJournal, InFlight, check_truncation};
-use alluvium_log::{Background, Clock, DirHealth, Log, LogError, TaskBoard};
+use alluvium_log::hosting::{CommitJournal, InFlight, Lease};
+use alluvium_log::{Clock, DirHealth, Log, TaskBoard};
 use alluvium_node::{BrokerConfig, LogConfig, Node, UnknownConfig};
-use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, ProducerStateConfig, TopicPartition};
+use alluvium_recovery::{ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
 use crate::CleaningGate;
-use crate::gate::{CleanerPause, OwnedCleanerPause};
+use crate::gate::{Gates, OwnedCleanerPause};
 
 pub use create::NewLog;
 pub use error::ManagerError;
@@ -90,7 +91,8 @@ pub struct LogManager {
 struct Shared {
     config: BrokerConfig,
     clock: Arc<dyn Clock>,
-    background: Arc<dyn Background>,
+    this: Weak<Self>,
+    background: Arc<Lease>,
     pool: Arc<FilePool>,
     tasks: TaskBoard,
     producers: ProducerStateConfig,
@@ -122,7 +124,7 @@ struct Shared {
     unmade: Mutex<Vec<Unmade>>,
     /// Serializes log creation, moves and deletion.
     changing: Mutex<()>,
-    gate: Arc<dyn CleaningGate>,
+    gate: Arc<Gates>,
     is_stray: Option<IsStray>,
     /// Called once when the last disk fails. Unset during startup.
     all_offline: Mutex<Option<AllOffline>>,
@@ -204,76 +206,11 @@ impl LogManager {
         &self.shared.tasks
     }
 
-    /// Truncates a partition with its cleaning paused, and checkpoints the new recovery point. See
-    /// [`Log::truncate_to`].
+    /// Makes the manager pause compaction through `gate` too, unless it already does.
     ///
-    /// Source: `LogManager.truncateTo` in Kafka.
-    ///
-    /// # Errors
-    ///
-    /// See [`log`](Self::log). Returns `Log` if the truncation fails. Returns `Offline` without
-    /// truncating if the cleaner checkpoint cannot be lowered.
-    pub fn truncate_to(
-        &self,
-        partition: &TopicPartition,
-        offset: Offset,
-    ) -> Result<bool, ManagerError> {
-        self.truncate(partition, (offset, offset), |log| log.truncate_to(offset))
-    }
-
-    /// Deletes all records of a partition with its cleaning paused. See
-    /// [`Log::truncate_fully_and_start_at`].
-    ///
-    /// # Errors
-    ///
-    /// See [`truncate_to`](Self::truncate_to).
-    pub fn truncate_fully_and_start_at(
-        &self,
-        partition: &TopicPartition,
-        offset: Offset,
-        log_start_offset: Option<Offset>,
-    ) -> Result<(), ManagerError> {
-        let to = (offset, log_start_offset.unwrap_or(offset));
-        self.truncate(partition, to, |log| {
-            log.truncate_fully_and_start_at(offset, log_start_offset)
-        })
-    }
-
-    fn truncate<T>(
-        &self,
-        partition: &TopicPartition,
-        (to, start): (Offset, Offset),
-        work: impl FnOnce(&Log) -> Result<T, LogError>,
-    ) -> Result<T, ManagerError> {
-        self.shared.hosted(partition)?;
-        // Validate before changing any checkpoint.
-        check_truncation(to, start)
-            .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
-        let pause = CleanerPause::new(&*self.shared.gate, partition);
-        // The log may have moved while this thread waited for the cleaner.
-        let hosted = self.shared.hosted(partition)?;
-        self.shared.lower_cleaned(partition, &hosted.dir, to)?;
-        let done = work(&hosted.log);
-        // The active segment receives new records, so all of it counts as dirty.
-        let active = hosted.log.segments().last().map(|(active, _)| *active);
-        let lowered =
-            active.map_or(Ok(()), |to| self.shared.lower_cleaned(partition, &hosted.dir, to));
-        pause.checkpoint_moved(active);
-        let done =
-            done.map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
-        // The log usually checkpointed this before truncating.
-        let is_kept = hosted.dir.recovery_points.keeps(partition, hosted.log.recovery_point());
-        let written = lowered.and_then(|()| {
-            if is_kept {
-                return Ok(());
-            }
-            self.shared.write_checkpoint(&hosted.dir, CheckpointKind::RecoveryPoint)
-        });
-        match written {
-            // The offsets on disk are already at or below the truncation.
-            Err(error) if !hosted.dir.health().tolerates(&error) => Err(error),
-            _ => Ok(done),
-        }
+    /// The gate receives the pauses that are in effect. A cleaner calls this when it is created.
+    pub fn add_cleaning_gate(&self, gate: &Arc<dyn CleaningGate>) {
+        self.shared.gate.add(gate);
     }
 }
 

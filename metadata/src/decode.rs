@@ -3,6 +3,7 @@
 //! Recursion follows the schema, so the input cannot deepen it.
 
 use alluvium_record_format::Uuid;
+use integer_encoding::VarInt;
 
 use crate::error::narrow;
 use crate::schema::{FRAME_VERSION, Field, Frame, MAX_STRING_BYTES, Type, Version};
@@ -175,15 +176,11 @@ impl<'a> Reader<'a> {
     }
 
     fn varint(&mut self) -> Result<u32, FieldError> {
-        let mut number = 0;
-        for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.chunk()?;
-            number |= u64::from(byte & 0x7f).wrapping_shl(shift);
-            if byte < 0x80 {
-                return narrow(number);
-            }
-        }
-        Err(FieldError::OutOfRange)
+        let bytes = self.rest.get(..5).unwrap_or(self.rest);
+        let decoded = u64::decode_var(bytes);
+        let len = self.take(decoded.map_or(bytes.len(), |it| it.1))?.len();
+        let problem = if len < 5 { FieldError::Truncated } else { FieldError::OutOfRange };
+        narrow(decoded.ok_or(problem)?.0)
     }
 
     fn int16(&mut self) -> Result<i16, FieldError> {

@@ -1,5 +1,7 @@
 //! The table-driven encoder. Layout: `docs/format/internal-records.md#fields`.
 
+use integer_encoding::VarInt;
+
 use crate::error::narrow;
 use crate::schema::{FRAME_VERSION, Field, Frame, MAX_STRING_BYTES, Type, Version};
 use crate::{FieldError, Message, MetadataError, Struct, Value};
@@ -138,15 +140,10 @@ impl Writer {
         Ok(())
     }
 
-    fn varint(&mut self, mut number: u32) {
-        loop {
-            let [.., low] = number.to_be_bytes();
-            number >>= 7;
-            if number == 0 {
-                return self.out.push(low);
-            }
-            self.out.push(low | 0x80);
-        }
+    fn varint(&mut self, number: u32) {
+        let mut bytes = [0; 5];
+        let len = number.encode_var(&mut bytes);
+        self.out.extend(bytes.iter().take(len));
     }
 
     fn put(&mut self, bytes: &[u8]) {

@@ -121,7 +121,9 @@ impl Message {
     #[doc(alias = "JsonConverter")]
     #[must_use]
     pub fn json(&self) -> impl fmt::Display {
-        fmt::from_fn(|f| json::write_struct(f, self.schema.fields, &self.body, self.version, false))
+        Formatted(|f: &mut fmt::Formatter<'_>| {
+            json::write_struct(f, self.schema.fields, &self.body, self.version, false)
+        })
     }
 
     /// Formats the fields as Kafka's dump tool does. Unlike [`json`](Self::json), this names a
@@ -130,8 +132,17 @@ impl Message {
     pub fn expanded_json(&self) -> impl fmt::Display {
         let expand = self.schema.name() == "TransactionLogValue"
             || self.get("protocolType") == Ok("consumer");
-        fmt::from_fn(move |f| {
+        Formatted(move |f: &mut fmt::Formatter<'_>| {
             json::write_struct(f, self.schema.fields, &self.body, self.version, expand)
         })
+    }
+}
+
+/// Displays what a closure writes. `fmt::from_fn` needs a newer compiler.
+struct Formatted<F>(F);
+
+impl<F: Fn(&mut fmt::Formatter<'_>) -> fmt::Result> fmt::Display for Formatted<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0(f)
     }
 }

@@ -14,6 +14,8 @@ pub(crate) enum FileSystem {
     Tmpfs,
     Overlay,
     Fuse,
+    /// NFS, SMB, Ceph, 9P, Lustre, GPFS, GFS2 or OCFS2.
+    Network,
     /// Any other, and every file system if the fallbacks are in use.
     Other,
 }
@@ -32,6 +34,8 @@ impl FileSystem {
             0x0102_1994 => Self::Tmpfs,
             0x794c_7630 => Self::Overlay,
             0x6573_5546 => Self::Fuse,
+            0x6969 | 0xff53_4d42 | 0xfe53_4d42 | 0x00c3_6400 | 0x0102_1997 | 0x0bd0_0bd0
+            | 0x4750_4653 | 0x0116_1970 | 0x7461_636f => Self::Network,
             _ => Self::Other,
         }
     }

@@ -10,6 +10,7 @@ use std::io;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 
+use crate::file_system::FileSystem;
 use crate::{return_on_linux, sys};
 
 /// The holder of a conflicting lock.
@@ -37,15 +38,49 @@ impl Lock {
     ///
     /// Returns the error from `fcntl`.
     pub fn file(file: File) -> io::Result<Result<Self, Holder>> {
-        let locked = set_description_lock(&file, Kind::Write)
-            .unwrap_or_else(|| Ok(fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?));
-        match locked {
-            Ok(()) => Ok(Ok(Self::held(file))),
-            Err(error) if is_conflict(&error) => {
-                Ok(Err(file_holder(&file).ok().flatten().unwrap_or(UNKNOWN)))
-            }
-            Err(error) => Err(error),
+        Ok(lock_file(&file, Kind::Write)?.map(|()| Self::held(file)))
+    }
+
+    /// Like [`file`](Self::file), but admits other shared locks. The file can be read-only.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `fcntl`.
+    pub fn shared_file(file: File) -> io::Result<Result<Self, Holder>> {
+        Ok(lock_file(&file, Kind::Read)?.map(|()| Self::held(file)))
+    }
+
+    /// Makes a [shared](Self::shared_file) lock exclusive, or keeps it and returns another holder.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `fcntl`.
+    pub fn upgrade(&self) -> io::Result<Result<(), Holder>> {
+        lock_file(&self.file, Kind::Write)
+    }
+
+    /// Locks an open directory against [`directory`](Self::directory). Returns the holder of that
+    /// lock, unless it shares the lock on `file`. Does not block.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `fcntl`.
+    pub fn shared_directory(dir: File, file: &Self) -> io::Result<Result<Self, Holder>> {
+        let locked = set_description_lock(&dir, Kind::Read);
+        let this = Self::held(dir);
+        if locked.is_none() {
+            let shared = flock(&this.file, FlockOperation::NonBlockingLockShared);
+            return Ok(if shared == Err(Errno::WOULDBLOCK) { Err(UNKNOWN) } else { Ok(this) });
         }
+        let mut stranger = None;
+        // Another process can release both locks between the two queries.
+        for _ in 0..PROBE_RETRIES {
+            stranger = directory_holder(&this.file);
+            if stranger.is_none() || other_holder(&file.file)?.is_some() {
+                return Ok(Ok(this));
+            }
+        }
+        Ok(Err(stranger.unwrap_or(UNKNOWN)))
     }
 
     /// Locks an open directory, or returns the holder. Does not block.
@@ -101,6 +136,30 @@ pub fn directory_holder(dir: &File) -> Option<Holder> {
     let is_held = flock(dir, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK);
     flock(dir, FlockOperation::Unlock).unwrap_or_default();
     is_held.then_some(UNKNOWN)
+}
+
+/// Returns whether a lock on this directory excludes every process that can open it.
+/// A network file system keeps such a lock on one host.
+#[must_use]
+pub fn has_directory_locks(dir: &File) -> bool {
+    !matches!(FileSystem::of(dir), FileSystem::Fuse | FileSystem::Network)
+}
+
+fn lock_file(file: &File, kind: Kind) -> io::Result<Result<(), Holder>> {
+    let fallback = match kind {
+        Kind::Read => FlockOperation::NonBlockingLockShared,
+        _ => FlockOperation::NonBlockingLockExclusive,
+    };
+    match set_description_lock(file, kind).unwrap_or_else(|| Ok(fcntl_lock(file, fallback)?)) {
+        Err(error) if is_conflict(&error) => {
+            Ok(Err(other_holder(file).ok().flatten().unwrap_or(UNKNOWN)))
+        }
+        locked => locked.map(Ok),
+    }
+}
+
+fn other_holder(file: &File) -> io::Result<Option<Holder>> {
+    description_holder(file).unwrap_or_else(|| file_holder(file))
 }
 
 const UNKNOWN: Holder = Holder { pid: None };

@@ -5,6 +5,10 @@ mod build_error;
 mod builder;
 mod edit;
 mod header;
+#[cfg(feature = "bytes")]
+mod owned;
+#[cfg(feature = "serde")]
+mod serde;
 mod settings;
 mod view;
 
@@ -13,5 +17,7 @@ pub use build_error::BuildError;
 pub use builder::BatchBuilder;
 pub use edit::BatchMut;
 pub use header::BatchHeader;
+#[cfg(feature = "bytes")]
+pub use owned::OwnedBatch;
 pub use settings::BatchSettings;
 pub use view::Batch;

@@ -19,6 +19,7 @@ use crate::{Codec, Position};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {position}: {kind}")]
 #[doc(alias("CorruptRecordException", "InvalidRecordException"))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Corruption {
     position: Position,
     kind: CorruptKind,
@@ -49,11 +50,25 @@ impl Corruption {
     pub const fn class(&self) -> CorruptClass {
         self.kind.class()
     }
+
+    /// Returns whether the data may be valid, and only this reader cannot decode it: its codec is
+    /// disabled, it was not decompressed, or it exceeds the caller's limit.
+    #[must_use]
+    pub const fn is_reader_limit(&self) -> bool {
+        matches!(
+            self.kind,
+            CorruptKind::CodecDisabled { .. }
+                | CorruptKind::NotInflated { .. }
+                | CorruptKind::OutputLimit { .. }
+                | CorruptKind::RecordTooLarge { .. }
+        )
+    }
 }
 
 /// The broad category of a [`Corruption`], for deciding how to handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CorruptClass {
     /// A size, magic or checksum is wrong, so the data differs from what was written.
     Corrupt,
@@ -61,11 +76,14 @@ pub enum CorruptClass {
     Invalid,
     /// The buffer or file ends in the middle of a structure.
     Incomplete,
+    /// The data may be valid, but its codec is not compiled in. Do not truncate it.
+    Unsupported,
 }
 
 /// The specific cause of a [`Corruption`], with the offending values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CorruptKind {
     /// The buffer or file ends before the structure does.
     #[error("unexpected end of data: need {need} bytes, found {have}")]
@@ -249,6 +267,7 @@ impl CorruptKind {
             | Self::IndexLength { .. }
             | Self::IndexOrder { .. }
             | Self::IndexVersion { .. } => CorruptClass::Corrupt,
+            Self::CodecDisabled { .. } => CorruptClass::Unsupported,
             _ => CorruptClass::Invalid,
         }
     }

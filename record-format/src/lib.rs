@@ -25,6 +25,8 @@ mod units;
 mod uuid;
 mod varint;
 
+#[cfg(feature = "bytes")]
+pub use batch::OwnedBatch;
 pub use batch::{
     Attributes, Batch, BatchBuilder, BatchHeader, BatchMut, BatchSettings, BuildError,
     TimestampType,

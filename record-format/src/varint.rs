@@ -147,10 +147,15 @@ pub(crate) fn len_i64(value: i64) -> usize {
     if raw < 0x4000 {
         return usize::from(raw >= 0x80).wrapping_add(1);
     }
-    core::hint::cold_path();
+    cold_path();
     let sevens = raw.ilog2() / 7;
     usize::try_from(sevens).unwrap_or(0).saturating_add(1)
 }
+
+/// Marks the calling branch as unlikely. `core::hint::cold_path` needs Rust 1.95.
+#[cold]
+#[inline]
+const fn cold_path() {}
 
 pub(crate) const fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()

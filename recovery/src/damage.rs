@@ -8,6 +8,7 @@ use alluvium_record_format::Position;
 ///
 /// [`FileError`](crate::FileError) adds the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Damage {
     position: Position,
     line: Option<u32>,
@@ -56,6 +57,7 @@ impl std::error::Error for Damage {}
 /// A kind of corruption, with the values involved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum DamageKind {
     /// The file is truncated.
     #[error("the file ends early: expected {need} bytes, found {have}")]

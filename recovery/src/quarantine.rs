@@ -23,6 +23,7 @@ use crate::{FileAction, FileError};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct QuarantineName {
     /// The base offset of the segment that held the bytes.
     pub base_offset: Offset,
@@ -58,6 +59,7 @@ impl fmt::Display for QuarantineName {
 /// It holds the unmodified end of a segment, or a whole segment, and may start with corrupt bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct QuarantinedFile {
     /// The file name.
     pub name: QuarantineName,

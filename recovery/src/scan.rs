@@ -19,6 +19,8 @@ pub(crate) use walk::{Step, Walk, has_valid_batch};
 /// The parallelism of a segment scan. Multiple threads speed up large segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct ScanConfig {
     /// The number of worker threads. The default, 1, scans on the calling thread.
     pub threads: usize,

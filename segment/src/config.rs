@@ -10,6 +10,8 @@
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct SegmentConfig {
     /// Bytes between index entries: `index.interval.bytes`, default 4096.
     pub index_interval_bytes: u32,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Weak};
 use std::{fmt, io};
 
-use alluvium_platform::lock::{Holder, Lock, directory_holder, file_holder};
+use alluvium_platform::lock::{Holder, Lock, directory_holder, file_holder, has_directory_locks};
 use alluvium_sparse_index::MapPermit;
 use parking_lot::{Condvar, Mutex};
 
@@ -81,9 +81,34 @@ impl DirLock {
         Self::acquire_as(dir, io, Sharing::Shared)
     }
 
+    /// Like [`acquire_shared`](Self::acquire_shared), but also admits other processes that call
+    /// this function. Kafka and the other locks stay excluded.
+    ///
+    /// [`PartitionDir::open`](crate::PartitionDir::open) then locks each partition directory, which
+    /// takes a descriptor. The caller must write no file that the partitions share. In a directory
+    /// that has such files, or on a network file system, this equals `acquire_shared`.
+    ///
+    /// # Errors
+    ///
+    /// See `acquire_shared`.
+    pub fn acquire_by_partition(dir: &Path, io: &Io) -> Result<Self, LockError> {
+        if files::is_managed(dir) || !File::open(dir).is_ok_and(|it| has_directory_locks(&it)) {
+            return Self::acquire_shared(dir, io);
+        }
+        let lock = Self::acquire_as(dir, io, Sharing::ByPartition)?;
+        // A broker can have used the directory since the first check.
+        if files::is_managed(dir) { Self::acquire_shared(dir, io) } else { Ok(lock) }
+    }
+
+    /// Returns whether other processes may write to other partitions.
+    pub(crate) fn is_by_partition(&self) -> bool {
+        self.held.sharing == Sharing::ByPartition
+    }
+
     fn acquire_as(dir: &Path, io: &Io, sharing: Sharing) -> Result<Self, LockError> {
         let path = dir.join(LOCK_FILE);
         let fail = |source| LockError::Io { path: path.clone(), source };
+        let refuse = |holder| LockError::held(dir, LockHolder::of(holder));
         let canonical = fs::canonicalize(dir).map_err(fail)?;
 
         // Held from the lookup to the insertion, so that no other thread opens the file between.
@@ -91,8 +116,11 @@ impl DirLock {
         while let Some(id) = existing_id(&path).map_err(fail)?
             && let Some((held, held_as)) = registry.get(&id)
         {
-            if (sharing, *held_as) == (Sharing::Shared, Sharing::Shared) {
+            if sharing != Sharing::Exclusive && *held_as != Sharing::Exclusive {
                 if let Some(held) = held.upgrade() {
+                    // Dropping the last reference takes the registry's lock.
+                    drop(registry);
+                    held.upgrade_for(sharing).map_err(fail)?.map_err(refuse)?;
                     return Ok(Self { permit: map_permit(&held), held });
                 }
             } else if held.strong_count() > 0 {
@@ -101,17 +129,35 @@ impl DirLock {
             // Another thread is dropping the last clone.
             RELEASED.wait(&mut registry);
         }
-        let file = io.open_or_create(&path).map_err(fail)?;
+        let is_shared = sharing == Sharing::ByPartition;
+        let file = match io.open_or_create(&path) {
+            // A program of another user has created the file.
+            Err(error)
+                if is_shared
+                    && error.kind() == io::ErrorKind::PermissionDenied
+                    && path.exists() =>
+            {
+                io.open(&path, false)
+            }
+            file => file,
+        };
+        let file = file.map_err(fail)?;
         let Some((file, id)) = unless_registered(file, &registry).map_err(fail)? else {
             return Err(LockError::held(dir, LockHolder::ThisProcess));
         };
-        let refuse = |holder| LockError::held(dir, LockHolder::of(holder));
-        let file = Lock::file(file).map_err(fail)?.map_err(refuse)?;
+        let file = if is_shared { Lock::shared_file(file) } else { Lock::file(file) };
+        let file = file.map_err(fail)?.map_err(refuse)?;
         let directory = File::open(dir).map_err(fail)?;
         let dir_id = FileId::of(&directory.metadata().map_err(fail)?);
-        let directory = Lock::directory(directory).map_err(fail)?.map_err(refuse)?;
+        let directory = if is_shared {
+            Lock::shared_directory(directory, &file)
+        } else {
+            Lock::directory(directory)
+        };
+        let directory = directory.map_err(fail)?.map_err(refuse)?;
         let locks = Some([directory, file]);
-        let held = Arc::new(Held { dir: canonical, dir_id, id, locks, updates: Mutex::new(()) });
+        let held =
+            Arc::new(Held { dir: canonical, dir_id, id, sharing, locks, updates: Mutex::new(()) });
         registry.insert(id, (Arc::downgrade(&held), sharing));
         Ok(Self { permit: map_permit(&held), held })
     }
@@ -256,6 +302,8 @@ impl LockError {
 enum Sharing {
     Exclusive,
     Shared,
+    /// Other processes may join too.
+    ByPartition,
 }
 
 #[derive(Debug)]
@@ -263,6 +311,7 @@ struct Held {
     dir: PathBuf,
     dir_id: FileId,
     id: FileId,
+    sharing: Sharing,
     /// The locks on the directory and on `.lock`. `None` only while dropping.
     locks: Option<[Lock; 2]>,
     updates: Mutex<()>,
@@ -276,7 +325,18 @@ fn map_permit(held: &Arc<Held>) -> MapPermit {
     // keeps it until the last mapping is dropped. Within this process, a `Claim` gives each
     // partition to one `PartitionDir`, which gives each segment to one `Segment`. That maps a file
     // at most once at a time (`IndexSlot`) and otherwise changes it only while it is unmapped.
+    // A process that shares `.lock` is excluded by the lock that the `Claim` holds.
     unsafe { MapPermit::new(Arc::clone(held)) }
+}
+
+impl Held {
+    /// Excludes the other processes if a caller with `sharing` needs that, or returns one of them.
+    fn upgrade_for(&self, sharing: Sharing) -> io::Result<Result<(), Holder>> {
+        match (self.sharing, sharing, &self.locks) {
+            (Sharing::ByPartition, Sharing::Shared, Some([_, file])) => file.upgrade(),
+            _ => Ok(Ok(())),
+        }
+    }
 }
 
 impl Drop for Held {

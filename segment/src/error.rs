@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use alluvium_record_format::{Corruption, Offset, Position};
+use alluvium_record_format::{CorruptClass, Corruption, Offset, Position};
 use alluvium_sparse_index::IndexError;
 
 /// An error from a segment operation.
@@ -67,13 +67,13 @@ pub enum SegmentError {
         /// The offset, which is outside `base..=base + i32::MAX` or equal to `i64::MAX`.
         offset: Offset,
     },
-    /// An appended batch does not end after the previous one. Nothing was written.
-    #[error("batch is out of order: its last offset {found} is not above the previous {last}")]
+    /// An appended batch does not start after the previous one. Nothing was written.
+    #[error("batch is out of order: its offset {found} is not above the previous {last}")]
     #[non_exhaustive]
     OutOfOrder {
         /// The last offset of the previous batch.
         last: Offset,
-        /// The last offset of the rejected batch.
+        /// The last offset of the rejected batch, or its first if only that is out of order.
         found: Offset,
     },
     /// A write failed, and so did the truncation that undoes it. The file ends in a torn write, and
@@ -120,6 +120,26 @@ pub enum SegmentError {
         /// The log directory that is locked.
         lock_dir: PathBuf,
     },
+    /// A batch has a codec that is not compiled in. It may be valid.
+    #[error("cannot decompress a batch of {}", path.display())]
+    #[non_exhaustive]
+    Unsupported {
+        /// The file.
+        path: PathBuf,
+        /// The codec and the position of the batch.
+        source: Corruption,
+    },
+
+    /// The call would lose or hide records. Nothing was changed.
+    #[error("cannot change {}: {reason}", path.display())]
+    #[non_exhaustive]
+    Refused {
+        /// The segment's log file, or its directory.
+        path: PathBuf,
+        /// The violated condition.
+        reason: String,
+    },
+
     /// The new directory name is not a single path component.
     #[error("{name:?} is not a valid directory name")]
     #[non_exhaustive]
@@ -179,7 +199,10 @@ impl SegmentError {
     /// Returns whether the error reports corrupt data, which recovery can truncate or rebuild.
     #[must_use]
     pub const fn is_corruption(&self) -> bool {
-        matches!(self, Self::Corrupt { .. } | Self::Index { source: IndexError::Corrupt { .. } })
+        match self {
+            Self::Corrupt { source, .. } => !source.is_reader_limit(),
+            _ => matches!(self, Self::Index { source: IndexError::Corrupt { .. } }),
+        }
     }
 
     /// Returns whether an index file is missing, corrupt, or was changed externally.
@@ -207,10 +230,32 @@ impl SegmentError {
     }
 
     pub(crate) fn corrupt(path: impl Into<PathBuf>, source: Corruption) -> Self {
-        Self::Corrupt { path: path.into(), source }
+        match source.class() {
+            CorruptClass::Unsupported => Self::Unsupported { path: path.into(), source },
+            _ => Self::Corrupt { path: path.into(), source },
+        }
+    }
+
+    pub(crate) fn refused(path: PathBuf, reason: impl Into<String>) -> Self {
+        Self::Refused { path, reason: reason.into() }
+    }
+
+    pub(crate) fn busy(path: impl Into<PathBuf>) -> Self {
+        Self::Busy { path: path.into() }
     }
 
     pub(crate) const fn index(source: IndexError) -> Self {
         Self::Index { source }
     }
+}
+
+#[test]
+fn data_that_only_this_reader_cannot_decode_is_not_corrupt() {
+    use alluvium_record_format::{Batch, BatchBuilder, BatchSettings, Codec, SimpleRecord};
+
+    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)).codec(Codec::Snappy));
+    builder.append(&SimpleRecord::new().value(&[7; 100])).unwrap();
+    let batch = Batch::parse(builder.finish().unwrap(), Position::new(0)).unwrap();
+    let too_large = batch.inflate(10, &mut Vec::new()).unwrap_err();
+    assert!(!SegmentError::corrupt("0.log", too_large).is_corruption());
 }

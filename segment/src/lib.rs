@@ -48,7 +48,7 @@ pub use headers::BatchAt;
 pub use io::{Io, IoCall, IoHook, IoVerdict};
 pub use listing::Listing;
 pub use names::{FileKind, PartitionDirName, PartitionDirState, SegmentFileName, Suffix};
-pub use partition_dir::PartitionDir;
+pub use partition_dir::{Owner, PartitionDir};
 pub use pool::FilePool;
 pub use recover::{Scan, ScanStop};
 pub use segment::{FoundRecord, OffsetIndexView, Segment, Tail, TimeIndexView};

@@ -7,6 +7,7 @@ use alluvium_record_format::Offset;
 /// The type of a segment file, given by its extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum FileKind {
     /// `.log`: record batches.
     Log,
@@ -47,6 +48,7 @@ impl FileKind {
 /// The suffix after the extension that marks a file as being replaced or deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Suffix {
     /// No suffix: the file is part of the log.
     #[default]
@@ -116,6 +118,7 @@ impl Suffix {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a name has these three parts and no more")]
 #[doc(alias = "LogFileUtils")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SegmentFileName {
     /// The segment's base offset, or the snapshot's offset.
     pub offset: Offset,

@@ -1,8 +1,10 @@
 //! A partition directory, which locates its segments' files even across renames.
 
 mod location;
+mod order;
+mod owner;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +23,7 @@ use crate::pool::FilePool;
 use crate::segment::Segment;
 
 use location::Claim;
+pub use owner::Owner;
 
 /// A partition directory, shared by its segments.
 ///
@@ -50,6 +53,9 @@ pub struct PartitionDir {
     pool: Arc<FilePool>,
     /// Open segments by base offset. Several share an offset while one replaces another.
     segments: Mutex<HashMap<Offset, Vec<Weak<Segment>>>>,
+    /// Empty until the directory is listed. Then has all base offsets, and some deleted ones.
+    bases: Mutex<BTreeSet<Offset>>,
+    has_owner: AtomicBool,
     /// Whether a directory entry has changed since the last fsync.
     names_unsynced: AtomicBool,
     /// Held during the fsync, so that a caller with nothing to sync waits for one in progress.
@@ -90,6 +96,8 @@ impl PartitionDir {
             writable,
             pool: Arc::clone(pool),
             segments: Mutex::default(),
+            bases: Mutex::default(),
+            has_owner: AtomicBool::new(false),
             names_unsynced: AtomicBool::new(false),
             syncing: Mutex::new(()),
             reserved: Mutex::default(),
@@ -165,10 +173,7 @@ impl PartitionDir {
         }
         *path = to;
         drop(path);
-        // Collect first, because dropping the last reference to a segment takes the same lock.
-        let segments: Vec<_> =
-            self.segments.lock().values().flatten().filter_map(Weak::upgrade).collect();
-        for segment in &segments {
+        for segment in self.open_segments() {
             segment.dir_renamed();
         }
         Ok(())
@@ -275,6 +280,11 @@ impl PartitionDir {
         let segment = Arc::new(make()?);
         open.push(Arc::downgrade(&segment));
         Ok(segment)
+    }
+
+    /// Returns the open segments. Dropping the last reference to one takes the map's lock.
+    fn open_segments(&self) -> Vec<Arc<Segment>> {
+        self.segments.lock().values().flatten().filter_map(Weak::upgrade).collect()
     }
 
     /// Removes the entries of dropped segments with this base offset.

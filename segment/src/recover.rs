@@ -13,6 +13,7 @@ use crate::segment::Segment;
 /// The result of [`Segment::scan`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Scan {
     /// The file size, including any preallocated tail.
     pub file_bytes: u64,
@@ -33,6 +34,7 @@ pub struct Scan {
 /// The reason that a scan stopped at [`Scan::valid_bytes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum ScanStop {
     /// The batch is corrupt or torn.
     Damaged(Corruption),
@@ -115,7 +117,35 @@ impl Segment {
     /// # Errors
     ///
     /// Fails if the directory is read-only, the segment has a writer, or I/O fails.
+    /// Scans the segment again, and returns `Refused` if `scan` does not describe it or stopped at
+    /// an offset overflow.
     pub fn apply_scan(&self, scan: &Scan) -> Result<(), SegmentError> {
+        self.dir().lock()?;
+        let now = self.scan(&mut |_| ControlFlow::Continue(()))?;
+        let is_emptied = scan.valid_bytes == 0 && scan.next_offset == self.base_offset();
+        let summary = |it: &Scan| (it.valid_bytes, it.next_offset, it.max_timestamp);
+        let is_current = summary(&now) == summary(scan)
+            || match scan.stop {
+                // As in Kafka, the caller may empty a segment that was out of order.
+                Some(ScanStop::OutOfOrder { .. }) if is_emptied => {
+                    now.file_bytes <= scan.file_bytes
+                }
+                _ if now.file_bytes != scan.file_bytes => false,
+                Some(ScanStop::Refused) => {
+                    scan.valid_bytes <= now.valid_bytes
+                        && (self.base_offset()..=now.next_offset).contains(&scan.next_offset)
+                }
+                stop => is_emptied && stop == now.stop,
+            };
+        let reason = match scan.stop {
+            Some(ScanStop::OffsetOverflow(_)) => "an offset overflows; split the segment",
+            _ if !is_current => "the scan is outdated, or of another segment",
+            _ => return self.truncate_to_scan(scan),
+        };
+        Err(SegmentError::refused(self.path(FileKind::Log), reason))
+    }
+
+    fn truncate_to_scan(&self, scan: &Scan) -> Result<(), SegmentError> {
         self.dir().lock()?;
         self.while_sealed(|| {
             let file = self.log_for_write()?;
@@ -123,6 +153,7 @@ impl Segment {
             let len = u64::from(scan.valid_bytes);
             let truncation = self.begin_truncation();
             self.publish_size(scan.valid_bytes);
+            self.set_written_end(Offset::MAX);
             self.log().truncations().record(scan.valid_bytes);
             // After a power loss, even a sealed segment can have preallocated blocks.
             if scan.file_bytes != len || file.metadata().is_ok_and(|it| has_blocks_ahead(&it)) {
@@ -134,7 +165,10 @@ impl Segment {
             self.set_largest(scan.max_timestamp);
             drop(truncation);
             Ok(())
-        })
+        })?;
+        // The entry of a truncated abort marker would hide the records that reuse its offsets.
+        self.truncate_aborted(scan.next_offset)
+            .or_else(|it| if it.is_corruption() { Ok(()) } else { Err(it) })
     }
 
     /// Runs [`Segment::scan`], then [`Segment::apply_scan`] unless the scan stopped at
@@ -149,7 +183,7 @@ impl Segment {
     ) -> Result<Scan, SegmentError> {
         let scan = self.scan(visitor)?;
         if !matches!(scan.stop, Some(ScanStop::OffsetOverflow(_))) {
-            self.apply_scan(&scan)?;
+            self.truncate_to_scan(&scan)?;
         }
         Ok(scan)
     }

@@ -3,16 +3,18 @@
 //! [`Replacement`] renames files through `.cleaned` and `.swap`. [`plan_leftovers`] completes or
 //! rolls back a replacement after a crash. See `docs/format/segment.md#swap`.
 
+mod check;
 mod leftovers;
 mod split;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use alluvium_record_format::Offset;
 
 use crate::error::SegmentError;
 use crate::names::{FileKind, Suffix};
-use crate::partition_dir::PartitionDir;
+use crate::partition_dir::{Owner, PartitionDir};
 use crate::segment::Segment;
 
 pub use leftovers::{FileStep, plan_leftovers};
@@ -20,8 +22,8 @@ pub use split::{split_by_size, split_overflowed};
 
 /// An in-progress replacement of old segments by new ones.
 ///
-/// The new segments must be complete, flushed and suffixed `.cleaned`. Each step must succeed
-/// before the next:
+/// The new segments must be sealed and suffixed `.cleaned`. The first step runs
+/// [`check`](Self::check), and flushes them. Each step must succeed before the next:
 ///
 /// 1. Call [`Replacement::to_swap`]. From then on, recovery uses the new segments.
 /// 2. Replace the old segments in the log's segment list.
@@ -67,6 +69,9 @@ pub struct Replacement {
     new: Vec<Arc<Segment>>,
     old: Vec<Arc<Segment>>,
     done: usize,
+    /// The size and the truncation count of each old segment when this was prepared.
+    versions: Vec<(u32, u32)>,
+    is_authorized: bool,
 }
 
 /// One step of a [`Replacement`].
@@ -100,7 +105,13 @@ impl Replacement {
         old: Vec<Arc<Segment>>,
     ) -> Result<Self, SegmentError> {
         dir.lock()?;
-        Ok(Self { dir: Arc::clone(dir), new, old, done: 0 })
+        let versions = check::versions(&old);
+        Ok(Self { dir: Arc::clone(dir), new, old, done: 0, versions, is_authorized: false })
+    }
+
+    /// Allows the replacement in the directory of `owner`.
+    pub fn authorize(&mut self, owner: &Owner) {
+        self.is_authorized = Arc::ptr_eq(&owner.0, &self.dir);
     }
 
     /// Renames the new segments to `.swap`, from the highest base to the lowest, and syncs the
@@ -179,11 +190,18 @@ impl Replacement {
     ///
     /// As [`Segment::rename`].
     pub fn run_to(&mut self, end: usize) -> Result<(), SegmentError> {
+        if self.done == 0 && end > 0 {
+            self.check()?;
+            self.new.iter().try_for_each(|segment| segment.flush())?;
+        }
         let steps = self.steps();
         for step in steps.iter().take(end).skip(self.done) {
             match step {
                 ReplaceStep::Rename { segment, kind, to } => segment.rename_file(*kind, *to)?,
                 ReplaceStep::SyncNames => self.dir.sync_names()?,
+            }
+            if self.done == 0 {
+                self.old.iter().for_each(|it| it.is_replaced.store(true, Ordering::Release));
             }
             self.done += 1;
         }

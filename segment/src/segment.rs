@@ -16,7 +16,7 @@ mod views;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_sparse_index::{BuiltIndexes, TimeEntry, TransactionIndexFile};
@@ -86,6 +86,10 @@ pub struct Segment {
     active: AtomicBool,
     /// The creation time given to the most recent writer.
     birth: Mutex<Option<Birth>>,
+    /// The end offset that the last writer left, or `i64::MAX`.
+    written_end: AtomicI64,
+    /// Whether a swap has begun that replaces the segment, so that it takes no writer.
+    pub(crate) is_replaced: AtomicBool,
     /// Whether the files were deleted. Their names may now belong to another segment.
     deleted: AtomicBool,
     offset_index: Arc<IndexSlot<OffsetHints>>,
@@ -176,6 +180,8 @@ impl Segment {
             published: Published::new(size),
             active: AtomicBool::new(false),
             birth: Mutex::new(None),
+            is_replaced: AtomicBool::new(false),
+            written_end: AtomicI64::new(i64::MAX),
             deleted: AtomicBool::new(false),
             offset_index: Arc::default(),
             time_index: Arc::default(),
@@ -260,7 +266,8 @@ impl Segment {
     }
 
     /// Returns whether the files were deleted.
-    pub(crate) fn is_deleted(&self) -> bool {
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
         self.deleted.load(Ordering::Acquire)
     }
 
@@ -279,7 +286,8 @@ impl Segment {
     }
 
     /// Returns the suffix of the log file.
-    pub(crate) fn suffix(&self) -> Suffix {
+    #[must_use]
+    pub fn suffix(&self) -> Suffix {
         Suffix::from_u8(self.suffixes[slot(FileKind::Log)].load(Ordering::Acquire))
     }
 
@@ -312,6 +320,16 @@ impl Segment {
         *self.birth.lock() = Some(birth);
     }
 
+    pub(crate) fn set_written_end(&self, end: Offset) {
+        self.written_end.store(end.get(), Ordering::Release);
+    }
+
+    /// Returns the end offset of a sealed segment, if it is known without a read.
+    pub(crate) fn written_end(&self) -> Option<Offset> {
+        let end = (!self.is_active()).then(|| self.written_end.load(Ordering::Acquire));
+        end.filter(|it| *it < i64::MAX).map(Offset::new)
+    }
+
     pub(crate) fn config(&self) -> SegmentConfig {
         *self.config.lock()
     }
@@ -326,6 +344,16 @@ impl Segment {
 
     pub(crate) fn set_largest(&self, entry: Option<TimeEntry>) {
         *self.largest.lock() = Largest::Known(entry);
+    }
+
+    /// Returns whether an [`ActiveSegment`](crate::ActiveSegment) writes to the segment.
+    #[must_use]
+    pub fn has_writer(&self) -> bool {
+        // An index rebuild claims the segment too, while it holds this lock.
+        self.is_active() && {
+            let _maintenance = self.maintenance.lock();
+            self.is_active()
+        }
     }
 
     pub(crate) fn is_active(&self) -> bool {
@@ -350,7 +378,7 @@ impl Segment {
     pub(crate) fn claim(&self) -> bool {
         let _maintenance = self.maintenance.lock();
         self.reset_skipping();
-        self.claim_held()
+        !self.is_replaced.load(Ordering::Acquire) && self.claim_held()
     }
 
     fn claim_held(&self) -> bool {

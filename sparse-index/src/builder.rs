@@ -34,6 +34,7 @@ pub struct IndexBuilder {
 /// The contents of a segment's offset and time index files, without padding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct BuiltIndexes {
     /// The `.index` file.
     pub offset_index: Vec<u8>,

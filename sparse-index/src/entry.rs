@@ -21,6 +21,7 @@ pub(crate) const TXN_ENTRY_LEN: usize = 34;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "OffsetPosition")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct OffsetEntry {
     /// The last offset of the batch.
     pub offset: Offset,
@@ -32,6 +33,7 @@ pub struct OffsetEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "TimestampOffset")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct TimeEntry {
     /// The largest batch timestamp so far.
     pub timestamp: Timestamp,
@@ -42,6 +44,7 @@ pub struct TimeEntry {
 /// An aborted transaction, whose records a `read_committed` consumer must skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct AbortedTxn {
     /// The producer that ran the transaction.
     pub producer_id: ProducerId,

@@ -131,6 +131,14 @@ pub enum Refusal {
     /// The index is a read-only, in-memory copy made by `open_sealed`.
     #[error("the index is sealed and read-only")]
     Sealed,
+
+    /// Another index object, in any process, has opened the file with `open_or_create`.
+    #[error("the index is open in another writer")]
+    Locked,
+
+    /// The file cannot hold the entry, because Kafka's format takes it for padding.
+    #[error("this entry at the base offset would be read as padding; skip it, lookups imply it")]
+    Padding,
 }
 
 impl IndexError {

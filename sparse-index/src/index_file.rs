@@ -1,6 +1,9 @@
 //! A memory-mapped file of fixed-size entries, used by the offset and time indexes.
 
-use core::sync::atomic::{AtomicU32, Ordering};
+mod locked;
+mod padding;
+
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
@@ -16,6 +19,7 @@ use alluvium_record_format::{CorruptKind, Corruption, Position};
 use rustix::fs::OFlags;
 use zerocopy::IntoBytes;
 
+pub(crate) use self::locked::LockedFile;
 use crate::map::{Map, MapPermit, View};
 use crate::offset_index::check_length;
 use crate::{IndexError, Refusal};
@@ -31,6 +35,8 @@ pub(crate) struct IndexFile {
     capacity_bytes: AtomicU32,
     entry_len: u8,
     writes: MappedWrites,
+    /// Whether truncated entries are still in the file.
+    has_stale_entries: AtomicBool,
     writer: Mutex<Writer>,
 }
 
@@ -52,12 +58,7 @@ impl IndexFile {
         max_bytes: u32,
         permit: &MapPermit,
     ) -> Result<Self, IndexError> {
-        let len = whole_entries(max_bytes, entry_len);
-        if len == 0 {
-            let min = u64::try_from(entry_len).unwrap_or(u64::MAX);
-            let (bytes, max) = (u64::from(max_bytes), MAX_FILE_BYTES);
-            return Err(IndexError::refused(path, Refusal::Length { bytes, min, max }));
-        }
+        let len = initial_capacity(path, entry_len, max_bytes)?;
         let file = crate::ownership::create_new(path)
             .map_err(|source| IndexError::io("create", path, 0, source))?;
         let created = Self::from_file(path, &file, 0, entry_len, len, permit)?;
@@ -68,7 +69,8 @@ impl IndexFile {
     fn new(map: Map, entry_len: usize, writes: MappedWrites, writer: Writer) -> Self {
         let capacity_bytes = u32::try_from(map.file_bytes()).unwrap_or(u32::MAX).into();
         let entry_len = u8::try_from(entry_len).unwrap_or(u8::MAX);
-        Self { map, capacity_bytes, entry_len, writes, writer: Mutex::new(writer) }
+        let (has_stale_entries, writer) = (AtomicBool::new(false), Mutex::new(writer));
+        Self { map, capacity_bytes, entry_len, writes, has_stale_entries, writer }
     }
 
     /// Opens the file at its current length, which can later grow to `max_bytes`. Entries are
@@ -157,7 +159,7 @@ impl IndexFile {
 
     /// Publishes and returns every slot, including padding. Used only while opening the index.
     pub(crate) fn slots(&self) -> View<'_> {
-        self.publish(self.capacity());
+        self.publish(self.entries_in(self.map.file_bytes()));
         self.map.view()
     }
 
@@ -212,9 +214,10 @@ impl IndexFile {
 
     /// Stores an 8-byte entry in a reserved slot and publishes it.
     pub(crate) fn push64(&self, writer: &Writer, at: usize, word: u64) -> Result<(), IndexError> {
-        match self.map.slot64(at).filter(|_| self.can_store(at)) {
-            Some(slot) => slot.store(word.to_be(), Ordering::Relaxed),
-            None => self.write(writer, at, &word.to_be_bytes())?,
+        if let Some(slot) =
+            self.write_or_slot(writer, at, &word.to_be_bytes(), self.map.slot64(at))?
+        {
+            slot.store(word.to_be(), Ordering::Relaxed);
         }
         self.publish_entry_at(at);
         Ok(())
@@ -228,11 +231,10 @@ impl IndexFile {
         words: [u32; 3],
     ) -> Result<(), IndexError> {
         let words = words.map(u32::to_be);
-        match self.map.slot32::<3>(at).filter(|_| self.can_store(at)) {
-            Some(slot) => {
-                slot.iter().zip(words).for_each(|(it, word)| it.store(word, Ordering::Relaxed));
-            }
-            None => self.write(writer, at, words.as_bytes())?,
+        if let Some(slot) =
+            self.write_or_slot(writer, at, words.as_bytes(), self.map.slot32::<3>(at))?
+        {
+            slot.iter().zip(words).for_each(|(it, word)| it.store(word, Ordering::Relaxed));
         }
         self.publish_entry_at(at);
         Ok(())
@@ -247,9 +249,21 @@ impl IndexFile {
         }
     }
 
-    fn write(&self, writer: &Writer, at: usize, entry: &[u8]) -> Result<(), IndexError> {
+    /// Writes an entry to the file unless a store suffices. Returns `slot` if it needs a store.
+    #[inline]
+    fn write_or_slot<S>(
+        &self,
+        writer: &Writer,
+        at: usize,
+        entry: &[u8],
+        slot: Option<S>,
+    ) -> Result<Option<S>, IndexError> {
+        if slot.is_some() && self.can_store(at) {
+            return Ok(slot);
+        }
         let written = self.reopen(writer)?.write_all_at(entry, u64_of(at));
-        written.map_err(|source| writer.io("write", u64_of(at), source))
+        written.map_err(|source| writer.io("write", u64_of(at), source))?;
+        Ok(slot.filter(|_| self.map.is_private()))
     }
 
     fn publish_entry_at(&self, at: usize) {
@@ -257,10 +271,12 @@ impl IndexFile {
             .publish(u32::try_from(at.saturating_add(self.entry_len.into())).unwrap_or(u32::MAX));
     }
 
-    /// Keeps only the first `entries` entries, without changing the file length.
-    pub(crate) fn truncate(&self, entries: usize) {
-        let bytes = entries.saturating_mul(self.entry_len.into());
-        self.map.truncate(u32::try_from(bytes).unwrap_or(u32::MAX));
+    /// Removes all entries and sets the file length. A length out of range changes nothing.
+    pub(crate) fn reset(&self, writer: &mut Writer, bytes: u32) -> Result<(), IndexError> {
+        let valid_bytes = u32::try_from(self.map.view().valid_bytes()).unwrap_or(u32::MAX);
+        self.checked_capacity(writer, bytes.max(valid_bytes))?;
+        self.truncate(writer, 0);
+        self.resize(writer, bytes).map(drop)
     }
 
     /// Sets the file length to `bytes`, rounded down to whole entries, and returns whether it
@@ -306,7 +322,8 @@ impl IndexFile {
 
     /// Syncs the entries and file length without holding the writer lock during `fsync`.
     pub(crate) fn flush(&self) -> Result<(), IndexError> {
-        let writer = self.lock();
+        let mut writer = self.lock();
+        self.settle_padding(&mut writer)?;
         let (file, path) = (self.reopen(&writer)?, writer.path.clone());
         drop(writer);
         write_back_mappings(&file)
@@ -390,6 +407,13 @@ impl Writer {
     fn io(&self, action: &'static str, at: u64, source: io::Error) -> IndexError {
         IndexError::io(action, &self.path, at, source)
     }
+}
+
+/// Returns the capacity for `max_bytes`, unless that holds no entry.
+fn initial_capacity(path: &Path, entry_len: usize, max_bytes: u32) -> Result<u64, IndexError> {
+    let (bytes, min, max) = (u64::from(max_bytes), u64_of(entry_len), MAX_FILE_BYTES);
+    let refusal = || IndexError::refused(path, Refusal::Length { bytes, min, max });
+    Some(whole_entries(max_bytes, entry_len)).filter(|len| *len > 0).ok_or_else(refusal)
 }
 
 /// Rounds `max_bytes` down to a multiple of `entry_len`.

@@ -17,12 +17,14 @@ use core::slice;
 use core::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock};
 
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::mm::{MapFlags, ProtFlags, mmap, mmap_anonymous};
 use rustix::param::page_size;
 
+use crate::index_file::LockedFile;
 use crate::published::{Published, State};
 
 /// Proof of exclusive access to a directory's index files, required to memory-map them.
@@ -80,6 +82,8 @@ enum Memory {
     /// Unmaps its whole range when dropped, including the pages that `MAP_FIXED` has replaced.
     Mapped(MmapRaw),
     Heap(Box<[AtomicU64]>),
+    /// Anonymous pages with a copy of the file, which no other writer can affect.
+    Private(MmapRaw),
 }
 
 impl Map {
@@ -125,6 +129,29 @@ impl Map {
             anonymous_from: AtomicUsize::new(usize::MAX),
             permit: None,
         }
+    }
+
+    /// Reads a file of `file_bytes` into memory that has room for `max_bytes`. Holds the lock.
+    pub(crate) fn private(
+        file: LockedFile,
+        file_bytes: usize,
+        max_bytes: usize,
+    ) -> io::Result<Self> {
+        let reserved_bytes = round_up(file_bytes.max(max_bytes).max(1))?;
+        let mut pages = MmapOptions::new().len(reserved_bytes).map_anon()?;
+        file.file().read_exact_at(pages.get_mut(..file_bytes).unwrap_or_default(), 0)?;
+        Ok(Self {
+            memory: Memory::Private(pages.into()),
+            reserved_bytes,
+            file_bytes: AtomicUsize::new(file_bytes),
+            permit: Some(MapPermit { _lock: Arc::new(file) }),
+            ..Self::in_memory(Vec::new(), 0)
+        })
+    }
+
+    /// Returns whether an entry must be both written to the file and stored in memory.
+    pub(crate) const fn is_private(&self) -> bool {
+        matches!(self.memory, Memory::Private(_))
     }
 
     /// Returns whether this is a read-only copy of the file.
@@ -275,7 +302,9 @@ impl Map {
     fn current(&self) -> (*mut c_void, usize) {
         match (self.full.get(), &self.memory) {
             (Some(pages), _) => (address(pages, 0), pages.len()),
-            (None, Memory::Mapped(pages)) => (address(pages, 0), pages.len()),
+            (None, Memory::Mapped(pages) | Memory::Private(pages)) => {
+                (address(pages, 0), pages.len())
+            }
             (None, Memory::Heap(words)) => {
                 (words.as_ptr().cast_mut().cast(), size_of_val(&**words))
             }

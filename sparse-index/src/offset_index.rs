@@ -59,13 +59,12 @@ impl<'a> OffsetIndex<'a> {
 
     /// Returns a view that excludes the zero padding.
     ///
-    /// An all-zero slot 0 is also padding, because a segment's first batch is never indexed.
+    /// An all-zero slot 0 is also padding, unless an entry follows.
     #[must_use]
     pub fn without_padding(&self) -> Self {
-        let count = match self.padding_start() {
-            _ if self.entries.first().is_some_and(|bytes| *bytes == [0; OFFSET_ENTRY_LEN]) => 0,
-            Some(start) => start,
-            None => self.len(),
+        let count = match self.padding_start().unwrap_or(self.len()) {
+            1 if self.entries.first() == Some(&[0; OFFSET_ENTRY_LEN]) => 0,
+            count => count,
         };
         Self { entries: self.entries.get(..count).unwrap_or_default(), ..*self }
     }

@@ -61,6 +61,23 @@ pub struct OffsetIndexFile {
 }
 
 impl OffsetIndexFile {
+    /// Opens or creates an index with room for `max_bytes`. Needs no [`MapPermit`].
+    ///
+    /// The index locks its file, which takes one descriptor, and keeps the entries in memory
+    /// instead of mapping it. Lookups are as fast, and each append writes to the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Refusal::Locked`] if the index is already open, and with [`Refusal::Length`] if
+    /// `max_bytes` is smaller than one entry. Otherwise fails like [`open`](Self::open).
+    pub fn open_or_create(
+        path: impl AsRef<Path>,
+        base: Offset,
+        max_bytes: u32,
+    ) -> Result<Self, IndexError> {
+        Ok(Self::opened(base, IndexFile::open_locked(path.as_ref(), OFFSET_ENTRY_LEN, max_bytes)?))
+    }
+
     /// Creates an empty index as a sparse file of `max_bytes`, rounded down to whole entries.
     ///
     /// `max_bytes` is `segment.index.bytes`, 10 MiB by default in Kafka.
@@ -141,6 +158,9 @@ impl OffsetIndexFile {
 
     /// Appends an entry atomically.
     ///
+    /// Start with a later entry than the base offset at position 0. A lookup returns that one
+    /// anyway, and the file cannot hold it: [`Refusal::Padding`].
+    ///
     /// Allocates disk blocks first, so a full disk causes an error rather than `SIGBUS`.
     ///
     /// # Errors
@@ -162,10 +182,10 @@ impl OffsetIndexFile {
     ///
     /// Fails with [`Refusal::Sealed`] if the index is read-only.
     pub fn truncate_to(&self, offset: Offset) -> Result<(), IndexError> {
-        let _writer = self.file.writer()?;
+        let mut writer = self.file.writer()?;
         let first_dropped = sort_key(self.base, offset, 0);
         let words = self.file.view().words64();
-        self.file.truncate(words.partition_point(|word| load(word) < first_dropped));
+        self.file.truncate(&mut writer, words.partition_point(|word| load(word) < first_dropped));
         Ok(())
     }
 
@@ -314,7 +334,7 @@ impl OffsetIndexFile {
 
     fn check(&self, entry: OffsetEntry) -> Result<u64, Refusal> {
         check_offset(self.last_entry().map(|last| last.offset), entry)?;
-        entry.pack(self.base)
+        Some(entry.pack(self.base)?).filter(|word| *word != 0).ok_or(Refusal::Padding)
     }
 
     fn check_last(&self) -> Result<(), Corruption> {
@@ -363,13 +383,13 @@ fn count_entries(slots: &[AtomicU64]) -> usize {
 /// Counts entries using `word` to read slots: O(1) for a trimmed file, O(log n) for a padded one.
 fn count_entries_by<E>(slots: usize, word: impl Fn(usize) -> Result<i64, E>) -> Result<usize, E> {
     // Offsets increase, so relative offset 0 after slot 0 is padding. An all-zero slot 0 is also
-    // padding, because the first batch is never indexed.
+    // padding, unless an entry follows: earlier releases accepted it as an entry.
     let is_padding = |word: i64| u32::try_from(word).is_ok();
     let Some(last) = slots.checked_sub(1) else { return Ok(0) };
     if !is_padding(word(last)?) {
         return Ok(slots);
     }
-    if word(0)? == 0 {
+    if word(0)? == 0 && is_padding(word(last.min(1))?) {
         return Ok(0);
     }
     // Slot `entries - 1` holds an entry, slot `padding` does not.

@@ -7,6 +7,7 @@ use crate::{OffsetEntry, TimeEntry};
 /// The properties of a batch that indexing depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct BatchInfo {
     /// The batch's last offset.
     pub last_offset: Offset,

@@ -10,8 +10,7 @@ macro_rules! shared_methods {
             ///
             /// Fails with [`Refusal::Sealed`] if the index is read-only.
             pub fn truncate(&self) -> Result<(), IndexError> {
-                let _writer = self.file.writer()?;
-                self.file.truncate(0);
+                self.file.truncate(&mut *self.file.writer()?, 0);
                 Ok(())
             }
 
@@ -21,9 +20,7 @@ macro_rules! shared_methods {
             ///
             /// See [`resize`](Self::resize).
             pub fn reset(&self, max_bytes: u32) -> Result<(), IndexError> {
-                let mut writer = self.file.writer()?;
-                self.file.truncate(0);
-                self.file.resize(&mut writer, max_bytes).map(drop)
+                self.file.reset(&mut *self.file.writer()?, max_bytes)
             }
 
             /// Sets the file length to `bytes`, rounded down to whole entries, and returns whether
@@ -70,6 +67,9 @@ macro_rules! shared_methods {
 
             /// Syncs the entries and file length to disk. Appends and lookups continue
             /// concurrently.
+            ///
+            /// Reopening the file then shows exactly these entries. Padding is removed if it would
+            /// be taken for an entry, or the only entry for padding.
             ///
             /// # Errors
             ///

@@ -46,6 +46,23 @@ pub struct TimeIndexFile {
 }
 
 impl TimeIndexFile {
+    /// Opens or creates an index with room for `max_bytes`. Needs no [`MapPermit`].
+    ///
+    /// The index locks its file, which takes one descriptor, and keeps the entries in memory
+    /// instead of mapping it. Lookups are as fast, and each append writes to the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Refusal::Locked`] if the index is already open, and with [`Refusal::Length`] if
+    /// `max_bytes` is smaller than one entry. Otherwise fails like [`open`](Self::open).
+    pub fn open_or_create(
+        path: impl AsRef<Path>,
+        base: Offset,
+        max_bytes: u32,
+    ) -> Result<Self, IndexError> {
+        Ok(Self::from_file(base, IndexFile::open_locked(path.as_ref(), TIME_ENTRY_LEN, max_bytes)?))
+    }
+
     /// Creates an empty index as a sparse file of `max_bytes`, rounded down to whole entries.
     ///
     /// `max_bytes` is `segment.index.bytes`, 10 MiB by default in Kafka.
@@ -138,10 +155,10 @@ impl TimeIndexFile {
     ///
     /// Fails with [`Refusal::Sealed`] if the index is read-only.
     pub fn truncate_to(&self, offset: Offset) -> Result<(), IndexError> {
-        let _writer = self.file.writer()?;
+        let mut writer = self.file.writer()?;
         let (entries, _) = self.file.view().words32().as_chunks();
         let kept = entries.partition_point(|words| self.unpack(load(words)).offset < offset);
-        self.file.truncate(kept);
+        self.file.truncate(&mut writer, kept);
         Ok(())
     }
 
@@ -209,6 +226,10 @@ impl TimeIndexFile {
     /// Validates and encodes `entry`. Returns `None` if it does not raise the timestamp.
     fn check(&self, entry: TimeEntry) -> Result<Option<[u32; 3]>, Refusal> {
         let adds = check_time(self.last_entry(), entry)?;
+        if adds && entry.offset == self.base && !self.is_empty() {
+            // After the first slot, Kafka takes the base offset for padding.
+            return Err(Refusal::Padding);
+        }
         adds.then(|| entry.pack(self.base)).transpose()
     }
 

@@ -124,6 +124,7 @@ impl Iterator for AbortedTxns<'_> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "TxnIndexSearchResult")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CollectedTxns {
     /// The transactions, in the order of their markers.
     pub txns: Vec<AbortedTxn>,

@@ -99,10 +99,15 @@ impl TransactionIndexFile {
     ///
     /// # Errors
     ///
-    /// Fails with [`Refusal::OutOfOrder`] if the last offset does not increase. After an I/O error
+    /// Fails with [`Refusal::OutOfOrder`] if the last offset does not increase, and with
+    /// [`Refusal::OffsetOverflow`] if it is below the base offset. After an I/O error
     /// the file may end with a partial entry, which the next append overwrites.
     pub fn append(&self, txn: AbortedTxn) -> Result<(), IndexError> {
         let path = self.lock();
+        if txn.last_offset < self.base {
+            let refusal = Refusal::OffsetOverflow { base: self.base, offset: txn.last_offset };
+            return Err(IndexError::refused(&path, refusal));
+        }
         if let Some(last) = self.last_entry().filter(|last| txn.last_offset <= last.last_offset) {
             let refusal = Refusal::OutOfOrder { last: last.last_offset, found: txn.last_offset };
             return Err(IndexError::refused(&path, refusal));

@@ -58,7 +58,9 @@ impl Store {
             engine.core.manager.log(partition)?;
         }
         let destination = resolve_destination(destination.as_ref(), &engine.path)?;
-        let partial = destination.with_added_extension("partial");
+        let mut name = destination.file_name().unwrap_or_default().to_owned();
+        name.push(".partial");
+        let partial = destination.with_file_name(name);
         let template = if destination.try_exists()? { &destination } else { &engine.path };
         let template = fs::metadata(template)?;
         remove_abandoned(&partial)?;

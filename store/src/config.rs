@@ -27,7 +27,7 @@ const BATCH_BYTES: RangeInclusive<u32> = 128..=256 << 20;
 /// use alluvium_store::{Codec, Config, Store};
 ///
 /// let dir = tempfile::tempdir()?;
-/// let config = Config::new().retention(Duration::from_hours(24)).compression(Codec::Zstd);
+/// let config = Config::new().retention(Duration::from_secs(86_400)).compression(Codec::Zstd);
 /// let clicks = Store::open(&dir)?.log_with("clicks", config)?;
 /// assert_eq!(clicks.raw().config().retention_ms(), Some(86_400_000));
 /// # Ok::<(), alluvium_store::Error>(())

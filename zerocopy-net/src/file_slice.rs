@@ -1,6 +1,9 @@
 //! A byte range of a file to send.
 
 use std::fs::File;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use alluvium_segment::SegmentSlice;
@@ -28,6 +31,36 @@ impl FileSlice {
     #[must_use]
     pub const fn new(file: Arc<File>, position: u64, len: u64) -> Self {
         Self { file, position, len, origin: None, is_copied: false }
+    }
+
+    /// Creates a slice of any open regular file, such as a `&File` or a `tokio::fs::File`.
+    ///
+    /// Duplicates the descriptor. Sending does not move the file's cursor.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidInput` for another kind of file, or a range that is not within the file.
+    pub fn of(file: impl AsFd, range: impl RangeBounds<u64>) -> io::Result<Self> {
+        let file = File::from(file.as_fd().try_clone_to_owned()?);
+        let metadata = file.metadata()?;
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => metadata.len(),
+        };
+        let reason = match metadata.len() {
+            _ if !metadata.is_file() => "only a regular file can be sent as a slice".to_owned(),
+            len if start > end || end > len => {
+                format!("bytes {start}..{end} are not within a file of {len} bytes")
+            }
+            _ => return Ok(Self::new(Arc::new(file), start, end - start)),
+        };
+        Err(io::Error::new(io::ErrorKind::InvalidInput, reason))
     }
 
     /// Makes the sender copy this slice, so that a truncation cannot change bytes already sent.

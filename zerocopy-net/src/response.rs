@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 
+use bytes::Bytes;
+
 use crate::buffers::Staged;
 #[cfg(feature = "tokio")]
 use crate::cold::Window;
@@ -42,7 +44,7 @@ pub struct Response {
 #[derive(Debug)]
 pub(crate) enum Part {
     /// In-memory bytes and the number already sent.
-    Bytes(Vec<u8>, usize),
+    Bytes(Bytes, usize),
     /// File data read into a buffer for the copying path.
     Staged(Staged),
     /// File data that has not been read.
@@ -76,6 +78,18 @@ impl Response {
 
     /// Appends in-memory bytes.
     pub fn push_bytes(&mut self, bytes: impl Into<Vec<u8>>) {
+        self.push_shared(bytes.into());
+    }
+
+    /// Appends shared bytes without copying them, and returns the response.
+    #[must_use]
+    pub fn shared(mut self, bytes: impl Into<Bytes>) -> Self {
+        self.push_shared(bytes);
+        self
+    }
+
+    /// Appends shared bytes without copying them.
+    pub fn push_shared(&mut self, bytes: impl Into<Bytes>) {
         let bytes = bytes.into();
         if !bytes.is_empty() {
             self.remaining = self.remaining.saturating_add(len_u64(bytes.len()));

@@ -8,7 +8,7 @@ use tracing::warn;
 use crate::path::CopyReason;
 
 /// The minimum interval between warnings about a rejected `sendfile`.
-const INTERVAL: Duration = Duration::from_mins(1);
+const INTERVAL: Duration = Duration::from_secs(60);
 
 static WARNED: LazyLock<[Mutex<RateLimit>; 2]> = LazyLock::new(Default::default);
 
@@ -58,7 +58,7 @@ mod tests {
         assert_eq!(limit.due(start, INTERVAL), Some(0));
         assert_eq!(limit.due(start + Duration::from_secs(1), INTERVAL), None);
         assert_eq!(limit.due(start + Duration::from_secs(59), INTERVAL), None);
-        assert_eq!(limit.due(start + Duration::from_mins(1), INTERVAL), Some(2));
+        assert_eq!(limit.due(start + Duration::from_secs(60), INTERVAL), Some(2));
         assert_eq!(limit.due(start + Duration::from_secs(61), INTERVAL), None);
     }
 }

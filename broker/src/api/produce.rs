@@ -341,7 +341,8 @@ impl From<ApiError> for Failure {
 
 /// Appends the records and advances the high watermark, since this is the only replica.
 fn append(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
-    let appended = log.append_as_leader(records, LeaderRequest::new(leader_epoch(log)));
+    let appended =
+        log.append_as_leader(records, LeaderRequest::new(leader_epoch(log)).ignore_partial_batch());
     let appended = appended.map_err(|error| Failure::of_append(&error, log))?;
     if let Some(last) = appended.last_offset.filter(|_| !appended.is_duplicate) {
         let end = last.checked_add(1).unwrap_or(last);

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use alluvium_record_format::Uuid;
+use integer_encoding::VarInt;
 
 /// A request that violates the protocol or exceeds the element limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,16 +84,12 @@ impl<'a> Reader<'a> {
         self.array().map(Uuid::from_bytes)
     }
 
+    #[expect(clippy::cast_possible_truncation, reason = "Kafka drops the excess bits too")]
     pub(crate) fn unsigned_varint(&mut self) -> Result<u32, Malformed> {
-        let mut value = 0_u32;
-        for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.array()?;
-            value |= u32::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(self.malformed())
+        let bytes = &self.bytes[self.at..][..self.remaining().min(5)];
+        let decoded = u64::decode_var(bytes);
+        self.at += decoded.map_or(bytes.len(), |it| it.1);
+        decoded.map(|it| it.0 as u32).ok_or_else(|| self.malformed())
     }
 
     /// Reads a nullable count or length.

@@ -2,6 +2,7 @@
 
 use alluvium_record_format::Uuid;
 use bytes::{BufMut, BytesMut};
+use integer_encoding::VarInt;
 
 /// Appends to a buffer in the classic or flexible encoding.
 #[derive(Debug)]
@@ -31,12 +32,10 @@ impl<'a> Writer<'a> {
         self.out.put_slice(&value.into_bytes());
     }
 
-    fn unsigned_varint(&mut self, mut value: u32) {
-        while value >= 0x80 {
-            self.out.put_u8(value.to_le_bytes()[0] | 0x80);
-            value >>= 7;
-        }
-        self.out.put_u8(value.to_le_bytes()[0]);
+    fn unsigned_varint(&mut self, value: u32) {
+        let mut bytes = [0; 5];
+        let len = value.encode_var(&mut bytes);
+        self.out.put_slice(&bytes[..len]);
     }
 
     /// Writes a nullable element or byte count.

@@ -8,7 +8,6 @@ use alluvium_recovery::TopicPartition;
 
 use crate::error::CleanError;
 use crate::lags::CompactionLags;
-use crate::options::{ActiveProducers, CleanOptions};
 
 /// A log under consideration for compaction.
 ///
@@ -24,6 +23,7 @@ pub(super) struct Candidate {
 /// The dirty range of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct DirtyRange {
     /// The first offset that has not been compacted.
     pub first_dirty: Offset,
@@ -73,7 +73,7 @@ impl DirtyRange {
     /// Computes the cleanable range of `view` from the cleaner checkpoint.
     ///
     /// Source: `LogCleanerManager.cleanableOffsets` in Kafka; `docs/format/compaction.md#range`.
-    pub(super) fn of(
+    pub(crate) fn of(
         view: &CleaningView,
         checkpoint: Option<Offset>,
         now: Timestamp,
@@ -108,19 +108,6 @@ impl DirtyRange {
     pub(super) fn is_due(&self, min_cleanable_dirty_ratio: f64) -> bool {
         let must = self.overdue_ms > 0 && self.cleanable_bytes > 0;
         must || self.ratio() > min_cleanable_dirty_ratio
-    }
-}
-
-impl Candidate {
-    /// Builds the options for compacting this log.
-    pub(super) fn options(&self, now: Timestamp) -> Result<CleanOptions, CleanError> {
-        let config = &self.view.config;
-        let producers = self.log.active_producers().map_err(|source| CleanError::Log { source })?;
-        let options = CleanOptions::new(self.range.first_dirty, self.range.first_uncleanable, now)
-            .topic(config)
-            .high_watermark(self.view.high_watermark)
-            .active_producers(ActiveProducers::from_iter(&producers));
-        Ok(options)
     }
 }
 

@@ -20,6 +20,8 @@ use crate::options::CleanerConfig;
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 #[doc(alias = "CleanerConfig")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct LogCleanerConfig {
     /// Number of cleaner threads (`log.cleaner.threads`). Defaults to 1.
     pub threads: usize,
@@ -144,6 +146,8 @@ impl Default for LogCleanerConfig {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct RetryPolicy {
     /// Delay before the first retry in milliseconds, or `None` to disable retries.
     pub first_ms: Option<u64>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
-use alluvium_platform::file::{DiskSpace, disk_space};
+use alluvium_platform::file::DiskSpace;
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::replace::Replacement;
@@ -19,6 +19,8 @@ use super::{Outcome, Shared, metrics};
 use crate::clean::Cleaner;
 use crate::error::CleanError;
 use crate::host::{CleanHost, Progress};
+use crate::open_log::OpenLog;
+use crate::options::CleanOptions;
 use crate::report::CleanReport;
 
 impl Shared {
@@ -75,8 +77,9 @@ impl Shared {
         now: Timestamp,
     ) -> Result<CleanReport, CleanError> {
         let Candidate { partition, log, view, .. } = candidate;
+        let _only_compaction = log.lock_for_cleaning();
         self.leftovers.delete(partition, log.dir()).map_err(|error| disk_failed(log, error))?;
-        let options = candidate.options(now)?;
+        let options = CleanOptions::of_log(log, view, &candidate.range, now)?;
         let mut host = OpenLogHost { shared: self, claim, log };
         let report =
             cleaner.clean(&view.segments, &options, &mut host).map_err(|error| match error {
@@ -131,8 +134,8 @@ struct OpenLogHost<'a> {
 impl CleanHost for OpenLogHost<'_> {
     fn progress(&mut self, progress: Progress) -> Result<(), CleanError> {
         metrics::moved(progress);
-        let compacts = self.log.config().cleanup_policy().compacts();
-        if !compacts || self.claim.must_stop() {
+        OpenLog(self.log).progress(progress)?;
+        if self.claim.must_stop() {
             return Err(CleanError::Stopped);
         }
         let wait = self.shared.throttle.after(progress.read.saturating_add(progress.written));
@@ -143,22 +146,15 @@ impl CleanHost for OpenLogHost<'_> {
     }
 
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
-        self.log.replace_segments(replacement).map_err(|source| CleanError::Log { source })
+        OpenLog(self.log).replace(replacement)
     }
 
     fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {
-        match disk_space(&self.log.dir().path()) {
-            Err(source) if Shortage::of(&source).is_some() => {
-                Err(CleanError::Shortage { action: "query the free disk space", source })
-            }
-            // Some file systems do not support the query. A failing disk also fails the writes.
-            space => Ok(space.ok()),
-        }
+        OpenLog(self.log).disk_space()
     }
 
     fn reclaim_space(&mut self) {
-        // The log reports a failure, and the next query shows how much space was freed.
-        drop(self.log.delete_pending_files());
+        OpenLog(self.log).reclaim_space();
     }
 }
 

@@ -16,6 +16,7 @@ use crate::report::CleanReport;
 /// The corresponding Kafka metrics are given in parentheses.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct CleanerStats {
     /// Number of completed compaction runs.
     pub cleanings: u64,

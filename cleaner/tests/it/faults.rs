@@ -159,7 +159,8 @@ fn a_log_that_is_no_longer_compacted_ends_its_cleaning_and_leaves_no_file() {
     broker.faults.set(move |call| {
         if is_new_log(call, "t-0") {
             let delete = compacted().cleanup_policy(CleanupPolicy::DELETE).retention_ms(None);
-            other.set_config(delete.build().unwrap());
+            // Storing the config would call this hook again.
+            other.unhosted().set_config(delete.build().unwrap());
         }
         IoVerdict::Proceed
     });

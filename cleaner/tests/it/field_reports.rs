@@ -281,7 +281,15 @@ fn a_last_batch_with_a_record_in_its_middle_keeps_its_range() {
     fixture.sealed(15, &[batch(15, &pairs)]);
     fixture.sealed(30, &[batch(30, &[("a", Some("2"))])]);
     fixture.sealed(31, &[]);
-    fixture.clean(&options(15, 31).high_watermark(Offset::new(30))).unwrap();
+    let clean = |visible| {
+        fixture
+            .clean(&options(15, 31).segment_bytes(1).high_watermark(Offset::new(visible)))
+            .unwrap()
+    };
+    clean(30);
+    assert_eq!(fixture.batches(), [(15, 29, 2), (30, 30, 1)], "offset 30 can still be truncated");
+    clean(31);
+    clean(30);
     assert_eq!(fixture.batches(), [(15, 29, 1), (30, 30, 1)]);
 }
 

@@ -186,17 +186,18 @@ fn memory_beyond_all_bounds_and_a_time_before_1970_are_wrong_usage() {
 #[test]
 fn a_batch_that_cannot_be_rewritten_is_corrupt() {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-    for time in [7, 8] {
-        let record = SimpleRecord::new().timestamp(Timestamp::new(time)).key(b"k").value(b"v");
+    for key in [b"k", b"a", b"k"] {
+        let record = SimpleRecord::new().timestamp(Timestamp::new(7)).key(key).value(b"v");
         builder.append(&record).unwrap();
     }
-    let batch = patched(builder.finish().unwrap().to_vec(), 27, &(-100_i64).to_be_bytes());
+    // The second record gets the offset of the third.
+    let batch = patched(builder.finish().unwrap().to_vec(), 61 + 9 + 3, &[4]);
     let dir = disk::scratch(&[
         ("t-0/00000000000000000000.log", &batch),
-        ("t-0/00000000000000000002.log", &[]),
+        ("t-0/00000000000000000003.log", &[]),
     ]);
     let before = state_but_lock(dir.path());
-    compact(dir.path(), &["t-0"]).exits(1).assert_stderr("byte 0: timestamp -99 is negative");
+    compact(dir.path(), &["t-0"]).exits(1).assert_stderr("byte 0: offset 2 is not greater");
     // The indexes that were missing are there now.
     let mut after = state_but_lock(dir.path());
     after.retain(|(name, _)| !name.to_string_lossy().ends_with("index"));

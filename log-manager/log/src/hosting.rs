@@ -4,9 +4,10 @@
 //! |---|---|
 //! | Locks a log directory | `removal::finish`, `journal::replay`, [`DirHealth::sharing`] |
 //! | Opens a log | [`LogState::resolve`], [`LogOptions::managed`], [`LogOptions::offset_keeper`] |
+//! | Hands a log to its callers | [`Log::set_host`], [`Log::unhosted`] |
 //! | Stores a config | [`Log::effective_config`], [`Log::prepare_config_change`] |
 //! | Writes checkpoints | [`Log::recovery_point`], [`Log::log_start_to_checkpoint`] |
-//! | Promotes a future replica | [`Log::take_name`] |
+//! | Promotes a future replica | [`Log::freeze`], [`Log::take_name`] |
 //! | Deletes a log | [`Log::abandon_as`] |
 //! | Loses a disk | [`DirHealth::fail`], [`Log::detach_tasks`], [`Log::abandon_at_once`] |
 //! | Syncs or closes many logs | [`SharedSync`] |
@@ -17,12 +18,12 @@ use std::io;
 use std::path::PathBuf;
 
 use alluvium_segment::LockError;
-pub use alluvium_tasks::{backoff_ms, parallel_map, process_default};
+pub use alluvium_tasks::{Lease, backoff_ms, parallel_map, process_default};
 
 use crate::LogError;
 pub use crate::gaps::DirGaps;
 pub use crate::log::{
-    CommitJournal, GroupCommit, InFlight, JournalMember, Running, SharedSync, WeakLog,
+    CommitJournal, GroupCommit, InFlight, JournalMember, LogHost, Running, SharedSync, WeakLog,
     check_truncation,
 };
 pub use crate::reader::last_match;

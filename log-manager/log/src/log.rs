@@ -13,6 +13,7 @@ mod flush;
 mod gap_state;
 mod group_commit;
 mod health;
+mod host;
 mod in_flight;
 mod journal_hook;
 mod journaled;
@@ -45,12 +46,13 @@ use std::time::Instant;
 use alluvium_node::LogConfig;
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{CompletedTxn, LeaderEpochCache, LoadReport, ProducerState, SnapshotDir};
-use alluvium_segment::{ActiveSegment, PartitionDir, SegmentError};
+use alluvium_segment::{ActiveSegment, Owner, PartitionDir, SegmentError};
 use alluvium_sparse_index::AbortedTxn;
 
+use crate::hosting::Lease;
 use crate::notify::Notifier;
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{Background, Changed, Clock, Copies, LogVersion, OffsetKeeper, TaskKind};
+use crate::{Changed, Clock, Copies, LogVersion, OffsetKeeper};
 
 pub use append::{Appended, LeaderRequest};
 pub use close::Closed;
@@ -58,6 +60,7 @@ pub use commit::Durability;
 pub use error::{AppendError, LogError};
 pub use group_commit::GroupCommit;
 pub use health::{DirHealth, ShortagePolicy};
+pub use host::LogHost;
 pub use in_flight::{InFlight, Running};
 pub use journal_hook::{CommitJournal, JournalMember};
 pub use lookup::{FoundOffset, OffsetQuery};
@@ -84,7 +87,7 @@ use state::StateStore;
 /// Clones are cheap and share the same log. Writers are serialized by a lock. Readers never block:
 /// they hold an immutable segment list and keep the files they read open, even if those are deleted
 /// concurrently. Flushes after a roll and file deletions run outside the writer lock, on the log's
-/// [`Background`] executor.
+/// [`Background`](crate::Background) executor.
 ///
 /// Dropping the last clone waits for running background tasks and saves the offsets, but does not
 /// flush. Call [`close`](Self::close) so that the next open can skip recovery.
@@ -113,6 +116,8 @@ use state::StateStore;
 pub struct Log {
     shared: Arc<Shared>,
     _guard: Arc<DropGuard>,
+    /// Whether calls bypass the [`LogHost`].
+    is_unhosted: bool,
 }
 
 /// State shared by readers and the writer.
@@ -125,7 +130,12 @@ pub(crate) struct Shared {
     dir: Arc<PartitionDir>,
     config: ArcSwap<LogConfig>,
     clock: Arc<dyn Clock>,
-    background: Arc<dyn Background>,
+    background: Lease,
+    host: OnceLock<Box<dyn LogHost>>,
+    /// Held by a compaction and by a truncation. Taken before every other lock.
+    cleaning: Mutex<()>,
+    /// `None` once the log is closed.
+    owner: parking_lot::Mutex<Option<Arc<Owner>>>,
     health: DirHealth,
     lifecycle: AtomicU8,
     /// Set after a failure that only recovery can repair. Makes the shutdown unclean.
@@ -151,7 +161,8 @@ pub(crate) struct Shared {
     /// Set for a standalone log. Locked after the flush lock.
     state: Option<Mutex<StateStore>>,
     /// Whether the log stores its own config. In a managed log directory, the broker owns it.
-    stores_config: bool,
+    stores_config: AtomicBool,
+    owns_state: bool,
     copies: Copies,
     /// Whether the manager, instead of the last clone, waits for background tasks.
     is_detached: AtomicBool,
@@ -201,6 +212,8 @@ pub(crate) struct Writer {
     has_synced_side_files: bool,
     /// Whether a shortage interrupted a truncation. Appends must complete it first.
     is_truncating: bool,
+    /// Whether a host is replacing the log, so that it refuses appends.
+    is_frozen: bool,
     /// Whether a first unstable offset is currently published.
     is_unstable_shown: bool,
     /// Cached position lookup for the first unstable offset.
@@ -227,24 +240,6 @@ impl Log {
     #[must_use]
     pub fn config(&self) -> LogConfig {
         LogConfig::clone(&self.shared.config.load())
-    }
-
-    /// Replaces the config.
-    ///
-    /// Rolling, retention and validation use it immediately. Index settings apply from the next
-    /// segment.
-    ///
-    /// A tiered log stays tiered while it is open.
-    pub fn set_config(&self, config: LogConfig) {
-        let config = self.effective_config(config);
-        let flush_ms = config.flush_ms();
-        let previous = self.shared.config.swap(Arc::new(config));
-        drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
-        if flush_ms < previous.flush_ms() {
-            // A pending timer would fire too late.
-            self.shared.is_flush_scheduled.store(false, Ordering::Release);
-            effects::schedule_flush(&self.shared);
-        }
     }
 
     /// Returns the config that [`set_config`](Self::set_config) would put in effect.
@@ -409,8 +404,12 @@ impl Shared {
         if self.lifecycle.load(Ordering::Acquire) == OPEN {
             return Ok(());
         }
+        Err(self.closed())
+    }
+
+    fn closed(&self) -> LogError {
         // A deleted log's directory has an internal name.
-        Err(LogError::Closed { path: self.dir.path().with_file_name(self.name()) })
+        LogError::Closed { path: self.dir.path().with_file_name(self.name()) }
     }
 
     /// Takes the log directory offline after a disk failure or a partially applied change, and
@@ -444,6 +443,7 @@ impl Writer {
             owes_snapshot: false,
             has_synced_side_files: false,
             is_truncating: false,
+            is_frozen: false,
             is_unstable_shown: false,
             located_unstable: None,
             jitter,

@@ -12,6 +12,7 @@ use alluvium_segment::{Segment, SegmentError};
 /// Source: `UnifiedLog.deleteOldSegments` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum RetentionRule {
     /// The whole segment is below the log start offset.
     LogStart,
@@ -36,6 +37,7 @@ impl RetentionRule {
 /// The log offsets and time that retention is evaluated against.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct RetentionState {
     /// The first readable offset.
     pub log_start_offset: Offset,
@@ -65,6 +67,7 @@ impl RetentionState {
 /// The result of evaluating one retention rule on one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum RetentionFinding {
     /// The segment is not fully replicated, so no rule may delete it.
     #[non_exhaustive]
@@ -214,6 +217,7 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Iterator for RuleEvaluato
 /// The decision of one retention rule for one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct RetentionVerdict {
     /// The rule.
     pub rule: RetentionRule,
@@ -235,6 +239,7 @@ impl RetentionVerdict {
 /// The retention decisions for one segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct SegmentFate {
     /// The segment's base offset.
     pub base_offset: Offset,
@@ -270,6 +275,7 @@ impl SegmentFate {
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct RetentionPlan {
     /// All segments, oldest first.
     pub segments: Vec<SegmentFate>,

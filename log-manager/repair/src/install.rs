@@ -242,5 +242,5 @@ pub fn create_dir_all(dir: &Path) -> Result<(), RepairError> {
 /// Returns the directory that contains `path`.
 #[must_use]
 pub fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| *parent != "").unwrap_or(Path::new("."))
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

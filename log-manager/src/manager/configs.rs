@@ -15,9 +15,9 @@ use super::{LogManager, ManagerError, Shared, StartReport};
 impl LogManager {
     /// Sets a topic's config for its existing and future logs.
     ///
-    /// The config is stored in each partition directory and survives a restart. A failed write is
-    /// logged and retried on each tick and at shutdown; use
-    /// [`try_set_topic_config`](Self::try_set_topic_config) to see the error.
+    /// The config is stored in each partition directory and survives a restart, so create a
+    /// partition before stopping. A failed write is logged and retried on each tick and at
+    /// shutdown; use [`try_set_topic_config`](Self::try_set_topic_config) to see the error.
     pub fn set_topic_config(&self, topic: &str, config: LogConfig) {
         warn_unstored(self.try_set_topic_config(topic, config));
     }
@@ -26,23 +26,21 @@ impl LogManager {
     ///
     /// # Errors
     ///
-    /// Returns `File` if a write fails. The config is in effect regardless.
+    /// Returns `Stopped` after shutdown, or `File` if a write fails. The config is in effect
+    /// regardless.
     pub fn try_set_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
-        let shared = &*self.shared;
-        // Held until all logs have the config, so that concurrent changes apply in one order.
-        let mut topics = shared.topics.write();
-        topics.insert(topic.to_owned(), config);
-        shared.apply_configs(&topics, shared.logs_of(topic))
+        self.shared.set_topic_config(topic, config)
     }
 
     /// Stores a topic's config, and applies it only if that succeeds.
     ///
     /// # Errors
     ///
-    /// Returns `File` if a write fails. The previous config then stays in effect, and is restored
-    /// in the partitions that were already written.
+    /// Returns `Stopped` after shutdown, or `File` if a write fails. The previous config then stays
+    /// in effect, and is restored in the partitions that were already written.
     pub fn commit_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
         let shared = &*self.shared;
+        shared.check_running()?;
         let mut topics = shared.topics.write();
         let logs = shared.logs_of(topic);
         for (count, (_, log)) in logs.iter().enumerate() {
@@ -57,7 +55,7 @@ impl LogManager {
             }
         }
         for (partition, log) in &logs {
-            log.set_config(config.clone());
+            log.unhosted().set_config(config.clone());
             shared.unknown_configs.remove(partition);
         }
         topics.insert(topic.to_owned(), config);
@@ -75,6 +73,18 @@ impl LogManager {
 }
 
 impl Shared {
+    pub(super) fn set_topic_config(
+        &self,
+        topic: &str,
+        config: LogConfig,
+    ) -> Result<(), ManagerError> {
+        self.check_running()?;
+        // Held until all logs have the config, so that concurrent changes apply in one order.
+        let mut topics = self.topics.write();
+        topics.insert(topic.to_owned(), config);
+        self.apply_configs(&topics, self.logs_of(topic))
+    }
+
     /// Returns the config to open the log in `path` with: the caller's, or else the node's.
     pub(super) fn resolve_config(
         &self,
@@ -137,7 +147,7 @@ impl Shared {
         let topics = self.topics.write();
         // A future replica follows its current log, including any suspended retention.
         if let Some(current) = self.logs.get(partition) {
-            log.set_config(current.log.config());
+            log.unhosted().set_config(current.log.config());
         }
         warn_unstored(self.apply_config(&topics, partition, log));
         self.warn_if_unknown(partition);
@@ -220,7 +230,7 @@ impl Shared {
             (!has_stored_config(&dir)).then_some(sibling)
         };
         let Some(config) = given.get(topic).cloned().or_else(inherited) else { return Ok(()) };
-        log.set_config(config);
+        log.unhosted().set_config(config);
         self.unknown_configs.remove(partition);
         self.store_config(log, &log.config())
     }

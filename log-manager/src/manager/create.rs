@@ -274,7 +274,7 @@ impl Shared {
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
             .clock(Arc::clone(&self.clock))
-            .background(Arc::clone(&self.background))
+            .background(self.background.clone())
             .producers(self.producers)
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));

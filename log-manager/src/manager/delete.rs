@@ -112,7 +112,7 @@ impl Shared {
     /// Retires and forgets a log. Returns its directory, whose checkpoints the caller rewrites.
     fn unregister(&self, partition: &TopicPartition) -> Result<Arc<DataDir>, ManagerError> {
         let hosted = self.hosted(partition)?;
-        let pause = CleanerPause::new(&*self.gate, partition);
+        let pause = CleanerPause::new(&self.gate, partition);
         self.drop_future_first(partition)?;
         self.retire(partition, &hosted)?;
         self.logs.remove(partition);

@@ -27,6 +27,17 @@ pub enum ManagerError {
         /// The directory.
         path: PathBuf,
     },
+    /// A future replica cannot be promoted, because it does not end where the log does.
+    #[error("the future replica of {partition} ends at offset {found}, but its log at {expected}")]
+    #[non_exhaustive]
+    NotCaughtUp {
+        /// The partition.
+        partition: String,
+        /// The log end offset of the current log.
+        expected: alluvium_record_format::Offset,
+        /// The log end offset of the future replica.
+        found: alluvium_record_format::Offset,
+    },
     /// A partition has logs in two directories.
     #[error("{partition} exists in both {} and {}; move the outdated one away", first.display(), second.display())]
     #[non_exhaustive]

@@ -254,6 +254,12 @@ impl Shared {
         let map = if is_future { &self.futures } else { &self.logs };
         let cleaner_pause =
             is_future.then(|| Arc::new(OwnedCleanerPause::new(&self.gate, partition)));
+        let (manager, stores_configs) = (self.this.clone(), self.stores_configs);
+        log.set_host(Box::new(super::host::Host {
+            manager,
+            partition: partition.clone(),
+            stores_configs,
+        }));
         let hosted = Hosted { log, dir: Arc::clone(dir), _cleaner_pause: cleaner_pause };
         dir.log_count.fetch_add(1, Ordering::AcqRel);
         self.partitions_of

@@ -55,7 +55,8 @@ impl LogManager {
 
     /// Replaces a partition's log with its future replica, and deletes the old log.
     ///
-    /// The future replica must have caught up. It is also promoted if the old log no longer exists.
+    /// Appends to the old log return `Closed` meanwhile. The future replica is also promoted if the
+    /// old log no longer exists.
     ///
     /// A failed promotion leaves the old log unchanged, and can be retried unless the destination
     /// disk failed. If only renaming the old directory fails, its disk goes offline and the move
@@ -66,8 +67,8 @@ impl LogManager {
     /// # Errors
     ///
     /// Returns `Unknown` without a future replica, `Offline` if the log may be on a failed disk,
-    /// `NotLoaded`, or `InconsistentTopicId`. Returns `Log` if flushing the future replica fails,
-    /// and `Directory` if renaming it fails.
+    /// `NotLoaded`, `NotCaughtUp` or `InconsistentTopicId`. Returns `Log` if flushing the future
+    /// replica fails, and `Directory` if renaming it fails.
     pub fn promote_future(&self, partition: &TopicPartition) -> Result<Log, ManagerError> {
         let shared = &*self.shared;
         let _guard = shared.changing.lock();
@@ -86,11 +87,16 @@ impl LogManager {
         let Some(future) = shared.future(partition) else {
             return Err(ManagerError::Unknown { partition: partition.to_string() });
         };
-        let pause = CleanerPause::new(&*shared.gate, partition);
+        let pause = CleanerPause::new(&shared.gate, partition);
         if let Some(old) = &old {
             let path = future.log.dir().path();
             shared.check_topic_id(partition, &path, shared.topic_id(old)?)?;
         }
+        let caught_up =
+            || old.iter().try_for_each(|old| check_caught_up(partition, &old.log, &future.log));
+        // The first check keeps an early attempt from failing appends.
+        let _frozen = caught_up().map(|()| old.as_ref().map(|it| it.log.freeze()))?;
+        caught_up()?;
         shared.settle(partition, &future, old.as_ref())?;
         let log = future.log.clone();
         let hosted =
@@ -101,8 +107,8 @@ impl LogManager {
         shared.offline.remove_if(partition, |_, dir| !Arc::ptr_eq(dir, &future.dir));
         // Without the old log, its cleaner checkpoint does not apply.
         pause.checkpoint_moved(old.as_ref().map(|_| log.log_end_offset()));
-        if let Some(old) = old {
-            match shared.retire(partition, &old) {
+        if let Some(old) = &old {
+            match shared.retire(partition, old) {
                 // A failure takes the old disk offline.
                 Ok(()) => drop(shared.commit_removal(&old.dir, None)),
                 // Even after a shortage, because the disk now holds a duplicate of the partition.
@@ -133,7 +139,7 @@ impl LogManager {
 
 impl Shared {
     /// Returns the partition's future replica, if it is online.
-    fn future(&self, partition: &TopicPartition) -> Option<Hosted> {
+    pub(super) fn future(&self, partition: &TopicPartition) -> Option<Hosted> {
         self.retire_failed_dirs();
         self.futures.get(partition).map(|future| future.clone())
     }
@@ -158,6 +164,12 @@ impl Shared {
         future.log.flush(true).map_err(failed)?;
         if let Some(old) = old {
             future.log.update_high_watermark(old.log.high_watermark()).map_err(failed)?;
+            future
+                .log
+                .increment_log_start_offset(
+                    old.log.log_start_offset().min(future.log.high_watermark()),
+                )
+                .map_err(failed)?;
             copy_quarantine(self.pool.io(), &old.log.dir().path(), &future.log.dir().path())
                 .map_err(|source| ManagerError::File { source })?;
         }
@@ -205,6 +217,18 @@ impl Shared {
         self.commit_removal(&future.dir, None)?;
         Ok(true)
     }
+}
+
+fn check_caught_up(
+    partition: &TopicPartition,
+    log: &Log,
+    future: &Log,
+) -> Result<(), ManagerError> {
+    let (expected, found) = (log.log_end_offset(), future.log_end_offset());
+    if expected == found {
+        return Ok(());
+    }
+    Err(ManagerError::NotCaughtUp { partition: partition.to_string(), expected, found })
 }
 
 /// Durably copies quarantined data, which would otherwise be deleted with the old log.

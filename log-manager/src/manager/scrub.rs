@@ -7,6 +7,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log::Background;
 use alluvium_log::Task;
 use alluvium_record_format::{Corruption, Offset, Position, Timestamp};
 use alluvium_recovery::TopicPartition;

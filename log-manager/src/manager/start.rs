@@ -25,6 +25,7 @@ use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
 /// The result of startup.
 #[derive(Debug, Default)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct StartReport {
     /// One report per log directory, in `log.dirs` order.
     pub dirs: Vec<DirReport>,
@@ -43,10 +44,12 @@ impl StartReport {
 /// The result of loading one log directory.
 #[derive(Debug, Default)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct DirReport {
     /// The directory.
     pub path: PathBuf,
     /// The directory id from `meta.properties`, if any.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::optional"))]
     pub id: Option<Uuid>,
     /// Whether the directory had a clean-shutdown marker.
     pub was_clean: bool,
@@ -56,6 +59,7 @@ pub struct DirReport {
     pub loaded: Vec<(TopicPartition, LoadReport)>,
     /// Logs that failed to load, with the reason. The other logs stay online, but the next shutdown
     /// writes no clean-shutdown marker.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::by_partition"))]
     pub not_loaded: Vec<(TopicPartition, Arc<LogError>)>,
     /// Ignored subdirectories that are not partitions. Kafka refuses to start if any exist.
     pub foreign: Vec<String>,
@@ -63,10 +67,13 @@ pub struct DirReport {
     /// automatically.
     pub stray: Vec<String>,
     /// Unreadable checkpoints, which were treated as empty.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::each"))]
     pub bad_checkpoints: Vec<FileError>,
     /// Logs that retention and compaction skip, because their topic config is unknown.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::by_partition"))]
     pub unknown_configs: Vec<(TopicPartition, UnknownConfig)>,
     /// The lost offsets that loading revealed. See [`Log::missing_at_open`](alluvium_log::Log).
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::each"))]
     pub missing_offsets: Vec<alluvium_log::MissingOffsets>,
     /// What the replay of a store's commit journal restored or set aside.
     pub journal: JournalReport,
@@ -138,16 +145,17 @@ impl ManagerOptions {
             self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
         }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
-        let background = self.background.unwrap_or_else(hosting::process_default);
+        let background = Arc::new(hosting::Lease::new(self.background));
         if let (Some(start), [dir]) = (self.journal, dirs.as_slice()) {
-            dir.start_journal(io, Arc::clone(&background), &*start);
+            dir.start_journal(io, background.clone(), &*start);
         }
         let producers = producer_config(&self.config);
         let now = self.clock.monotonic_ms();
         let manager = LogManager {
             ticks: Arc::default(),
-            shared: Arc::new(Shared {
-                gate: self.gate,
+            shared: Arc::new_cyclic(|this| Shared {
+                this: this.clone(),
+                gate: Arc::new(crate::gate::Gates::new(self.gate)),
                 is_stray: self.is_stray,
                 all_offline: Mutex::default(),
                 schedule: Mutex::new(Schedule::new(&self.config, now)),

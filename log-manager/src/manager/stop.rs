@@ -15,6 +15,7 @@ use super::{LogManager, ManagerError, Shared};
 /// The result of shutdown.
 #[derive(Debug, Default)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct StopReport {
     /// One report per log directory, in `log.dirs` order.
     pub dirs: Vec<DirStop>,
@@ -23,12 +24,14 @@ pub struct StopReport {
 /// The result of shutting down one log directory.
 #[derive(Debug)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct DirStop {
     /// The directory.
     pub path: PathBuf,
     /// Whether the next startup can skip recovery.
     pub is_clean: bool,
     /// Logs that failed to close, with the reason.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::by_partition"))]
     pub failed: Vec<(TopicPartition, LogError)>,
 }
 
@@ -64,6 +67,7 @@ impl LogManager {
         drop(changing);
         self.ticks.wait();
         shared.wait_for_offline_tasks();
+        shared.background.release();
         Ok(StopReport { dirs })
     }
 }

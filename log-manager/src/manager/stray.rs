@@ -53,7 +53,7 @@ impl Shared {
         partition: &TopicPartition,
     ) -> Result<(String, Arc<DataDir>), ManagerError> {
         let hosted = self.hosted(partition)?;
-        let pause = CleanerPause::new(&*self.gate, partition);
+        let pause = CleanerPause::new(&self.gate, partition);
         self.drop_future_first(partition)?;
         let name = self
             .set_aside(partition, &hosted.log, &hosted.dir)

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use alluvium_log::hosting::backoff_ms;
-use alluvium_log::{Log, LogError, Task};
+use alluvium_log::{Background, Log, LogError, Task};
 use alluvium_node::BrokerConfig;
 use alluvium_recovery::CheckpointKind;
 use dashmap::DashMap;

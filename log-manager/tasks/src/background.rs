@@ -7,7 +7,9 @@ mod queue;
 mod scheduler;
 
 use std::fmt;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 pub use backoff::backoff_ms;
 pub use queue::TaskQueue;
@@ -53,16 +55,50 @@ pub trait Background: fmt::Debug + Send + Sync {
 }
 
 /// Returns the default executor: one thread per process, or [`Inline`] if it cannot be spawned.
+///
+/// The thread ends, and discards its pending tasks, when the last returned handle is dropped.
 #[must_use]
 pub fn process_default() -> Arc<dyn Background> {
-    static SCHEDULER: LazyLock<Arc<dyn Background>> = LazyLock::new(|| match Scheduler::start(1) {
-        Ok(scheduler) => Arc::new(scheduler),
+    static SCHEDULER: Mutex<Weak<Scheduler>> = Mutex::new(Weak::new());
+    let mut shared = SCHEDULER.lock();
+    match shared.upgrade().map_or_else(|| Scheduler::start(1).map(Arc::new), Ok) {
+        Ok(scheduler) => {
+            *shared = Arc::downgrade(&scheduler);
+            scheduler
+        }
         Err(error) => {
             tracing::warn!(target: "alluvium_log_manager::log", %error, "cannot spawn a background thread; running tasks inline");
             Arc::new(Inline)
         }
-    });
-    Arc::clone(&SCHEDULER)
+    }
+}
+
+/// A handle of an executor that can be released before it is dropped, so that a closed log keeps
+/// no thread alive.
+#[derive(Debug)]
+pub struct Lease(Mutex<Option<Arc<dyn Background>>>);
+
+impl Lease {
+    /// Holds `background`, or else the [`process_default`].
+    #[must_use]
+    pub fn new(background: Option<Arc<dyn Background>>) -> Self {
+        Self(Mutex::new(Some(background.unwrap_or_else(process_default))))
+    }
+
+    /// Drops the handle, which can wait for a running task. Later tasks are discarded.
+    pub fn release(&self) {
+        let background = self.0.lock().take();
+        drop(background);
+    }
+}
+
+impl Background for Lease {
+    fn after(&self, delay_ms: u64, task: Task) {
+        let background = self.0.lock().clone();
+        if let Some(background) = background {
+            background.after(delay_ms, task);
+        }
+    }
 }
 
 /// An executor that runs each task immediately on the calling thread, ignoring its delay.

@@ -6,7 +6,9 @@ mod clock;
 mod parallel;
 mod task_board;
 
-pub use background::{Background, Inline, Scheduler, Task, TaskQueue, backoff_ms, process_default};
+pub use background::{
+    Background, Inline, Lease, Scheduler, Task, TaskQueue, backoff_ms, process_default,
+};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use parallel::parallel_map;
 pub use task_board::{TaskBoard, TaskFailure, TaskKind, TaskStatus};

@@ -153,7 +153,7 @@ fn a_disk_failure_during_retention_does_not_deadlock() {
         {
             begin.send(()).unwrap();
             // A deadlocked tick fails the test.
-            told.lock().unwrap().recv_timeout(Duration::from_mins(1)).unwrap();
+            told.lock().unwrap().recv_timeout(Duration::from_secs(60)).unwrap();
         }
     });
     thread::scope(|scope| {

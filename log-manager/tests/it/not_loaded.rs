@@ -83,7 +83,7 @@ fn a_move_replaces_the_entries_of_an_unloadable_future_replica() {
     copy.append_as_follower(&l3()[0], LeaderEpoch::new(0)).unwrap();
     assert_eq!(copy.log_end_offset(), log.log_end_offset());
     manager.promote_future(&t(0)).unwrap();
-    assert_eq!(checkpointed(&cluster, "d2"), [Some(3), None, Some(3)]);
+    assert_eq!(checkpointed(&cluster, "d2"), [Some(3), Some(1), Some(3)]);
     manager.truncate_to(&t(0), Offset::new(0)).unwrap();
     manager.write_checkpoints();
     assert_eq!(checkpointed(&cluster, "d2"), [Some(0), None, Some(0)]);

@@ -60,7 +60,7 @@ fn a_topic_config_survives_restarts_moves_and_new_partitions() {
     let cluster = stopped_with(&t(0), Some(compacted()));
     let manager = LogManager::start(deleting(&cluster)).unwrap();
     assert_eq!(retain(&manager, &t(0)), 0);
-    manager.create_future(&t(0), cluster.path("d2")).unwrap();
+    fill(&manager.create_future(&t(0), cluster.path("d2")).unwrap());
     manager.promote_future(&t(0)).unwrap();
     drop(manager);
     let manager = LogManager::start(deleting(&cluster)).unwrap();

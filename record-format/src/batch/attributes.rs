@@ -5,6 +5,7 @@ use crate::Codec;
 /// The source of a batch's timestamps (bit 3 of the attributes).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum TimestampType {
     /// The producer sets a timestamp on each record.
     #[default]
@@ -36,6 +37,7 @@ impl TimestampType {
 /// assert!(attributes.is_transactional());
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Attributes(i16);
 
 impl Attributes {

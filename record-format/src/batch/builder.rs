@@ -83,7 +83,7 @@ impl BatchBuilder {
     /// Discards the current batch and starts a new one, reusing the buffers.
     pub fn reset(&mut self, settings: BatchSettings) {
         self.settings = settings;
-        self.base_timestamp = settings.delete_horizon;
+        self.base_timestamp = settings.delete_horizon.or(settings.base_timestamp);
         self.max_timestamp = -1;
         self.last_offset = None;
         self.record_count = 0;
@@ -158,12 +158,11 @@ impl BatchBuilder {
     /// Copies a record from another batch, keeping its offset, timestamp, key, value and headers.
     ///
     /// If the source batch uses `LogAppendTime`, the append time replaces the producer's timestamp.
-    /// The caller must ensure that only control records are copied into a control batch.
     ///
     /// # Errors
     ///
-    /// Fails like [`append_with_offset`](Self::append_with_offset), but never with
-    /// [`BuildError::ControlMix`].
+    /// Fails like [`append_with_offset`](Self::append_with_offset), but a control batch takes a
+    /// record whose key has at least the four bytes of a control record's.
     pub fn append_record(&mut self, record: &Record<'_>) -> Result<(), BuildError> {
         let meta = RecordMeta::new(record.offset(), record.timestamp());
         self.push(meta, record.key(), record.value(), record.headers())
@@ -204,7 +203,9 @@ impl BatchBuilder {
 
     /// Compresses the records, writes the header and CRC, and returns the encoded batch.
     ///
-    /// Returns an empty slice if there are no records. The batch stays open, so you can append more
+    /// Returns an empty slice if there are no records; see [`BatchSettings::allow_empty`].
+    ///
+    /// The batch stays open, so you can append more
     /// records and finish again, or call [`reset`](Self::reset). The exception is a batch that
     /// [`append_piece`](Self::append_piece) has partly compressed: finishing it resets the builder.
     ///
@@ -230,10 +231,10 @@ impl BatchBuilder {
     /// See [`finish`](Self::finish).
     pub fn finish_mut(&mut self) -> Result<&mut [u8], BuildError> {
         self.check()?;
-        let Some(last_offset) = self.last_offset.filter(|_| self.record_count > 0) else {
+        if self.record_count == 0 && !self.settings.allows_empty {
             return Ok(&mut []);
-        };
-        let mut header = self.header(last_offset);
+        }
+        let mut header = self.header(self.last_offset.unwrap_or(self.settings.base_offset));
         let batch = if self.settings.codec == Codec::None {
             &mut self.plain
         } else {
@@ -267,6 +268,7 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: impl ExactSizeIterator<Item = Header<'h>> + Clone,
     ) -> Result<(), BuildError> {
+        self.check_control_key(key.map(<[u8]>::len))?;
         let (timestamp_delta, offset_delta) = self.deltas(meta)?;
         let record = Encoded::new(timestamp_delta, offset_delta, key, value, headers);
         let size = record.size_bytes();
@@ -277,6 +279,15 @@ impl BatchBuilder {
         Ok(())
     }
 
+    /// Rejects a data record in a control batch, where no consumer would see it.
+    #[inline]
+    fn check_control_key(&self, key_bytes: Option<usize>) -> Result<(), BuildError> {
+        if self.settings.control && !self.settings.is_lenient && key_bytes < Some(4) {
+            return Err(BuildError::ControlMix { control_batch: true });
+        }
+        Ok(())
+    }
+
     /// Validates the next record's timestamp and offset, and returns their deltas.
     #[inline]
     fn deltas(
@@ -284,7 +295,7 @@ impl BatchBuilder {
         RecordMeta { offset, timestamp }: RecordMeta,
     ) -> Result<(i64, i32), BuildError> {
         self.check_pieces()?;
-        if timestamp < -1 {
+        if timestamp < -1 && !self.settings.is_lenient {
             return Err(BuildError::Timestamp { found: timestamp });
         }
         let offset_delta = self.offset_delta(offset)?;
@@ -358,6 +369,9 @@ impl BatchBuilder {
     fn check(&self) -> Result<(), BuildError> {
         let settings = &self.settings;
         self.check_pieces()?;
+        if settings.is_lenient {
+            return Ok(());
+        }
         let has_producer = settings.producer_id != -1;
         if settings.transactional && !has_producer {
             return Err(BuildError::NoProducerId);
@@ -377,6 +391,10 @@ impl BatchBuilder {
     fn header(&self, last_offset: i64) -> BatchHeader {
         let settings = &self.settings;
         let delta = last_offset.wrapping_sub(settings.base_offset);
+        let max_timestamp = match settings.max_timestamp {
+            Some(given) if settings.is_lenient => given,
+            given => given.unwrap_or(-1).max(self.max_timestamp),
+        };
         BatchHeader {
             base_offset: I64::new(settings.base_offset),
             batch_length: I32::new(0),
@@ -386,7 +404,7 @@ impl BatchBuilder {
             attributes: I16::new(settings.attributes()),
             last_offset_delta: I32::new(i32::try_from(delta).unwrap_or(i32::MAX)),
             base_timestamp: I64::new(self.base_timestamp.unwrap_or(-1)),
-            max_timestamp: I64::new(settings.append_time.unwrap_or(self.max_timestamp)),
+            max_timestamp: I64::new(settings.append_time.unwrap_or(max_timestamp)),
             producer_id: I64::new(settings.producer_id),
             producer_epoch: I16::new(settings.producer_epoch),
             base_sequence: I32::new(settings.base_sequence),

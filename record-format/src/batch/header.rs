@@ -31,7 +31,9 @@ use crate::{
 /// assert_eq!(header.next_offset(), Offset::new(41));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
+)]
 #[repr(C)]
 pub struct BatchHeader {
     pub(super) base_offset: I64,       // 0: offset of the first record

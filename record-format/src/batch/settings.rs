@@ -20,6 +20,7 @@ use crate::{Codec, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Tim
 /// let builder = BatchBuilder::new(settings);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct BatchSettings {
     pub(super) base_offset: i64,
     pub(super) leader_epoch: i32,
@@ -33,6 +34,10 @@ pub struct BatchSettings {
     pub(super) transactional: bool,
     pub(super) control: bool,
     pub(super) unknown_bits: i16,
+    pub(super) base_timestamp: Option<i64>,
+    pub(super) max_timestamp: Option<i64>,
+    pub(super) allows_empty: bool,
+    pub(super) is_lenient: bool,
 }
 
 impl BatchSettings {
@@ -52,6 +57,10 @@ impl BatchSettings {
             transactional: false,
             control: false,
             unknown_bits: 0,
+            base_timestamp: None,
+            max_timestamp: None,
+            allows_empty: false,
+            is_lenient: false,
         }
     }
 
@@ -88,7 +97,6 @@ impl BatchSettings {
             TimestampType::LogAppendTime => Some(header.max_timestamp_raw()),
         };
         Self {
-            base_offset: header.base_offset().get(),
             leader_epoch: header.leader_epoch_raw(),
             codec: attributes.codec().unwrap_or_default(),
             level: None,
@@ -96,11 +104,24 @@ impl BatchSettings {
             delete_horizon: header.delete_horizon().map(Timestamp::get),
             producer_id: header.producer_id_raw(),
             producer_epoch: header.producer_epoch().get(),
-            base_sequence: header.base_sequence().map_or(-1, Sequence::get),
+            base_sequence: header.base_sequence.get(),
             transactional: attributes.is_transactional(),
             control: attributes.is_control(),
             unknown_bits: attributes.unknown_bits(),
+            ..Self::new(header.base_offset())
         }
+    }
+
+    /// Like [`of`](Self::of), but also copies both timestamps, and is [`lenient`](Self::lenient).
+    ///
+    /// With the same records and [last offset](super::BatchBuilder::set_last_offset), the builder
+    /// then writes the same header, also for an empty batch.
+    #[must_use]
+    pub fn exactly(header: &BatchHeader) -> Self {
+        let settings = Self::of(header).lenient(true).allow_empty(true);
+        let [base, max] =
+            [header.base_timestamp_raw(), header.max_timestamp_raw()].map(Timestamp::new);
+        settings.base_timestamp(base).max_timestamp(max)
     }
 
     /// Sets the base offset, which record offsets are stored relative to.
@@ -171,6 +192,39 @@ impl BatchSettings {
     #[must_use]
     pub const fn control(mut self, yes: bool) -> Self {
         self.control = yes;
+        self
+    }
+
+    /// Sets the timestamp that those of the records are stored relative to. Defaults to the first
+    /// record's. A [delete horizon](Self::delete_horizon) takes precedence.
+    #[must_use]
+    pub const fn base_timestamp(mut self, timestamp: Timestamp) -> Self {
+        self.base_timestamp = Some(timestamp.get());
+        self
+    }
+
+    /// Sets the header's maximum timestamp. A record with a later one raises it, because retention
+    /// relies on it, unless the builder is [`lenient`](Self::lenient).
+    #[must_use]
+    pub const fn max_timestamp(mut self, timestamp: Timestamp) -> Self {
+        self.max_timestamp = Some(timestamp.get());
+        self
+    }
+
+    /// Sets whether finishing without records returns an empty batch instead of no bytes.
+    ///
+    /// It covers the offsets from the base to the [last](super::BatchBuilder::set_last_offset).
+    #[must_use]
+    pub const fn allow_empty(mut self, yes: bool) -> Self {
+        self.allows_empty = yes;
+        self
+    }
+
+    /// Sets whether to accept values that the format can hold but Kafka's builder rejects: negative
+    /// timestamps and incomplete producer fields. Use it to copy batches of other clients.
+    #[must_use]
+    pub const fn lenient(mut self, yes: bool) -> Self {
+        self.is_lenient = yes;
         self
     }
 

@@ -26,9 +26,9 @@ use crate::{Codec, CorruptKind, Corruption, Position, Records, crc32c};
 #[derive(Clone, Copy, Debug)]
 #[doc(alias("RecordBatch", "DefaultRecordBatch"))]
 pub struct Batch<'a> {
-    header: &'a BatchHeader,
-    bytes: &'a [u8],
-    position: Position,
+    pub(super) header: &'a BatchHeader,
+    pub(super) bytes: &'a [u8],
+    pub(super) position: Position,
 }
 
 impl<'a> Batch<'a> {

@@ -36,6 +36,7 @@ impl From<EndTxnMarker> for ControlRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "TransactionResult")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum TxnOutcome {
     /// The transaction was aborted. `read_committed` consumers skip its records.
     Abort,

@@ -22,6 +22,7 @@ pub struct OffsetRange {
 /// Returned by [`Records::check`] and [`RecordStream::check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct RecordsSummary {
     /// Number of records.
     pub record_count: u32,

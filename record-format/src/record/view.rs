@@ -82,6 +82,7 @@ impl Headers<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "RecordHeader")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Header<'a> {
     /// The key. It is UTF-8 by convention, but is not validated.
     pub key: &'a [u8],

@@ -18,6 +18,7 @@ mod memory;
 mod prop_batches;
 #[cfg(feature = "codecs")]
 mod prop_corruption;
+mod prop_headers;
 mod record_reading;
 mod sequences;
 #[cfg(feature = "codecs")]

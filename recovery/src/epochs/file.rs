@@ -15,6 +15,7 @@ pub(crate) const FILE_NAME: &str = files::LEADER_EPOCHS;
 /// A leader epoch and the offset of its first record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct EpochEntry {
     /// The epoch.
     pub epoch: LeaderEpoch,

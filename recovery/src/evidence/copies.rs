@@ -19,6 +19,7 @@ use crate::{DurableOffset, FileError, sync_directory};
 /// | After each sync | Nothing | Stores the [`DurableOffset`] |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Copies {
     /// The log can fetch lost records again, as Kafka assumes.
     #[default]

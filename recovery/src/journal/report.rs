@@ -11,6 +11,7 @@ use crate::{QuarantinedFile, TopicPartition};
 /// The differences between a commit journal and the segments.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct JournalReport {
     /// The batches that the segments lacked, by log.
     pub findings: Vec<JournalFinding>,
@@ -43,6 +44,7 @@ impl JournalReport {
 /// Journaled batches of one log that differ from its segments in the same way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct JournalFinding {
     /// The log.
     pub partition: TopicPartition,
@@ -58,6 +60,7 @@ pub struct JournalFinding {
 /// What a replay does with batches that a segment lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum JournalOutcome {
     /// They had not reached the disk, and are written to the segment.
     Restored,

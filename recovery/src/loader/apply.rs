@@ -50,6 +50,21 @@ impl PlannedStep {
         let io = dir.io();
         let path = |file| dir.file_path(file);
         dir.names_changed();
+        if let Change::Remove(file)
+        | Change::Restore(file)
+        | Change::MarkDeleted(file)
+        | Change::Cut { file, .. }
+        | Change::Quarantine { file, .. }
+        | Change::Write { file, .. } = self.step.change
+            && file.kind != FileKind::Snapshot
+        {
+            // A segment that the caller still holds has the old size, descriptor and indexes.
+            let log = SegmentFileName::new(file.offset, FileKind::Log);
+            dir.invalidate(log.with_suffix(file.suffix));
+            if matches!(self.step.change, Change::Restore(_)) {
+                dir.invalidate(log);
+            }
+        }
         match &self.step.change {
             Change::Remove(file) => remove(io, &path(*file)),
             Change::Restore(file) => {

@@ -10,6 +10,7 @@ use crate::QuarantinedFile;
 /// One change to a partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum Change {
     /// Deletes a file.
     Remove(SegmentFileName),
@@ -97,6 +98,7 @@ impl fmt::Display for Change {
 /// The reason for a [`Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum Reason {
     /// The file is left over from an interrupted deletion, compaction or split.
     LeftOver,
@@ -181,6 +183,7 @@ impl fmt::Display for Reason {
 /// A change with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Step {
     /// The change.
     pub change: Change,

@@ -23,6 +23,7 @@ use crate::{Copies, ProducerStateConfig, ScanConfig};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent options")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LoadConfig {
     /// The segment settings, which also apply to rebuilt indexes.
     pub segment: SegmentConfig,

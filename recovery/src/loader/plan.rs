@@ -120,7 +120,8 @@ pub fn plan(
 ///
 /// # Errors
 ///
-/// Returns [`LoadError`] if an I/O operation fails or `progress` cancels the load.
+/// Returns [`LoadError`] if an I/O operation fails or `progress` cancels the load. Changes
+/// nothing if the directory is read-only, or an open log or an active segment writes to it.
 ///
 /// # Examples
 ///
@@ -270,6 +271,7 @@ fn open(dir: &Arc<PartitionDir>, is_plan: bool) -> Result<Directory, LoadError> 
 
 /// Deletes the temporary files of an interrupted load, and repeats the writes of a failed sync.
 fn open_to_change(dir: &Arc<PartitionDir>, config: &LoadConfig) -> Result<Directory, LoadError> {
+    dir.check_idle().map_err(|e| LoadError::segment(&dir.path(), e))?;
     let mut directory = open(dir, false)?;
     directory.distrust_cache(config).map_err(|e| LoadError::file(&dir.path(), e))?;
     Ok(directory)

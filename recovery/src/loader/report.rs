@@ -12,6 +12,7 @@ use crate::{Damage, QuarantinedFile};
 /// The findings and changes of a load or plan.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct LoadReport {
     /// The changes, in order.
     pub steps: Vec<Step>,
@@ -65,6 +66,7 @@ impl LoadReport {
 /// One segment that was scanned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct RecoveredSegment {
     /// The base offset of the segment.
     pub base_offset: Offset,
@@ -83,6 +85,7 @@ pub struct RecoveredSegment {
 /// A problem found during a load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum Warning {
     /// An unrecognized file or directory, which is ignored.
     ForeignName(String),
@@ -272,6 +275,7 @@ impl fmt::Display for Warning {
 /// The reason that a `.log.swap` file was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum SwapFault {
     /// A batch is torn, fails its CRC or is out of order.
     #[error("{0}")]

@@ -5,6 +5,7 @@ use alluvium_record_format::{Offset, ProducerEpoch, ProducerId, Sequence};
 /// The reason that a producer's batch was rejected. The state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub enum ProducerError {
     /// The producer is fenced by a newer epoch.
     #[error("producer {producer_id} at offset {offset}: epoch {found} is fenced by {current}")]

@@ -15,6 +15,8 @@ use super::{
 #[doc(alias = "ProducerStateManagerConfig")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct ProducerStateConfig {
     /// `producer.id.expiration.ms`, measured from the last record's timestamp. Defaults to one day.
     pub producer_id_expiration_ms: i64,

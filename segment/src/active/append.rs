@@ -5,13 +5,13 @@ use std::io;
 
 use alluvium_platform::Shortage;
 use alluvium_record_format::{
-    BatchHeader, CorruptKind, Corruption, Entry, Offset, Position, Prefix, Timestamp,
+    BatchHeader, CorruptKind, Corruption, Entries, Entry, Offset, Position, Prefix, Timestamp,
 };
 use alluvium_sparse_index::{BatchInfo, IndexError, IndexRule, OffsetIndexFile, TimeIndexFile};
 
-use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation};
+use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation, Trimmed};
 use crate::error::{IoOp, SegmentError};
-use crate::names::FileKind;
+use crate::names::{FileKind, Suffix};
 use crate::walk::{MAX_SEGMENT_BYTES, to_usize};
 
 /// The effect of an append, computed before anything is changed.
@@ -27,7 +27,7 @@ impl ActiveSegment {
     /// Appends one or more complete batches and returns the position of the first. Magic 0 and 1
     /// messages are accepted only while the segment [takes them](Self::takes_legacy).
     ///
-    /// The caller assigns offsets and checksums. This parses each header and issues one `pwrite`.
+    /// The caller assigns offsets. This verifies each header and CRC, and issues one `pwrite`.
     /// If the write fails, the partial data is truncated and the append can be retried.
     ///
     /// If an index file was deleted or replaced, it is rebuilt when it next needs to grow, or when
@@ -41,11 +41,36 @@ impl ActiveSegment {
     /// if the disk has no space for index entries, `OutOfOrder`, `OffsetOverflow`, `TooLarge` or
     /// `InDoubt`. Returns `Io` if the write failed and was undone, and `CutFailed` if it could not
     /// be undone. If a [`Shortage`] prevents the undo, the next append or seal repeats it.
+    ///
+    /// Returns `Refused` if the offsets reach into the next segment, or the segment is retired.
     pub fn append(&mut self, bytes: &[u8]) -> Result<Position, SegmentError> {
+        self.append_checking(bytes, true)
+    }
+
+    /// Like [`append`](Self::append), for batches whose CRCs the caller has just computed or
+    /// verified. Recovery takes a wrong CRC for corruption.
+    ///
+    /// # Errors
+    ///
+    /// See `append`.
+    pub fn append_trusting_crc(&mut self, bytes: &[u8]) -> Result<Position, SegmentError> {
+        self.append_checking(bytes, false)
+    }
+
+    fn append_checking(&mut self, bytes: &[u8], verifies: bool) -> Result<Position, SegmentError> {
         let size = self.segment.size_bytes();
         let plan = self.plan(bytes, size)?;
+        if verifies {
+            let path = || self.segment.path(FileKind::Log);
+            verify_crcs(bytes, Position::new(size))
+                .map_err(|it| SegmentError::corrupt(path(), it))?;
+        }
         if bytes.is_empty() {
             return Ok(Position::new(size));
+        }
+        self.check_place(plan.last_offset)?;
+        if self.trimmed != Trimmed::Nothing {
+            (self.trimmed, self.indexes, self.indexes_have_room) = (Trimmed::Nothing, None, false);
         }
         let indexes =
             if self.due.is_empty() { None } else { Some(self.with_index_repair(Self::reserve)?) };
@@ -128,7 +153,7 @@ impl ActiveSegment {
 
     fn check_offsets(
         &self,
-        offsets @ [_, found]: [Offset; 2],
+        offsets @ [first, found]: [Offset; 2],
         before: Option<Offset>,
     ) -> Result<(), SegmentError> {
         let base = self.segment.base_offset();
@@ -140,8 +165,23 @@ impl ActiveSegment {
         }
         match before {
             Some(last) if found <= last => Err(SegmentError::OutOfOrder { last, found }),
+            Some(last) if first <= last => Err(SegmentError::OutOfOrder { last, found: first }),
+            _ if found < first => Err(SegmentError::OutOfOrder { last: first, found }),
             _ => Ok(()),
         }
+    }
+
+    /// Fails unless a reader of the directory would find the offsets up to `last` in this segment.
+    fn check_place(&self, last: Offset) -> Result<(), SegmentError> {
+        let (segment, dir) = (&self.segment, self.segment.dir());
+        let reason = match segment.suffix() {
+            Suffix::Deleted => Some("the segment is marked for deletion".to_owned()),
+            Suffix::None if !dir.has_owner() => dir
+                .segment_within(segment.base_offset(), last)
+                .map(|next| format!("offset {last} belongs to segment {next} or a later one")),
+            _ => None,
+        };
+        reason.map_or(Ok(()), |it| Err(SegmentError::refused(segment.path(FileKind::Log), it)))
     }
 
     /// Reserves disk space for the collected entries, so that adding them after the write succeeds.
@@ -226,6 +266,10 @@ impl ActiveSegment {
         let times = self.due.iter().filter_map(|due| due.time);
         times.take_while(|_| !index.is_full()).try_for_each(|it| index.maybe_append(it).map(drop))
     }
+}
+
+fn verify_crcs(bytes: &[u8], at: Position) -> Result<(), Corruption> {
+    Entries::new(bytes, at).try_for_each(|entry| entry?.verify_crc())
 }
 
 /// Describes the magic 0 or 1 message that `bytes` starts with.

@@ -28,6 +28,7 @@ pub struct RollInput {
 /// The reason a log should roll to a new segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum RollReason {
     /// The append does not fit into `segment.bytes`. Filling it exactly is allowed.
     Size,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::{env, fs, io};
 
+use alluvium_platform::lock::Lock;
 use parking_lot::Mutex;
 
 use super::PartitionDir;
@@ -47,11 +48,13 @@ impl PartitionDir {
     }
 }
 
-/// The exclusive right, within this process, to write to a partition directory.
+/// The exclusive right to write to a partition directory.
 #[derive(Debug)]
 pub(super) struct Claim {
     /// The canonical path, so that two symlinks to one directory conflict.
     target: Mutex<PathBuf>,
+    /// Excludes the other processes that share the log directory.
+    lock: Option<Lock>,
 }
 
 impl Claim {
@@ -74,7 +77,13 @@ impl Claim {
         if !CLAIMED.lock().insert(target.clone()) {
             return Err(SegmentError::Busy { path: path.into() });
         }
-        Ok((Self { target: Mutex::new(target) }, listed))
+        let mut claim = Self { target: Mutex::new(target), lock: None };
+        if lock.is_by_partition() {
+            let locked = fs::File::open(&listed).and_then(Lock::directory);
+            let locked = locked.map_err(|source| SegmentError::file(IoOp::Open, path, source))?;
+            claim.lock = Some(locked.map_err(|_holder| SegmentError::busy(path))?);
+        }
+        Ok((claim, listed))
     }
 
     /// Follows a rename of the directory. Renaming a symlink leaves its target claimed.
@@ -91,6 +100,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
+        self.lock = None;
         CLAIMED.lock().remove(self.target.get_mut());
     }
 }

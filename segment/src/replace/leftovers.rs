@@ -24,6 +24,11 @@ impl FileStep {
     /// Fails if the directory is read-only, the file is missing, or the system call fails.
     pub fn run(self, dir: &PartitionDir) -> Result<(), SegmentError> {
         dir.lock()?;
+        let (Self::Remove(name) | Self::Restore(name)) = self;
+        if matches!(self, Self::Restore(_)) && dir.file_path(name).exists() {
+            dir.invalidate(name.with_suffix(Suffix::None));
+        }
+        dir.invalidate(name);
         let changed = match self {
             Self::Remove(name) => {
                 let path = dir.file_path(name);

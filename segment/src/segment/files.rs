@@ -86,14 +86,43 @@ impl Segment {
     /// # Errors
     ///
     /// Returns `Gone` if the log file is missing, `ReadOnly` or `Io`. Completed renames are not
-    /// undone.
+    /// undone. Returns `Refused` instead of overwriting or overlapping another segment.
     pub fn rename(&self, suffix: Suffix) -> Result<(), SegmentError> {
+        if ![self.suffix(), Suffix::Deleted].contains(&suffix) {
+            self.check_rename(suffix)?;
+        }
         FileKind::SEGMENT.into_iter().try_for_each(|kind| self.rename_file(kind, suffix))
+    }
+
+    fn check_rename(&self, suffix: Suffix) -> Result<(), SegmentError> {
+        let refuse = |reason| Err(SegmentError::refused(self.path(FileKind::Log), reason));
+        if self.dir.file_path(self.name(FileKind::Log).with_suffix(suffix)).exists() {
+            return refuse("another segment has that name; use a `Replacement`");
+        }
+        if suffix == Suffix::Cleaned {
+            return refuse("recovery would delete its records");
+        }
+        if suffix == Suffix::None && !(self.dir.has_owner() && self.is_active()) {
+            self.dir.check_new_base(self.base, self.config())?;
+            let last = self.next_offset()?.get().saturating_sub(1);
+            if self.dir.segment_within(self.base, last.into()).is_some() {
+                return refuse("it would overlap the next segment");
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes this object count as deleted, and leaves its files.
+    pub(crate) fn detach(&self) {
+        let mut log = self.log.hold();
+        self.log.close(&mut log);
+        self.deleted.store(true, Ordering::Release);
     }
 
     /// Renames one file. A missing index is skipped.
     pub(crate) fn rename_file(&self, kind: FileKind, suffix: Suffix) -> Result<(), SegmentError> {
         self.dir.lock()?;
+        self.check_alive()?;
         match kind {
             FileKind::Log => {
                 let _gate = self.log.hold();
@@ -141,6 +170,7 @@ impl Segment {
         }
         self.suffixes[slot(kind)].store(suffix.to_u8(), Ordering::Release);
         self.dir.names_changed();
+        self.dir.note_base(self.base);
         Ok(to)
     }
 
@@ -167,6 +197,9 @@ impl Segment {
             }
         }
         self.deleted.store(true, Ordering::Release);
+        if !self.dir.has_owner() {
+            self.dir.has_log(self.base);
+        }
         Ok(())
     }
 

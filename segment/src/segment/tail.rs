@@ -10,6 +10,7 @@ use crate::names::FileKind;
 /// The state of the end of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Tail {
     /// The offset after the last complete batch, or the base offset if there is none.
     pub next_offset: Offset,
@@ -53,6 +54,10 @@ impl Segment {
     /// Returns `Corrupt` if the trailing bytes are not a batch. As in Kafka, an incomplete final
     /// batch is ignored. Returns `Gone` or `Io` if the log file cannot be read.
     pub fn next_offset(&self) -> Result<Offset, SegmentError> {
+        if let Some(end) = self.written_end().filter(|_| self.suffix() == crate::Suffix::Cleaned) {
+            // Reading the output of a compaction would load it into the page cache.
+            return Ok(end);
+        }
         self.log().truncations().retrying(|| {
             let tail = self.tail()?;
             match tail.damage {

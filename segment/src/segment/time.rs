@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
-use alluvium_sparse_index::TimeEntry;
+use alluvium_sparse_index::{TimeEntry, TimeIndex};
 
 use search::Search;
 
@@ -19,6 +19,7 @@ use crate::names::FileKind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "TimestampAndOffset")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct FoundRecord {
     /// The record's offset.
     pub offset: Offset,
@@ -49,7 +50,7 @@ impl Segment {
     /// # Errors
     ///
     /// Returns `Corrupt` if the search meets an invalid batch or an oversized record, and `Gone`,
-    /// `Io` or `Index` if a file cannot be read.
+    /// `Io` or `Index` if a file cannot be read. Returns `Unsupported` for a disabled codec.
     pub fn find_by_timestamp(
         &self,
         target: Timestamp,
@@ -103,6 +104,7 @@ impl Segment {
     /// Returns `None` if no batch has a timestamp. The value is read from the time index and
     /// cached. If the index is empty, the batch headers are scanned once, whereas Kafka assumes
     /// that the segment has no timestamps.
+    /// The batches after the last index entry are scanned too, in case the segment was not sealed.
     ///
     /// # Errors
     ///
@@ -118,6 +120,8 @@ impl Segment {
                 note_timestamp(&mut largest, batch);
                 true
             })?;
+        } else if let Some(indexed) = indexed.filter(|_| !self.has_final_time_entry()) {
+            largest = self.largest_with_unindexed(indexed)?;
         }
         let mut known = self.largest.lock();
         if let Largest::Known(entry) = *known {
@@ -172,6 +176,28 @@ impl Segment {
         match self.max_timestamp()? {
             Some(entry) if entry.timestamp.get() >= 0 => Ok(entry.timestamp),
             _ => self.modified(),
+        }
+    }
+
+    /// Returns whether the time index is known to be complete. An owner has recovered its segments.
+    fn has_final_time_entry(&self) -> bool {
+        self.dir.has_owner()
+    }
+
+    /// Raises the last time index entry by the batches that were appended after it was written.
+    fn largest_with_unindexed(
+        &self,
+        indexed: TimeEntry,
+    ) -> Result<Option<TimeEntry>, SegmentError> {
+        // Each offset index entry updates the time index, unless that is full.
+        let count = self.time_hints()?.as_ref().map_or(0, |hints| hints.len());
+        let is_full = (count + 2) * TimeIndex::ENTRY_LEN > self.config().max_index_bytes as usize;
+        let last = self.index_entry(Offset::MAX)?.filter(|_| !is_full);
+        let from = last.map_or(indexed.offset, |it| it.offset.max(indexed.offset));
+        match self.largest_from(Some(TimeEntry::new(indexed.timestamp, from))) {
+            Ok(Some(later)) if later.timestamp > indexed.timestamp => Ok(Some(later)),
+            Err(error) if !error.is_corruption() => Err(error),
+            _ => Ok(Some(indexed)),
         }
     }
 

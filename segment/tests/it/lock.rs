@@ -173,7 +173,7 @@ fn a_symlinked_partition_belongs_to_the_directory_that_lists_it() {
 /// Runs the next test as a second process, which reports what it finds in `dir`.
 fn second_process(dir: &Path) -> String {
     let test = "lock::the_lock_survives_reading_deleting_and_replacing_its_file";
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = testkit::child::command();
     command.args([test, "--exact", "--nocapture"]).env("ALLUVIUM_TEST_LOCKED_DIR", dir);
     String::from_utf8(command.output().unwrap().stdout).unwrap()
 }

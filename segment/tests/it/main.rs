@@ -14,6 +14,7 @@ mod offset_limits;
 mod ownership;
 mod pool_sync;
 mod preallocation;
+mod prop_calls;
 mod prop_model;
 mod reads;
 mod recovery;

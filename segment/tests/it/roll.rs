@@ -82,6 +82,7 @@ fn a_first_batch_from_before_1970_leaves_it_to_the_clock() {
     // Its base and its largest timestamp.
     batch[27..35].copy_from_slice(&(-5000_i64).to_be_bytes());
     batch[35..43].copy_from_slice(&(-5000_i64).to_be_bytes());
+    alluvium_record_format::BatchMut::parse(&mut batch, 0.into()).unwrap().rewrite_crc();
     active.append(&batch).unwrap();
     let at = |now| RollInput { now: Timestamp::new(now), ..input() };
     assert_eq!(active.should_roll(&at(1000)).unwrap(), None);

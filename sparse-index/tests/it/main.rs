@@ -9,6 +9,7 @@ mod lazy;
 mod map_faults;
 mod offset_file;
 mod prop_bytes;
+mod prop_calls;
 mod prop_model;
 mod resources;
 mod rule;

@@ -174,7 +174,10 @@ fn run<I: Index>(ops: &[Op]) {
             }
             Op::TruncateTo { offset } => {
                 index.truncate_to(offset);
-                model.split_off(&offset);
+                // A time index's only slot counts as an entry even if zeroed, so it is removed.
+                if !model.split_off(&offset).is_empty() && file_bytes == 12 {
+                    file_bytes = 0;
+                }
             }
             Op::Resize { bytes } => {
                 let fits = whole(bytes) >= used && whole(bytes) <= whole(MAX_BYTES).max(4096);

@@ -39,7 +39,8 @@ impl Parked {
         self.full_logs.iter().any(|it| Arc::ptr_eq(it, log))
     }
 
-    /// Returns whether a write to a full log may precede the parked ones, which wait for its caller.
+    /// Returns whether a write to a full log may precede the parked ones, which wait for its
+    /// caller.
     fn may_pass(&self, core: &Core, full: &LogState, caller: Caller) -> bool {
         !self.callers.contains(&caller) && core.purpose(full, caller) != Purpose::Produce
     }

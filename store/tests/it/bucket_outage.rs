@@ -39,7 +39,7 @@ impl Disk {
     }
 
     fn open(&self) -> Result<Store> {
-        self.open_with(Duration::from_hours(1))
+        self.open_with(Duration::from_secs(3600))
     }
 
     fn open_with(&self, interval: Duration) -> Result<Store> {

@@ -51,7 +51,7 @@ fn maintenance_runs_on_request() {
 
 #[test]
 fn retention_runs_in_the_background() {
-    let day = Duration::from_hours(24);
+    let day = Duration::from_secs(24 * 3600);
     for config in [
         Config::new().retention(day),
         Config::compacted().retention(day),

@@ -80,7 +80,7 @@ impl Image {
 
 fn config() -> Config {
     let sizes = Config::new().set("internal.segment.bytes", 8192).set("segment.index.bytes", 4096);
-    sizes.set("index.interval.bytes", 2000).flush_interval(Duration::from_hours(1))
+    sizes.set("index.interval.bytes", 2000).flush_interval(Duration::from_secs(3600))
 }
 
 fn synced() -> (Durability, Config) {

@@ -86,7 +86,7 @@ fn retention_deletes_the_active_segment_on_a_full_disk() {
     let old = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000);
     log.append([Record::unkeyed(vec![1; 2 << 20]).timestamp(old)]).unwrap();
     fill_disk(0);
-    store.log_with("events", Config::new().retention(Duration::from_mins(1))).unwrap();
+    store.log_with("events", Config::new().retention(Duration::from_secs(60))).unwrap();
     eventually(|| store.health().disk.free_bytes.unwrap() > MIB);
     assert_eq!((log.start_offset(), put(&log, 1).unwrap()), (1, 1));
 }
@@ -166,7 +166,7 @@ fn a_size_limit_also_bounds_aborted_transactions() {
 #[test]
 fn maintenance_and_health_report_a_log_that_cannot_be_compacted() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Store::options().maintenance_interval(Duration::from_hours(1));
+    let options = Store::options().maintenance_interval(Duration::from_secs(3600));
     let store = options.open(&dir).unwrap();
     let table = store.log_with("table", Config::compacted()).unwrap();
     table.append([Record::new("key", "old"), Record::new("key", "new")]).unwrap();

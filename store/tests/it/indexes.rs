@@ -66,7 +66,7 @@ fn a_lost_or_changed_transaction_index_exposes_no_aborted_record() {
 #[test]
 fn a_changed_time_index_does_not_expire_new_records() {
     let dir = tempfile::tempdir().unwrap();
-    let config = small_segments(Config::new().retention(Duration::from_hours(1)));
+    let config = small_segments(Config::new().retention(Duration::from_secs(3600)));
     fill(&Store::open(&dir).unwrap().log_with("log", config).unwrap());
     edit(segment(&dir, 0).with_extension("timeindex"), |bytes| {
         let last = bytes.len() - 12;

@@ -185,7 +185,7 @@ fn the_size_limit_waits_for_neither_the_timer_nor_the_bucket() {
     let disk = Disk(tempfile::tempdir().unwrap());
     let open = |dir: &Path| {
         let options = Store::options().tiered_storage(disk.path("bucket").to_str().unwrap());
-        options.maintenance_interval(Duration::from_hours(1)).open(dir).unwrap()
+        options.maintenance_interval(Duration::from_secs(3600)).open(dir).unwrap()
     };
     let store = open(&disk.path("store"));
     let log = store.log_with("log", small_segments(Config::new()).retention_bytes(32 << 10));

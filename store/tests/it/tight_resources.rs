@@ -11,7 +11,9 @@ use alluvium_store::{Config, Durability, Options, Record, Store};
 use crate::support::{child, child_argument, eventually, run_child};
 
 pub(crate) fn options() -> Options {
-    Store::options().durability(Durability::Buffered).maintenance_interval(Duration::from_hours(1))
+    Store::options()
+        .durability(Durability::Buffered)
+        .maintenance_interval(Duration::from_secs(3600))
 }
 
 /// Reruns the calling test with an 8 MiB tmpfs at `disk`. Returns `true` in that child process.

@@ -144,7 +144,7 @@ fn a_log_restarts_above_or_below_its_records() {
 #[test]
 fn opening_deletes_the_segments_of_an_interrupted_trim_and_applies_no_other_retention() {
     let (_dir, store, _) = open();
-    let log = store.log_with("log", Config::new().retention(Duration::from_hours(1))).unwrap();
+    let log = store.log_with("log", Config::new().retention(Duration::from_secs(3600))).unwrap();
     for first in [0, 2, 4] {
         log.append(
             numbered(first..first + 2)

@@ -97,7 +97,7 @@ impl World {
         if self.store.is_none() {
             self.store = Some(self.options.open(self.dir.join("store")).unwrap());
         }
-        let deadline = Instant::now() + Duration::from_mins(1);
+        let deadline = Instant::now() + Duration::from_secs(60);
         while let Some(problem) = self.problem() {
             let report = self.store().recovery_report();
             assert!(Instant::now() < deadline, "no recovery: {problem}\n{report:?}");

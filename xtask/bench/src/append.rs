@@ -62,7 +62,8 @@ impl Slice for Ours<'_> {
     fn run(&mut self) -> Result<u64> {
         let active = self.active.as_mut().context("slice not prepared")?;
         for batch in &self.batches {
-            active.append(batch)?;
+            // As in a log, whose validation has verified the CRC.
+            active.append_trusting_crc(batch)?;
         }
         Ok(active.next_offset().get().unsigned_abs())
     }

@@ -1,6 +1,7 @@
 //! Reruns a test in a child process. A test is identified by its path, such as `module::name`.
 
 use std::env;
+use std::ffi::OsString;
 use std::process::{Command, Output};
 
 /// The environment variable that names the test that a child process runs.
@@ -13,7 +14,7 @@ pub fn delegate(test: &str) -> bool {
     if is_child(test) {
         return false;
     }
-    let mut command = Command::new(env::current_exe().unwrap());
+    let mut command = command();
     command.args(["--exact", test, "--nocapture"]).env(CHILD, test);
     assert_passed(&command.output().unwrap());
     true
@@ -32,7 +33,7 @@ pub fn delegate_on(file_system: &str, options: &str, test: &str) -> bool {
     for unshare in ["-m", "-Urm"] {
         let mut command = Command::new("unshare");
         command.args([unshare, "sh", "-c", &script]).arg(dir.path());
-        command.arg(env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]);
+        command.args(program()).args(["--exact", test, "--nocapture"]);
         let Ok(output) = command.env(CHILD, test).env("TMPDIR", dir.path()).output() else {
             continue;
         };
@@ -43,6 +44,19 @@ pub fn delegate_on(file_system: &str, options: &str, test: &str) -> bool {
     }
     eprintln!("skipped: cannot mount a {file_system} in a namespace of its own");
     true
+}
+
+/// Returns the words that start this test executable, with the emulator in `TESTKIT_RUNNER`.
+pub fn program() -> Vec<OsString> {
+    env::var_os("TESTKIT_RUNNER").into_iter().chain([env::current_exe().unwrap().into()]).collect()
+}
+
+/// Returns the command that starts [`program`].
+pub fn command() -> Command {
+    let words = program();
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]);
+    command
 }
 
 fn is_child(test: &str) -> bool {

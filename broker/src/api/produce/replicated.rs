@@ -102,7 +102,7 @@ impl PendingProduce {
 
     fn append(&mut self, replicas: &Replicas, write: Write, acks: Acks, frame: &mut [u8]) {
         let request = |epoch| {
-            let request = LeaderRequest::new(epoch);
+            let request = LeaderRequest::new(epoch).ignore_partial_batch();
             write.guard.map_or(request, |guard| request.verification_guard(guard))
         };
         let key = (self.topics[write.topic].as_ref(), write.index);

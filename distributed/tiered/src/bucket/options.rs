@@ -40,7 +40,7 @@ impl Default for BucketOptions {
             create: false,
             settings: Vec::new(),
             key_prefix: String::new(),
-            timeout: Duration::from_mins(1),
+            timeout: Duration::from_secs(60),
             cache_bytes: 32 << 20,
             index_cache_bytes: 16 << 20,
         }

@@ -47,7 +47,7 @@ impl Redactor {
             text = text.replace(secret, "***");
         }
         let mut text = text.split_whitespace().map(strip_url).collect::<Vec<_>>().join(" ");
-        text.truncate(text.floor_char_boundary(MAX_MESSAGE_BYTES));
+        text.truncate((0..=MAX_MESSAGE_BYTES).rfind(|it| text.is_char_boundary(*it)).unwrap_or(0));
         text
     }
 }

@@ -105,11 +105,11 @@ impl Bucket {
             progress(bytes.len() as u64);
             Ok(bytes)
         };
-        let mut parts = VecDeque::new();
+        let mut parts = VecDeque::<(Task<()>, Bytes)>::new();
         for position in (0..segment.size_bytes).step_by(PART_BYTES as usize) {
             let is_full = parts.len() == CONCURRENT_PARTS;
-            let oldest = parts
-                .pop_front_if(|(task, _): &mut (Task<()>, _)| is_full || task.peek().is_some());
+            let is_done = parts.front_mut().is_some_and(|(task, _)| task.peek().is_some());
+            let oldest = if is_full || is_done { parts.pop_front() } else { None };
             let bytes = read_part(segment, log, position, oldest.map(&mut finish).transpose()?)?;
             // Parts are numbered in call order, so this must not move into the task.
             let mut upload = upload.try_lock().map_err(|_unshared| TieredError::Closed)?;

@@ -13,7 +13,7 @@ use alluvium_tiered::{
 use crate::faulty_store::{Fault, FaultyStore};
 use crate::fixture::Fixture;
 
-const HANG: Fault = Fault::Delay(Duration::from_hours(1));
+const HANG: Fault = Fault::Delay(Duration::from_secs(3600));
 
 /// Counts catalog writes as requests, so that they fail too.
 #[derive(Debug)]

@@ -15,14 +15,14 @@ use crate::fixture::{Fixture, count_objects};
 /// Leaves an empty mount point at `root`.
 #[expect(clippy::disallowed_methods, reason = "simulates unmounting")]
 fn unmount(root: &Path) {
-    fs::rename(root, root.with_added_extension("away")).unwrap();
+    fs::rename(root, format!("{}.away", root.display())).unwrap();
     fs::create_dir(root).unwrap();
 }
 
 /// Fails unless the mount point is still empty.
 #[expect(clippy::disallowed_methods, reason = "simulates mounting")]
 fn mount(root: &Path) {
-    fs::rename(root.with_added_extension("away"), root).unwrap();
+    fs::rename(format!("{}.away", root.display()), root).unwrap();
 }
 
 fn open(it: &Fixture) -> Bucket {

@@ -12,7 +12,7 @@ use alluvium_recovery::{
 };
 use alluvium_segment::SegmentError;
 use alluvium_validation::{
-    AppendOrigin, LeaderAppend, Prepared, ValidationError, analyze_replicated,
+    AppendOrigin, LeaderAppend, Prepared, ValidationError, analyze_replicated, require_complete,
 };
 
 use super::effects::schedule_flush;
@@ -28,6 +28,7 @@ pub struct LeaderRequest {
     origin: AppendOrigin,
     transaction_version: Option<i16>,
     verification_guard: Option<VerificationGuard>,
+    ignores_partial_batch: bool,
 }
 
 impl LeaderRequest {
@@ -38,6 +39,7 @@ impl LeaderRequest {
             origin: AppendOrigin::Client,
             transaction_version: None,
             verification_guard: None,
+            ignores_partial_batch: false,
         }
     }
 
@@ -45,6 +47,12 @@ impl LeaderRequest {
     pub const fn coordinator(mut self, transaction_version: i16) -> Self {
         self.origin = AppendOrigin::Coordinator;
         self.transaction_version = Some(transaction_version);
+        self
+    }
+
+    /// Ignores bytes after the last complete batch, as Kafka does. By default they fail the append.
+    pub const fn ignore_partial_batch(mut self) -> Self {
+        self.ignores_partial_batch = true;
         self
     }
 
@@ -59,6 +67,7 @@ impl LeaderRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "LogAppendInfo")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Appended {
     /// The offset of the first record, or `None` if nothing was appended.
     pub first_offset: Option<Offset>,
@@ -96,8 +105,8 @@ impl Log {
     /// and writes nothing.
     ///
     /// The append is atomic for readers. A failed append changes no records, but as in Kafka it may
-    /// record the epoch and roll a segment. A trailing partial batch is ignored; without a complete
-    /// batch, `first_offset` is `None`.
+    /// record the epoch and roll a segment. Bytes that are not a complete batch are refused. For an
+    /// empty buffer, `first_offset` is `None`.
     ///
     /// Source: `UnifiedLog.appendAsLeader` in Kafka.
     ///
@@ -117,6 +126,9 @@ impl Log {
         let now = shared.clock.now();
         let append = LeaderAppend::new(request.leader_epoch, now).origin(request.origin);
         let size_bytes = batches.len();
+        if !request.ignores_partial_batch {
+            require_complete(batches)?;
+        }
         let Some(mut prepared) = Prepared::check(batches, &config, append)? else {
             return Ok(Appended::nothing(shared));
         };
@@ -172,7 +184,7 @@ impl Log {
 
     /// Appends a Raft leader's batches, preserving their offsets and epoch.
     ///
-    /// Unlike a follower append, this enforces `max.message.bytes`.
+    /// Unlike a follower append, this enforces `max.message.bytes` and refuses a partial batch.
     ///
     /// Source: `UnifiedLog.appendAsLeader` with `AppendOrigin.RAFT_LEADER` in Kafka.
     ///
@@ -201,6 +213,9 @@ impl Log {
         let config = shared.config.load();
         let analysis =
             analyze_replicated(batches, leader_epoch, origin, config.max_message_bytes())?;
+        if origin == AppendOrigin::RaftLeader {
+            require_complete(batches)?;
+        }
         shared.journaled().map_or(Ok(()), |_| analysis.require_v2())?;
         let Some(first_offset) = analysis.first_offset else {
             return Ok(Appended::nothing(shared));
@@ -246,7 +261,9 @@ impl Log {
         if may_sync_segment {
             self.prepare_commit()?;
         }
-        self.shared.lock_untruncated()
+        Some(self.shared.lock_untruncated()?)
+            .filter(|writer| !writer.is_frozen)
+            .ok_or_else(|| self.shared.closed())
     }
 
     fn after_append(
@@ -397,7 +414,7 @@ impl Writer {
 
     /// Writes the batches and their index entries. A failed write is rolled back.
     fn write(&mut self, shared: &Shared, incoming: &Incoming<'_>) -> Result<Position, AppendError> {
-        let source = match self.active_mut().append(incoming.bytes) {
+        let source = match self.active_mut().append_trusting_crc(incoming.bytes) {
             Ok(position) => return Ok(position),
             Err(source) => source,
         };

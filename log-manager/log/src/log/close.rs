@@ -15,6 +15,7 @@ use crate::trace;
 /// The final offsets of a closed log, for callers that keep their own checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Closed {
     /// The offset below which everything is durable.
     pub recovery_point: Offset,
@@ -68,6 +69,8 @@ impl Log {
         shared.pending_deletions.release();
         shared.in_flight.refuse_and_wait();
         shared.notifier.notify();
+        shared.background.release();
+        *shared.owner.lock() = None;
         Ok(sealed)
     }
 

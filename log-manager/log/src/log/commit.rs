@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use alluvium_record_format::Offset;
 
+use super::append::offset_after;
 use super::group_commit::GroupCommit;
 use super::journaled::Member;
 use super::{Log, LogError, Shared};
@@ -14,6 +15,7 @@ use crate::trace;
 /// Controls when an append becomes durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Durability {
     /// An append returns once it is in the page cache, as in Kafka. The log is flushed after a
     /// roll, according to `flush.messages` and `flush.ms`, and on request.
@@ -102,13 +104,39 @@ impl Log {
 
     /// Blocks until everything below `offset` is durable, and returns the durable offset.
     ///
-    /// Concurrent callers share one sync.
+    /// `offset` itself is **not** covered; see [`commit_through`](Self::commit_through). Concurrent
+    /// callers share one sync.
     ///
     /// # Errors
     ///
     /// See [`flush`](Self::flush).
     pub fn commit(&self, offset: Offset) -> Result<Offset, LogError> {
         self.shared.commit(offset.min(self.log_end_offset()))
+    }
+
+    /// Like [`commit`](Self::commit), but includes `last`, such as the last offset of an append.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OffsetOutOfRange` if the log ends before that record. Otherwise fails like
+    /// `commit`.
+    pub fn commit_through(&self, last: Offset) -> Result<Offset, LogError> {
+        let durable = self.commit(offset_after(last, 1))?;
+        let (min, max) = (self.log_start_offset(), offset_after(self.log_end_offset(), -1));
+        if durable > last {
+            Ok(durable)
+        } else {
+            Err(LogError::OffsetOutOfRange { offset: last, min, max })
+        }
+    }
+
+    /// Like [`commit`](Self::commit), for everything that was appended before the call.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `commit`.
+    pub fn commit_all(&self) -> Result<Offset, LogError> {
+        self.commit(Offset::MAX)
     }
 
     /// Ensures that no later [`commit`](Self::commit) needs a free file descriptor.

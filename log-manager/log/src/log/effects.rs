@@ -9,7 +9,7 @@ use alluvium_segment::Segment;
 
 use super::Shared;
 use super::pending_deletions::DeletedFiles;
-use crate::{Task, TaskKind};
+use crate::{Background, Task, TaskKind};
 
 /// Work that must not run under the writer lock.
 #[derive(Debug, Default)]

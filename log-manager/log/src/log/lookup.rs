@@ -40,6 +40,7 @@ impl OffsetQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "TimestampAndOffset")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct FoundOffset {
     /// The offset.
     pub offset: Offset,

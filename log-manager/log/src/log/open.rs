@@ -12,7 +12,7 @@ use alluvium_recovery::{
 };
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{
-    ActiveSegment, Birth, DirLock, FilePool, Io, PartitionDir, PartitionDirName, ownership,
+    Birth, DirLock, FilePool, Io, LockError, LockHolder, PartitionDir, PartitionDirName, ownership,
 };
 
 use super::gap_state::Gaps;
@@ -42,6 +42,18 @@ impl Log {
     /// See [`LogOptions::open`].
     pub fn open(dir: impl AsRef<Path>, config: LogConfig) -> Result<Self, LogError> {
         Self::options().config(config).open(dir)
+    }
+
+    /// Publishes the read bounds of a loaded log, and starts its deferred work.
+    fn publish(shared: Arc<Shared>, state: LogState, effects: Effects) -> Self {
+        let mut writer = shared.writer.lock();
+        match state.high_watermark {
+            Some(offset) => drop(writer.set_high_watermark(&shared, offset)),
+            None => writer.publish_first_unstable(&shared),
+        }
+        drop(writer);
+        effects.run(&shared);
+        Self { _guard: Arc::new(DropGuard(Arc::clone(&shared))), shared, is_unhosted: false }
     }
 
     /// Syncs and stores what the first append and the first read rely on.
@@ -76,9 +88,10 @@ impl LogOptions {
     /// Opens or creates the log in a partition directory, and recovers it if necessary.
     ///
     /// The parent log directory stays locked until all clones of the log and all slices read from
-    /// it are dropped. Standalone logs in one process share that lock. In a directory of Kafka or
-    /// a `LogManager`, the log reads and updates its checkpoint entries and
-    /// removes the clean-shutdown marker, unless it has an [`offset_keeper`](Self::offset_keeper).
+    /// it are dropped. That excludes Kafka, but not sibling logs:
+    /// [`DirLock::acquire_by_partition`]. In a directory of Kafka or a `LogManager`, the log reads
+    /// and updates its checkpoint entries and removes the clean-shutdown marker, unless it has an
+    /// [`offset_keeper`](Self::offset_keeper).
     ///
     /// # Errors
     ///
@@ -113,11 +126,7 @@ impl LogOptions {
             check_name(&path)?;
         }
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
-        let lock = match &self.lock {
-            Some(lock) => lock.clone(),
-            None => DirLock::acquire_shared(path.log_dir(), pool.io())
-                .map_err(|source| LogError::Lock { source })?,
-        };
+        let lock = self.lock_log_dir(path.log_dir(), pool.io())?;
         if !self.is_managed {
             let _one_at_a_time = lock.serialize();
             removal::finish(pool.io(), path.log_dir())?;
@@ -130,7 +139,7 @@ impl LogOptions {
             // Flushing a log does not sync its own directory entry.
             sync_directory(pool.io(), path.log_dir())?;
         }
-        let partition = PartitionDir::open(path.path(), &lock, &pool)?;
+        let partition = open_partition(path.path(), &lock, &pool)?;
         self.resolve_copies(pool.io(), &path)?;
         let config = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
@@ -162,6 +171,16 @@ impl LogOptions {
             trace::warn!(log, %file, bytes, "recovery quarantined data; see `alluvium salvage`");
         }
         Ok((log, report))
+    }
+
+    fn lock_log_dir(&self, dir: &Path, io: &Io) -> Result<DirLock, LogError> {
+        let locked = match (&self.lock, &self.keeper) {
+            (Some(lock), _) => Ok(lock.clone()),
+            // A keeper may write checkpoints that the sibling logs share.
+            (None, Some(_)) => DirLock::acquire_shared(dir, io),
+            (None, None) => DirLock::acquire_by_partition(dir, io),
+        };
+        locked.map_err(|source| LogError::Lock { source })
     }
 
     fn resolve_copies(&mut self, io: &Io, partition: &PartitionPath) -> Result<(), LogError> {
@@ -205,8 +224,9 @@ impl LogOptions {
         let birth = Birth::at(now).roll_jitter_ms(i64::try_from(jitter_ms).unwrap_or(0));
         let segments = Arc::new(SegmentList::new(&loaded.segments));
         let local_start = loaded.log_start_offset.max(segments.first().base_offset());
+        let (owner, owns_state) = (Arc::new(partition.own()?), self.owns_state());
         let last = Arc::clone(segments.active());
-        let active = ActiveSegment::reopen(last, config.segment(), birth)?;
+        let active = owner.reopen(last, config.segment(), birth)?;
         let mut effects = Effects::default();
         if loaded.epochs.is_dirty() {
             effects.write_epochs();
@@ -222,7 +242,10 @@ impl LogOptions {
             dir: partition,
             config: ArcSwap::from_pointee(config),
             clock: self.clock,
-            background: self.background.unwrap_or_else(alluvium_tasks::process_default),
+            background: alluvium_tasks::Lease::new(self.background),
+            host: OnceLock::new(),
+            cleaning: Mutex::default(),
+            owner: Some(owner).into(),
             health,
             lifecycle: AtomicU8::new(OPEN),
             needs_recovery: AtomicBool::new(false),
@@ -241,7 +264,8 @@ impl LogOptions {
             recovery_point: AtomicI64::new(loaded.recovery_point.get()),
             keeper: self.keeper,
             state: store.map(Mutex::new),
-            stores_config,
+            stores_config: AtomicBool::new(stores_config),
+            owns_state,
             copies: self.copies.unwrap_or_default(),
             is_detached: AtomicBool::new(false),
             has_final_state: AtomicBool::new(false),
@@ -257,14 +281,7 @@ impl LogOptions {
             in_flight: Arc::default(),
             notifier: Arc::default(),
         });
-        let mut writer = shared.writer.lock();
-        match state.high_watermark {
-            Some(offset) => drop(writer.set_high_watermark(&shared, offset)),
-            None => writer.publish_first_unstable(&shared),
-        }
-        drop(writer);
-        effects.run(&shared);
-        Ok(Log { _guard: Arc::new(DropGuard(Arc::clone(&shared))), shared })
+        Ok(Log::publish(shared, state, effects))
     }
 }
 
@@ -277,6 +294,20 @@ struct Opening {
     store: Option<StateStore>,
     stores_config: bool,
     gaps: Gaps,
+}
+
+/// Opens the partition directory. Names another process that has it open.
+fn open_partition(
+    path: &Path,
+    lock: &DirLock,
+    pool: &Arc<FilePool>,
+) -> Result<Arc<PartitionDir>, LogError> {
+    PartitionDir::open(path, lock, pool).map_err(|error| match DirLock::holder(path) {
+        Ok(Some(holder @ LockHolder::Process(_))) => {
+            LogError::Lock { source: LockError::held(path, holder) }
+        }
+        _ => error.into(),
+    })
 }
 
 /// Rejects a directory name that Kafka would not accept in its log directory.

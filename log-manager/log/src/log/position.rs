@@ -8,6 +8,7 @@ use alluvium_record_format::{Offset, Position};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "LogOffsetMetadata")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LogPosition {
     /// The offset. If `place` is known, this is the base offset of the batch there.
     pub offset: Offset,
@@ -18,6 +19,7 @@ pub struct LogPosition {
 /// A byte position in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Place {
     /// The base offset of the segment.
     pub segment_base: Offset,

@@ -13,6 +13,7 @@ use super::{Log, LogError, LogPosition, SegmentList, Shared};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "FetchIsolation")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Isolation {
     /// Reads up to the log end offset, as followers do.
     #[default]
@@ -43,6 +44,7 @@ pub struct Fetched {
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct AbortedTransaction {
     /// The producer.
     pub producer_id: ProducerId,

@@ -77,6 +77,15 @@ impl Log {
         })
     }
 
+    /// Keeps truncations and other compactions waiting until the guard is dropped.
+    ///
+    /// Take it before the [`cleaning_view`](Self::cleaning_view): a truncation can delete the
+    /// record that supersedes an older one. The lock is not reentrant.
+    #[must_use]
+    pub fn lock_for_cleaning(&self) -> impl Sized + '_ {
+        self.shared.cleaning.lock()
+    }
+
     /// Returns the active producers in arbitrary order.
     ///
     /// Compaction must retain each one's last batch, even if empty, so that recovery can restore
@@ -132,10 +141,19 @@ impl Log {
 }
 
 impl Shared {
-    fn replace(&self, replacement: Replacement, effects: &mut Effects) -> Result<(), LogError> {
+    fn replace(&self, mut replacement: Replacement, effects: &mut Effects) -> Result<(), LogError> {
         let ready = self.lock_layout(effects).and_then(|layout| {
             self.check_open()?;
-            replaced(self, &replacement)?;
+            let list = replaced(self, &replacement)?.to_vec();
+            replacement.authorize(&*self.owner()?);
+            replacement.check()?;
+            for new in replacement.new_segments() {
+                let next =
+                    list.iter().map(|it| it.base_offset()).find(|it| *it > new.base_offset());
+                if next < Some(new.next_offset()?) {
+                    return Err(LogError::SegmentsChanged { path: self.dir.path() });
+                }
+            }
             // The newer records, transaction markers and snapshots that supersede the removed
             // records must be durable first.
             self.sync_producer_state()?;
@@ -147,7 +165,11 @@ impl Shared {
             self.note_compaction(end).map_err(|source| self.failed(LogError::File { source }))?;
             Ok(layout)
         });
-        let mut layout = ready.inspect_err(|error| discard(error, replacement.new_segments()))?;
+        let mut layout = ready.inspect_err(|error| {
+            if !error.must_reopen() {
+                replacement.discard();
+            }
+        })?;
         let swap = Swap { replacement, snapshots: None, renamed_snapshots: Vec::new() };
         self.run_change(&mut layout, Change::Swap(swap), effects).map(drop)
     }
@@ -237,13 +259,4 @@ fn replaced(shared: &Shared, replacement: &Replacement) -> Result<SegmentList, L
         return Err(changed());
     }
     Ok(SegmentList::new(&[before, new, after].concat()))
-}
-
-/// Deletes unused cleaned segments. The next startup removes any that remain.
-fn discard(error: &LogError, new: &[Arc<Segment>]) {
-    if !matches!(error, LogError::Offline { .. }) {
-        for segment in new {
-            drop(segment.delete_files());
-        }
-    }
 }

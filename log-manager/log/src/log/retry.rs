@@ -8,7 +8,7 @@ use super::effects::task_of;
 use super::{Effects, LogError, Shared};
 use crate::hosting::backoff_ms;
 use crate::sync::{AtomicBool, AtomicU32};
-use crate::{TaskKind, trace};
+use crate::{Background, TaskKind, trace};
 
 /// The state of a log's retry timer.
 #[derive(Debug, Default)]

@@ -9,7 +9,8 @@ use alluvium_platform::blocking;
 use alluvium_record_format::{BatchHeader, Offset};
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{
-    ActiveSegment, Birth, FileKind, RollInput, Segment, SegmentError, SegmentFileName, Suffix,
+    ActiveSegment, Birth, FileKind, Owner, RollInput, Segment, SegmentError, SegmentFileName,
+    Suffix,
 };
 
 use super::append::{Incoming, offset_after};
@@ -71,6 +72,10 @@ impl Log {
 }
 
 impl Shared {
+    pub(super) fn owner(&self) -> Result<Arc<Owner>, LogError> {
+        self.owner.lock().clone().ok_or_else(|| self.closed())
+    }
+
     /// Takes the writer lock. A long wait means that the holder is waiting for the disk.
     pub(super) fn lock_writer(&self) -> crate::sync::MutexGuard<'_, Writer> {
         if !blocking::has_handler() {
@@ -266,8 +271,8 @@ impl Writer {
         base: Offset,
     ) -> Result<ActiveSegment, LogError> {
         let birth = self.birth(shared, config);
-        let settings = config.segment();
-        match ActiveSegment::create(&shared.dir, base, settings, birth) {
+        let (settings, owner) = (config.segment(), shared.owner()?);
+        match owner.create(base, settings, birth) {
             Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {
                 let name = SegmentFileName::new(base, FileKind::Log);
                 let path = shared.dir.file_path(name);
@@ -275,7 +280,7 @@ impl Writer {
                 trace::warn!(path = %shown, "deleting a leftover segment file before rolling");
                 // If this fails, creating the file reports the error.
                 drop(shared.dir.io().remove(&path));
-                Ok(ActiveSegment::create(&shared.dir, base, settings, birth)?)
+                Ok(owner.create(base, settings, birth)?)
             }
             other => Ok(other?),
         }
@@ -291,7 +296,7 @@ impl Writer {
         self.active = None;
         // Preserve the segment's age for time-based rolling.
         let birth = segment.birth().unwrap_or_else(|| self.birth(shared, config));
-        self.active = Some(ActiveSegment::reopen(segment, config.segment(), birth)?);
+        self.active = Some(shared.owner()?.reopen(segment, config.segment(), birth)?);
         Ok(())
     }
 

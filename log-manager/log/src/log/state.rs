@@ -34,6 +34,7 @@ pub(super) use store::StateStore;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LogState {
     /// The offset below which everything is durable, or 0 if unknown.
     pub recovery_point: Offset,

@@ -1,7 +1,7 @@
 //! The operations that tiered storage needs from the local log.
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::EpochEntry;
+use alluvium_recovery::{EpochEntry, ProducerSnapshot};
 
 use super::truncate::Goal;
 use super::{Log, LogError};
@@ -67,13 +67,14 @@ impl Log {
     /// producer snapshot of the remote segment that ends there.
     ///
     /// Both are durable before the new segment exists, so a crash never leaves a log at `offset`
-    /// without them. The caller must have validated the snapshot.
+    /// without them.
     ///
     /// Source: `TierStateMachine.buildRemoteLogAuxState` in Kafka.
     ///
     /// # Errors
     ///
     /// Fails like [`truncate_fully_and_start_at`](Self::truncate_fully_and_start_at).
+    /// Returns `Directory` and changes nothing if the snapshot is invalid.
     pub fn restart_from_remote(
         &self,
         offset: Offset,
@@ -81,6 +82,8 @@ impl Log {
         epochs: &[EpochEntry],
         producer_snapshot: &[u8],
     ) -> Result<(), LogError> {
+        ProducerSnapshot::parse(producer_snapshot)
+            .map_err(|it| LogError::directory(&self.dir().path(), it))?;
         let goal = Goal::AfterRemote(epochs.to_vec(), producer_snapshot.to_vec());
         self.truncate(log_start_offset..offset, goal).map(drop)
     }

@@ -100,6 +100,15 @@ impl Log {
         shared.check_open()?;
         // Validate first, so that a negative offset is never checkpointed.
         check_truncation(offsets.end, offsets.start)?;
+        if let Some(host) = self.host() {
+            let end = offsets.end;
+            return host.truncate(
+                &self.unhosted(),
+                end,
+                Box::new(|| self.unhosted().truncate(offsets, goal)),
+            );
+        }
+        let _no_compaction = self.lock_for_cleaning();
         let mut effects = Effects::default();
         let truncated = shared.lock_layout(&mut effects).and_then(|mut layout| {
             let (segments, renamed_snapshots) = Default::default();

@@ -40,7 +40,8 @@ impl AbortFilter {
         while let Some(&Reverse((first, last, producer))) = self.pending.peek()
             && first <= header.last_offset()
         {
-            self.current.insert(producer, last);
+            // One batch of a transaction can be listed in addition to the whole.
+            self.current.entry(producer).and_modify(|it| *it = last.max(*it)).or_insert(last);
             self.pending.pop();
         }
         if attributes.is_control() {

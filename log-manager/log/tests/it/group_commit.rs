@@ -39,7 +39,7 @@ fn writers_that_wait_together_share_a_sync() {
     // Until this has run, an append can wait for another's sync before it writes.
     log.prepare_commit().unwrap();
     let (all, wanted) = (log.clone(), Arc::new(AtomicI64::new(0)));
-    let (end, given_up) = (Arc::clone(&wanted), Instant::now() + Duration::from_mins(1));
+    let (end, given_up) = (Arc::clone(&wanted), Instant::now() + Duration::from_secs(60));
     disk.faults.watch(move |call| {
         let end = Offset::new(end.load(Ordering::SeqCst));
         while matches!(call, IoCall::Sync { .. }) && all.log_end_offset() < end {

@@ -11,6 +11,7 @@ mod index_lookups;
 mod io_errors;
 mod old_formats;
 mod producers;
+mod prop_calls;
 mod prop_log;
 mod reads;
 mod record_reader;

@@ -39,7 +39,7 @@ impl Held {
             self.ask.send(()).unwrap();
             // The timeout only turns a deadlock into a failure.
             let answered = self.answered.lock().unwrap();
-            answered.recv_timeout(Duration::from_mins(1)).expect(waits);
+            answered.recv_timeout(Duration::from_secs(60)).expect(waits);
             self.calls.lock().unwrap().push(waits.to_owned());
         }
     }

@@ -1,10 +1,11 @@
-//! Deserializes configs from maps of Kafka keys to strings, numbers or booleans.
+//! Serializes configs as maps of Kafka keys to strings, numbers or booleans.
 
 use std::collections::BTreeMap;
 
 use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::synonyms::{SYNONYMS, Target};
 use super::{BrokerConfig, LogConfig};
 
 /// A value in any self-describing format.
@@ -56,6 +57,42 @@ impl<'de> Deserialize<'de> for BrokerConfig {
     }
 }
 
+/// Returns the values that the caller has chosen. A default retention that is written out would
+/// count as a choice, and allow deletions.
+fn chosen(config: &LogConfig) -> BTreeMap<&'static str, String> {
+    let (mut values, defaults) = (config.to_properties(), LogConfig::default().to_properties());
+    let explicit = match (config.has_explicit_retention_time(), config.has_explicit_retention()) {
+        (true, _) => Some("retention.ms"),
+        (false, is_explicit) => is_explicit.then_some("cleanup.policy"),
+    };
+    values.retain(|key, value| defaults.get(key) != Some(value) || Some(*key) == explicit);
+    values
+}
+
+/// Omits the keys that have their defaults.
+impl Serialize for LogConfig {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        chosen(self).serialize(serializer)
+    }
+}
+
+/// Omits the keys that have their defaults. Fails for a log default without a broker key.
+impl Serialize for BrokerConfig {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let defaults = Self::default();
+        let changed = Self::KEYS.iter().filter(|key| self.value(key) != defaults.value(key));
+        let mut values: BTreeMap<_, _> =
+            changed.filter_map(|key| Some((*key, self.value(key)?))).collect();
+        for (key, value) in chosen(&self.log_defaults()) {
+            let row =
+                SYNONYMS.iter().find(|it| matches!(it.1, Target::Log(target) if target == key));
+            let missing = || serde::ser::Error::custom(format!("`{key}` has no broker key"));
+            values.insert(row.and_then(|it| it.0.first()).ok_or_else(missing)?.0, value);
+        }
+        values.serialize(serializer)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,6 +108,21 @@ mod tests {
         assert!(config.preallocate());
         let broker: BrokerConfig = serde_json::from_str(r#"{"log.retention.hours": 1}"#).unwrap();
         assert_eq!(broker.log_defaults().retention_ms(), Some(3_600_000));
+    }
+
+    #[test]
+    fn a_serialized_config_keeps_its_values_and_chooses_no_retention() {
+        for text in [
+            "{}",
+            r#"{"log.dirs":"/a,/b","log.retention.ms":"604800000"}"#,
+            r#"{"log.segment.bytes":"2097152"}"#,
+        ] {
+            let config: BrokerConfig = serde_json::from_str(text).unwrap();
+            assert_eq!(serde_json::to_string(&config).unwrap(), text);
+            let log = config.log_defaults();
+            let copy: LogConfig = serde_json::from_value(serde_json::json!(log)).unwrap();
+            assert_eq!((copy.has_explicit_retention(), copy), (text.contains("retention"), log));
+        }
     }
 
     #[test]

@@ -69,7 +69,7 @@ impl TransactionCheck {
     /// Uses Kafka's default `transaction.max.timeout.ms` and an unknown partition count.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
-        Self { now, max_timeout: Duration::from_mins(15), log_partitions: None }
+        Self { now, max_timeout: Duration::from_secs(15 * 60), log_partitions: None }
     }
 
     fn status(&self, open: &OpenTransaction<'_>, is_log_complete: bool) -> TransactionStatus {

@@ -103,6 +103,20 @@ pub fn analyze_replicated(
     out_of_order.map_or(Ok(analysis), Err)
 }
 
+/// Checks that the buffer ends with a complete batch, or is empty. Reads only the length fields.
+///
+/// # Errors
+///
+/// Returns `Corrupt` at the first bytes that are not a complete batch.
+pub fn require_complete(buffer: &[u8]) -> Result<(), ValidationError> {
+    let mut at = 0;
+    while let Some(rest) = buffer.get(at..).filter(|it| !it.is_empty()) {
+        let entry = Entry::parse(rest, Position::saturating_from_len(at));
+        at += entry.map_err(|source| ValidationError::Corrupt { source })?.bytes().len();
+    }
+    Ok(())
+}
+
 impl Analysis {
     /// Fails if the batches start with a magic 0 or 1 message.
     ///

@@ -39,6 +39,7 @@ impl BatchBuilder {
         key_bytes: Option<usize>,
         rest_bytes: usize,
     ) -> Result<(), BuildError> {
+        self.check_control_key(key_bytes)?;
         let (timestamp_delta, offset_delta) = self.deltas(meta)?;
         let key_length = key_bytes.map_or(-1, |len| i64::try_from(len).unwrap_or(i64::MAX));
         let numbers = [timestamp_delta, i64::from(offset_delta), key_length];

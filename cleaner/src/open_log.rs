@@ -1,0 +1,82 @@
+//! Compaction of a log that is serving reads and appends.
+
+use alluvium_log_manager::{CleaningView, Log, Shortage};
+use alluvium_platform::file::{DiskSpace, disk_space};
+use alluvium_record_format::Timestamp;
+use alluvium_segment::replace::Replacement;
+
+use crate::{
+    CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, DirtyRange, Progress,
+};
+
+/// Compacts the sealed segments of an open log, up to its last stable offset.
+///
+/// Reads and appends continue, and a truncation waits. Each call reads the log from its start; a
+/// [`LogCleaner`](crate::LogCleaner) keeps a checkpoint. If the keys need several runs, the report
+/// is that of the last.
+///
+/// # Errors
+///
+/// Returns [`CleanError::Refused`] unless the log's `cleanup.policy` includes `compact`. Otherwise
+/// fails like [`Cleaner::clean`].
+pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
+    let _only_compaction = log.lock_for_cleaning();
+    let (mut cleaner, mut checkpoint, now) = (Cleaner::new(CleanerConfig::new()), None, log.now());
+    loop {
+        let view = log.cleaning_view().map_err(|source| CleanError::Log { source })?;
+        if !view.config.cleanup_policy().compacts() {
+            return Err(crate::bounds::not_compacted(log.dir()));
+        }
+        let options =
+            CleanOptions::of_log(log, &view, &DirtyRange::of(&view, checkpoint, now)?, now)?;
+        let report = cleaner.clean(&view.segments, &options, &mut OpenLog(log))?;
+        if !report.is_map_full || checkpoint >= Some(report.next_dirty_offset) {
+            return Ok(report);
+        }
+        checkpoint = Some(report.next_dirty_offset);
+    }
+}
+
+impl CleanOptions {
+    pub(crate) fn of_log(
+        log: &Log,
+        view: &CleaningView,
+        range: &DirtyRange,
+        now: Timestamp,
+    ) -> Result<Self, CleanError> {
+        let producers = log.active_producers().map_err(|source| CleanError::Log { source })?;
+        let options = Self::new(range.first_dirty, range.first_uncleanable, now)
+            .topic(&view.config)
+            .high_watermark(view.high_watermark)
+            .active_producers(producers.iter().collect());
+        Ok(Self { is_stable: true, ..options })
+    }
+}
+
+/// The host that swaps segments through the log, and leaves disk space for its appends.
+pub(crate) struct OpenLog<'a>(pub(crate) &'a Log);
+
+impl CleanHost for OpenLog<'_> {
+    fn progress(&mut self, _progress: Progress) -> Result<(), CleanError> {
+        if self.0.config().cleanup_policy().compacts() { Ok(()) } else { Err(CleanError::Stopped) }
+    }
+
+    fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
+        self.0.replace_segments(replacement).map_err(|source| CleanError::Log { source })
+    }
+
+    fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {
+        match disk_space(&self.0.dir().path()) {
+            Err(source) if Shortage::of(&source).is_some() => {
+                Err(CleanError::Shortage { action: "query the free disk space", source })
+            }
+            // Some file systems do not support the query. A failing disk also fails the writes.
+            space => Ok(space.ok()),
+        }
+    }
+
+    fn reclaim_space(&mut self) {
+        // The log reports a failure, and the next query shows how much space was freed.
+        drop(self.0.delete_pending_files());
+    }
+}

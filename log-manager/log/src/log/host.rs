@@ -1,0 +1,66 @@
+//! Passes the calls that also concern a log's manager to that manager.
+
+use std::fmt;
+
+use alluvium_node::LogConfig;
+use alluvium_record_format::Offset;
+
+use super::{Log, LogError};
+
+/// The manager of a log, which stores its config and its cleaner checkpoint.
+///
+/// Each method gets an [`unhosted`](Log::unhosted) handle, and is called without a lock of the log.
+pub trait LogHost: fmt::Debug + Send + Sync {
+    /// Stores a config and puts it in effect.
+    ///
+    /// # Errors
+    ///
+    /// Returns the failure to store it.
+    fn set_config(&self, log: &Log, config: LogConfig) -> Result<(), LogError>;
+
+    /// Calls `truncate`, which deletes the records from `offset` on, and returns its result.
+    ///
+    /// # Errors
+    ///
+    /// Also returns the failure to update the host's own state.
+    fn truncate(
+        &self,
+        log: &Log,
+        offset: Offset,
+        truncate: Box<dyn FnOnce() -> Result<bool, LogError> + '_>,
+    ) -> Result<bool, LogError>;
+}
+
+impl Log {
+    /// Passes later config changes and truncations to `host`. A log keeps its first host.
+    pub fn set_host(&self, host: Box<dyn LogHost>) {
+        self.shared.host.get_or_init(|| host);
+    }
+
+    /// Returns a handle whose calls bypass the [`LogHost`], for the host's own use.
+    #[must_use]
+    pub fn unhosted(&self) -> Self {
+        Self { is_unhosted: true, ..self.clone() }
+    }
+
+    /// Keeps the log end offset from moving until the guard is dropped. Appends return `Closed`,
+    /// and truncations wait.
+    #[must_use]
+    pub fn freeze(&self) -> impl Sized + '_ {
+        let no_truncation = self.lock_for_cleaning();
+        self.shared.writer.lock().is_frozen = true;
+        (Frozen(self), no_truncation)
+    }
+
+    pub(super) fn host(&self) -> Option<&dyn LogHost> {
+        self.shared.host.get().filter(|_| !self.is_unhosted).map(Box::as_ref)
+    }
+}
+
+struct Frozen<'a>(&'a Log);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.0.shared.writer.lock().is_frozen = false;
+    }
+}

@@ -1,0 +1,61 @@
+//! Gives a call on a managed log the effect of the same call on its manager.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use alluvium_log::hosting::{LogHost, directory_error};
+use alluvium_log::{Log, LogError};
+use alluvium_node::{LogConfig, StoredConfig};
+use alluvium_record_format::Offset;
+use alluvium_recovery::TopicPartition;
+
+use super::{ManagerError, Shared};
+
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) manager: Weak<Shared>,
+    pub(super) partition: TopicPartition,
+    pub(super) stores_configs: bool,
+}
+
+impl LogHost for Host {
+    fn set_config(&self, log: &Log, config: LogConfig) -> Result<(), LogError> {
+        // The name of a deleted log may belong to a new one.
+        if let Some(manager) = self.manager.upgrade().filter(|_| log.check_open().is_ok()) {
+            let set = manager.set_topic_config(self.partition.topic(), config);
+            return set.map_err(|error| log_error(log, error));
+        }
+        log.set_config(config);
+        log.check_open()?;
+        if self.stores_configs {
+            StoredConfig::write(log.dir().io(), &log.dir().path(), &log.config())?;
+        }
+        Ok(())
+    }
+
+    fn truncate(
+        &self,
+        log: &Log,
+        offset: Offset,
+        truncate: Box<dyn FnOnce() -> Result<bool, LogError> + '_>,
+    ) -> Result<bool, LogError> {
+        // A future replica is not compacted, and has no cleaner checkpoint.
+        let is_current = |manager: &Arc<Shared>| {
+            manager.logs.get(&self.partition).is_some_and(|it| Arc::ptr_eq(it.log.dir(), log.dir()))
+        };
+        let Some(manager) = self.manager.upgrade().filter(is_current) else { return truncate() };
+        let truncated = manager.truncate(&self.partition, (offset, offset), |_| truncate());
+        truncated.map_err(|error| log_error(log, error))
+    }
+}
+
+fn log_error(log: &Log, error: ManagerError) -> LogError {
+    match error {
+        ManagerError::Log { source, .. } => source,
+        ManagerError::File { source } => source.into(),
+        other => log
+            .check_open()
+            .err()
+            .unwrap_or_else(|| directory_error(log.dir().path(), io::Error::other(other))),
+    }
+}
