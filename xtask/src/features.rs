@@ -13,7 +13,7 @@ pub(crate) fn run() -> Result<()> {
     let mut hack = workspace::cargo();
     hack.args(["hack", "check", "--workspace", "--each-feature"]);
     hack.args(
-        ["xtask", "xtask-rig", "xtask-checks", "xtask-bench", "quickstart"]
+        ["xtask", "xtask-rig", "xtask-checks", "xtask-bench", "quickstart", "long-poll"]
             .map(|it| format!("--exclude={it}")),
     );
     // The other crates only forward the cloud features, and each would recompile the HTTP client.
@@ -25,7 +25,8 @@ pub(crate) fn run() -> Result<()> {
         let check = ["check", "--quiet", "--package", "alluvium-tiered", "--features", feature];
         workspace::run(workspace::skip_host_c_libraries(workspace::cargo().args(check))?)?;
     }
-    without_std()
+    without_std()?;
+    without_codecs()
 }
 
 /// Builds a crate with its own panic handler, which conflicts if record-format links `std`.
@@ -34,4 +35,11 @@ fn without_std() -> Result<()> {
     build.args(["build", "--quiet", "--manifest-path", "xtask/no-std/Cargo.toml"]);
     build.arg("--target-dir").arg(workspace::scratch().join("no-std"));
     workspace::run(&mut build)
+}
+
+/// Runs a program whose build has no codec. In the workspace, the tests enable them all.
+fn without_codecs() -> Result<()> {
+    let mut run = workspace::cargo();
+    run.args(["run", "--quiet", "--manifest-path", "xtask/no-codecs/Cargo.toml"]);
+    workspace::run(run.arg("--target-dir").arg(workspace::scratch().join("no-std")))
 }

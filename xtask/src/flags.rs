@@ -92,6 +92,15 @@ xflags::xflags! {
         cmd fallbacks {}
         /// Type-checks the workspace for aarch64-apple-darwin, using `MACOS_RUSTC` if it is set.
         cmd macos {}
+
+        /// Builds the libraries with the oldest supported compiler.
+        cmd msrv {}
+
+        /// Type-checks record-format for wasm32 and Windows, and tests the lower crates on aarch64.
+        cmd targets {}
+
+        /// Builds each release against the current crates that Cargo would resolve for it.
+        cmd mixes {}
         /// Runs the doctests of the packaged crates, and an outside project that uses them.
         cmd packaged {}
         /// Checks dependency licences, sources, duplicates and advisories against `deny.toml`.

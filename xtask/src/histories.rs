@@ -23,8 +23,12 @@ pub(crate) fn run(flags: &flags::Histories) -> Result<()> {
     let mut cargo = workspace::cargo();
     cargo.current_dir(tree.join(DIR)).env("CARGO_TARGET_DIR", home.join(mode));
     let numbers = [flags.seed.unwrap_or(1), flags.count.unwrap_or(10_000)];
+    // Only a long search repays an optimized build.
+    let profile = if numbers[1] > 1000 && !flags.release { "long" } else { "dev" };
     workspace::run(
-        cargo.args(["run", "--quiet", "--", mode]).args(numbers.map(|it| it.to_string())),
+        cargo
+            .args(["run", "--quiet", "--profile", profile, "--", mode])
+            .args(numbers.map(|it| it.to_string())),
     )
 }
 

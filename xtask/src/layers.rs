@@ -34,8 +34,8 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PROGRAM: &str = "alluvium";
 
 /// The crates that may use any library. The runner and the rig in `xtask` use none.
-const EXECUTABLES: [&str; 5] =
-    [PROGRAM, "quickstart", "alluvium-broker", "xtask-bench", "xtask-checks"];
+const EXECUTABLES: [&str; 6] =
+    [PROGRAM, "quickstart", "long-poll", "alluvium-broker", "xtask-bench", "xtask-checks"];
 
 /// Checks every crate and prints each violation.
 pub(crate) fn run() -> Result<()> {
@@ -43,6 +43,7 @@ pub(crate) fn run() -> Result<()> {
     let mut findings = Vec::new();
     for package in &packages {
         check_dependencies(package, &mut findings);
+        check_requirements(package, &packages, &mut findings);
         if package.is_default == package.dir.starts_with(workspace::root().join("xtask")) {
             let name = &package.name;
             findings
@@ -78,6 +79,17 @@ fn check_dependencies(package: &Package, findings: &mut Vec<String>) {
     for dependency in ours.filter_map(|it| it["name"].as_str()) {
         if !is_above(&short(name), &short(dependency)) {
             findings.push(format!("{name}: must not depend on {dependency}"));
+        }
+    }
+}
+
+/// A lower requirement would let Cargo choose a version without the items that the crate uses.
+fn check_requirements(package: &Package, all: &[Package], findings: &mut Vec<String>) {
+    for dependency in list(package, "dependencies") {
+        let ours = all.iter().find(|it| it.is_published && dependency["name"] == it.name);
+        if let Some(lower) = ours.filter(|it| dependency["req"] != format!("^{}", it.version)) {
+            findings
+                .push(format!("{}: must require {} {}", package.name, lower.name, lower.version));
         }
     }
 }

@@ -19,7 +19,14 @@ pub(crate) fn run() -> Result<()> {
 
 /// Runs clippy on the separate workspaces, which the default build leaves out.
 pub(crate) fn tools() -> Result<()> {
-    let dirs = ["xtask/fuzz", "xtask/no-std", "xtask/peers", "xtask/report", RAFT_EXAMPLE];
+    let dirs = [
+        "xtask/fuzz",
+        "xtask/no-codecs",
+        "xtask/no-std",
+        "xtask/peers",
+        "xtask/report",
+        RAFT_EXAMPLE,
+    ];
     dirs.into_iter().chain([crate::histories::DIR]).try_for_each(separate_workspace)
 }
 

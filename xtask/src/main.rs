@@ -18,6 +18,7 @@ mod ktls;
 mod layers;
 mod lint;
 mod micro;
+mod mixes;
 mod mutants;
 mod packaged;
 mod portable;
@@ -29,6 +30,7 @@ mod simulate;
 mod spec;
 mod stage;
 mod strace;
+mod targets;
 mod test;
 
 use std::env;
@@ -80,6 +82,9 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Features(_) => features::run(),
         Cmd::Fallbacks(_) => portable::fallbacks(),
         Cmd::Macos(_) => portable::macos(),
+        Cmd::Msrv(_) => targets::msrv(),
+        Cmd::Targets(_) => targets::run(),
+        Cmd::Mixes(_) => mixes::run(),
         Cmd::Packaged(_) => packaged::run(),
         Cmd::Deny(deny) => deny::run(&deny),
         Cmd::Semver(semver) => semver::run(&semver),

@@ -17,8 +17,12 @@ pub const MACOS: &str = "aarch64-apple-darwin";
 /// An external tool or a privilege. `.ci/install` installs the tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tool {
+    /// QEMU and a C compiler for aarch64.
+    Aarch64,
     /// Checks the GitHub workflows.
     Actionlint,
+    /// A compiler with the standard libraries for aarch64, wasm32 and Windows.
+    CrossRust,
     /// Compiles libFuzzer.
     Cxx,
     /// Checks dependency licences, sources and duplicates.
@@ -39,6 +43,8 @@ pub enum Tool {
     /// Runs mutation tests.
     Mutants,
     Npm,
+    /// The oldest compiler that the libraries support.
+    OldestRust,
     /// Checks and tests Prometheus rules.
     Promtool,
     Python,
@@ -55,7 +61,9 @@ impl Tool {
     /// Returns the name in `.ci/install`, which is the executable's name if there is one.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Aarch64 => "aarch64",
             Self::Actionlint => "actionlint",
+            Self::CrossRust => "rust-cross",
             Self::Cxx => "c++",
             Self::Deny => "cargo-deny",
             Self::FileSystems => "file-systems",
@@ -68,6 +76,7 @@ impl Tool {
             Self::Maven => "mvn",
             Self::Mutants => "cargo-mutants",
             Self::Npm => "npm",
+            Self::OldestRust => "rust-1.89",
             Self::Promtool => "promtool",
             Self::Python => "python3",
             Self::Root => "root",
@@ -80,6 +89,10 @@ impl Tool {
     /// Returns the reason why the tool is unusable, if it is.
     pub fn missing(self) -> Option<String> {
         let is_present = match self {
+            Self::Aarch64 => {
+                ["qemu-aarch64", "aarch64-linux-gnu-gcc"].into_iter().all(workspace::has)
+            }
+            Self::CrossRust | Self::OldestRust => self.rustc().exists(),
             Self::Cxx => return missing_for_fuzzing(),
             Self::FileSystems if missing_for_power_cuts().is_some() => {
                 return missing_for_power_cuts();
@@ -104,6 +117,11 @@ impl Tool {
         })
     }
 
+    /// Returns the path of the compiler that this tool installs.
+    pub fn rustc(self) -> PathBuf {
+        workspace::tools().join(self.name()).join("bin/rustc")
+    }
+
     /// Installs the tool if it is missing.
     pub fn install(self) -> Result<()> {
         if self == Self::Root || self.missing().is_none() {
@@ -117,7 +135,7 @@ impl Tool {
 
 /// Returns the compiler for [`MACOS`], unless that is the default compiler.
 pub fn macos_rustc() -> Option<PathBuf> {
-    let installed = Some(workspace::tools().join(MACOS).join("bin/rustc")).filter(|it| it.exists());
+    let installed = Some(Tool::MacosTarget.rustc()).filter(|it| it.exists());
     env::var_os("MACOS_RUSTC").map(PathBuf::from).or(installed)
 }
 

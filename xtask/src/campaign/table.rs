@@ -139,6 +139,9 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         stages: &[
             stage("docs", "docs", &[]),
             stage("macos", "macos", &[MacosTarget]),
+            stage("msrv", "msrv", &[Tool::OldestRust]),
+            stage("targets", "targets", &[Tool::CrossRust, Tool::Aarch64]),
+            stage("mixes", "mixes", &[]),
             stage("features", "features", &[Hack]),
             stage("packaged", "packaged", &[]),
             stage("test-all", "test all-features", ALL_TESTS),
@@ -148,8 +151,11 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Interfaces,
             Crates(&["platform"]),
             Paths("store/guides", &["embedding.md", "durability.md"]),
-            Paths("xtask", &["no-std", "outside"]),
-            Paths(RUNNER, &["docs", "features", "packaged", "portable", "test"]),
+            Paths("xtask", &["no-codecs", "no-std", "outside"]),
+            Paths(
+                RUNNER,
+                &["docs", "features", "mixes", "packaged", "portable", "targets", "test"],
+            ),
         ],
     },
     Campaign {
