@@ -158,7 +158,7 @@ fn run<I: Index>(ops: &[Op]) {
     let mut index = I::open(&dir);
     let mut model = BTreeMap::new();
     let whole = |bytes: u32| u64::from(bytes - bytes % I::ENTRY_BYTES);
-    let mut file_bytes = whole(MAX_BYTES);
+    let (mut file_bytes, mut is_emptied) = (whole(MAX_BYTES), false);
     for op in ops {
         let used = u64::from(I::ENTRY_BYTES) * u64::try_from(model.len()).unwrap();
         match *op {
@@ -174,15 +174,15 @@ fn run<I: Index>(ops: &[Op]) {
             }
             Op::TruncateTo { offset } => {
                 index.truncate_to(offset);
-                // A time index's only slot counts as an entry even if zeroed, so it is removed.
-                if !model.split_off(&offset).is_empty() && file_bytes == 12 {
-                    file_bytes = 0;
-                }
+                // A time index's only slot counts as an entry even if zeroed, so the file is
+                // emptied. The capacity stays.
+                is_emptied |= !model.split_off(&offset).is_empty() && file_bytes == 12;
             }
             Op::Resize { bytes } => {
                 let fits = whole(bytes) >= used && whole(bytes) <= whole(MAX_BYTES).max(4096);
                 assert_eq!(index.resize(bytes), fits, "{op:?}");
                 file_bytes = if fits { whole(bytes) } else { file_bytes };
+                is_emptied &= !fits;
             }
             Op::Trim => {
                 index.trim();
@@ -209,7 +209,9 @@ fn run<I: Index>(ops: &[Op]) {
         }
         assert!(index.entries().into_iter().eq(model.clone()), "{op:?}");
         let capacity = usize::try_from(file_bytes / u64::from(I::ENTRY_BYTES)).unwrap();
-        assert_eq!(index.room(), (model.len(), capacity, file_bytes), "{op:?}");
+        is_emptied &= model.is_empty() && file_bytes == 12;
+        let on_disk = if is_emptied { 0 } else { file_bytes };
+        assert_eq!(index.room(), (model.len(), capacity, on_disk), "{op:?}");
     }
     index.check_look_ups(&model);
 }
