@@ -233,7 +233,8 @@ impl SegmentCheck<'_, '_> {
     fn leader_epoch(&mut self, head: &EntryHead, header: &BatchHeader) {
         let Some(epoch) = header.leader_epoch() else {
             if header.leader_epoch_raw() != -1 {
-                let detail = format_args!("leader epoch {}", header.leader_epoch_raw());
+                let epoch = header.leader_epoch_raw();
+                let detail = format_args!("leader epoch {epoch}");
                 self.add(
                     FindingKind::BatchEpoch,
                     u64::from(head.position.get()) + EPOCH_AT,
