@@ -45,6 +45,8 @@ fn replay(kind: &Path, tally: &mut Tally) -> Result<()> {
         let folder = kind.join(format!("pass-{}", pass.number));
         let partition = format!("{name}-0");
         let work = tempfile::tempdir().context("cannot create a directory to work in")?;
+        // Outside a broker's directory, the cleaner records its gaps in a file that Kafka lacks.
+        fs::write(work.path().join(alluvium_segment::files::CLEANER_OFFSETS), "0\n0\n")?;
         let ours = work.path().join(&partition);
         copy(&folder.join("before").join(&partition), &ours)?;
         let (report, active) = clean(&ours, &params, pass)?;
