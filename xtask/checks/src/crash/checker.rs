@@ -121,7 +121,9 @@ fn contents(logs: &Logs, history: &History, check_records: bool) -> Result<Conte
         let found = read_contents(&log, false).with_context(|| partition.to_string())?;
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         // The config must be durable before the first record, or default retention could delete it.
-        let has_config = log.config().to_properties() == topic_config(None)?.to_properties();
+        let is_set = |bytes: &u64| model.is_some_and(|it| it.limits.contains(bytes));
+        let expected = topic_config(log.config().retention_bytes().filter(is_set))?;
+        let has_config = log.config().to_properties() == expected.to_properties();
         ensure!(end == 0 || has_config, "{partition} lost its config: {:?}", log.config());
         let mut producers = BTreeMap::new();
         if let Some(model) = model {

@@ -47,6 +47,8 @@ pub(crate) struct LogHistory {
     gone: i64,
     /// Records below this offset may be removed by compaction.
     compacted: i64,
+    /// The values of `retention.bytes` that were set and are not durably reset.
+    pub(super) limits: BTreeSet<u64>,
     /// A truncation is in progress.
     is_truncating: bool,
     /// The log is being moved between log directories and may be in both.
@@ -114,6 +116,8 @@ impl History {
             ("gone", &[to]) => log.gone = log.gone.max(to),
             ("snapshot", &[at]) => self.needed_snapshot = Some((name.to_owned(), at)),
             ("end", &[end]) => log.open(end)?,
+            ("limit", &[bytes]) => _ = log.limits.insert(bytes.unsigned_abs()),
+            ("unlimited", []) => log.limits.clear(),
             ("moving", []) => log.is_moving = true,
             ("moved", []) => log.is_moving = false,
             ("compact", &[to]) => log.compacted = log.compacted.max(to),

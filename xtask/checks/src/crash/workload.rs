@@ -326,10 +326,14 @@ impl Workload {
         // Until retention returns, any prefix may be deleted.
         self.mark(&format!("delete {} {}", log.name(), log.log_end_offset()))?;
         log.update_high_watermark(log.log_end_offset())?;
+        self.mark(&format!("limit {} {keep}", log.name()))?;
         log.set_config(topic_config(Some(keep))?);
         let start = log.log_start_offset();
         log.delete_old_segments()?;
-        log.set_config(topic_config(None)?);
+        // After an injected fault, the limit may still be stored.
+        if log.try_set_config(topic_config(None)?).is_ok() {
+            self.mark(&format!("unlimited {}", log.name()))?;
+        }
         self.mark(&format!("deleted {} {}", log.name(), log.log_start_offset()))?;
         let Some(&(base, _)) = log.segments().first() else { return Ok(()) };
         self.mark(&format!("gone {} {base}", log.name()))?;
