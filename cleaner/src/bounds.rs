@@ -9,7 +9,7 @@ use crate::{CleanError, CleanOptions};
 
 /// Fails unless `segments` are the log's current ones, in order and without a gap in the list.
 pub(crate) fn check(segments: &[Arc<Segment>], options: &CleanOptions) -> Result<(), CleanError> {
-    let Some(dir) = segments.first().map(|it| it.dir()).filter(|_| !options.is_stable) else {
+    let Some(dir) = segments.first().map(|it| it.dir()).filter(|_| !options.is_for_open_log) else {
         return Ok(());
     };
     let is_current = |it: &Arc<Segment>| {
@@ -46,7 +46,7 @@ pub(crate) fn narrow(
     segments: &[Arc<Segment>],
     options: &mut CleanOptions,
 ) -> Result<(), SegmentError> {
-    let Some(last) = segments.last().filter(|_| !options.is_stable) else { return Ok(()) };
+    let Some(last) = segments.last().filter(|_| !options.is_for_open_log) else { return Ok(()) };
     let active = segments.iter().find(|it| it.has_writer()).map(|it| it.base_offset());
     let bound =
         active.into_iter().chain(options.high_watermark).fold(options.first_uncleanable, Ord::min);
@@ -67,7 +67,7 @@ pub(crate) fn narrow(
 /// Makes the records and markers durable that supersede older records. An open log does so itself.
 pub(crate) fn flush(segments: &[Arc<Segment>], options: &CleanOptions) -> Result<(), SegmentError> {
     let Some(dir) = segments.first().map(|it| it.dir()) else { return Ok(()) };
-    if options.dry_run || options.is_stable || dir.has_owner() {
+    if options.dry_run || options.is_for_open_log || dir.has_owner() {
         return Ok(());
     }
     let mut newer = crate::group::overlapping(segments, options.first_dirty, Offset::MAX).iter();

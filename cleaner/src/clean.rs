@@ -175,7 +175,7 @@ impl Cleaner {
             let summary = build((&mut self.map, &mut status), readers, segments, options, host)?;
             if let Some(open) = summary
                 .first_open
-                .filter(|it| !options.is_stable && *it < options.first_uncleanable)
+                .filter(|it| !options.is_for_open_log && *it < options.first_uncleanable)
             {
                 // The map has records that may still be aborted.
                 options.first_uncleanable = open;

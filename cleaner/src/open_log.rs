@@ -49,7 +49,7 @@ impl CleanOptions {
             .topic(&view.config)
             .high_watermark(view.high_watermark)
             .active_producers(producers.iter().collect());
-        Ok(Self { is_stable: true, ..options })
+        Ok(Self { is_for_open_log: true, ..options })
     }
 }
 

@@ -95,8 +95,9 @@ pub struct CleanOptions {
     pub(crate) dry_run: bool,
     /// Whether the topic, if one is given, is compacted.
     pub(crate) compacts: bool,
-    /// Whether the range is known to end at or below the last stable offset.
-    pub(crate) is_stable: bool,
+    /// Whether an open log chose the segments and the range, which then ends at or below the last
+    /// stable offset.
+    pub(crate) is_for_open_log: bool,
 }
 
 impl CleanOptions {
@@ -125,7 +126,7 @@ impl CleanOptions {
             aborted: None,
             dry_run: false,
             compacts: true,
-            is_stable: false,
+            is_for_open_log: false,
         }
     }
 
