@@ -11,17 +11,18 @@ use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
 
 /// This module's benchmarks.
-pub(super) const BENCHES: &[(&str, Run)] = &[("segment-append-16KiB", run)];
+pub(super) const BENCHES: &[(&str, Run)] =
+    &[("segment-append-16KiB", run::<false>), ("segment-append-verified-16KiB", run::<true>)];
 
 /// Batches per slice (1 MiB).
 const COUNT: usize = 64;
 
 /// The baseline appends each buffer with one `pwrite`.
-fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
+fn run<const VERIFIES: bool>(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let batches = Batches::build(COUNT, BATCH_BYTES)?;
     let dir = LogDir::new("append")?;
     check_validation(&dir, &batches)?;
-    let mut ours = Ours { dir: &dir, batches: batches.copies(), active: None, next: 0 };
+    let mut ours = Ours::<VERIFIES> { dir: &dir, batches: batches.copies(), active: None, next: 0 };
     let mut baseline = GrowingFile::new(dir.path().join("baseline"), &batches);
     bench.sides(name, (batches.mib(), "MiB/s"), Target(0.93), &mut ours, &mut baseline)
 }
@@ -34,14 +35,14 @@ fn check_validation(dir: &LogDir, batches: &Batches) -> Result<()> {
     ensure_rejected("append", &active.append(first).map_err(anyhow::Error::from))
 }
 
-struct Ours<'a> {
+struct Ours<'a, const VERIFIES: bool> {
     dir: &'a LogDir,
     batches: Vec<Vec<u8>>,
     active: Option<ActiveSegment>,
     next: i64,
 }
 
-impl Slice for Ours<'_> {
+impl<const VERIFIES: bool> Slice for Ours<'_, VERIFIES> {
     /// Assigns the next offsets and replaces a full segment. Not timed.
     fn prepare(&mut self) -> Result<()> {
         let full = |active: &ActiveSegment| active.segment().size_bytes() as usize >= FILE_BYTES;
@@ -62,8 +63,8 @@ impl Slice for Ours<'_> {
     fn run(&mut self) -> Result<u64> {
         let active = self.active.as_mut().context("slice not prepared")?;
         for batch in &self.batches {
-            // As in a log, whose validation has verified the CRC.
-            active.append_trusting_crc(batch)?;
+            // A log skips the CRC, which its validation has verified.
+            if VERIFIES { active.append(batch) } else { active.append_trusting_crc(batch) }?;
         }
         Ok(active.next_offset().get().unsigned_abs())
     }
