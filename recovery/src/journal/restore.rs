@@ -7,10 +7,10 @@ use alluvium_segment::{Io, files, ownership};
 
 use super::compare::{Plan, log_path};
 use super::{Entry, JournalFinding, JournalOutcome};
-use crate::durable::{read_file, repeat_lost_writes, sync_file, write_file};
+use crate::durable::{read_file, repeat_lost_writes, sync_file};
 use crate::{
     DurableOffset, FileAction, FileError, QuarantineName, QuarantinedFile, list_quarantine,
-    replace_file, sync_directory,
+    replace_file, stage_file, sync_directory,
 };
 
 impl Plan<'_> {
@@ -21,7 +21,8 @@ impl Plan<'_> {
             ownership::create_dir(dir).map_err(|e| FileError::io(dir, FileAction::Write, e))?;
         }
         if let Some(config) = self.config {
-            write_file(io, &dir.join(files::STORED_CONFIG), config, false)?;
+            // The entry may be only in the page cache, so no later replay would repair a torn file.
+            stage_file(io, &dir.join(files::STORED_CONFIG), config)?;
         }
         let mut findings = self.findings();
         for finding in findings.iter_mut().filter(|it| it.outcome != JournalOutcome::Restored) {

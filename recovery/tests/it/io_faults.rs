@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{
     CheckpointKind, CleanShutdown, FileAction, FileError, LeaderEpochCache, LoadError,
-    OffsetCheckpoint, TopicPartition, replace_file,
+    OffsetCheckpoint, TopicPartition, journal, replace_file,
 };
-use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
+use alluvium_segment::{Io, IoCall, IoHook, IoVerdict, files};
 use testkit::three_batches;
 
 use crate::directory::Disk;
@@ -169,4 +169,18 @@ fn a_log_that_is_a_dangling_symlink_fails_the_load_and_loses_no_file() {
     assert_eq!((source.path(), source.is_not_found()), (link.as_path(), true));
     std::fs::remove_file(&link).unwrap();
     assert_eq!(disk.names(), names);
+}
+
+/// A power failure can lose an entry that the replay has read from the page cache.
+#[test]
+fn an_interrupted_replay_leaves_no_incomplete_config() {
+    let (dir, mut lap) = (tempfile::tempdir().unwrap(), journal::header(1).to_vec());
+    journal::Entry::new_log("t-0", b"version=1\n").encode(1, 0, &mut lap);
+    std::fs::write(dir.path().join(files::JOURNAL[0]), lap).unwrap();
+    let config = dir.path().join("t-0").join(files::STORED_CONFIG);
+    let faulty = Faulty::new(|call| matches!(call, IoCall::Sync { .. }));
+    journal::replay(&faulty.io(), dir.path()).unwrap_err();
+    assert!(!config.exists());
+    journal::replay(&Io::new(), dir.path()).unwrap();
+    assert_eq!(std::fs::read(config).unwrap(), b"version=1\n");
 }
