@@ -11,7 +11,7 @@ const CAP: &str = "max.bytes";
 pub enum WhenFull {
     /// Waits until a trim, retention or the consumers of a queue have freed a segment.
     Wait,
-    /// Fails with [`ErrorKind::Full`] and writes nothing.
+    /// Fails with [`ErrorKind::Full`](crate::ErrorKind::Full) and writes nothing.
     Fail,
     /// Deletes the oldest segment, even if a consumer has not read it. Also does so if the disk
     /// is full before the cap is reached.
