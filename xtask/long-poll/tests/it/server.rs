@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::{fs, thread};
 
 use alluvium_log::{Log, LogError};
+use alluvium_log_manager::segment::{SegmentError, platform};
 use alluvium_log_manager::{BrokerConfig, LogManager};
 use alluvium_record_format::OwnedBatch;
 
@@ -82,7 +83,13 @@ fn programs_share_a_parent_directory_but_no_log_and_exclude_a_broker() {
     let mut servers = Vec::from(["a-0", "b-0"].map(|it| Server::start(&dir.path().join(it))));
     assert_eq!([servers[0].append(1), servers[1].append(2)], [0, 0]);
     open("c-0").unwrap().close().unwrap();
-    assert!(matches!(open("a-0"), Err(LogError::Lock { .. })));
+    let error = open("a-0").unwrap_err();
+    if platform::is_portable() {
+        // An `flock` does not name the process that holds it.
+        assert!(matches!(error, LogError::Segment { source: SegmentError::Busy { .. }, .. }));
+    } else {
+        assert!(matches!(error, LogError::Lock { .. }));
+    }
     while !servers.is_empty() {
         assert!(broker().is_err());
         servers.pop();
