@@ -93,6 +93,11 @@ fn distinct<'a>(logs: impl Iterator<Item = &'a Target>) -> Vec<&'a Target> {
 }
 
 impl Write {
+    fn submit(self) -> Arc<Self> {
+        let acks = self.acks.into_iter().map(|(log, ack)| (log, ack.submit())).collect();
+        Arc::new(Self { acks, ..self })
+    }
+
     fn outputs(&self) -> impl Iterator<Item = &Target> {
         self.appends.iter().map(|it| &it.log)
     }
@@ -175,7 +180,7 @@ impl AtomicWrite {
     /// Returns `Full` instead of waiting for room in a log that the write also acknowledges.
     pub fn commit(self) -> Result<Vec<u64>> {
         self.check_store()?;
-        let (engine, write, mut waiter) = (&self.store.engine, Arc::new(self.write), None);
+        let (engine, write, mut waiter) = (&self.store.engine, self.write.submit(), None);
         let rooms = loop {
             match write.rooms(&engine.core, Caller::current(), true)? {
                 Rooms::Granted(rooms) => break rooms,
@@ -198,7 +203,7 @@ impl AtomicWrite {
     /// Fails like `commit`.
     pub async fn commit_async(self) -> Result<Vec<u64>> {
         self.check_store()?;
-        let write = Arc::new(self.write);
+        let write = self.write.submit();
         let first = write.outputs().chain(write.inputs()).next();
         let Some(Target { raw, state }) = first else { return Ok(Vec::new()) };
         let log = Log { raw: raw.clone(), state: Arc::clone(state), engine: self.store.engine };
@@ -234,6 +239,35 @@ impl AtomicWrite {
         match &self.foreign {
             Some(name) => Err(Error::invalid(format!("log `{name}` belongs to another store"))),
             None => self.store.engine.check_open(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ErrorKind;
+
+    #[test]
+    fn a_later_acknowledgement_does_not_vouch_for_a_queued_write() {
+        for is_atomic in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let store = Store::open(dir.path()).unwrap();
+            let jobs = store.log("jobs").unwrap();
+            jobs.append(["a", "b"].map(Record::unkeyed)).unwrap();
+            let [worker, rival] = [(); 2].map(|()| jobs.consumer("worker").unwrap());
+            assert_eq!([&worker, &rival].map(|it| it.records().count()), [2, 2]);
+            let queued = [store.atomic().ack(&worker, 1).write.submit()];
+            worker.records().next().unwrap().unwrap();
+            store.atomic().ack(&rival, 0).commit().unwrap();
+            if is_atomic {
+                store.atomic().ack(&worker, 0).commit().unwrap_err();
+            } else {
+                worker.ack(0).unwrap();
+            }
+            store.engine.core.commit_writes(&queued, None);
+            assert_eq!(queued[0].take_outcome().unwrap_err().kind(), ErrorKind::Conflict);
+            assert_eq!(worker.position(), 1);
         }
     }
 }

@@ -198,7 +198,7 @@ impl Consumer {
     #[must_use = "futures do nothing unless polled"]
     pub fn ack_async(&self, offset: u64) -> Boxed<()> {
         let (log, ack) = (self.log.clone(), self.new_ack(offset));
-        Box::pin(async move { log.submit(Work::Ack(ack)).await.map(drop) })
+        Box::pin(async move { log.submit(Work::Ack(ack.submit())).await.map(drop) })
     }
 
     /// Durably sets the position, to read records again or to skip them.

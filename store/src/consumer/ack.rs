@@ -21,6 +21,8 @@ pub(crate) struct Ack {
     /// The truncation epoch in which the record was read.
     epoch: u64,
     start: Start,
+    /// The highest position that it may expect. See [`Ack::submit`].
+    max_expected: u64,
     /// The expectations that it advances.
     expected: Vec<Expected>,
 }
@@ -51,7 +53,7 @@ impl Consumer {
         };
         expected.extend(reads.into_iter().map(|it| it.0));
         let epoch = self.delivered.epoch_of(offset);
-        Ack { key: self.key.clone(), offset, epoch, start, expected }
+        Ack { key: self.key.clone(), offset, epoch, start, max_expected: u64::MAX, expected }
     }
 }
 
@@ -70,6 +72,19 @@ impl Core {
 impl Ack {
     pub(crate) fn starting_at(self, first: u64) -> Self {
         Self { start: Start::Offset(first), ..self }
+    }
+
+    /// Fixes its place among the worker's acknowledgements. A later one can overtake it in the
+    /// commit queue, and must not vouch for its records then.
+    pub(crate) fn submit(mut self) -> Self {
+        if let Start::OwnRead(read) | Start::OtherRead(read) = &self.start {
+            self.max_expected =
+                read.position.load(Ordering::SeqCst).max(read.submitted.load(Ordering::SeqCst));
+        }
+        for read in &self.expected {
+            read.submitted.fetch_max(self.offset.saturating_add(1), Ordering::SeqCst);
+        }
+        self
     }
 
     /// Returns the consumer's position.
@@ -107,10 +122,11 @@ impl Ack {
     ) -> Result<()> {
         self.change(entries, log, state)?;
         let stored = moved.or_else(|| entries.number(&self.key)).unwrap_or(0);
+        let position_of = |it: &Expected| it.position.load(Ordering::SeqCst).min(self.max_expected);
         let (first, expected) = match &self.start {
             Start::Offset(first) => (self.offset.min(*first), stored),
-            Start::OwnRead(expected) => (self.offset, expected.load(Ordering::SeqCst)),
-            Start::OtherRead(first) => (self.offset.min(first.load(Ordering::SeqCst)), stored),
+            Start::OwnRead(expected) => (self.offset, position_of(expected)),
+            Start::OtherRead(first) => (self.offset.min(position_of(first)), stored),
         };
         let reason = if first < stored {
             format!("has already acknowledged offset {first}")

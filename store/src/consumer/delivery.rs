@@ -55,8 +55,8 @@ impl Delivery {
         let stored = entries.number(&self.key)?;
         let resumed = skip(&entries, log.name(), next.max(stored), start);
         // A worker without unacknowledged records begins a new read here.
-        if self.end.load(Ordering::SeqCst) <= self.expected.load(Ordering::SeqCst) {
-            self.expected.fetch_max(stored, Ordering::SeqCst);
+        if self.end.load(Ordering::SeqCst) <= self.expected.position.load(Ordering::SeqCst) {
+            self.expected.position.fetch_max(stored, Ordering::SeqCst);
         }
         (next < start && resumed >= start).then_some(resumed)
     }

@@ -10,9 +10,16 @@ use parking_lot::Mutex;
 /// Beyond this many reads with unacknowledged records, the oldest is forgotten.
 const MAX_READS: usize = 4096;
 
-/// The stored position that a worker expects: where it began to read, or after its last
-/// acknowledgement.
-pub(super) type Expected = Arc<AtomicU64>;
+pub(super) type Expected = Arc<Expectation>;
+
+/// The stored position that a worker expects.
+#[derive(Debug)]
+pub(super) struct Expectation {
+    /// Where the worker began to read, or after its last acknowledgement.
+    pub(super) position: AtomicU64,
+    /// The position after its submitted acknowledgements, which may still be queued.
+    pub(super) submitted: AtomicU64,
+}
 
 /// A tokio task, or else a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -80,7 +87,8 @@ impl Workers {
         });
         all.reverse();
         all.drain(..all.len().saturating_sub(MAX_READS - 1));
-        let (expected, end) = (Arc::new(AtomicU64::new(position)), Arc::default());
+        let expected = Expectation { position: position.into(), submitted: position.into() };
+        let (expected, end) = (Arc::new(expected), Arc::default());
         all.push(Read { handle, caller, expected: Arc::clone(&expected), end: Arc::clone(&end) });
         (expected, end)
     }
@@ -137,11 +145,10 @@ impl Workers {
     pub(super) fn seek(&self, position: u64) {
         self.swap_asked(None);
         let own = |it: &&Read| (it.handle, it.caller) == (self.handle, Caller::current());
-        self.all
-            .lock()
-            .iter()
-            .filter(own)
-            .for_each(|it| it.expected.store(position, Ordering::SeqCst));
+        for Read { expected, .. } in self.all.lock().iter().filter(own) {
+            expected.position.store(position, Ordering::SeqCst);
+            expected.submitted.store(position, Ordering::SeqCst);
+        }
     }
 }
 
@@ -151,10 +158,11 @@ pub(crate) struct Advances(Vec<(Expected, u64)>);
 
 impl Advances {
     pub(super) fn push(&mut self, expected: &Expected, position: u64) {
-        self.0.push((Arc::clone(expected), expected.fetch_max(position, Ordering::SeqCst)));
+        self.0
+            .push((Arc::clone(expected), expected.position.fetch_max(position, Ordering::SeqCst)));
     }
 
     pub(crate) fn undo(&mut self) {
-        self.0.drain(..).rev().for_each(|(expected, old)| expected.store(old, Ordering::SeqCst));
+        self.0.drain(..).rev().for_each(|(it, old)| it.position.store(old, Ordering::SeqCst));
     }
 }
