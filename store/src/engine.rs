@@ -74,6 +74,7 @@ impl Engine {
             rounds: Rounds::default(),
             queue: Arc::default(),
             deletion_lock: RwLock::default(),
+            start_lock: RwLock::default(),
             logs: Mutex::default(),
             reserve,
             state,

@@ -38,6 +38,9 @@ pub(crate) struct Core {
     /// The lock also serializes log creation and deletion.
     pub(crate) logs: Mutex<BTreeMap<String, Arc<LogState>>>,
     pub(crate) rounds: Rounds,
+    /// Shared by a trim until its start offset is stored. Exclusive during the manager's retention,
+    /// which would delete the segments below that offset one at a time.
+    pub(crate) start_lock: RwLock<()>,
     pub(crate) reserve: Reserve,
     pub(crate) state: StateLog,
     pub(crate) queue: Arc<Queue>,
@@ -78,7 +81,11 @@ impl Core {
     /// deletion lock.
     pub(crate) fn retain(&self, log: &RawLog, state: &LogState) -> Result<()> {
         self.note_retention_gaps(log, state)?;
-        self.reserve.retry_if_full(|| retain(log)).inspect(|()| state.usage.remeasure(log))
+        let no_unstored_trim = state.visibility.raising_start.lock();
+        self.reserve.retry_if_full(|| retain(log))?;
+        drop(no_unstored_trim);
+        state.usage.remeasure(log);
+        Ok(())
     }
 
     /// Applies `retention.bytes` as soon as it allows a deletion, so that a fast writer cannot
@@ -172,6 +179,7 @@ impl Core {
                 // Retention must run regardless.
                 drop(self.note_retention_gaps(log, state));
             }
+            let _no_unstored_trim = self.start_lock.write();
             self.manager.tick();
         }
         let [flushes, retention] = [TaskKind::Flush, TaskKind::Retention].map(|it| self.full(it));

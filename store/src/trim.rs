@@ -66,9 +66,8 @@ impl Log {
             return Err(Error::new(ErrorKind::OutOfRange, message));
         }
         core.note_gap_in(Source::Open(self.clone()), &self.raw, &self.state, offset)?;
-        let raising = self.state.visibility.raising_start.lock();
         // The checkpoint makes the trim atomic, because segments are deleted one at a time.
-        raise_start(&self.raw, offset)?;
+        let raising = self.begin_trim(offset)?;
         let is_stored = match core.store_start_offsets() {
             // Even the reserve is gone, so only the deletion can make room.
             Err(error) if error.is_storage_full() && !error.must_reopen() => false,
@@ -80,6 +79,13 @@ impl Log {
             core.store_start_offsets()?;
         }
         trimmed
+    }
+
+    /// Raises the start offset. Readers and retention wait until the guard is dropped.
+    fn begin_trim(&self, offset: u64) -> Result<impl Sized + '_> {
+        let guard =
+            (self.engine.core.start_lock.read(), self.state.visibility.raising_start.lock());
+        raise_start(&self.raw, offset).map(|()| guard)
     }
 }
 
@@ -189,4 +195,30 @@ pub(crate) fn raise_start(log: &RawLog, offset: u64) -> Result<()> {
     }
     log.increment_log_start_offset(offset)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+    use std::time::Duration;
+
+    use crate::{Config, Record, Store};
+
+    #[test]
+    fn retention_deletes_nothing_for_a_trim_that_is_not_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let store =
+            Store::options().maintenance_interval(Duration::from_millis(5)).open(&dir).unwrap();
+        let log = store.log_with("log", Config::new().set("internal.segment.bytes", 1000)).unwrap();
+        for _ in 0..4 {
+            log.append([Record::unkeyed(vec![0; 800])]).unwrap();
+        }
+        thread::scope(|scope| {
+            let _unstored = log.begin_trim(3).unwrap();
+            scope.spawn(|| store.run_maintenance().unwrap());
+            thread::sleep(Duration::from_millis(200));
+            assert_eq!(log.raw.segments().len(), 4);
+        });
+        assert_eq!(log.raw.segments().len(), 1);
+    }
 }

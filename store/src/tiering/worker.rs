@@ -1,5 +1,6 @@
 //! The tiering passes: uploads, retention, and the removal of deleted logs from the bucket.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -129,8 +130,18 @@ impl Worker {
     fn run_log(&self, entry: &Entry) -> Result<()> {
         let (tiered, catalog) = entry;
         let (log, before) = (tiered.log(), catalog.segments()?);
+        // Runs before each deletion. A crash must not leave half of a trim that is not stored yet.
+        let stored = Cell::new(None);
+        let store_start = || {
+            let start = Some(log.log_start_offset());
+            if stored.replace(start) != start && expired_count(entry) > 0 {
+                // The manager reports a failure. Deletions must continue on a full disk.
+                drop(self.manager.checkpoint_log_start_offsets());
+            }
+            true
+        };
         // Local retention can still free space during an outage, so the pass runs regardless.
-        let passed = tiered.run_leader(&|| true);
+        let passed = tiered.run_leader(&store_start);
         if matches!(passed, Err(TieredError::Log(LogError::Closed { .. }))) {
             self.detach_if_deleted(log);
         }

@@ -256,3 +256,15 @@ fn a_consumer_loses_nothing_when_a_remote_marker_is_trimmed() {
     assert_eq!(done.records().next().unwrap().unwrap().offset, 2);
     assert_eq!(idle.records().next().unwrap().unwrap_err().kind(), ErrorKind::OutOfRange);
 }
+
+#[test]
+fn a_start_offset_is_stored_before_a_remote_segment_is_deleted_for_it() {
+    let (disk, _) = Disk::tiered();
+    let log = disk.open("bucket").unwrap().log("log").unwrap();
+    let objects = testkit::files_below(&disk.path("bucket"));
+    // A trim is in this state until its checkpoint is written.
+    log.raw().increment_log_start_offset(41.into()).unwrap();
+    eventually(|| objects.iter().any(|it| !it.exists()));
+    let stored = fs::read_to_string(disk.path("store/log-start-offset-checkpoint")).unwrap();
+    assert!(stored.contains("log 0 41"), "{stored}");
+}
