@@ -1,5 +1,6 @@
 //! Deletes the oldest segment of a `DropOldest` log, at its cap or on a full disk.
 
+use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,8 +17,10 @@ use crate::maintenance::{Core, free_space};
 use crate::room::second_base;
 use crate::units::from_offset;
 
-/// How often a write frees space on a full disk. Concurrent writers can take that space first.
-pub(crate) const FULL_DISK_RETRIES: usize = 4;
+/// How often a write is repeated on a full disk. Concurrent writers can take the freed space first.
+pub(crate) const FULL_DISK_RETRIES: usize = 16;
+/// How often in a row a log frees space that none of its writers gets.
+const MAX_FUTILE_DROPS: u8 = 4;
 /// No smaller segment is rolled early.
 const MIN_ROLL_BYTES: u64 = 1 << 20;
 
@@ -79,13 +82,23 @@ impl Core {
         if !error.is_storage_full() || error.must_reopen() || !self.may_drop(state) {
             return false;
         }
+        let (end, drops) = &mut *state.usage.futile_drops.lock();
         let (_no_snapshot, before) = (self.deletion_lock.read_recursive(), log.size_bytes());
         let is_full = || {
             let space = disk_space(&log.dir().path());
             self.reserve.is_disk_full() || space.is_ok_and(|it| it.free_bytes < bytes as u64)
         };
+        if !is_full() {
+            return true;
+        }
+        let now = from_offset(log.log_end_offset());
+        *drops = if mem::replace(end, now) == now { *drops + 1 } else { 1 };
+        if *drops > MAX_FUTILE_DROPS {
+            *drops = 0;
+            return false;
+        }
         let is_small = (bytes as u64..=2 * MIN_ROLL_BYTES).contains(&before);
-        if is_small && second_base(log).is_none() && is_full() {
+        if is_small && second_base(log).is_none() {
             let _no_truncation = state.trimming.lock();
             drop(self.reserve.retry_if_full(|| Ok(log.roll()?)));
         }
@@ -99,7 +112,8 @@ impl Core {
                 break;
             }
         }
-        log.size_bytes() < before || !is_full()
+        // Concurrent appends can have restored both the size and the shortage.
+        log.size_bytes() < before || from_offset(log.log_end_offset()) > now || !is_full()
     }
 }
 

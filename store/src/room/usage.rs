@@ -25,6 +25,9 @@ pub(crate) struct Usage {
     commit_queue: Weak<Queue>,
     /// The records that `DropOldest` has deleted since the store was opened.
     pub(crate) dropped: AtomicU64,
+    /// The end offset at the last drop on a full disk, and the number of drops at that offset.
+    /// Held during such a drop, and taken before every other lock.
+    pub(crate) futile_drops: Mutex<(u64, u8)>,
     /// The position of the consumer that last tried to move a job to a capped log.
     pub(crate) forwarded_from: AtomicU64,
 }
