@@ -287,7 +287,10 @@ impl Workload {
         }
         self.mark(&format!("truncate {} {to}", log.name()))?;
         self.truncating = Some((log.name().to_owned(), to));
-        log.truncate_to(Offset::new(to))?;
+        // A manager repeats the checkpoint afterwards, which is too late for a concurrent append.
+        // Bypassing it checks that the log lowers the recovery point itself.
+        let handle = if self.epoch % 3 == 2 { log.clone() } else { log.unhosted() };
+        handle.truncate_to(Offset::new(to))?;
         self.truncating = None;
         self.epoch += 1;
         self.mark(&format!("truncated {} {to}", log.name()))?;
