@@ -51,7 +51,7 @@ async fn a_stream_loses_nothing_when_next_is_cancelled() {
 
 #[cfg(feature = "tokio")]
 #[test]
-fn async_calls_do_their_io_on_the_blocking_pool() {
+fn a_stream_reads_on_the_blocking_pool_and_an_append_does_not_need_it() {
     let (_dir, _, log) = open();
     log.append([Record::unkeyed("a")]).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
@@ -62,9 +62,9 @@ fn async_calls_do_their_io_on_the_blocking_pool() {
         let append = tokio::spawn(log.append_async([Record::unkeyed("b")]));
         let read = tokio::spawn(async move { stream.next().await });
         tokio::task::yield_now().await;
-        assert!(log.end_offset() == 1 && !read.is_finished());
-        drop(release);
         assert_eq!(append.await.unwrap().unwrap(), 1);
+        assert!(!read.is_finished());
+        drop(release);
         assert_eq!(read.await.unwrap().unwrap().unwrap().offset, 0);
     });
 }
