@@ -78,6 +78,8 @@ pub const BUCKET_IDENTITY: &str = "alluvium-bucket";
 pub const DELETED_CATALOG_EXTENSION: &str = "remote-delete";
 /// The directory in which a restore assembles a partition. Startup deletes a leftover.
 pub const RESTORE_STAGING: &str = "alluvium-restore-0.00000000000000000000000000000000-delete";
+/// The directory that marks an unfinished restore. Kafka does not start next to it.
+pub const UNFINISHED_RESTORE: &str = "alluvium-restore-unfinished";
 /// The topic of the directory in which an import assembles a partition.
 pub const IMPORT_STAGING_TOPIC: &str = "alluvium-import";
 /// The suffix of a file that is about to replace another.

@@ -1,12 +1,14 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod checkpoint_cache;
 mod checkpoint_keeper;
 mod config;
 mod keeper;
 mod node;
 mod read_limit;
 
+pub use checkpoint_cache::cache_checkpoints;
 pub use checkpoint_keeper::CheckpointKeeper;
 pub use config::{
     BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use alluvium_node::{CleanupPolicy, LogConfig, PartitionPath};
+use alluvium_node::{CleanupPolicy, LogConfig, LogDir, PartitionPath};
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, FileError, MetaProperties, OffsetCheckpoint};
+use alluvium_recovery::{CheckpointKind, FileError, MetaProperties};
 use alluvium_segment::{Io, SegmentFileName, Suffix};
 
 use super::{Evidence, Ledger, MissingOffsets, Scan};
@@ -170,7 +170,7 @@ pub(crate) fn read_cleaner_checkpoint(
     io: &Io,
     partition: &PartitionPath,
 ) -> Result<Offset, FileError> {
-    match OffsetCheckpoint::read(io, CheckpointKind::Cleaner, partition.log_dir()) {
+    match LogDir::new(partition.log_dir()).checkpoint(io, CheckpointKind::Cleaner) {
         Err(error) if error.is_not_found() || error.damage().is_some() => Ok(Offset::default()),
         read => {
             let checkpoint = read?;

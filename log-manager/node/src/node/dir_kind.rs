@@ -59,8 +59,13 @@ impl DirKind {
     ///
     /// # Errors
     ///
-    /// Returns [`NodeError::NotALogDir`].
+    /// Returns [`NodeError::NotALogDir`], or [`NodeError::UnfinishedRestore`].
     pub fn check_log_dirs(log_dirs: &[PathBuf]) -> Result<(), NodeError> {
+        if let Some(path) =
+            log_dirs.iter().find(|it| super::LogDir::new(it).has_unfinished_restore())
+        {
+            return Err(NodeError::UnfinishedRestore { path: path.clone() });
+        }
         let is_listed = |dir: &Path| log_dirs.iter().any(|listed| is_same_dir(listed, dir));
         for path in log_dirs.iter().filter(|path| !files::is_managed(path)) {
             let intended = match classify(path, VOLUME_DEPTH) {
@@ -111,6 +116,9 @@ fn classify(path: &Path, depth: u32) -> Result<(DirKind, Vec<PathBuf>), NodeErro
     // A segment that was copied into a log directory must not hide the partitions next to it.
     let has_partition_files = names.iter().any(|name| is_partition_file(name));
     if files::is_managed(path) && (!has_partition_files || names.iter().any(is_partition_dir)) {
+        return log_dir();
+    }
+    if names.iter().any(|name| name == files::UNFINISHED_RESTORE) {
         return log_dir();
     }
     if has_partition_files {

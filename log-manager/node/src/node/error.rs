@@ -97,6 +97,18 @@ pub enum NodeError {
         /// The directory that was named together with it.
         other: PathBuf,
     },
+    /// A restore into the log directory has not finished, so partitions may be missing.
+    #[error(
+        "a restore into {} is unfinished; run `alluvium restore` again, or delete {} there to do \
+         without the missing partitions",
+        path.display(),
+        alluvium_segment::files::UNFINISHED_RESTORE
+    )]
+    #[non_exhaustive]
+    UnfinishedRestore {
+        /// The log directory.
+        path: PathBuf,
+    },
 }
 
 impl NodeError {

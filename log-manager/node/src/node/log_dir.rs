@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{
@@ -168,6 +169,25 @@ impl LogDir {
         checkpoint.write(io, kind, &self.path)
     }
 
+    /// Reads one offset checkpoint, through the [cache](crate::cache_checkpoints) if it is enabled.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`OffsetCheckpoint::read`].
+    pub fn checkpoint(
+        &self,
+        io: &Io,
+        kind: CheckpointKind,
+    ) -> Result<Arc<OffsetCheckpoint>, FileError> {
+        crate::checkpoint_cache::read(io, kind.path(&self.path))
+    }
+
+    /// Returns whether a restore into this directory is running, or has not finished.
+    #[must_use]
+    pub fn has_unfinished_restore(&self) -> bool {
+        self.path.join(alluvium_segment::files::UNFINISHED_RESTORE).is_dir()
+    }
+
     /// Reads the offset checkpoints and the clean-shutdown marker.
     ///
     /// Take the [lock](Self::lock) first if the result leads to a change: a broker rewrites these
@@ -180,7 +200,7 @@ impl LogDir {
         let marker = CleanShutdown::read(io, &self.path)?;
         let mut found = Checkpoints { marker, ..Checkpoints::default() };
         for kind in CheckpointKind::ALL {
-            match OffsetCheckpoint::read(io, kind, &self.path) {
+            match self.checkpoint(io, kind) {
                 Ok(checkpoint) => found.files.push((kind, Some(checkpoint))),
                 Err(error) if error.damage().is_some() => {
                     found.files.push((kind, None));
@@ -198,7 +218,7 @@ impl LogDir {
 pub struct Checkpoints {
     marker: Option<CleanShutdown>,
     /// `None` marks a corrupt file.
-    files: Vec<(CheckpointKind, Option<OffsetCheckpoint>)>,
+    files: Vec<(CheckpointKind, Option<Arc<OffsetCheckpoint>>)>,
     errors: Vec<FileError>,
 }
 

@@ -1,7 +1,7 @@
 //! Combines a node's config sources into the effective config of one topic.
 
 use alluvium_platform::Shortage;
-use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, PartitionMetadata};
+use alluvium_recovery::{CheckpointKind, PartitionMetadata};
 use alluvium_segment::Io;
 
 use super::dir_kind::{names, segment_base};
@@ -194,7 +194,7 @@ impl Node {
             return Ok(self.evidence.has_remote_storage);
         }
         let read = || {
-            let checkpoint = OffsetCheckpoint::read(&Io::new(), kind, partition.log_dir());
+            let checkpoint = super::LogDir::new(partition.log_dir()).checkpoint(&Io::new(), kind);
             probe.ok(checkpoint.map_err(NodeError::file))?.offset(&key)
         };
         let log_start = known.get(partition.log_dir()).map_or_else(read, |it| it.offset(&key));

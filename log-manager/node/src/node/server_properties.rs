@@ -6,6 +6,15 @@ use std::path::{Path, PathBuf};
 use alluvium_recovery::Properties;
 
 use super::NodeError;
+use crate::config::is_log_synonym;
+use crate::{BrokerConfig, LogConfig};
+
+/// Keys that show a file to be a broker's.
+const IDENTITY_KEYS: [&str; 5] =
+    ["process.roles", "node.id", "broker.id", "listeners", "zookeeper.connect"];
+
+/// The replication settings that have the same name for a broker and a topic.
+const BOTH_LEVELS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 /// The keys and values of a `server.properties` file.
 ///
@@ -82,6 +91,37 @@ impl ServerProperties {
             text = after;
         }
         result + text
+    }
+
+    /// Returns the topic keys, such as `retention.ms`, that have no effect in a broker's file.
+    ///
+    /// A file without any broker key is a list of topic configs, and nothing in it is ignored.
+    pub fn ignored_topic_keys(&self) -> impl Iterator<Item = &str> {
+        let is_topic_key = |key: &str| LogConfig::is_topic_key(&key.to_ascii_lowercase());
+        let is_broker_key = |key: &str| {
+            is_log_synonym(key)
+                || BrokerConfig::OTHER_KEYS.contains(&key)
+                || BOTH_LEVELS.contains(&key)
+        };
+        let keys = self.values.keys().map(String::as_str);
+        let is_brokers = keys.clone().filter(|key| !is_topic_key(key)).any(|key| {
+            is_broker_key(key) || key.starts_with("log.") || IDENTITY_KEYS.contains(&key)
+        });
+        keys.filter(move |key| {
+            is_brokers && is_topic_key(key) && !is_broker_key(&key.to_ascii_lowercase())
+        })
+    }
+
+    /// Returns the entries of `log.dirs`, each located on this host if it exists.
+    pub fn stated_log_dirs(&self) -> impl Iterator<Item = PathBuf> {
+        self.listed_dirs().map(|dir| self.locate(dir).unwrap_or_else(|| dir.into()))
+    }
+
+    /// Returns `metadata.log.dir` in the same way, or else the first log directory.
+    #[must_use]
+    pub fn stated_metadata_dir(&self) -> Option<PathBuf> {
+        let stated = || self.get("metadata.log.dir").filter(|it| !it.is_empty()).map(PathBuf::from);
+        self.metadata_log_dir().or_else(stated).or_else(|| self.stated_log_dirs().next())
     }
 
     fn listed_dirs(&self) -> impl Iterator<Item = &str> {

@@ -90,8 +90,11 @@ impl TopicDefaults {
                 self.errors.push(NodeError::KeyCase { key: key.into() });
             }
         }
-        let (topic, mut broker): (BTreeMap<_, _>, _) =
+        let (mut topic, mut broker): (BTreeMap<_, _>, _) =
             lowercase.iter().partition(|(key, _)| LogConfig::is_topic_key(key));
+        for key in lowercase.ignored_topic_keys() {
+            topic.remove(key);
+        }
         let misspelled = loop {
             match BrokerConfig::from_properties(broker.clone()) {
                 Ok((_, misspelled)) => break misspelled,
