@@ -8,6 +8,7 @@ mod commits;
 mod error;
 mod plan;
 mod staging;
+mod unfinished;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,11 +20,12 @@ use alluvium_recovery::{
 };
 use alluvium_segment::{DirLock, Io, PartitionDirState, files, ownership};
 
-pub(crate) use self::adapt::prepend_epochs;
+pub(crate) use self::adapt::{append_abort, prepend_epochs};
 pub use self::commits::CommitChange;
 pub use self::error::InstallError;
 pub use self::plan::{Incoming, Plan};
 pub use self::staging::Staging;
+pub use self::unfinished::UnfinishedRestore;
 use crate::{Partition, RepairError};
 
 /// How an [`Installer`] keeps brokers away.
@@ -81,6 +83,7 @@ impl Installer {
                 let is_forced = locking == Locking::Always && path.is_dir();
                 if is_forced || files::is_managed(path) || path.join(files::LOCK).exists() {
                     locks.push(dir.lock()?);
+                    UnfinishedRestore::new(path).write_checkpoints()?;
                     alluvium_recovery::removal::finish(&Io::new(), path)?;
                     alluvium_recovery::journal::replay(&Io::new(), path)?;
                 }
@@ -183,8 +186,10 @@ impl Installer {
         // Kafka assumes offset 0 for a tiered partition without an entry.
         let implied = if plan.remote_start.is_some() { Offset::default() } else { base };
         let is_repair = plan.has_records && !plan.has_new_id && !incoming.is_outdated;
+        let (log_dir, mut deferred) = (LogDir::new(dir), Vec::new());
         for kind in CheckpointKind::ALL {
-            edit_checkpoint(dir, kind, plan, |listed| match kind {
+            let listed = log_dir.checkpoint(&Io::new(), kind)?.offset(&plan.key);
+            let offset = match kind {
                 CheckpointKind::HighWatermark if is_repair => listed.map(|it| it.min(end)),
                 CheckpointKind::RecoveryPoint | CheckpointKind::HighWatermark => {
                     is_log_dir.then_some(end)
@@ -193,27 +198,34 @@ impl Installer {
                 // The cleaner's progress explains the gaps that it left.
                 _ if is_repair => listed.map(|it| it.clamp(base, end)),
                 _ => listed.map(|_| start.max(base)),
-            })?;
+            };
+            let Some(offset) = offset.filter(|it| Some(*it) != listed) else { continue };
+            // If the operator deletes the marker, a stale log start offset would delete records.
+            let is_urgent = kind == CheckpointKind::LogStart && listed > Some(offset);
+            if log_dir.has_unfinished_restore() && !is_urgent {
+                deferred.push((kind, offset));
+            } else {
+                set_checkpoint(dir, kind, plan, offset)?;
+            }
+        }
+        if !deferred.is_empty() {
+            UnfinishedRestore::new(dir).defer(&plan.key, &deferred)?;
         }
         Ok(())
     }
 }
 
-/// Sets the partition's entry, unless `edit` returns `None`. Fails if the file is corrupt, because
-/// rewriting it would drop the entries of the other partitions.
-fn edit_checkpoint(
+/// Sets the partition's entry. Fails if the file is corrupt, because rewriting it would drop the
+/// entries of the other partitions.
+fn set_checkpoint(
     dir: &Path,
     kind: CheckpointKind,
     plan: &Plan,
-    edit: impl FnOnce(Option<Offset>) -> Option<Offset>,
+    offset: Offset,
 ) -> Result<(), InstallError> {
     let mut checkpoint = OffsetCheckpoint::read(&Io::new(), kind, dir)?;
-    let listed = checkpoint.offset(&plan.key);
-    if let Some(offset) = edit(listed).filter(|offset| Some(*offset) != listed) {
-        checkpoint.insert(plan.key.clone(), offset);
-        alluvium_node::LogDir::new(dir).write_checkpoint(&Io::new(), kind, checkpoint)?;
-    }
-    Ok(())
+    checkpoint.insert(plan.key.clone(), offset);
+    Ok(LogDir::new(dir).write_checkpoint(&Io::new(), kind, checkpoint)?)
 }
 
 /// Renames an existing partition to a stray one, which Kafka keeps, or deletes it if it is empty.

@@ -20,7 +20,7 @@ mod tail;
 mod verify;
 
 #[doc(inline)]
-pub use alluvium_node::{read_io, set_max_read_rate};
+pub use alluvium_node::{cache_checkpoints, read_io, set_max_read_rate};
 pub use error::RepairError;
 pub use import::{Import, ImportError, ImportRecord};
 pub use live::is_live;

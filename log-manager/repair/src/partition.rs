@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log::LogState;
 use alluvium_node::{DirKind, LogDir, PartitionPath};
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
+use alluvium_recovery::{CheckpointKind, FileError, TopicPartition};
 use alluvium_segment::{FileKind, Io, Listing, SegmentFileName, Suffix, files};
 
 use crate::live::is_locked;
@@ -220,7 +220,7 @@ impl Partition {
             });
         }
         let Some(key) = self.key() else { return Ok(None) };
-        Ok(OffsetCheckpoint::read(&Io::new(), kind, self.location.log_dir())?.offset(&key))
+        Ok(LogDir::new(self.location.log_dir()).checkpoint(&Io::new(), kind)?.offset(&key))
     }
 
     /// Returns the largest timestamp of the batch that contains `offset`.

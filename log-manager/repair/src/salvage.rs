@@ -1,5 +1,6 @@
 //! Copies the valid batches of a corrupt partition into a new partition.
 
+mod aborts;
 mod neighbours;
 mod output;
 mod scan;
@@ -15,7 +16,9 @@ use alluvium_record_format::{
 use alluvium_recovery::evidence::Evidence;
 use alluvium_recovery::{CheckpointKind, Copies, FileError, PartitionMetadata, read_epochs};
 use alluvium_segment::{DirLock, EntryHead, Io};
+use alluvium_sparse_index::AbortedTxn;
 
+use self::aborts::Aborts;
 use self::neighbours::{Place, SegmentBounds};
 pub use self::scan::Loss;
 use self::scan::{Piece, Scan};
@@ -65,6 +68,8 @@ pub enum SalvageEvent<'a> {
     StateFile(FileError),
     /// The source has no segment with these offsets. The copy accepts the gap.
     Missing(&'a MissingOffsets),
+    /// A lost abort marker was rebuilt from the transaction index.
+    AbortRebuilt(AbortedTxn),
 }
 
 /// The totals of a salvage.
@@ -171,7 +176,8 @@ impl<'a> Salvage<'a> {
         let start = is_tiered.then(|| checkpoint().unwrap_or_default());
         let log = Log::options().config(config).clean(false).lock(lock).open(out)?;
         let payloads = PayloadReader::default();
-        let mut copier = Copier { listener, log, payloads, summary, epoch: None };
+        let aborts = Aborts::read(self.partition)?;
+        let mut copier = Copier { listener, aborts, log, payloads, summary, epoch: None };
         for (index, (base, file)) in self.sources.iter().enumerate() {
             let file = LogFile::open(&file.path)?;
             let next = self.sources[index..].iter().find(|(next, _)| next > base);
@@ -181,6 +187,7 @@ impl<'a> Salvage<'a> {
             }
             copier.segment(&file, &near)?;
         }
+        copier.rebuild_aborts(Offset::MAX)?;
         for missing in &self.missing {
             copier.summary.losses += 1;
             (copier.listener)(SalvageEvent::Missing(missing));
@@ -208,6 +215,7 @@ struct Copier<'a> {
     listener: &'a mut dyn FnMut(SalvageEvent<'_>),
     log: Log,
     payloads: PayloadReader,
+    aborts: Aborts,
     summary: SalvageSummary,
     /// The leader epoch of the last batch that was kept.
     epoch: Option<LeaderEpoch>,
@@ -263,6 +271,7 @@ impl Copier<'_> {
         if let Some(content_fault) = self.content_fault(batch) {
             return Ok(Some(content_fault));
         }
+        self.rebuild_aborts(head.base_offset)?;
         let found = batch.header().leader_epoch();
         let appended = if epoch == found && batch.header().leader_epoch_raw() >= -1 {
             self.append(batch.bytes(), epoch)
@@ -285,6 +294,13 @@ impl Copier<'_> {
             Err(AppendError::Log { source, .. }) => Err(RepairError::Log(source)),
             Err(refused) => Ok(Some(refused.to_string())),
         }
+    }
+
+    fn rebuild_aborts(&mut self, end: Offset) -> Result<(), RepairError> {
+        for txn in self.aborts.rebuild(&self.log, end)? {
+            (self.listener)(SalvageEvent::AbortRebuilt(txn));
+        }
+        Ok(())
     }
 
     fn append(&self, bytes: &[u8], epoch: Option<LeaderEpoch>) -> Result<(), AppendError> {
@@ -319,7 +335,8 @@ impl Copier<'_> {
     fn lose(&mut self, file: &LogFile, loss: &Loss) {
         self.summary.losses += 1;
         let mut reason = loss.reason.clone();
-        let producers = self.log.active_producers().unwrap_or_default();
+        let mut producers = self.log.active_producers().unwrap_or_default();
+        producers.retain(|it| it.current_txn_first_offset.is_some() && !self.aborts.contains(it));
         if let Some(first) = producers.iter().filter_map(|it| it.current_txn_first_offset).min() {
             reason = format!(
                 "{reason}; if this ended the transaction at offset {first}, that transaction now \

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use alluvium_log::{Inline, Log};
 use alluvium_record_format::{
     BatchBuilder, BatchHeader, BatchMut, BatchSettings, ControlRecord, EndTxnMarker, LeaderEpoch,
-    Position, ProducerId, TxnOutcome,
+    Offset, Position, ProducerId, TxnOutcome,
 };
-use alluvium_recovery::{EpochEntry, FileError, LeaderEpochCache, read_epochs};
+use alluvium_recovery::{EpochEntry, FileError, LeaderEpochCache, ProducerEntry, read_epochs};
 use alluvium_segment::platform::sync::sync_all;
 use alluvium_segment::{DirLock, Io, files};
 
@@ -104,17 +104,27 @@ fn abort_open_transactions(log: &Log, plan: &mut Plan) -> Result<(), InstallErro
     let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::new(0));
     for producer in producers {
         let Some(first) = producer.current_txn_first_offset else { continue };
-        let (id, end) = (producer.producer_id, log.log_end_offset());
-        let settings = BatchSettings::end_txn(end, id, producer.producer_epoch);
-        let mut batch = BatchBuilder::new(settings.leader_epoch(epoch));
-        let marker = EndTxnMarker::new(TxnOutcome::Abort, producer.coordinator_epoch.unwrap_or(0));
-        batch.append_control(Some(producer.last_timestamp), &ControlRecord::EndTxn(marker))?;
-        log.append_as_follower(batch.finish()?, epoch).map_err(Box::new)?;
+        let id = producer.producer_id;
+        append_abort(log, &producer, log.log_end_offset(), epoch)?;
         log.update_high_watermark(log.log_end_offset())?;
         plan.notes
             .push(format!("aborted the transaction that producer {id} had open at offset {first}"));
     }
     Ok(())
+}
+
+/// Appends an abort marker for the producer at `offset`.
+pub(crate) fn append_abort(
+    log: &Log,
+    producer: &ProducerEntry,
+    offset: Offset,
+    epoch: LeaderEpoch,
+) -> Result<(), InstallError> {
+    let settings = BatchSettings::end_txn(offset, producer.producer_id, producer.producer_epoch);
+    let mut batch = BatchBuilder::new(settings.leader_epoch(epoch));
+    let marker = EndTxnMarker::new(TxnOutcome::Abort, producer.coordinator_epoch.unwrap_or(0));
+    batch.append_control(Some(producer.last_timestamp), &ControlRecord::EndTxn(marker))?;
+    Ok(log.append_as_follower(batch.finish()?, epoch).map(drop).map_err(Box::new)?)
 }
 
 /// Puts `earlier` before the epochs of the log in `dir`. Kafka looks up remote segments by epoch,

@@ -1,6 +1,6 @@
 //! Makes the committed offsets of groups fit the partitions that were installed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use alluvium_log::{CheckpointKeeper, Clock, Inline, Log, LogState, SystemClock};
@@ -12,7 +12,7 @@ use alluvium_record_format::{
 use alluvium_recovery::{CheckpointKind, TopicPartition};
 use alluvium_segment::Io;
 
-use super::{Incoming, InstallError, Installer, Plan, edit_checkpoint};
+use super::{Incoming, InstallError, Installer, Plan, UnfinishedRestore, set_checkpoint};
 use crate::Partition;
 use crate::inspect::{Inventory, Replica};
 
@@ -74,7 +74,11 @@ impl Installer {
             let is_alone = self.assignment(&replica.name).is_some_and(|it| it.replicas.len() == 1);
             let own = changes.iter_mut().filter(|it| home(&it.group) == Some(index));
             let mut own: Vec<_> = own.collect();
-            if !own.is_empty() && (is_alone || !self.is_kafka()) && self.append(replica, &own)? {
+            let records: Vec<_> = own.iter().map(|it| it.encode()).collect::<Result<_, _>>()?;
+            if !own.is_empty()
+                && (is_alone || !self.is_kafka())
+                && self.append(replica, &records)?
+            {
                 for change in &mut own {
                     change.is_applied = true;
                 }
@@ -87,7 +91,8 @@ impl Installer {
     fn unchanged(&self, installed: &[Plan], inventory: &Inventory) -> Vec<Plan> {
         let has_offsets = installed.iter().any(|it| &*it.name.topic == OFFSETS);
         let others = inventory.replicas().iter().filter(|it| has_offsets && it.is_current());
-        let others = others.filter(|it| installed.iter().all(|plan| plan.name != it.name));
+        let done: BTreeSet<_> = installed.iter().map(|it| it.name.to_string()).collect();
+        let others = others.filter(|it| !done.contains(&it.name.to_string()));
         others.filter_map(|replica| self.plan_of(replica).ok()).collect()
     }
 
@@ -96,15 +101,17 @@ impl Installer {
         self.plan(&Incoming { topic_id: replica.topic_id, replace: true, ..incoming })
     }
 
-    /// Appends commits to a partition of `__consumer_offsets`. Returns false without its lock.
-    fn append(
+    /// Appends keys and values to the only replica of a table, such as `__consumer_offsets`.
+    /// Returns false if the installer has not locked its log directory.
+    pub fn append(
         &self,
         replica: &Replica,
-        changes: &[&mut CommitChange],
+        records: &[(Vec<u8>, Option<Vec<u8>>)],
     ) -> Result<bool, InstallError> {
         let (io, location) = (Io::new(), PartitionPath::resolve(&replica.path)?);
         let (dir, plan) = (LogDir::new(location.log_dir()), self.plan_of(replica)?);
         let Some(lock) = self.lock_of(dir.path()) else { return Ok(false) };
+        UnfinishedRestore::new(dir.path()).write_checkpoints()?;
         let state = LogState::read(&io, &location, &dir.checkpoints(&io)?)?;
         let options = Log::options().config(self.node.config(&location).config().clone());
         let options = options.clean(state.clean).recovery_point(state.recovery_point);
@@ -114,17 +121,18 @@ impl Installer {
         dir.without_shutdown_marker(|| {
             let log = options.background(Arc::new(Inline::default())).open(&replica.path)?;
             let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::new(0));
-            for change in changes {
+            for (key, value) in records {
                 let settings = BatchSettings::new(log.log_end_offset()).leader_epoch(epoch);
-                log.append_as_follower(&change.encode(settings)?, epoch).map_err(Box::new)?;
+                let record = SimpleRecord::new().timestamp(SystemClock.now()).key(key);
+                let mut batch = BatchBuilder::new(settings);
+                batch.append(&value.as_ref().map_or(record, |it| record.value(it)))?;
+                log.append_as_follower(batch.finish()?, epoch).map_err(Box::new)?;
             }
             log.flush(true)?;
             let end = log.log_end_offset();
             log.close()?;
             let kinds = [CheckpointKind::RecoveryPoint, CheckpointKind::HighWatermark];
-            kinds
-                .into_iter()
-                .try_for_each(|kind| edit_checkpoint(dir.path(), kind, &plan, |_| Some(end)))
+            kinds.into_iter().try_for_each(|kind| set_checkpoint(dir.path(), kind, &plan, end))
         })?;
         Ok(true)
     }
@@ -174,15 +182,14 @@ fn changes_for(
 impl CommitChange {
     /// Encodes the commit without a leader epoch. It is dated now, so that it does not expire at
     /// the broker's first check.
-    fn encode(&self, settings: BatchSettings) -> Result<Vec<u8>, InstallError> {
-        let (now, mut batch) = (SystemClock.now(), BatchBuilder::new(settings));
+    fn encode(&self) -> Result<(Vec<u8>, Option<Vec<u8>>), InstallError> {
+        let now = SystemClock.now();
         let key = Message::new(&schemas::OFFSET_COMMIT_KEY).with("group", &*self.group);
         let key = key.with("topic", self.partition.topic());
         let key = key.with("partition", self.partition.partition()).encode()?;
         let value = Message::new(&schemas::OFFSET_COMMIT_VALUE).with("offset", self.to.get());
         let value = value.with("metadata", &*self.metadata).with("commitTimestamp", now.get());
         let value = value.with("topicId", self.topic_id.unwrap_or_default()).encode()?;
-        batch.append(&SimpleRecord::new().timestamp(now).key(&key).value(&value))?;
-        Ok(batch.finish()?.to_vec())
+        Ok((key, Some(value)))
     }
 }

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 use alluvium_metadata::{InternalLog, MetadataImage, PartitionImage, TopicImage};
 use alluvium_node::{LogConfig, LogDir, MetadataLog, NodeKind, PartitionPath};
 use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
-use alluvium_recovery::{
-    CheckpointKind, EpochEntry, OffsetCheckpoint, TopicPartition, read_epochs,
-};
+use alluvium_recovery::{CheckpointKind, EpochEntry, TopicPartition, read_epochs};
 use alluvium_segment::{Io, PartitionDirName, files};
 
 use super::{InstallError, Installer, parent};
@@ -266,7 +264,7 @@ impl Installer {
         if start.get() == 0 || !(is_tiered_here || (incoming.is_tiered && is_kafkas)) {
             return Ok(());
         }
-        let starts = OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, parent(old))?;
+        let starts = LogDir::new(parent(old)).checkpoint(&Io::new(), CheckpointKind::LogStart)?;
         let remote_start =
             incoming.checkpoint.or_else(|| starts.offset(&plan.key)).unwrap_or_default();
         if remote_start >= start {

@@ -1,5 +1,6 @@
 //! The kinds of findings, with their codes, meanings and remedies.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -207,6 +208,11 @@ kinds! {
          later segments exist."
         "If there was no power failure, restore the missing segment. Otherwise broker startup or \
          `alluvium recover PARTITION` accepts the gap."
+    UnfinishedRestore "unfinished-restore" Damage
+        "A restore is running or has not finished, so partitions may be missing. Kafka does not \
+         start."
+        "Run the same `alluvium restore` again. To do without the partitions in the directory's \
+         `pending` file, delete the directory."
 }
 
 /// A problem in a file or directory.
@@ -265,7 +271,24 @@ impl Findings {
     }
 
     /// Returns the findings, followed by the counts of omitted ones.
-    pub(super) fn into_vec(self) -> Vec<Finding> {
+    ///
+    /// A corrupt index has one remedy, so its first finding stands for all.
+    pub(super) fn into_vec(mut self) -> Vec<Finding> {
+        use FindingKind::{IndexEntry, IndexLength, TimeIndexEnd, TimeIndexEntry, TxnIndexEntry};
+        let is_index = |kind| {
+            matches!(kind, IndexEntry | IndexLength | TimeIndexEnd | TimeIndexEntry | TxnIndexEntry)
+        };
+        let mut indexes = BTreeMap::<_, u64>::new();
+        for (_, path, count) in self.counts.extract_if(.., |it| is_index(it.0)) {
+            *indexes.entry(path).or_default() += count;
+        }
+        self.kept.retain_mut(|it| {
+            let count = if is_index(it.kind) { indexes.remove(&it.path) } else { Some(1) };
+            if let Some(count @ 2..) = count {
+                it.detail = format!("{}; the first of {count} faults in this index", it.detail);
+            }
+            count.is_some()
+        });
         let more = self.counts.into_iter().filter_map(|(kind, path, count)| {
             let left_out = count.checked_sub(MAX_PER_KIND).filter(|count| *count > 0)?;
             let detail = format!("and {left_out} more of this kind");

@@ -118,6 +118,14 @@ impl Plan {
                     // The broker may have deleted the partition since the listing.
                     self.failures.extend(added.err().filter(|_| child.exists()));
                 }
+                None if text == files::UNFINISHED_RESTORE => {
+                    findings.add(
+                        FindingKind::UnfinishedRestore,
+                        &child,
+                        None,
+                        "the restore has not removed its marker",
+                    );
+                }
                 None => {
                     let detail = "the directory is not named TOPIC-PARTITION";
                     findings.add(FindingKind::Name, &child, None, detail);
