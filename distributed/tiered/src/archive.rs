@@ -2,6 +2,7 @@
 //!
 //! - [`Backup`] copies a partition directory incrementally, also while a broker uses it.
 //! - [`BackupRun`] names the backup of a whole node, and adds its metadata log.
+//! - [`Cut`] fixes the end offsets of a run, and [`Lease`] keeps other writers away.
 //! - [`Selection`] finds the partitions in a bucket.
 //! - [`ArchivedLog`] reads one of them, whether it was tiered or backed up.
 //! - [`Restore`] rebuilds partition directories.
@@ -12,24 +13,31 @@
 
 mod access;
 mod backup;
+mod compare;
 mod copy;
+mod cut;
 mod error;
 mod generation;
 mod history;
+mod lease;
 mod listing;
 mod log;
 mod loss;
 mod node_files;
 mod part;
 mod prune;
+mod records;
 mod restore;
 mod rewrites;
 mod run;
 mod source;
 mod topic;
 
-pub use backup::{Backup, BackupSummary};
+pub use backup::{Backup, BackupProgress, BackupSummary};
+pub use cut::{Cut, SplitTransaction};
 pub use error::ArchiveError;
+pub(crate) use lease::Holder;
+pub use lease::Lease;
 pub use listing::Selection;
 pub use log::{ArchivedLog, Extent};
 pub use loss::Loss;

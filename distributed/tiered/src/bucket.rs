@@ -6,6 +6,8 @@ mod blocks;
 mod client;
 mod cloud;
 mod executor;
+#[cfg(feature = "gcs")]
+mod federation;
 mod lru;
 mod metadata;
 #[cfg(feature = "archive")]
@@ -51,6 +53,8 @@ struct Shared {
     /// The root of a directory bucket.
     directory: Option<PathBuf>,
     mount: Mutex<availability::Mount>,
+    #[cfg(feature = "archive")]
+    lease: Mutex<std::sync::Weak<crate::archive::Holder>>,
     client: Arc<Client>,
     executor: Executor,
     manifests: Arc<Mutex<Lru<SegmentKey, Task<Arc<Manifest>>>>>,

@@ -126,6 +126,13 @@ pub enum TieredError {
     /// A local state file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
+    /// Another backup has taken the lease of the location.
+    #[error("another backup has taken the lease of {bucket}, so this one stops")]
+    #[non_exhaustive]
+    LeaseLost {
+        /// The bucket's URL.
+        bucket: String,
+    },
 }
 
 impl TieredError {

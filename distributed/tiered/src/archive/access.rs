@@ -29,13 +29,13 @@ impl Access {
 
     /// Creates the directory `key`, and restricts it before any object is written to it.
     pub(super) fn prepare(&self, bucket: &Bucket, key: &str) -> Result<()> {
-        let Some(dir) = bucket.local_path(key).filter(|_| self.is_private()) else { return Ok(()) };
-        fs::create_dir_all(&dir).map_err(TieredError::io("create", &dir))?;
+        bucket.create_dir(key)?;
         self.restrict(bucket, key)
     }
 
     /// Restricts an object or a directory. Fails if it would stay readable by other users.
     pub(super) fn restrict(&self, bucket: &Bucket, key: &str) -> Result<()> {
+        bucket.adopt(key);
         let Some(path) = bucket.local_path(key).filter(|_| self.is_private()) else {
             return Ok(());
         };

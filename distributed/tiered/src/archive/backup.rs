@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 use alluvium_log_manager::repair::{Partition, rechecks};
 use alluvium_log_manager::{Io, Node, NodeKind, Offset, TopicConfig, UnknownConfig};
@@ -11,11 +12,12 @@ use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::validate_topic;
 
 use super::copy::Copier;
+use super::cut::End;
 use super::generation::{Generation, NO_TOPIC_ID};
 use super::listing::Listing;
 use super::loss::Change;
-use super::{ArchiveError, BackupRun, Loss, Result, TopicInfo};
-use crate::{Bucket, LocalCatalog, PartitionId, SegmentKey};
+use super::{ArchiveError, BackupRun, Cut, Loss, Result, TopicInfo};
+use crate::{Bucket, LocalCatalog, ObjectKind, PartitionId, SegmentKey};
 
 /// The options of a backup.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,13 +25,32 @@ use crate::{Bucket, LocalCatalog, PartitionId, SegmentKey};
 pub struct Backup {
     /// Whether to leave the bucket unchanged.
     pub dry_run: bool,
-    /// The number of generations to keep. The default keeps all. If set, no other backup of the
-    /// partition may run concurrently.
+    /// The number of generations to keep. The default keeps all. If set, the caller must keep
+    /// other writers away, for example with a [`Lease`](super::Lease).
     pub keep: Option<NonZeroUsize>,
+    /// Also keeps the generations of this period. Without `keep`, the older ones are deleted.
+    pub keep_within: Option<Duration>,
     /// Whether to record corrupt or missing records as a [`Loss`] and continue, instead of failing.
     pub skips_losses: bool,
     /// Whether to accept every loss, so that the generations with its records can be pruned.
     pub accepts_losses: bool,
+}
+
+/// The size of a finished part.
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "a caller must count every byte")]
+pub enum BackupProgress {
+    /// The part was read, and uploaded if necessary.
+    Read(u64),
+    /// Its segment is unchanged, and was not read.
+    Unchanged(u64),
+}
+
+impl BackupProgress {
+    const fn bytes(self) -> u64 {
+        let (Self::Read(bytes) | Self::Unchanged(bytes)) = self;
+        bytes
+    }
 }
 
 /// The result of backing up one partition.
@@ -55,6 +76,10 @@ pub struct BackupSummary {
     pub partition: Option<PartitionId>,
     /// The records that the source has lost, in this or an earlier backup.
     pub losses: Vec<Loss>,
+    /// Whether compaction or retention has moved the end of a transactional partition past its cut.
+    pub has_passed_cut: bool,
+    /// The reason that an object of an earlier backup cannot be read, such as its storage class.
+    pub unreadable: Option<String>,
     pub(super) parts: Vec<SegmentKey>,
 }
 
@@ -70,8 +95,8 @@ impl Backup {
         config: Option<&TopicConfig>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<BackupSummary> {
-        let mut summary = self.copy(bucket, dir, config, None, progress)?;
-        if self.keep.is_some() {
+        let mut summary = self.copy(bucket, dir, config, None, &mut |it| progress(it.bytes()))?;
+        if self.prunes() {
             summary.deleted_bytes = self.prune(bucket, &summary, &BackupRun::pinned(bucket)?)?;
         }
         Ok(summary)
@@ -87,9 +112,26 @@ impl Backup {
         partition: &Partition,
         progress: &mut dyn FnMut(u64),
     ) -> Result<BackupSummary> {
-        let config = Self::config(node, partition);
-        let topic = TopicInfo::of(node, partition.topic(), &config);
-        self.copy(bucket, &partition.path, Some(&config), Some((node, topic)), progress)
+        self.partition_at(bucket, node, partition, &Cut::default(), &mut |it| progress(it.bytes()))
+    }
+
+    /// Like [`partition`](Self::partition), and leaves out the batches after `cut`.
+    pub fn partition_at(
+        &self,
+        bucket: &Bucket,
+        node: &Node,
+        partition: &Partition,
+        cut: &Cut,
+        progress: &mut dyn FnMut(BackupProgress),
+    ) -> Result<BackupSummary> {
+        let (config, dir) = (Self::config(node, partition), &partition.path);
+        self.copy(bucket, dir, Some(&config), Some((node, cut.end(dir))), progress)
+    }
+
+    /// Returns whether [`keep`](Self::keep) or [`keep_within`](Self::keep_within) is set.
+    #[must_use]
+    pub const fn prunes(&self) -> bool {
+        self.keep.is_some() || self.keep_within.is_some()
     }
 
     /// Returns the config that a backup records. Kafka ignores a config that a restore has stored.
@@ -107,8 +149,8 @@ impl Backup {
         bucket: &Bucket,
         dir: &Path,
         config: Option<&TopicConfig>,
-        source: Option<(&Node, TopicInfo)>,
-        progress: &mut dyn FnMut(u64),
+        source: Option<(&Node, Option<&End>)>,
+        progress: &mut dyn FnMut(BackupProgress),
     ) -> Result<BackupSummary> {
         alluvium_recovery::journal::check_replayed(&alluvium_recovery::Io::new(), dir)?;
         let id = identify(dir)?;
@@ -118,8 +160,24 @@ impl Backup {
         let old = previous.as_ref().map(|it| &it.1);
         let mut copier = Copier::new(*self, (bucket, &id), listing, old, progress);
         let mut pauses = rechecks().chain(rechecks());
-        let (mut generation, epochs) = loop {
-            match copier.attempt(dir, config) {
+        let (node, cut) = (source.map(|it| it.0), source.and_then(|it| it.1));
+        let assigned = node
+            .and_then(|it| it.metadata_log()?.image().topic(&id.topic)?.partition(id.partition));
+        let mut attempt = || {
+            let mut new = copier.attempt(dir, config, cut)?;
+            if self.accepts_losses {
+                new.losses.clear();
+            } else if let Some((number, old)) = &previous {
+                let (leader_epoch, confirmed) =
+                    (assigned.map(|it| it.leader_epoch), &copier.confirmed);
+                let change =
+                    Change { bucket, id: &id, dir, config, leader_epoch, new: &new, confirmed };
+                new.losses = change.losses(*number, old)?;
+            }
+            Ok(new)
+        };
+        let mut generation = loop {
+            match attempt() {
                 Err(ArchiveError::Changed(_)) if pauses.next().is_some() => {}
                 result => break result?,
             }
@@ -128,19 +186,13 @@ impl Backup {
             return Err(ArchiveError::Changed(dir.into()));
         }
         generation.config = config.map(known_config).unwrap_or_default();
-        generation.cluster_id = source.as_ref().and_then(|it| cluster_of(it.0));
-        generation.topic = source.map(|it| it.1);
-        if self.accepts_losses {
-            generation.losses.clear();
-        } else if let Some((number, old)) = &previous {
-            let known = config.map(|it| it.config().clone()).unwrap_or_default();
-            let may_be_compacted = known.cleanup_policy().compacts()
-                || config.is_some_and(TopicConfig::looks_compacted);
-            let (old, new, epochs) = ((*number, old), &generation, &epochs[..]);
-            let change =
-                Change { bucket, id: &id, dir, config: &known, may_be_compacted, old, new, epochs };
-            generation.losses = change.losses()?;
-        }
+        generation.cluster_id = node.and_then(cluster_of);
+        generation.topic = node.zip(config).map(|(node, it)| TopicInfo::of(node, &id.topic, it));
+        // The only in-sync replica commits each record at once, whatever its checkpoint says.
+        let own_id = node.and_then(Node::node_id);
+        generation
+            .committed
+            .take_if(|_| assigned.is_none_or(|it| it.isr.iter().all(|id| Some(*id) == own_id)));
         let is_new = previous.filter(|it| Some(it.0) == latest).is_none_or(|(_, it)| {
             Generation { created: generation.created, are_gaps_valid: true, ..it } != generation
         });
@@ -155,12 +207,32 @@ impl Backup {
             bytes: generation.size_bytes(),
             uploaded_bytes: copier.uploaded.values().sum(),
             deleted_bytes: 0,
+            has_passed_cut: cut.is_some_and(|it| it.has_transactions && copier.end > it.offset),
+            unreadable: probe(bucket, &generation, &copier.uploaded),
             offsets: generation.offsets,
             partition: Some(id),
             losses: generation.losses,
             parts: generation.parts.iter().map(|it| it.segment.key.clone()).collect(),
         })
     }
+}
+
+/// Reads one byte of the parts that a lifecycle rule would archive first, and returns any failure.
+fn probe(
+    bucket: &Bucket,
+    generation: &Generation,
+    fresh: &BTreeMap<SegmentKey, u64>,
+) -> Option<String> {
+    let parts =
+        generation.parts.iter().map(|it| &it.segment).filter(|it| !fresh.contains_key(&it.key));
+    // By default, S3 leaves an object below 128 KiB in its storage class.
+    [false, true].into_iter().find_map(|is_large| {
+        let class = parts.clone().filter(|it| (it.size_bytes >= 128 << 10) == is_large);
+        let oldest = class.min_by_key(|it| it.event_timestamp)?;
+        let read =
+            bucket.check_readable(&oldest.key.object(ObjectKind::Log), oldest.size_bytes.into());
+        read.err().map(|error| error.to_string())
+    })
 }
 
 /// Returns the newest generation that is not corrupt. The next one supersedes the others.

@@ -1,23 +1,30 @@
 //! Copies the batches that the bucket lacks, as parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
 
 use alluvium_log_manager::repair::{LogFile, RepairError, ScanStep, Scanner};
 use alluvium_log_manager::{Clock, Io, Offset, SystemClock, Timestamp, TopicConfig};
-use alluvium_recovery::{EpochEntry, ProducerState, ProducerStateConfig, read_snapshot};
+use alluvium_recovery::{ProducerState, ProducerStateConfig, read_snapshot};
 use alluvium_segment::Resync;
 
 use super::access::Access;
+use super::cut::End;
 use super::generation::Generation;
 use super::listing::Listing;
 use super::log::producers_after;
 use super::part::{Digest, Part, PartWriter};
 use super::source::{LocalSegment, OpenSegment, Source, crc_of};
-use super::{ArchiveError, Backup, Loss, Result};
+use super::{ArchiveError, Backup, BackupProgress, Loss, Result};
 use crate::{Bucket, ObjectKind, PartitionId, SegmentKey, TieredError};
+
+/// A smaller part is merged with its neighbours, because every generation lists every part.
+const SMALL_BYTES: u32 = 1 << 20;
+
+/// The number of small parts at the end of the active segment that triggers a merge.
+const MAX_SMALL_PARTS: usize = 12;
 
 /// The state of one partition's backup across attempts.
 pub(super) struct Copier<'a> {
@@ -30,7 +37,11 @@ pub(super) struct Copier<'a> {
     pub(super) uploaded: BTreeMap<SegmentKey, u64>,
     /// The corruption that the current attempt has skipped.
     holes: Vec<Loss>,
-    progress: &'a mut dyn FnMut(u64),
+    /// The parts whose bytes the current attempt has found in the source.
+    pub(super) confirmed: BTreeSet<SegmentKey>,
+    /// The offset from which the current attempt leaves batches to the next run.
+    pub(super) end: Offset,
+    progress: &'a mut dyn FnMut(BackupProgress),
 }
 
 impl<'a> Copier<'a> {
@@ -39,26 +50,31 @@ impl<'a> Copier<'a> {
         (bucket, id): (&'a Bucket, &'a PartitionId),
         listing: Listing,
         previous: Option<&Generation>,
-        progress: &'a mut dyn FnMut(u64),
+        progress: &'a mut dyn FnMut(BackupProgress),
     ) -> Self {
         let mut copied = BTreeMap::<_, Vec<_>>::new();
         for part in previous.iter().flat_map(|it| &it.parts) {
             copied.entry(part.base).or_default().push(part.clone());
         }
         let (uploaded, holes) = (BTreeMap::new(), Vec::new());
-        Self { options, bucket, id, listing, copied, uploaded, holes, progress }
+        let (confirmed, end) = (BTreeSet::new(), Offset::MAX);
+        Self { options, bucket, id, listing, copied, uploaded, holes, confirmed, end, progress }
     }
 
-    /// Returns the partition's state, and all of its leader epochs.
+    /// Returns the partition's state up to `cut`.
     pub(super) fn attempt(
         &mut self,
         dir: &Path,
         config: Option<&TopicConfig>,
-    ) -> Result<(Generation, Vec<EpochEntry>)> {
+        cut: Option<&End>,
+    ) -> Result<Generation> {
         let created = SystemClock.now();
-        let Source { mut segments, checkpoint, epochs: all_epochs, missing } =
+        let Source { mut segments, checkpoint, high_watermark, epochs, missing } =
             Source::open(dir, config, |local| self.unchanged(local).is_some())?;
         self.holes.clear();
+        self.confirmed.clear();
+        self.end = cut.map_or(Offset::MAX, |it| reachable_end(it, &segments, checkpoint));
+        segments.retain(|it| it.offsets.start <= self.end);
         for missing in missing {
             if !self.options.skips_losses {
                 return Err(ArchiveError::Missing(missing));
@@ -71,7 +87,7 @@ impl<'a> Copier<'a> {
             if let Some(same) = self.unchanged(local) {
                 parts.extend_from_slice(same);
                 let bytes = same.iter().map(|it| u64::from(it.segment.size_bytes)).sum();
-                (self.progress)(bytes);
+                (self.progress)(BackupProgress::Unchanged(bytes));
                 producers = None;
                 continue;
             }
@@ -81,8 +97,10 @@ impl<'a> Copier<'a> {
                 return Err(local.changed());
             }
             result?;
-            if self.holes.iter().any(|it| local.offsets.contains(&it.offsets.start)) {
-                // Every backup reads a corrupt segment again, and so reports it.
+            if self.end < local.offsets.end
+                || self.holes.iter().any(|it| local.offsets.contains(&it.offsets.start))
+            {
+                // The next backup must read the rest, or report the corruption again.
                 parts[first..].iter_mut().for_each(|part| part.stamp.clear());
             }
             self.copied.insert(local.offsets.start, parts[first..].to_vec());
@@ -92,19 +110,21 @@ impl<'a> Copier<'a> {
         let end = end.max(base(segments.last()));
         // A checkpoint past the end is left over from an earlier log.
         let checkpoint = if checkpoint > end { Offset::default() } else { checkpoint };
-        let generation = Generation {
+        self.confirmed.extend(parts.iter().map(|it| it.segment.key.clone()));
+        Ok(Generation {
             created,
+            committed: high_watermark.map(|it| it.min(end)),
+            has_transactions: cut.is_some_and(|it| it.has_transactions),
             offsets: checkpoint.max(base(segments.first()))..end,
             checkpoint,
-            epochs: all_epochs.iter().filter(|it| it.start_offset < end).copied().collect(),
+            epochs: epochs.iter().filter(|it| it.start_offset < end).copied().collect(),
             config: BTreeMap::new(),
             parts,
             are_gaps_valid: true,
             topic: None,
             cluster_id: None,
             losses: std::mem::take(&mut self.holes),
-        };
-        Ok((generation, all_epochs))
+        })
     }
 
     fn is_stored(&self, key: &SegmentKey) -> bool {
@@ -127,7 +147,8 @@ impl<'a> Copier<'a> {
         producers: &mut Option<ProducerState>,
     ) -> Result<()> {
         let (base, mut next, mut position) = (local.offsets.start, local.offsets.start, 0_u32);
-        let old = self.copied.get(&base).cloned().unwrap_or_default();
+        let mut old = self.copied.get(&base).cloned().unwrap_or_default();
+        self.release_small_parts(&mut old, file, local.is_active())?;
         while u64::from(position) < file.size_bytes() {
             let mut same = old
                 .iter()
@@ -147,8 +168,14 @@ impl<'a> Copier<'a> {
                 // A lost part keeps its bounds, so that the parts after it remain usable.
                 let end = same.map_or(u32::MAX, |it| position + it.size_bytes);
                 let offsets = next..local.offsets.end;
-                let corrupt =
-                    read_batches(file, position..end, offsets.clone(), &mut writer, state)?;
+                let corrupt = read_batches(
+                    file,
+                    position..end,
+                    offsets.clone(),
+                    self.end,
+                    &mut writer,
+                    state,
+                )?;
                 // Corruption ends a part. The next one finds it at its start.
                 match (self.upload(writer, state, access)?, corrupt) {
                     (Some(segment), _) => segment.into(),
@@ -159,9 +186,40 @@ impl<'a> Copier<'a> {
                     }
                 }
             };
-            (self.progress)(segment.size_bytes.into());
+            (self.progress)(BackupProgress::Read(segment.size_bytes.into()));
             (next, position) = (segment.next_offset(), position + segment.size_bytes);
             parts.push(Part { segment, base, stamp: local.stamp.clone() });
+        }
+        Ok(())
+    }
+
+    /// Removes the small parts at the end of `parts`, so that their batches are uploaded as one.
+    fn release_small_parts(
+        &mut self,
+        parts: &mut Vec<Part>,
+        file: &LogFile,
+        is_active: bool,
+    ) -> Result<()> {
+        let sizes = parts.iter().rev().map(|it| it.segment.size_bytes);
+        let mut end = sizes.clone().fold(0, u32::saturating_add);
+        let small: Vec<_> = sizes.take_while(|it| *it < SMALL_BYTES).collect();
+        let is_due = if is_active {
+            small.len() >= MAX_SMALL_PARTS && u64::from(end) < file.size_bytes()
+        } else {
+            small.len() >= MAX_SMALL_PARTS / 4
+        };
+        let mut merged = 0_u32;
+        for (count, size) in small.into_iter().enumerate().filter(|_| is_due) {
+            // Sparing a much larger part keeps the repeated uploads logarithmic.
+            if is_active && count >= MAX_SMALL_PARTS / 2 && size / 2 > merged {
+                break;
+            }
+            let Some(Part { segment, .. }) = parts.pop() else { break };
+            let start = end.saturating_sub(size);
+            if crc_of(file, start..end)? == Digest::of(&segment.key).map(|it| it.log_crc) {
+                self.confirmed.insert(segment.key.clone());
+            }
+            (end, merged) = (start, merged.saturating_add(size));
         }
         Ok(())
     }
@@ -231,12 +289,16 @@ impl<'a> Copier<'a> {
         let key = &segment.key;
         if !self.is_stored(key) {
             if !self.options.dry_run {
-                if self.bucket.is_directory() && self.listing.segments.contains_key(key) {
+                self.bucket.check_lease()?;
+                let is_directory = self.bucket.is_directory();
+                if is_directory && self.listing.segments.contains_key(key) {
                     // Removes the staging files of a killed upload.
                     self.bucket.delete(key)?;
                 }
                 access.prepare(self.bucket, &self.id.dir())?;
-                self.bucket.upload(&segment, &file, &indexes, &mut drop)?;
+                // A retention policy forbids replacing the objects of an interrupted upload.
+                let is_stored = |kind| !is_directory && self.listing.has_object(key, kind);
+                self.bucket.upload_missing(&segment, &file, &indexes, &is_stored, &mut drop)?;
                 let mut objects = ObjectKind::ALL.into_iter().map(|kind| key.object(kind));
                 objects.try_for_each(|object| access.restrict(self.bucket, &object))?;
             }
@@ -244,6 +306,14 @@ impl<'a> Copier<'a> {
         }
         Ok(Some(segment))
     }
+}
+
+/// Returns the end of a cut, or a later one if the source no longer has the log as it was then.
+fn reachable_end(cut: &End, segments: &[LocalSegment], checkpoint: Offset) -> Offset {
+    // The cleaner may have removed a value because of a record after the cut.
+    let is_compacted = segments.iter().any(|it| cut.is_replaced(it.offsets.start, &it.path));
+    let floor = if is_compacted { segments.last() } else { segments.first() };
+    floor.map(|it| it.offsets.start).unwrap_or_default().max(checkpoint).max(cut.offset)
 }
 
 /// An invalid batch or byte range.
@@ -258,6 +328,7 @@ fn read_batches(
     file: &LogFile,
     bytes: Range<u32>,
     mut offsets: Range<Offset>,
+    cut: Offset,
     writer: &mut PartWriter,
     producers: &mut ProducerState,
 ) -> Result<Option<Corrupt>> {
@@ -290,6 +361,9 @@ fn read_batches(
         {
             let what = format_args!("offset {} is out of order", head.base_offset);
             return corrupt(&what, head.end().get());
+        }
+        if head.base_offset >= cut {
+            break;
         }
         match scanner.entry(&head)?.and_then(|entry| entry.verify_crc().map(|()| entry)) {
             Ok(entry) => writer.push(&head, &entry, producers)?,

@@ -27,6 +27,10 @@ pub(super) struct Generation {
     pub(super) offsets: Range<Offset>,
     /// The checkpointed log start offset, which is lower if the partition is tiered.
     pub(super) checkpoint: Offset,
+    /// The checkpointed high watermark of a partition that has other in-sync replicas.
+    pub(super) committed: Option<Offset>,
+    /// Whether a [`Cut`](super::Cut) found transactional producers.
+    pub(super) has_transactions: bool,
     pub(super) epochs: Vec<EpochEntry>,
     pub(super) config: BTreeMap<String, String>,
     pub(super) parts: Vec<Part>,
@@ -58,12 +62,6 @@ impl Generation {
         self.parts.iter().map(|it| u64::from(it.segment.size_bytes)).sum()
     }
 
-    /// Returns whether any part covers one of `offsets`.
-    pub(super) fn overlaps(&self, offsets: &Range<Offset>) -> bool {
-        let mut parts = self.parts.iter().map(|it| &it.segment);
-        parts.any(|it| it.key.start_offset < offsets.end && offsets.start <= it.end_offset)
-    }
-
     pub(super) fn read(bucket: &Bucket, partition: &PartitionId, number: u32) -> Result<Self> {
         let key = Self::key(partition, number);
         read_lines(bucket, &key, |header, lines| Self::parse(header, lines, partition))
@@ -80,6 +78,7 @@ impl Generation {
             "begin": self.offsets.start.get(), "end": self.offsets.end.get(),
             "epochs": encode_epochs(&self.epochs), "config": self.config,
             "gaps_valid": self.are_gaps_valid, "cluster_id": self.cluster_id,
+            "committed": self.committed.map(Offset::get), "transactions": self.has_transactions,
             "topic": self.topic.as_ref().map(TopicInfo::encode),
             "losses": self.losses.iter().map(Loss::encode).collect::<Value>(),
         });
@@ -96,6 +95,8 @@ impl Generation {
             created: Timestamp::new(number(header, "created")?),
             offsets: offset("begin")?..offset("end")?,
             checkpoint: offset("checkpoint")?,
+            committed: offset("committed").ok(),
+            has_transactions: header["transactions"] == true,
             epochs: parse_epochs(text(header, "epochs")?.as_bytes()).map_err(Fault::corrupt)?,
             config: serde_json::from_value(header["config"].clone()).map_err(Fault::corrupt)?,
             are_gaps_valid: header["gaps_valid"] == true,
@@ -110,18 +111,24 @@ impl Generation {
     }
 }
 
-/// Creates an object of JSON lines after a line with their checksum.
+/// Returns JSON lines after a line with their checksum.
+pub(super) fn encode_lines(lines: impl Iterator<Item = Value>) -> String {
+    let body: String = lines.map(|it| it.to_string() + "\n").collect();
+    format!("{}\n{body}", crc32c(body.as_bytes()))
+}
+
+/// Creates an object of such lines.
 pub(super) fn write_lines(
     bucket: &Bucket,
     key: &str,
     lines: impl Iterator<Item = Value>,
 ) -> Result<()> {
-    let body: String = lines.map(|it| it.to_string() + "\n").collect();
-    let text = format!("{}\n{body}", crc32c(body.as_bytes()));
+    let text = encode_lines(lines);
     if text.len() as u64 > MAX_BYTES {
         let reason = "the list exceeds 64 MiB; start a new backup under another prefix";
         return Err(ArchiveError::refused(bucket.url_of(key), reason));
     }
+    bucket.check_lease()?;
     Ok(bucket.create_object(key, text)?)
 }
 

@@ -89,6 +89,21 @@ impl Selection {
     }
 }
 
+/// Returns the numbers of the objects in `dir` that are named by `key`, in order.
+pub(super) fn numbered(
+    bucket: &Bucket,
+    dir: &str,
+    key: fn(u32) -> String,
+) -> crate::Result<Vec<u32>> {
+    let mut numbers = BTreeSet::new();
+    bucket.list(dir, |found, _| {
+        let number = found.rsplit(['/', '.']).nth(1).and_then(|it| it.parse().ok());
+        numbers.extend(number.filter(|it| key(*it) == found));
+        Ok(())
+    })?;
+    Ok(numbers.into_iter().collect())
+}
+
 /// The objects of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
@@ -123,8 +138,12 @@ impl Listing {
     }
 
     pub(super) fn has_part(&self, key: &SegmentKey) -> bool {
-        self.missing(key).is_none()
-            && self.size(key, ObjectKind::Log) == Digest::of(key).map(|it| it.size_bytes.into())
+        ObjectKind::ALL.into_iter().all(|kind| self.has_object(key, kind))
+    }
+
+    pub(super) fn has_object(&self, part: &SegmentKey, kind: ObjectKind) -> bool {
+        let expected = Digest::of(part).map(|it| it.size_bytes.into());
+        self.size(part, kind).is_some_and(|it| kind != ObjectKind::Log || Some(it) == expected)
     }
 
     /// Returns the segments that tiered storage uploaded.

@@ -191,6 +191,33 @@ impl ArchivedLog {
         topic.unwrap_or_else(|| TopicInfo::from_effective(&self.config))
     }
 
+    /// Returns the values that the topic or its broker had set, or `None` if they were unknown.
+    #[must_use]
+    pub fn effective_config(&self) -> Option<BTreeMap<String, String>> {
+        let TopicInfo { config, inherited, .. } = self.topic();
+        let mut values = inherited.unwrap_or_else(|| super::topic::without_defaults(&self.config));
+        values.extend(config?);
+        Some(values)
+    }
+
+    /// Returns whether the backup knew the value of a key that controls deletion.
+    #[must_use]
+    pub fn knows_config(&self, key: &str) -> bool {
+        self.config.contains_key(key)
+    }
+
+    /// Returns the offset below which all records were committed, if others may follow.
+    #[must_use]
+    pub fn high_watermark(&self) -> Option<Offset> {
+        self.backup.as_ref()?.committed
+    }
+
+    /// Returns whether the backup's [`Cut`](super::Cut) found transactional producers.
+    #[must_use]
+    pub fn has_transactions(&self) -> bool {
+        self.backup.as_ref().is_some_and(|it| it.has_transactions)
+    }
+
     /// Returns the records that the source had lost when it was backed up.
     pub fn losses(&self) -> impl Iterator<Item = &Loss> {
         let losses = self.backup.iter().flat_map(|it| &it.losses);
@@ -253,6 +280,12 @@ impl ArchivedLog {
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// Returns whether [`take_problems`](Self::take_problems) would return any.
+    #[must_use]
+    pub const fn has_problems(&self) -> bool {
+        !self.problems.is_empty()
     }
 
     /// Removes and returns the gaps, missing objects and corrupt manifests. A restore fails while

@@ -1,25 +1,31 @@
 //! Finds the records that a source has lost since its last backup.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
-use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
-use alluvium_log_manager::{BatchMeta, LogConfig, Offset, Timestamp};
-use alluvium_record_format::{Entry, Position};
-use alluvium_recovery::EpochEntry;
-use alluvium_segment::EntryHead;
+use alluvium_log_manager::repair::Partition;
+use alluvium_log_manager::{Clock, Io, LogConfig, Offset, SystemClock, TopicConfig};
+use alluvium_record_format::LeaderEpoch;
+use alluvium_recovery::evidence::Evidence;
+use alluvium_recovery::{CheckpointKind, EpochEntry};
 use serde_json::{Value, json};
 
-use super::Result;
+use super::compare::{Comparison, Difference};
 use super::generation::Generation;
+use super::part::Part;
+use super::source::{hint, list, read_valid_epochs};
+use super::{ArchiveError, Result};
 use crate::error::Fault;
 use crate::json::{number, text};
 use crate::segment::epoch_at;
-use crate::{Bucket, PartitionId, RemoteSegment};
+use crate::{Bucket, PartitionId, SegmentKey};
 
-/// Records that a generation lacks, although neither retention, compaction nor a leader change
-/// removed them.
+const LOST_START: &str = "retention does not explain the new log start";
+
+/// Records that a generation lacks, although the source does not state their deletion, and neither
+/// retention nor compaction selects them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(clippy::partial_pub_fields, reason = "only the next backup needs the kind")]
@@ -32,6 +38,8 @@ pub struct Loss {
     pub generation: Option<u32>,
     /// Whether the records are corrupt or missing inside the log, so that a repair can return them.
     pub(super) is_hole: bool,
+    /// Whether other records may have taken the offsets, so that deleting those explains nothing.
+    is_reused: bool,
 }
 
 impl fmt::Display for Loss {
@@ -44,13 +52,13 @@ impl fmt::Display for Loss {
 
 impl Loss {
     pub(super) fn hole(offsets: Range<Offset>, reason: String) -> Self {
-        Self { offsets, reason, generation: None, is_hole: true }
+        Self { offsets, reason, generation: None, is_hole: true, is_reused: false }
     }
 
     pub(super) fn encode(&self) -> Value {
         json!({
             "begin": self.offsets.start.get(), "end": self.offsets.end.get(), "reason": self.reason,
-            "generation": self.generation, "hole": self.is_hole,
+            "generation": self.generation, "hole": self.is_hole, "reused": self.is_reused,
         })
     }
 
@@ -60,148 +68,211 @@ impl Loss {
             reason: text(json, "reason")?.to_owned(),
             generation: number(json, "generation").ok(),
             is_hole: json["hole"] == true,
+            is_reused: json["reused"]
+                .as_bool()
+                .unwrap_or(json["hole"] != true && json["reason"] != LOST_START),
         })
     }
 }
 
-/// Two consecutive states of one partition.
+/// A new generation, and what is known about its source.
 pub(super) struct Change<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) id: &'a PartitionId,
     pub(super) dir: &'a Path,
-    /// The best-known config. A guess can only cause a report, never a deletion.
-    pub(super) config: &'a LogConfig,
-    pub(super) may_be_compacted: bool,
-    pub(super) old: (u32, &'a Generation),
+    pub(super) config: Option<&'a TopicConfig>,
+    /// The partition's leader epoch in the metadata log.
+    pub(super) leader_epoch: Option<LeaderEpoch>,
     pub(super) new: &'a Generation,
-    /// The source's leader epochs, including one that has no records yet.
-    pub(super) epochs: &'a [EpochEntry],
+    /// The parts whose bytes the source has.
+    pub(super) confirmed: &'a BTreeSet<SegmentKey>,
+}
+
+/// The source's files, read after the copy, so that they explain all that it lacks.
+struct Facts {
+    partition: Partition,
+    end: Offset,
+    epochs: Vec<EpochEntry>,
+    evidence: Evidence,
+    /// The config without any guess that would delete records.
+    rules: Option<LogConfig>,
 }
 
 impl Change<'_> {
-    /// Returns the old generation's open losses, followed by the new ones.
-    pub(super) fn losses(&self) -> Result<Vec<Loss>> {
-        let ((number, old), new) = (self.old, self.new);
+    /// Judges the open losses of generation `number` again, and adds the new ones.
+    pub(super) fn losses(&self, number: u32, old: &Generation) -> Result<Vec<Loss>> {
+        if old.losses.is_empty() && old.parts.iter().all(|it| self.has(it)) {
+            return Ok(self.new.losses.clone());
+        }
+        let partition = list(self.dir)?;
+        let facts = Facts {
+            end: if partition.is_live { partition.end_offset()? } else { self.new.offsets.end },
+            partition,
+            epochs: read_valid_epochs(self.dir)?,
+            evidence: Evidence::read(&Io::new(), self.dir)?,
+            rules: self.config.map(TopicConfig::deletion_config),
+        };
         let mut losses = Vec::new();
-        for loss in old.losses.iter().filter(|it| it.generation.is_some()) {
-            let is_repaired = self.is_repaired(loss)?;
-            losses.extend((!is_repaired).then(|| loss.clone()));
+        for (loss, held) in old.losses.iter().filter_map(|it| Some((it, it.generation?))) {
+            losses.extend(match Generation::read(self.bucket, self.id, held) {
+                Err(error) if error.damaged().is_some() => Some(loss.clone()),
+                read => self.judge(&facts, (held, &read?), Some(loss))?,
+            });
         }
-        for hole in &new.losses {
-            if losses.iter().all(|it| it.offsets.start != hole.offsets.start) {
-                let generation = old.overlaps(&hole.offsets).then_some(number);
-                losses.push(Loss { generation, ..hole.clone() });
-            }
+        losses.extend(self.judge(&facts, (number, old), None)?);
+        if !losses.is_empty() && list(self.dir)?.logs().count() < facts.partition.logs().count() {
+            return Err(ArchiveError::Changed(self.dir.into()));
         }
-        for (offsets, reason) in self.lost_start().into_iter().chain(self.lost_end()?) {
-            if losses.iter().all(|it| it.offsets.start != offsets.start || !it.is_hole) {
-                let (reason, generation) = (reason.to_owned(), Some(number));
-                losses.push(Loss { offsets, reason, generation, is_hole: false });
+        for hole in &self.new.losses {
+            match losses.iter_mut().find(|it| it.offsets == hole.offsets) {
+                Some(loss) => (loss.reason, loss.is_hole) = (hole.reason.clone(), true),
+                None => losses.push(hole.clone()),
             }
         }
         Ok(losses)
     }
 
-    /// Returns whether the source has the records of an earlier loss again.
-    fn is_repaired(&self, loss: &Loss) -> Result<bool> {
-        let (new, offsets) = (self.new, &loss.offsets);
-        if loss.is_hole {
-            return Ok(new.overlaps(offsets) && self.batch_at(offsets.start)?.is_some());
-        }
-        let is_covered = new.offsets.start <= offsets.start && offsets.end <= new.offsets.end;
-        let Some(number) = loss.generation.filter(|_| is_covered) else { return Ok(false) };
-        let parts = match Generation::read(self.bucket, self.id, number) {
-            Err(error) if error.damaged().is_some() => Vec::new(),
-            read => read?.parts,
-        };
-        let last = parts.iter().rfind(|it| offsets.contains(&it.segment.end_offset));
-        Ok(last.map(|it| self.has_last_batch(&it.segment)).transpose()? == Some(Some(true)))
+    fn has(&self, part: &Part) -> bool {
+        self.confirmed.contains(&part.segment.key)
     }
 
-    fn lost_start(&self) -> Option<(Range<Offset>, &'static str)> {
-        let ((_, old), new, config) = (self.old, self.new, self.config);
-        let offsets = old.offsets.start..new.offsets.start.min(old.offsets.end);
-        let gone = old.parts.iter().filter(|it| it.segment.next_offset() <= new.offsets.start);
-        let gone = gone.filter(|it| it.segment.end_offset >= offsets.start);
-        let newest = gone.map(|it| it.segment.max_timestamp).max()?;
-        let has_expired = |ms: u64| {
-            let limit = new.created.get().saturating_sub_unsigned(ms);
-            newest <= Timestamp::new(limit)
+    /// Returns what the source lacks of a generation, or of an `earlier` loss in it.
+    fn judge(
+        &self,
+        facts: &Facts,
+        (number, old): (u32, &Generation),
+        earlier: Option<&Loss>,
+    ) -> Result<Option<Loss>> {
+        let mut offsets = earlier.map_or(old.offsets.clone(), |it| it.offsets.clone());
+        offsets.end = offsets.end.min(self.uncommitted_from(facts, old));
+        let first = facts.partition.logs().next().map(|it| it.0.base).unwrap_or_default();
+        let start = first.max(self.new.offsets.start);
+        let expired = expired_below(facts, old).min(start).max(offsets.start);
+        let deleted = self.deleted_below(facts).min(start).max(expired);
+        let mut found = self.compare(facts, old, deleted..offsets.end, earlier.is_none())?;
+        let was_reused = earlier.is_some_and(|it| it.is_reused) && !found.has_match;
+        if was_reused {
+            found.add(expired..deleted.min(offsets.end));
+        }
+        let Some(lost) = found.lost else { return Ok(None) };
+        let is_shorter = facts.end < lost.end;
+        let reason = match earlier {
+            Some(earlier) => &earlier.reason,
+            None if found.is_rewritten => "the log now has other records at these offsets",
+            None if is_shorter => "the log ends earlier than before",
+            None if lost.start < start => LOST_START,
+            None => "some of these records are gone, and compaction does not select them",
         };
+        // A follower that is catching up gets the same records again.
+        let has_diverged = old.committed.is_none() || diverges_at(facts, old) < lost.end;
+        Ok(Some(Loss {
+            offsets: lost,
+            reason: reason.to_owned(),
+            generation: Some(number),
+            is_hole: false,
+            is_reused: was_reused || found.is_rewritten || (is_shorter && has_diverged),
+        }))
+    }
+
+    fn compare(
+        &self,
+        facts: &Facts,
+        old: &Generation,
+        offsets: Range<Offset>,
+        is_new: bool,
+    ) -> Result<Difference> {
+        let compacted_below = self.compacted_below(facts, old)?;
+        let mut comparison = Comparison::new(&facts.partition, facts.end, compacted_below);
+        let shared = |it: &Part| {
+            offsets.start.max(it.segment.key.start_offset)
+                ..offsets.end.min(it.segment.next_offset())
+        };
+        // A part outside the source's range needs no download, unless compaction may explain it.
+        let is_outside = |it: &Part| {
+            let Range { start, end } = shared(it);
+            start >= facts.end || (end <= self.new.offsets.start && start >= compacted_below)
+        };
+        let is_read = |it: &Part| !(self.has(it) || shared(it).is_empty() || is_outside(it));
+        for parts in old.parts.split(|it| !is_read(it)) {
+            comparison.compare(self.bucket, parts, &offsets)?;
+        }
+        let age_ms = SystemClock.now().get().abs_diff(old.created.get());
+        let may_miss_tombstones =
+            is_new && facts.rules.as_ref().is_some_and(|it| age_ms >= it.delete_retention_ms());
+        let mut found =
+            comparison.finish(if may_miss_tombstones { old.offsets.end } else { Offset::MAX })?;
+        for part in old.parts.iter().filter(|it| !shared(it).is_empty()) {
+            found.has_match |= self.has(part);
+            if !self.has(part) && is_outside(part) {
+                found.add(shared(part));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the offset from which a later leader has discarded records above the high watermark.
+    fn uncommitted_from(&self, facts: &Facts, old: &Generation) -> Offset {
+        let last = |epochs: &[EpochEntry]| epochs.last().map(|it| it.epoch);
+        let has_new_leader = self.leader_epoch.max(last(&facts.epochs)) > last(&old.epochs);
+        let at = diverges_at(facts, old).min(facts.end);
+        if has_new_leader && old.committed.is_some_and(|it| it <= at) { at } else { Offset::MAX }
+    }
+
+    /// Returns the offset below which the source states a deletion, or its size limit selects all.
+    fn deleted_below(&self, facts: &Facts) -> Offset {
+        let limit =
+            facts.rules.as_ref().filter(|it| it.cleanup_policy().deletes()).and_then(|it| {
+                if it.remote_storage() { it.local_retention_bytes() } else { it.retention_bytes() }
+            });
         // Retention by size stops before the log would fall below the limit.
-        let is_full = |bytes: u64| new.size_bytes().max(old.size_bytes()) >= bytes;
-        let is_retention = config.cleanup_policy().deletes()
-            && (config.retention_ms().is_some_and(has_expired)
-                || config.retention_bytes().is_some_and(is_full));
-        // Only `DeleteRecords` puts the log start offset into the checkpoint of a local log.
-        let is_deleted = new.checkpoint >= offsets.end;
-        let is_explained = is_retention || is_deleted || config.remote_storage();
-        (!is_explained).then_some((offsets, "retention does not explain the new log start"))
+        if limit.is_some_and(|it| facts.partition.logs().map(|it| it.1.bytes).sum::<u64>() >= it) {
+            return Offset::MAX;
+        }
+        // Kafka trims the leader epochs whenever it raises the log start offset.
+        let trimmed = facts.epochs.first().map(|it| it.start_offset);
+        let (checkpoint, evidence) = (self.new.checkpoint, &facts.evidence);
+        let stated = evidence.expected_start(checkpoint, trimmed).unwrap_or(checkpoint);
+        let holes = self.new.losses.iter().map(|it| it.offsets.start);
+        holes.fold(stated, Ord::min)
     }
 
-    fn lost_end(&self) -> Result<Option<(Range<Offset>, &'static str)>> {
-        let ((_, old), new) = (self.old, self.new);
-        // `DeleteRecords` trims the epochs at once, and reaches the checkpoint only later.
-        let trimmed = self.epochs.first().map(|it| it.start_offset.min(new.offsets.end));
-        let first = old.offsets.start.max(new.offsets.start).max(trimmed.unwrap_or_default());
-        let mut end = old.offsets.end;
-        if first >= end || old.parts.is_empty() {
-            return Ok(None);
-        }
-        if !old.epochs.is_empty() && !self.epochs.is_empty() {
-            if epoch_at(&old.epochs, first) != epoch_at(self.epochs, first)
-                && first == old.offsets.start
-            {
-                return Ok(Some((first..end, "the log has begun again in another leader epoch")));
-            }
-            // A new leader's log replaces everything from the start of its epoch.
-            let mut starts = self.epochs.iter().map(|it| it.start_offset);
-            let differs = |at: &Offset| epoch_at(&old.epochs, *at) < epoch_at(self.epochs, *at);
-            end = starts.find(differs).map_or(end, |at| at.clamp(first, end));
-        }
-        if new.offsets.end < end {
-            return Ok(Some((new.offsets.end.max(first)..end, "the log ends earlier than before")));
-        }
-        let is_shared = |it: &&RemoteSegment| (first..end).contains(&it.end_offset);
-        let last = old.parts.iter().map(|it| &*it.segment).rfind(is_shared);
-        let is_kept = |it: &RemoteSegment| new.parts.iter().any(|part| part.segment.key == it.key);
-        match last.filter(|it| !self.may_be_compacted && !is_kept(it)) {
-            Some(last) if self.has_last_batch(last)? == Some(false) => {
-                Ok(Some((first..end, "the log now has other records at these offsets")))
-            }
-            _ => Ok(None),
-        }
+    fn compacted_below(&self, facts: &Facts, old: &Generation) -> Result<Offset> {
+        let compacts =
+            |it: &TopicConfig| it.config().cleanup_policy().compacts() || it.looks_compacted();
+        let has_policy = self.config.is_some_and(compacts)
+            || old.config.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+        let cleaned = hint(&facts.partition, CheckpointKind::Cleaner)?.unwrap_or_default();
+        Ok(if has_policy {
+            facts.end
+        } else {
+            cleaned.max(facts.evidence.ledger.compacted_below).min(facts.end)
+        })
     }
+}
 
-    /// Returns whether the source has the same batch where `part` ends, or `None` if either has
-    /// none. Two histories never converge again, so one batch decides.
-    fn has_last_batch(&self, part: &RemoteSegment) -> Result<Option<bool>> {
-        let stored = match self.bucket.read(part, part.end_offset, 1) {
-            Err(error) if error.is_loss() => return Ok(None),
-            read => read?,
-        };
-        let Ok(stored) = Entry::parse(&stored.bytes, Position::default()) else { return Ok(None) };
-        let stored = BatchMeta::of(&stored);
-        // An import re-encodes the batches, so their checksums can differ.
-        let is_same = |it: EntryHead| {
-            (it.last_offset, it.max_timestamp, it.header.and_then(|it| it.leader_epoch()))
-                == (stored.last_offset, stored.max_timestamp, stored.leader_epoch)
-        };
-        Ok(self.batch_at(part.end_offset)?.map(is_same))
-    }
+/// Returns the first offset at which the source has a later leader epoch than the generation.
+fn diverges_at(facts: &Facts, old: &Generation) -> Offset {
+    let Some(first) = old.epochs.first() else { return Offset::MAX };
+    let is_later = |it: &&EpochEntry| {
+        epoch_at(&old.epochs, it.start_offset.max(first.start_offset)) < it.epoch
+    };
+    facts.epochs.iter().find(is_later).map_or(Offset::MAX, |it| it.start_offset)
+}
 
-    /// Returns the source's batch that contains `offset`.
-    fn batch_at(&self, offset: Offset) -> Result<Option<EntryHead>> {
-        let partition = Partition::read(self.dir)?;
-        let Some((_, log)) = partition.logs().rfind(|it| it.0.base <= offset) else {
-            return Ok(None);
-        };
-        let mut scanner = Scanner::new(&LogFile::open(&log.path)?, 0);
-        while let Some(head) = scanner.next_head()? {
-            if head.last_offset >= offset {
-                return Ok(Some(head).filter(|it| it.base_offset <= offset));
-            }
-        }
-        Ok(None)
-    }
+/// Returns the offset below which retention by time selects a generation's records.
+fn expired_below(facts: &Facts, old: &Generation) -> Offset {
+    let limit = facts.rules.as_ref().filter(|it| it.cleanup_policy().deletes()).and_then(|it| {
+        if it.remote_storage() { it.local_retention_ms() } else { it.retention_ms() }
+    });
+    let Some(limit) = limit else { return Offset::default() };
+    let now = SystemClock.now().get();
+    // Kafka dates a segment without timestamps by its last write, which preceded the upload.
+    let time = |it: &Part| {
+        Some(it.segment.max_timestamp)
+            .filter(|it| it.get() >= 0)
+            .unwrap_or(it.segment.event_timestamp)
+    };
+    let live = old.parts.iter().filter(|it| it.segment.end_offset >= old.offsets.start);
+    let expired = live.take_while(|it| time(it).get().saturating_add_unsigned(limit) <= now);
+    expired.last().map(|it| it.segment.next_offset()).unwrap_or_default()
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::install::{Staging, create_dir_all};
 use alluvium_log_manager::repair::{Partition, rechecks};
-use alluvium_log_manager::{Io, LogDir};
+use alluvium_log_manager::{Io, LogDir, MetadataLog};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{MetaProperties, sync_directory};
@@ -140,6 +140,7 @@ pub(super) fn copy(
                 uploaded += if is_new { bytes.len() as u64 } else { 0 };
                 if is_new && !dry_run {
                     access.prepare(bucket, CHUNKS)?;
+                    bucket.check_lease()?;
                     bucket.put_object(key, bytes)?;
                 }
                 if dry_run { Ok(()) } else { access.restrict(bucket, key) }
@@ -199,13 +200,27 @@ pub(super) fn delete_unused<'a>(
 ) -> Result<()> {
     let used: BTreeSet<_> = kept.flat_map(|it| &it.chunks).map(|it| key(it)).collect();
     let mut unused = stored_chunks(bucket)?.into_iter().filter(|it| !used.contains(&it.0));
-    Ok(unused.try_for_each(|(key, _)| bucket.delete_object(&key))?)
+    Ok(unused.try_for_each(|(key, _)| bucket.delete_leased(&key))?)
 }
 
 impl BackupRun {
     /// Downloads the identity files and the metadata log, and checks their checksums.
     pub fn verify_node_files(&self, bucket: &Bucket) -> Result<()> {
         self.files.iter().try_for_each(|file| file.read(bucket, |_| Ok(())))
+    }
+
+    /// Reads the run's metadata log through a private temporary directory.
+    pub fn read_metadata(&self, bucket: &Bucket) -> Result<Option<MetadataLog>> {
+        if self.metadata_dir().is_none() {
+            return Ok(None);
+        }
+        let temp = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir();
+        let temp = temp.map_err(TieredError::io("create a directory in", &std::env::temp_dir()))?;
+        let dir = temp.path().join(files::METADATA_LOG);
+        create_dir_all(&dir)?;
+        let mut own = self.files.iter().filter(|it| it.is_metadata());
+        own.try_for_each(|it| it.download(bucket, &temp.path().join(&it.name)))?;
+        Ok(Some(MetadataLog::read(&dir)))
     }
 
     /// Restores the identity files and the metadata log that `dirs` lack. They correspond to

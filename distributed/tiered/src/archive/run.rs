@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::generation::{read_lines, write_lines};
 use super::node_files::{self, NodeFile};
-use super::{ArchiveError, BackupSummary, Result};
+use super::{ArchiveError, Backup, BackupSummary, Result};
 use crate::error::Fault;
 use crate::json::{invalid, number, text};
 use crate::{Bucket, PartitionId, TieredError};
@@ -44,6 +44,8 @@ pub struct BackupRun {
     pub partitions: Vec<RunPartition>,
     /// The partitions and directories that could not be copied.
     pub failed: Vec<String>,
+    /// The partitions in which a transaction may have another outcome than in the rest of the run.
+    pub split: Vec<String>,
     pub(super) files: Vec<NodeFile>,
 }
 
@@ -87,6 +89,7 @@ impl BackupRun {
             is_partial,
             partitions: Vec::new(),
             failed: Vec::new(),
+            split: Vec::new(),
             files: Vec::new(),
         }
     }
@@ -165,7 +168,7 @@ impl BackupRun {
             "cluster_id": self.cluster_id, "node_id": self.node_id, "partial": self.is_partial,
             "log_dirs": self.log_dirs.iter().map(|it| it.to_string_lossy()).collect::<Vec<_>>(),
             "failed": self.failed, "metadata_end": self.metadata_end,
-            "controller": self.is_controller,
+            "controller": self.is_controller, "split": self.split,
         });
         let partitions = self.partitions.iter().map(|it| {
             json!({
@@ -180,13 +183,23 @@ impl BackupRun {
 
     /// Returns the IDs of the runs in a bucket, oldest first.
     pub fn ids(bucket: &Bucket) -> Result<Vec<u32>> {
-        let mut ids = BTreeSet::new();
-        bucket.list(RUNS, |found, _| {
-            let id = found.rsplit('/').next().and_then(|it| it.strip_suffix(".run")?.parse().ok());
-            ids.extend(id.filter(|id| key(*id) == found));
+        Ok(super::listing::numbered(bucket, RUNS, key)?)
+    }
+
+    /// Returns the prefixes below the bucket's URL that have runs, such as one for each broker.
+    pub fn locations(bucket: &Bucket) -> Result<Vec<String>> {
+        let (mut found, dir) = (BTreeSet::new(), format!("/{RUNS}/"));
+        bucket.list("", |key, _| {
+            found.extend(key.rsplit_once(&dir).map(|it| it.0.to_owned()));
             Ok(())
         })?;
-        Ok(ids.into_iter().collect())
+        Ok(found.into_iter().collect())
+    }
+
+    /// Returns whether a local directory is a bucket with runs.
+    #[must_use]
+    pub fn is_location(dir: &Path) -> bool {
+        dir.join(RUNS).is_dir()
     }
 
     /// Reads the manifest of a run.
@@ -223,30 +236,11 @@ impl BackupRun {
         losses: &BTreeSet<(PartitionId, u32)>,
         dry_run: bool,
     ) -> Result<BTreeSet<(PartitionId, u32)>> {
-        let (mut kept, mut left, mut losses) = (vec![self.clone()], keep.get() - 1, losses.clone());
-        let mut excess = Vec::new();
-        for id in Self::ids(bucket)?.into_iter().rev().filter(|id| *id != self.id) {
-            let run = Self::read(bucket, id)?;
-            let held =
-                run.partitions.iter().filter(|it| losses.remove(&(it.id.clone(), it.generation)));
-            let is_held = held.count() > 0;
-            let is_repeated = self.failed.is_empty() && id < self.id && self.repeats(&run);
-            if is_repeated && left == 0 && !is_held {
-                excess.push(id);
-            } else {
-                left -= usize::from(is_repeated && left > 0 && run.failed.is_empty());
-                kept.push(run);
-            }
-        }
-        if !dry_run {
-            excess.into_iter().try_for_each(|id| bucket.delete_object(&key(id)))?;
-            node_files::delete_unused(bucket, kept.iter().flat_map(|it| &it.files))?;
-        }
-        Ok(generations(&kept))
+        Backup { keep: Some(keep), dry_run, ..Backup::default() }.prune_runs(bucket, self, losses)
     }
 
     /// Returns whether this run had the scope of `older`, or a wider one.
-    fn repeats(&self, older: &Self) -> bool {
+    pub(super) fn repeats(&self, older: &Self) -> bool {
         let ids: BTreeSet<_> = self.partitions.iter().map(|it| &it.id).collect();
         let has_dirs = older.log_dirs.iter().all(|dir| self.log_dirs.contains(dir));
         let has_files = (self.has_identity() || !older.has_identity())
@@ -287,6 +281,7 @@ impl BackupRun {
             metadata_end: header["metadata_end"].as_i64(),
             is_controller: header["controller"] == true,
             is_partial: header["partial"] == true,
+            split: serde_json::from_value(header["split"].clone()).unwrap_or_default(),
             failed: serde_json::from_value(header["failed"].clone()).map_err(Fault::corrupt)?,
             log_dirs,
             partitions,
@@ -302,11 +297,11 @@ fn is_controller(node: &Node) -> Option<bool> {
     Some(state["leaderId"] == id || voters.any(|it| it["voterId"] == id))
 }
 
-fn key(id: u32) -> String {
+pub(super) fn key(id: u32) -> String {
     format!("{RUNS}/{id:010}.run")
 }
 
-fn generations(runs: &[BackupRun]) -> BTreeSet<(PartitionId, u32)> {
+pub(super) fn generations(runs: &[BackupRun]) -> BTreeSet<(PartitionId, u32)> {
     runs.iter().flat_map(|it| &it.partitions).map(|it| (it.id.clone(), it.generation)).collect()
 }
 

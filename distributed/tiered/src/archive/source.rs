@@ -28,6 +28,7 @@ const TAIL_BYTES: u32 = 64 << 10;
 pub(super) struct Source {
     pub(super) segments: Vec<LocalSegment>,
     pub(super) checkpoint: Offset,
+    pub(super) high_watermark: Option<Offset>,
     pub(super) epochs: Vec<EpochEntry>,
     /// The flushed records that the partition has lost.
     pub(super) missing: Vec<MissingOffsets>,
@@ -53,6 +54,7 @@ impl Source {
         let mut missing = partition.missing_offsets(config)?;
         missing.retain(|it| it.was_flushed);
         let checkpoint = partition.checkpoint(CheckpointKind::LogStart)?.unwrap_or_default();
+        let high_watermark = hint(&partition, CheckpointKind::HighWatermark)?;
         let ends = partition.logs().skip(1).map(|(files, _)| files.base).chain([Offset::MAX]);
         let (mut segments, mut open) = (Vec::new(), 0);
         for ((files, log), end) in partition.logs().zip(ends) {
@@ -64,22 +66,34 @@ impl Source {
             }
             segments.push(segment);
         }
-        let epochs = match read_epochs(&Io::new(), dir) {
-            // Recovery rebuilds the epochs from the batches.
-            Err(error) if error.is_not_found() || error.damage().is_some() => Vec::new(),
-            read => read?,
-        };
+        let epochs = read_valid_epochs(dir)?;
         let again = list(dir)?;
         let bases = again.logs().take(segments.len()).map(|(files, _)| files.base);
         if !bases.eq(segments.iter().map(|it| it.offsets.start)) {
             return Err(ArchiveError::Changed(dir.into()));
         }
         segments.iter().try_for_each(LocalSegment::check_stamp)?;
-        Ok(Self { segments, checkpoint, epochs, missing })
+        Ok(Self { segments, checkpoint, high_watermark, epochs, missing })
     }
 }
 
-fn list(dir: &Path) -> Result<Partition> {
+/// Returns no epochs for a corrupt file. Recovery rebuilds them from the batches.
+pub(super) fn read_valid_epochs(dir: &Path) -> Result<Vec<EpochEntry>> {
+    match read_epochs(&Io::new(), dir) {
+        Err(error) if error.is_not_found() || error.damage().is_some() => Ok(Vec::new()),
+        read => Ok(read?),
+    }
+}
+
+/// Returns a checkpointed offset, or `None` if its file is corrupt.
+pub(super) fn hint(partition: &Partition, kind: CheckpointKind) -> Result<Option<Offset>> {
+    match partition.checkpoint(kind) {
+        Err(error) if error.damage().is_some() => Ok(None),
+        read => Ok(read?),
+    }
+}
+
+pub(super) fn list(dir: &Path) -> Result<Partition> {
     let partition = Partition::read(dir)?;
     match partition.suffixed.iter().find(|(name, _)| name.suffix == Suffix::Swap) {
         Some(_) if partition.is_live => Err(ArchiveError::Changed(dir.into())),

@@ -15,6 +15,8 @@ pub struct TopicInfo {
     pub replication_factor: Option<usize>,
     /// The values that were set on the topic itself, or `None` if they were unknown.
     pub config: Option<BTreeMap<String, String>>,
+    /// The values that came from `server.properties` or a dynamic broker config, if they were saved.
+    pub inherited: Option<BTreeMap<String, String>>,
 }
 
 impl TopicInfo {
@@ -34,27 +36,30 @@ impl TopicInfo {
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         stated.extend(own.map(|(key, it)| (key.to_owned(), it.value.clone())));
+        let of_broker = ConfigSource::DynamicBroker..=ConfigSource::ServerProperties;
+        let inherited = config.values().filter(|it| of_broker.contains(&it.1.source));
         let first = found.and_then(|it| it.partition(0));
         Self {
             partitions: first.and(found).map(|it| it.partitions().count()),
             replication_factor: first
                 .map(|it| it.replicas.len().saturating_sub(it.adding_replicas.len())),
             config: config.unknown().is_none().then_some(stated),
+            inherited: Some(
+                inherited.map(|(key, it)| (key.to_owned(), it.value.clone())).collect(),
+            ),
         }
     }
 
     /// Derives the stated config from the effective one, which is all that older backups have.
     pub(super) fn from_effective(config: &BTreeMap<String, String>) -> Self {
-        let (defaults, mut stated) = (LogConfig::default().to_properties(), config.clone());
-        stated.retain(|key, value| defaults.get(key.as_str()) != Some(value));
         let is_known = config.get("cleanup.policy").is_some_and(|it| !it.is_empty());
-        Self { config: is_known.then_some(stated), ..Self::default() }
+        Self { config: is_known.then(|| without_defaults(config)), ..Self::default() }
     }
 
     pub(super) fn encode(&self) -> Value {
         json!({
             "partitions": self.partitions, "replication_factor": self.replication_factor,
-            "config": self.config,
+            "config": self.config, "inherited": self.inherited,
         })
     }
 
@@ -64,6 +69,13 @@ impl TopicInfo {
             partitions: count("partitions"),
             replication_factor: count("replication_factor"),
             config: serde_json::from_value(json["config"].clone()).ok(),
+            inherited: serde_json::from_value(json["inherited"].clone()).ok(),
         })
     }
+}
+
+pub(super) fn without_defaults(config: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let (defaults, mut stated) = (LogConfig::default().to_properties(), config.clone());
+    stated.retain(|key, value| defaults.get(key.as_str()) != Some(value));
+    stated
 }

@@ -35,8 +35,10 @@ impl Client {
         match tokio::time::timeout(self.timeout, request).await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(object_store::Error::NotFound { .. })) => Err(Fault::Missing),
-            Ok(Err(error)) => Err(shortage_errno(&error)
-                .map_or_else(|| Fault::Request(self.redactor.describe(&error)), Fault::Shortage)),
+            Ok(Err(error)) => Err(shortage_errno(&error).map_or_else(
+                || Fault::Request(explain(self.redactor.describe(&error))),
+                Fault::Shortage,
+            )),
             Err(_) => Err(Fault::Timeout(self.timeout)),
         }
     }
@@ -114,6 +116,17 @@ impl Client {
         }
         Ok(bytes)
     }
+}
+
+/// Replaces the message for an archived object, in which the client blames missing privileges.
+fn explain(message: String) -> String {
+    let code = ["InvalidObjectState", "BlobArchived"].into_iter().find(|it| message.contains(it));
+    code.map_or(message, |code| {
+        format!(
+            "it is in an archive storage class ({code}); restore it with the provider's tools, \
+             and exclude the prefix from the lifecycle rule"
+        )
+    })
 }
 
 fn compare_size(found: u64, size: u64) -> Result<(), Fault> {

@@ -31,17 +31,19 @@ pub(super) fn connect(
 ) -> Result<Arc<dyn ObjectStore>, Box<dyn Error>> {
     // The three builders have the same methods but no common trait.
     macro_rules! build {
-        ($builder:ty, $with_name:ident) => {{
+        ($builder:expr, $with_name:ident) => {{
             // Fails only if the application has installed its own provider.
             drop(rustls::crypto::ring::default_provider().install_default());
             // Stop retrying early enough to report the cause instead of a timeout.
             let mut retry = object_store::RetryConfig::default();
             (retry.retry_timeout, retry.backoff.max_backoff) = (timeout / 2, timeout / 16);
             retry.backoff.init_backoff = retry.backoff.init_backoff.min(timeout / 16);
-            let mut builder = <$builder>::from_env().$with_name(bucket).with_retry(retry);
+            // Only the time limit ends the retries.
+            retry.max_retries = usize::MAX;
+            let mut builder = $builder.$with_name(bucket).with_retry(retry);
             let endpoints =
                 ["aws_endpoint_url_s3", "endpoint", "base_url"].map(|key| key.parse().ok());
-            for (key, value) in settings {
+            for (key, value) in settings.iter().filter(|it| !disables_checksum(it)) {
                 let key = key.to_ascii_lowercase().parse()?;
                 // `AWS_ENDPOINT_URL_S3` would otherwise override an explicit endpoint.
                 let specific = endpoints[0].filter(|_| endpoints[1] == Some(key));
@@ -73,7 +75,7 @@ pub(super) fn connect(
                 }
                 builder = builder.with_config(key, url);
             }
-            Ok(Arc::new(builder.build()?))
+            builder
         }};
     }
     let feature = match scheme {
@@ -88,13 +90,56 @@ pub(super) fn connect(
     };
     match feature {
         #[cfg(feature = "s3")]
-        "s3" => build!(object_store::aws::AmazonS3Builder, with_bucket_name),
+        "s3" => Ok(Arc::new(build!(s3_from_env(settings), with_bucket_name).build()?)),
         #[cfg(feature = "gcs")]
-        "gcs" => build!(object_store::gcp::GoogleCloudStorageBuilder, with_bucket_name),
+        "gcs" => {
+            let builder = build!(gcs_from_env(), with_bucket_name);
+            Ok(Arc::new(super::federation::configure(builder)?.build()?))
+        }
         #[cfg(feature = "azure")]
-        "azure" => build!(object_store::azure::MicrosoftAzureBuilder, with_container_name),
+        "azure" => {
+            let builder = object_store::azure::MicrosoftAzureBuilder::from_env();
+            Ok(Arc::new(build!(builder, with_container_name).build()?))
+        }
         _ => Err(format!("`{scheme}:` URLs require a build with `--features {feature}`").into()),
     }
+}
+
+/// Returns the environment variables with `prefix`, under their lowercase names.
+#[cfg(any(feature = "s3", feature = "gcs"))]
+fn environment(prefix: &str) -> impl Iterator<Item = (String, String)> {
+    let pairs =
+        std::env::vars_os().filter_map(|it| it.0.into_string().ok().zip(it.1.into_string().ok()));
+    pairs.filter(move |it| it.0.starts_with(prefix)).map(|it| (it.0.to_ascii_lowercase(), it.1))
+}
+
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+fn disables_checksum((key, value): &(String, String)) -> bool {
+    key.to_ascii_lowercase().ends_with("checksum_algorithm")
+        && value.trim().eq_ignore_ascii_case("none")
+}
+
+/// Sends a checksum header by default, because Object Lock requires one.
+#[cfg(feature = "s3")]
+fn s3_from_env(settings: &[(String, String)]) -> object_store::aws::AmazonS3Builder {
+    let mut builder = object_store::aws::AmazonS3Builder::new();
+    if !environment("AWS_").chain(settings.iter().cloned()).any(|it| disables_checksum(&it)) {
+        builder = builder.with_checksum_algorithm(object_store::aws::Checksum::SHA256);
+    }
+    let pairs = environment("AWS_").filter(|it| !disables_checksum(it));
+    let known = pairs.filter_map(|(key, value)| Some((key.parse().ok()?, value)));
+    known.fold(builder, |builder, (key, value)| builder.with_config(key, value))
+}
+
+/// Takes `SERVICE_ACCOUNT` for a key file only if it is one. Deployments also use it for a name.
+#[cfg(feature = "gcs")]
+fn gcs_from_env() -> object_store::gcp::GoogleCloudStorageBuilder {
+    let file = environment("SERVICE_ACCOUNT")
+        .filter(|it| it.0 == "service_account" && std::path::Path::new(&it.1).is_file());
+    let known =
+        file.chain(environment("GOOGLE_")).filter_map(|it| Some((it.0.parse().ok()?, it.1)));
+    let builder = object_store::gcp::GoogleCloudStorageBuilder::new();
+    known.fold(builder, |builder, (key, value)| builder.with_config(key, value))
 }
 
 /// Trims a setting, because a secret that comes from a file often ends with a line break.

@@ -144,7 +144,7 @@ impl BucketOptions {
         let path = std::path::absolute(path)?;
         let missing = path.ancestors().take_while(|dir| !dir.exists()).count();
         if self.create && missing > 0 {
-            fs::create_dir_all(&path)?;
+            alluvium_segment::ownership::create_dir_all(&path)?;
             path.ancestors().take(missing + 1).try_for_each(|dir| Io::new().sync_dir(dir))?;
         }
         fs::read_dir(&path).map(|_| path)
@@ -161,6 +161,8 @@ impl BucketOptions {
             name: name.trim_end_matches('/').into(),
             key_prefix: self.key_prefix.clone(),
             mount: Mutex::new(super::availability::Mount::new(directory.as_deref())),
+            #[cfg(feature = "archive")]
+            lease: Mutex::default(),
             directory,
             client: Arc::new(Client { store, timeout: self.timeout, redactor }),
             executor: Executor::new()

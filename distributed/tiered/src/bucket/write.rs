@@ -44,18 +44,37 @@ impl Bucket {
         indexes: &SegmentIndexes,
         progress: &mut dyn FnMut(u64),
     ) -> Result<()> {
+        self.upload_missing(segment, log, indexes, &|_| false, progress)
+    }
+
+    /// Like [`upload`](Self::upload), without the objects that `is_stored` accepts.
+    pub(crate) fn upload_missing(
+        &self,
+        segment: &RemoteSegment,
+        log: &File,
+        indexes: &SegmentIndexes,
+        is_stored: &dyn Fn(ObjectKind) -> bool,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<()> {
         let (key, manifest) = (&segment.key, Manifest::encode(segment, indexes));
         // Never store what a read would refuse.
         let checked = indexes.check(segment).and(Manifest::parse(key, manifest.as_bytes()));
         checked.map_err(|fault| fault.at(local_name(key)))?;
         self.evict(key);
+        let put = |kind, payload| (kind, (!is_stored(kind)).then(|| self.put(key, kind, payload)));
+        let wait = |(kind, task): (_, Option<Task<()>>)| {
+            task.map_or(Ok(()), |it| it.wait().map_err(self.write_failed(key, kind)))
+        };
         self.while_mounted(key, || {
-            let indexes = self.put(key, ObjectKind::Indexes, indexes.parts().cloned().collect());
-            let sent = self.upload_log(segment, log, progress);
+            let indexes = put(ObjectKind::Indexes, indexes.parts().cloned().collect());
+            let sent = if is_stored(ObjectKind::Log) {
+                Ok(())
+            } else {
+                self.upload_log(segment, log, progress)
+            };
             // Wait even after a failure, so that no object appears after the cleanup.
-            sent.and(indexes.wait().map_err(self.write_failed(key, ObjectKind::Indexes)))?;
-            let manifest = self.put(key, ObjectKind::Manifest, manifest.into());
-            manifest.wait().map_err(self.write_failed(key, ObjectKind::Manifest))
+            sent.and(wait(indexes))?;
+            wait(put(ObjectKind::Manifest, manifest.into()))
         })
     }
 
