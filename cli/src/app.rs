@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::num::NonZeroU64;
 use std::process::ExitCode;
 
-use alluvium_log_manager::repair::set_max_read_rate;
+use alluvium_log_manager::repair::{cache_checkpoints, set_max_read_rate};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::backup::BackupArgs;
@@ -103,7 +103,14 @@ enum Command {
 /// `dump-log` uses the exit codes of Kafka's tool.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<_> = args.into_iter().collect();
-    let Some(translated) = dump_log::translate(&args) else { return execute(args) };
+    let Some(translated) = dump_log::translate(&args) else {
+        let prints_script = crate::commands::restore::prints_script(&args);
+        let code = execute(args);
+        if prints_script && code != ExitCode::SUCCESS {
+            crate::commands::restore::fail_script(if code == ExitCode::from(1) { 1 } else { 2 });
+        }
+        return code;
+    };
     for word in &translated.ignored {
         let _ = Console::new().note(word.as_ref(), None, "ignored; separate --files with commas");
     }
@@ -120,6 +127,7 @@ fn execute(args: Vec<OsString>) -> ExitCode {
         Err(error) => return usage(&error),
     };
     set_max_read_rate(app.max_read_rate);
+    cache_checkpoints();
     let mut console = Console::new();
     let run = |console: &mut Console| dispatch(&app.command, console);
     let result = with_pending(&matches, &mut console, run).and_then(|()| console.finish());
@@ -138,7 +146,7 @@ fn execute(args: Vec<OsString>) -> ExitCode {
 /// Returns the clap definition of the command line, for completions and man pages.
 #[must_use]
 pub fn command() -> clap::Command {
-    App::command()
+    crate::help::grouped(App::command())
 }
 
 fn dispatch(command: &Command, console: &mut Console) -> Result<(), CliError> {

@@ -66,22 +66,15 @@ pub(crate) enum Incarnations {
 }
 
 impl BucketArgs {
-    /// Returns the URL if `paths` is one. Otherwise rejects these flags, `topics`, and a bucket
-    /// directory as the only path.
+    /// Returns the bucket if `paths` is one. Otherwise rejects these flags and `topics`.
     pub(crate) fn url<'a>(
         &self,
         paths: &'a [PathBuf],
         topics: &[String],
     ) -> Result<Option<&'a str>, CliError> {
-        if let Some(url) = paths.iter().find_map(|path| as_url(path)) {
+        if let Some(url) = paths.iter().find_map(|path| as_bucket(path)) {
             let alone = CliError::Misplaced { option: "URL", requirement: "must be the only path" };
             return if paths.len() == 1 { Ok(Some(url)) } else { Err(alone) };
-        }
-        if let [path] = paths
-            && let Some(url) = directory_url(path)
-        {
-            let reason = format!("this directory is a bucket; pass it as {url}");
-            return Err(CliError::Unsupported { path: path.clone(), reason });
         }
         let flags = [
             topics.first().map(|_| "--topic"),
@@ -111,7 +104,7 @@ impl BucketArgs {
             let run = run.find(&bucket)?;
             found = run.partitions.iter().map(|it| it.id.clone()).collect();
             found.sort();
-            self.chosen.get_or_init(|| run);
+            self.chosen.get_or_init(|| sorted(run));
         }
         Ok((bucket, found))
     }
@@ -139,6 +132,11 @@ impl BucketArgs {
         self.chosen.get()
     }
 
+    /// Returns whether `--run` or `--generation` gives a number, which each bucket counts separately.
+    pub(crate) const fn has_number(&self) -> bool {
+        matches!(self.run, Some(RunChoice::Id(_))) || self.generation.is_some()
+    }
+
     /// Returns whether `--partition` was given.
     pub(crate) const fn has_partition(&self) -> bool {
         !self.partition.is_empty()
@@ -162,15 +160,29 @@ impl BucketArgs {
         incarnations: Incarnations,
         console: &mut Console,
     ) -> Result<(Bucket, Vec<PartitionId>), CliError> {
-        let (bucket, mut found) = self.open_run(url, console)?;
+        let (bucket, found) = self.open_run(url, console)?;
+        if found.is_empty() {
+            let reason = "no tiered segments or backups; check the URL's prefix".into();
+            return Err(CliError::Unsupported { path: bucket.to_string().into(), reason });
+        }
+        let chosen = self.narrow((url, &bucket), found, topics, incarnations, console)?;
+        self.check_found(&bucket, &chosen, topics).map(|()| (bucket, chosen))
+    }
+
+    /// Returns the selected partitions among those that [`open_run`](Self::open_run) has found.
+    pub(crate) fn narrow(
+        &self,
+        (url, bucket): (&str, &Bucket),
+        mut found: Vec<PartitionId>,
+        topics: &[String],
+        incarnations: Incarnations,
+        console: &mut Console,
+    ) -> Result<Vec<PartitionId>, CliError> {
         let (shown, mut selection) = (PathBuf::from(bucket.to_string()), Selection::default());
         let refuse = |reason| CliError::Unsupported { path: shown.clone(), reason };
-        if found.is_empty() {
-            return Err(refuse("no tiered segments or backups; check the URL's prefix".into()));
-        }
         (selection.topics, selection.topic_id) = (topics.to_vec(), self.topic_id);
         if self.run.is_none() && self.generation.is_none() && Selection::split_url(url).is_none() {
-            self.compare_with_newest_run(&bucket, &found, &selection, console)?;
+            self.compare_with_newest_run(bucket, &found, &selection, console)?;
         }
         found.retain(|id| selection.contains(id));
         let mut chosen = Vec::new();
@@ -184,14 +196,27 @@ impl BucketArgs {
                     topic[0].topic,
                     ids.join(", ")
                 );
-                let newest = Selection::newest_topic_id(&bucket, topic)?
+                let newest = Selection::newest_topic_id(bucket, topic)?
                     .ok_or_else(|| refuse(text.clone()))?;
                 console.note(&shown, None, format_args!("{text}; using the newest, {newest}"))?;
                 selection.topic_id = Some(newest);
             }
             chosen.extend(topic.iter().filter(|id| selection.contains(id)).cloned());
         }
-        if let Some(topic) = topics.iter().find(|it| found.iter().all(|id| id.topic != **it)) {
+        Ok(chosen)
+    }
+
+    /// Fails if a topic or partition that the flags name is not among `chosen`.
+    pub(crate) fn check_found(
+        &self,
+        bucket: &Bucket,
+        chosen: &[PartitionId],
+        topics: &[String],
+    ) -> Result<(), CliError> {
+        let refuse = |reason| CliError::Unsupported { path: bucket.to_string().into(), reason };
+        if let Some(topic) = topics.iter().find(|it| chosen.iter().all(|id| id.topic != **it))
+            && (self.partition.is_empty() || !chosen.is_empty())
+        {
             return Err(refuse(format!("no partition of topic {topic} matches")));
         }
         if let Some(number) =
@@ -200,9 +225,14 @@ impl BucketArgs {
             return Err(refuse(format!("partition {number} was not found")));
         }
         if chosen.is_empty() {
-            return Err(refuse("no topic has this ID".into()));
+            let reason = if self.topic_id.is_some() {
+                "no topic has this ID"
+            } else {
+                "it has no partitions"
+            };
+            return Err(refuse(reason.into()));
         }
-        Ok((bucket, chosen))
+        Ok(())
     }
 
     /// Reports the selected partitions that the newest run lists, but the bucket lacks.
@@ -227,7 +257,7 @@ impl BucketArgs {
                 console.damage(bucket.to_string().as_ref(), None, text)?;
             }
         }
-        self.newest.get_or_init(|| run);
+        self.newest.get_or_init(|| sorted(run));
         Ok(())
     }
 
@@ -243,7 +273,7 @@ impl BucketArgs {
         id: &PartitionId,
         console: &mut Console,
     ) -> Result<ArchivedLog, CliError> {
-        self.log_at(bucket, id, self.generation.or_else(|| self.run()?.generation(id)), console)
+        self.log_at(bucket, id, self.generation.or_else(|| generation_in(self.run()?, id)), console)
     }
 
     /// Like [`log`](Self::log), at another generation.
@@ -256,7 +286,7 @@ impl BucketArgs {
     ) -> Result<ArchivedLog, CliError> {
         let log = ArchivedLog::open_tiers(bucket, self.tier.get(), id, generation)?;
         let listed =
-            self.newest().filter(|_| generation.is_none()).and_then(|run| run.generation(id));
+            self.newest().filter(|_| generation.is_none()).and_then(|run| generation_in(run, id));
         if let Some((listed, (found, _))) = listed.zip(log.generation()).filter(|it| it.0 > it.1.0)
         {
             let text =
@@ -305,12 +335,31 @@ pub(crate) fn as_url(path: &Path) -> Option<&str> {
     text.split_once("://")?.0.bytes().all(|it| it.is_ascii_alphanumeric()).then_some(text)
 }
 
-/// Returns the URL of `path` if it is a bucket's root, topic or partition directory.
-fn directory_url(path: &Path) -> Option<String> {
-    let dir = path.canonicalize().ok()?;
-    let depth = if DirKind::of(&dir).ok()? == DirKind::Other { 2 } else { 0 };
-    let escaped = dir.to_str()?.replace('%', "%25").replace('?', "%3F").replace('#', "%23");
-    has_objects(&dir, depth).then(|| format!("file://{escaped}"))
+/// Returns `path` if it is a URL, or a bucket's root, topic or partition directory.
+pub(crate) fn as_bucket(path: &Path) -> Option<&str> {
+    as_url(path).or_else(|| {
+        let dir = path.canonicalize().ok()?;
+        let depth = if DirKind::of(&dir).ok()? == DirKind::Other { 2 } else { 0 };
+        path.to_str()
+            .filter(|_| (depth > 0 && BackupRun::is_location(&dir)) || has_objects(&dir, depth))
+    })
+}
+
+/// Fails if a command that needs local files is given a bucket.
+pub(crate) fn refuse_bucket(path: &Path) -> Result<(), CliError> {
+    let requirement =
+        "is a bucket, but this command needs local files; `alluvium restore` it first";
+    as_bucket(path).map_or(Ok(()), |_| Err(CliError::Misplaced { option: "DIR", requirement }))
+}
+
+/// Sorts a run's partitions for [`generation_in`].
+fn sorted(mut run: BackupRun) -> BackupRun {
+    run.partitions.sort_by(|a, b| a.id.cmp(&b.id));
+    run
+}
+
+fn generation_in(run: &BackupRun, id: &PartitionId) -> Option<u32> {
+    Some(run.partitions[run.partitions.binary_search_by(|it| it.id.cmp(id)).ok()?].generation)
 }
 
 /// Samples `dir` and `depth` levels of subdirectories for the objects of a remote segment.

@@ -68,6 +68,11 @@ impl Console {
         self.captured.iter().flatten().map(|(_, line)| line.as_str()).collect()
     }
 
+    /// Returns whether the exit code is 2.
+    pub(crate) const fn has_failed(&self) -> bool {
+        self.failed
+    }
+
     /// Returns whether the exit code is nonzero.
     pub(crate) const fn has_problems(&self) -> bool {
         self.damaged || self.failed

@@ -18,6 +18,7 @@ use alluvium_recovery::{
 };
 use alluvium_segment::{DirLock, FilePool, Io, LOCK_FILE, LockError};
 
+use crate::bucket::refuse_bucket;
 use crate::changes::CheckpointChange;
 use crate::console::Console;
 use crate::each::each_of;
@@ -290,6 +291,7 @@ pub(crate) fn readable_in(
 
 /// Returns `dir` if it is a partition, or else its partitions, except deleted and stray ones.
 pub(crate) fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
+    refuse_bucket(dir)?;
     if dir.is_file() {
         let reason = "not a directory; pass its directory, or print it with `alluvium dump`";
         return Err(CliError::Unsupported { path: dir.into(), reason: reason.to_owned() });
@@ -308,6 +310,7 @@ pub(crate) fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
 
 /// Fails unless `path` is a partition directory.
 pub(crate) fn must_be_partition(path: &Path) -> Result<(), CliError> {
+    refuse_bucket(path)?;
     match DirKind::of(path)? {
         DirKind::Partition => Ok(()),
         _ => Err(CliError::NotAPartition { path: path.to_path_buf() }),
@@ -358,6 +361,7 @@ pub(crate) fn data_dir(dir: &Path, console: &mut Console) -> Result<DataDir, Cli
 
 /// Returns the path of the log directory that `dir` is or belongs to.
 pub(crate) fn log_dir_of(dir: &Path) -> Result<PathBuf, CliError> {
+    refuse_bucket(dir)?;
     match &log_dirs(dir)?[..] {
         [only] => Ok(only.clone()),
         _ => Err(CliError::SeveralLogDirs { path: dir.to_path_buf() }),

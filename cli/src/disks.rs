@@ -60,6 +60,11 @@ impl Disks {
         self.node.metadata_log().map(MetadataLog::image)
     }
 
+    /// Returns whether the arguments are whole log directories.
+    pub(crate) const fn selects_all(&self) -> bool {
+        self.only.is_none()
+    }
+
     /// Returns whether the arguments include this replica.
     pub(crate) fn selects(&self, replica: &Replica) -> bool {
         let Some(only) = &self.only else { return true };

@@ -71,6 +71,16 @@ impl fmt::Display for Count {
     }
 }
 
+/// Joins the first few names, and counts the others.
+pub(crate) fn some_of(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let mut names = names.into_iter();
+    let first: Vec<_> = names.by_ref().take(6).map(|it| it.as_ref().to_owned()).collect();
+    match names.count() {
+        0 => first.join(", "),
+        rest => format!("{} and {rest} more", first.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,11 +1,12 @@
 //! The flags that locate and override topic configs, and the policy for unknown configs.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{
-    ConfigSource, LogConfig, Node, NodeError, NodeOptions, ServerProperties, TopicConfig,
-    with_causes,
+    ConfigSource, DirKind, LogConfig, LogDir, Node, NodeError, NodeOptions, ServerProperties,
+    TopicConfig, with_causes,
 };
 use clap::Args;
 
@@ -18,7 +19,7 @@ pub(crate) struct NodeArgs {
     /// The broker's server.properties
     ///
     /// Supplies log.dirs, metadata.log.dir and broker defaults such as log.retention.hours.
-    /// Topic-level keys such as retention.ms are accepted too.
+    /// As in Kafka, topic keys such as retention.ms are ignored, unless the file has no broker key.
     #[arg(id = "config", long = "config", value_name = "FILE")]
     file: Option<PathBuf>,
 
@@ -28,14 +29,81 @@ pub(crate) struct NodeArgs {
     /// --config lists.
     #[arg(long, value_name = "DIR")]
     metadata_log_dir: Option<PathBuf>,
+
+    /// The content of `file`, which can be a pipe.
+    #[arg(skip)]
+    server: OnceLock<ServerProperties>,
 }
 
 impl NodeArgs {
+    /// Returns the content of `--config`.
+    pub(crate) fn server(&self) -> Result<Option<&ServerProperties>, CliError> {
+        if let Some(file) = self.file.as_ref().filter(|_| self.server.get().is_none()) {
+            let read = ServerProperties::read(file)?;
+            self.server.get_or_init(|| read);
+        }
+        Ok(self.server.get())
+    }
+
+    /// Returns the other entries of `log.dirs` of the log directories among `paths`. Points out
+    /// any further disk of their nodes.
+    pub(crate) fn other_disks(
+        &self,
+        paths: &[PathBuf],
+        console: &mut Console,
+    ) -> Result<Vec<PathBuf>, CliError> {
+        let whole = paths
+            .iter()
+            .filter(|it| matches!(DirKind::of(it), Ok(DirKind::LogDir | DirKind::Volume)));
+        let given: Vec<PathBuf> = whole
+            .flat_map(|it| LogDir::find(it).unwrap_or_default())
+            .map(|it| it.path().into())
+            .collect();
+        let (options, mut seen, mut others) =
+            (self.options()?.log_dirs(given.clone()), Vec::new(), Vec::new());
+        for dir in &given {
+            if seen.contains(dir) {
+                continue;
+            }
+            let node = options.clone().open_dirs(std::slice::from_ref(dir))?;
+            seen.extend(node.log_dirs().iter().map(|it| it.path().to_path_buf()));
+            others.extend_from_slice(node.missing_log_dirs());
+            let absent = node.absent_directory_ids().len();
+            if absent > node.missing_log_dirs().len() {
+                let text = format_args!(
+                    "not checked: {absent} more of this broker's log directories; pass them, or --config"
+                );
+                console.note(dir, None, text)?;
+            }
+        }
+        others.extend(seen.into_iter().filter(|it| !given.contains(it)));
+        Ok(others)
+    }
+
+    /// Returns `paths` and their [other disks](Self::other_disks), for a command that only reads.
+    pub(crate) fn all_disks(
+        &self,
+        paths: &[PathBuf],
+        console: &mut Console,
+    ) -> Result<Vec<PathBuf>, CliError> {
+        Ok([paths, &self.other_disks(paths, console)?].concat())
+    }
+
+    /// Names the other disks, because a command that writes changes only the given ones.
+    pub(crate) fn note_other_disks(
+        &self,
+        paths: &[PathBuf],
+        console: &mut Console,
+    ) -> Result<(), CliError> {
+        let text = "not checked: it is in log.dirs, but not on the command line";
+        self.other_disks(paths, console)?.iter().try_for_each(|it| console.note(it, None, text))
+    }
+
     /// Returns the options for reading a node.
     pub(crate) fn options(&self) -> Result<NodeOptions, CliError> {
         let mut options = Node::options();
-        if let Some(file) = &self.file {
-            options = options.server_properties(ServerProperties::read(file)?);
+        if let Some(server) = self.server()? {
+            options = options.server_properties(server.clone());
         }
         if let Some(dir) = &self.metadata_log_dir {
             options = options.metadata_log_dir(dir);
@@ -49,7 +117,7 @@ impl NodeArgs {
 #[command(next_help_heading = "Topic configuration")]
 pub(crate) struct TopicArgs {
     #[command(flatten)]
-    node: NodeArgs,
+    pub(crate) node: NodeArgs,
 
     /// Override a topic config, such as index.interval.bytes=512 (repeatable)
     ///
@@ -73,10 +141,20 @@ impl TopicArgs {
 
     /// Opens the node that `dir` belongs to. Invalid values stay in [`Node::errors`].
     pub(crate) fn open(&self, dir: &Path) -> Result<Node, CliError> {
-        self.options()?.open(dir).map_err(|error| match error {
+        crate::bucket::refuse_bucket(dir)?;
+        self.options()?.open(dir).map_err(|it| self.explain(it))
+    }
+
+    /// Like [`open`](Self::open), for log directories that may be missing or contradict each other.
+    pub(crate) fn open_dirs(&self, dirs: &[PathBuf]) -> Result<Node, CliError> {
+        self.options()?.open_dirs(dirs).map_err(|it| self.explain(it))
+    }
+
+    fn explain(&self, error: NodeError) -> CliError {
+        match error {
             NodeError::Config { .. } => self.invalid(&error, ""),
             other => other.into(),
-        })
+        }
     }
 
     /// Returns the options for reading a node.
@@ -97,6 +175,13 @@ impl TopicArgs {
         };
         if let Some(error) = node.errors().iter().find(is_in_file) {
             return Err(self.invalid(error, ""));
+        }
+        for key in self.node.server()?.into_iter().flat_map(ServerProperties::ignored_topic_keys) {
+            console.note(
+                path,
+                None,
+                format_args!("{key} is a topic key, so Kafka ignores it here"),
+            )?;
         }
         for key in node.misspelled() {
             let (key, nearest) = (&key.key, key.nearest);

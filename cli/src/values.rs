@@ -153,6 +153,12 @@ pub(crate) fn duration(text: &str) -> Result<i64, String> {
     }
 }
 
+/// Parses a positive [`duration`].
+pub(crate) fn period(text: &str) -> Result<std::time::Duration, String> {
+    let millis = u64::try_from(duration(text)?).ok().filter(|it| *it > 0);
+    Ok(std::time::Duration::from_millis(millis.ok_or("the duration must be positive")?))
+}
+
 /// Parses a size such as `128M` into bytes. All units are powers of 1024.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
     const EXPECTED: &str = "expected a size such as 4096, 512K, 128M or 1.5G";

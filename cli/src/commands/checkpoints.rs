@@ -12,6 +12,7 @@ use crate::console::Console;
 use crate::data_dir::{data_dir, log_start_of, partition_paths};
 use crate::each::{each, each_of};
 use crate::error::CliError;
+use crate::settings::NodeArgs;
 
 /// List each partition's checkpointed offsets
 ///
@@ -26,6 +27,9 @@ pub(crate) struct CheckpointsArgs {
     /// Print JSON Lines
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    node: NodeArgs,
 }
 
 /// Field names, in the order of the columns.
@@ -38,7 +42,9 @@ const KINDS: [(&str, CheckpointKind); 4] = [
 
 /// Runs the command.
 pub(crate) fn run(args: &CheckpointsArgs, console: &mut Console) -> Result<(), CliError> {
-    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+    each_of(&args.node.all_disks(&args.dirs, console)?, console, |dir, console| {
+        run_in(args, dir, console)
+    })
 }
 
 fn run_in(args: &CheckpointsArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {

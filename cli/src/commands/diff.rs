@@ -8,7 +8,7 @@ use alluvium_tiered::archive::{ArchivedLog, Selection};
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::bucket::{BucketArgs, Incarnations, as_url, report_damage};
+use crate::bucket::{BucketArgs, Incarnations, as_bucket, report_damage};
 use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::data_dir::must_be_partition;
@@ -52,12 +52,12 @@ pub(crate) struct DiffArgs {
 /// Runs the command.
 pub(crate) fn run(args: &DiffArgs, console: &mut Console) -> Result<(), CliError> {
     let mut names = [args.a.clone(), args.b.clone()];
-    if names.iter().all(|it| as_url(it).is_none()) {
+    if names.iter().all(|it| as_bucket(it).is_none()) {
         args.bucket.url(&[], args.topic.as_slice())?;
     }
     let (mut temps, mut dirs) = (Vec::new(), names.clone());
     for (side, (given, other)) in [(&args.a, &args.b), (&args.b, &args.a)].into_iter().enumerate() {
-        let Some(url) = as_url(given) else { continue };
+        let Some(url) = as_bucket(given) else { continue };
         let (log, temp) = (choose(url, other, args, console)?, spool::temp_dir()?);
         names[side] = log.url().into();
         let Some(dir) = report_damage(spool::restore_into(temp.path(), log), console)? else {
@@ -78,7 +78,7 @@ fn choose(
     console: &mut Console,
 ) -> Result<ArchivedLog, CliError> {
     let name = PartitionPath::resolve(other).ok().and_then(|it| it.name().cloned());
-    let name = name.filter(|_| as_url(other).is_none() && Selection::split_url(url).is_none());
+    let name = name.filter(|_| as_bucket(other).is_none() && Selection::split_url(url).is_none());
     let topic = args.topic.clone().or_else(|| Some(name.as_ref()?.topic.to_string()));
     let flags = args.bucket.clone();
     let (bucket, mut ids) = flags.select(url, topic.as_slice(), Incarnations::Newest, console)?;

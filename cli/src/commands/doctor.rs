@@ -3,19 +3,24 @@
 mod block;
 mod disk;
 mod files;
+mod heap;
 mod logs;
 mod machine;
 mod pitfall;
+mod replicas;
 mod settings;
+mod startup;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::DirKind;
-use alluvium_log_manager::repair::{FileInfo, Partition, default_jobs, run_ordered};
+use alluvium_log_manager::repair::{FileInfo, Partition, default_jobs, is_live, run_ordered};
+use alluvium_log_manager::{DirKind, LogDir};
 use alluvium_record_format::Timestamp;
+use alluvium_segment::{DirLock, LockHolder};
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
@@ -25,6 +30,8 @@ use self::disk::Wanted;
 use self::logs::{Context, Times};
 use self::machine::Machine;
 use self::pitfall::Pitfall;
+use self::startup::Layout;
+use self::verdict::Verdict;
 use crate::commands::verify::wrap;
 use crate::console::Console;
 use crate::data_dir::{data_dir, readable};
@@ -36,15 +43,16 @@ use crate::session::listed_path;
 use crate::settings::{TopicArgs, check_metadata_log};
 use crate::values;
 
-/// Check the host, broker config and partitions for common problems
+/// Check whether Kafka will start and serve everything, and look for common problems
 ///
-/// Checks the file system, disks, free space, OS limits, file ownership, broker and topic configs,
-/// segment sizes, timestamps, transactions and compaction. Prints a cause and a remedy for each
-/// finding. Read-only, and safe while the broker runs.
+/// Compares the disks with each other, --config and the metadata log. Also checks the file system,
+/// free space, OS limits, heap, file ownership, configs, segment sizes, timestamps, transactions
+/// and compaction. Prints a cause and a remedy for each finding. Read-only, and safe while the
+/// broker runs. Checksums need `alluvium verify`.
 #[derive(Args, Debug)]
 #[command(after_long_help = help())]
 pub(crate) struct DoctorArgs {
-    /// Partition or log directories
+    /// Partition or log directories; --config adds the rest of log.dirs
     #[arg(required = true, value_name = "DIR")]
     dirs: Vec<PathBuf>,
 
@@ -64,7 +72,7 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_name = "PERCENT", default_value_t = 10, value_parser = values::percent)]
     min_free: u64,
 
-    /// Broker process whose limits to check [default: this process]
+    /// Broker process whose limits and heap to check [default: this process]
     #[arg(long, value_name = "PID")]
     pid: Option<u32>,
 
@@ -83,7 +91,7 @@ pub(crate) struct DoctorArgs {
 }
 
 /// A detected problem.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 struct Finding {
     pitfall: Pitfall,
     subject: PathBuf,
@@ -106,14 +114,94 @@ struct Counts {
 
 /// Runs the command.
 pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliError> {
-    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+    let mut dirs = Vec::new();
+    for path in args.topic.node.all_disks(&args.dirs, console)? {
+        match DirKind::of(&path) {
+            Ok(DirKind::Volume) => {
+                dirs.extend(LogDir::find(&path)?.iter().map(|it| it.path().into()));
+            }
+            _ => dirs.push(path),
+        }
+    }
+    let (mut left, mut nodes) = (dirs.clone(), Vec::new());
+    while let Some(first) = left.first().cloned() {
+        let layout = Layout::of(&first, &dirs, &args.topic)?;
+        let is_own = |it: &mut PathBuf| {
+            *it == first || layout.as_ref().is_some_and(|node| node.contains(it))
+        };
+        nodes.push((left.extract_if(.., is_own).collect::<Vec<_>>(), layout));
+    }
+    each_of(nodes, console, |(own, layout), console| {
+        check_node(args, &own, layout.as_ref(), console)
+    })
 }
 
-fn run_in(args: &DoctorArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+/// The result for one directory.
+#[derive(Default)]
+struct Outcome {
+    found: Vec<Finding>,
+    counts: Counts,
+    /// The number of partitions without a known topic config.
+    unknown: u64,
+    has_crashed: bool,
+}
+
+/// Checks the log directories of one node, or one partition.
+fn check_node(
+    args: &DoctorArgs,
+    dirs: &[PathBuf],
+    layout: Option<&Layout<'_>>,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let mut found = layout.map(Layout::check).unwrap_or_default();
+    if !found.is_empty() && is_live(&dirs[0]) {
+        // A running broker creates and deletes directories shortly after the metadata changes.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        let again =
+            Layout::of(&dirs[0], dirs, &args.topic)?.map(|it| it.check()).unwrap_or_default();
+        found.retain(|it| it.pitfall == Pitfall::LeftoverDirectory || again.contains(it));
+    }
+    let pid = match (args.pid, DirLock::holder(&dirs[0])) {
+        (Some(pid), _) | (_, Ok(Some(LockHolder::Process(pid)))) => pid.to_string(),
+        _ => "self".into(),
+    };
+    found.extend(heap::check(&args.root, &pid).map(|it| Finding::new(Pitfall::Heap, &dirs[0], it)));
+    // The layout has a finding for a missing or blank disk.
+    let used = dirs.iter().filter(|it| {
+        found.is_empty() || layout.is_none() || matches!(DirKind::of(it), Ok(DirKind::LogDir))
+    });
+    let mut outcomes = Vec::new();
+    let checked = each_of(used, console, |dir, console| {
+        check_dir(args, dir, layout, outcomes.is_empty(), console).map(|it| outcomes.push(it))
+    });
+    match outcomes.first_mut() {
+        Some(first) => first.found.extend(found),
+        None if found.is_empty() => {}
+        None => outcomes.push(Outcome { found, ..Outcome::default() }),
+    }
+    let mut verdict = layout.and_then(Verdict::of);
+    if let Some(verdict) = &mut verdict {
+        for it in &outcomes {
+            verdict.add(&it.found);
+        }
+    }
+    verdict.take_if(|it| it.serves_all && (checked.is_err() || console.has_failed()));
+    outcomes.into_iter().try_for_each(|it| report(args, it, verdict, console))?;
+    checked
+}
+
+fn check_dir(
+    args: &DoctorArgs,
+    dir: &Path,
+    layout: Option<&Layout<'_>>,
+    is_first: bool,
+    console: &mut Console,
+) -> Result<Outcome, CliError> {
     let target = listed_path(dir, &args.topic)?;
     let data = data_dir(&target, console)?;
-    let node = args.topic.open(&target)?;
-    check_metadata_log(&node, &args.topic, &[], console)?;
+    let own = args.topic.open(&target)?;
+    let node = layout.map(|it| &it.node).filter(|it| it.metadata_log().is_some()).unwrap_or(&own);
+    check_metadata_log(node, &args.topic, &[], console)?;
     let checked = readable(&target, console)?;
     // OS limits apply to the whole broker, so count the whole log directory.
     let counts = match (DirKind::of(&target)?, DirKind::of(&data.path)?) {
@@ -127,36 +215,41 @@ fn run_in(args: &DoctorArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
     let wanted = Wanted { free_percent: args.min_free, segment_bytes };
     let mut found = disk::check(&data.path, &machine, counts, wanted);
     found.extend(files::ownership(&data.path, &checked));
-    found.extend(settings::check(&args.topic, &node, console)?);
+    if is_first {
+        found.extend(settings::check(&args.topic, node, console)?);
+    }
+    let threads = layout.and_then(|it| it.get("num.recovery.threads.per.data.dir"));
+    found.extend(verdict::slow_startup(&data, &checked, threads));
     let times = if args.quick { BTreeMap::new() } else { times(&checked, console)? };
     let now = args.now.map(Timestamp::new);
     let is_cleaner_disabled = settings::is_cleaner_disabled(&args.topic)?;
-    let context = Context { data: &data, node: &node, is_cleaner_disabled, now };
+    let context = Context { data: &data, node, is_cleaner_disabled, now };
     let mut by_partition = BTreeMap::new();
     each_listed(&checked, console, |partition, console| {
         let of = |(_, log): (_, &FileInfo)| times.get(&log.path).copied().unwrap_or_default();
         let times: Vec<_> = partition.logs().map(of).collect();
         let found = by_partition.entry(partition.path.clone()).or_default();
         *found = Vec::from_iter(files::quarantine(partition)?);
-        found.extend(files::missing(partition, &node)?);
+        found.extend(files::missing(partition, node)?);
         found.extend(logs::check(partition, &times, &context, console)?);
         Ok(())
     })?;
     found.extend(checked.iter().filter_map(|it| by_partition.remove(&it.path)).flatten());
-    found.retain(|finding| args.ignore.iter().all(|id| id != finding.pitfall.id()));
-    found.sort_by_key(|finding| finding.pitfall);
     let unknown = checked.iter().filter(|partition| context.is_policy_unknown(partition)).count();
-    report(args, &found, counts, unknown as u64, console)
+    let has_crashed =
+        !data.is_clean && checked.iter().any(|it| !it.is_live && !it.is_metadata_log());
+    Ok(Outcome { found, counts, unknown: unknown as u64, has_crashed })
 }
 
-/// Prints the findings and the summary. `unknown` counts partitions without a known topic config.
+/// Prints the findings and the summary.
 fn report(
     args: &DoctorArgs,
-    found: &[Finding],
-    counts: Counts,
-    unknown: u64,
+    Outcome { mut found, counts, unknown, has_crashed }: Outcome,
+    verdict: Option<Verdict>,
     console: &mut Console,
 ) -> Result<(), CliError> {
+    found.retain(|finding| args.ignore.iter().all(|id| id != finding.pitfall.id()));
+    found.sort_by_key(|finding| finding.pitfall);
     for same in found.chunk_by(|one, next| one.pitfall == next.pitfall) {
         for finding in same {
             show(finding, args.json, console);
@@ -175,6 +268,8 @@ fn report(
         let summary = json!({
             "findings": found.len(), "checks": checks,
             "partitions": partitions, "segments": segments, "unknown_configs": unknown,
+            "will_start": verdict.map(|it| it.will_start), "needs_verify": has_crashed,
+            "serves_all": verdict.map(|it| it.serves_all),
         });
         console.print(format_args!("{}\n", json!({ "summary": summary })));
     } else {
@@ -183,6 +278,13 @@ fn report(
                 "not checked: retention and compaction of {} with an unknown topic config; pass \
                  --metadata-log-dir or --set cleanup.policy=POLICY\n",
                 Count(unknown, "partition")
+            ));
+        }
+        if let Some(verdict) = verdict {
+            console.print(format_args!(
+                "{}\n{}\n",
+                verdict.text(),
+                verdict::verify_advice(has_crashed)
             ));
         }
         let findings = Count(found.len() as u64, "finding");

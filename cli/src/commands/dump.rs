@@ -19,6 +19,7 @@ use crate::bucket::BucketArgs;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::inputs::Inputs;
+use crate::settings::NodeArgs;
 
 /// Print, search or export records, indexes, snapshots and checkpoints
 ///
@@ -43,6 +44,9 @@ pub(crate) struct DumpArgs {
     /// Recognized only to point to `dump-log`
     #[arg(long, hide = true)]
     files: bool,
+
+    #[command(flatten)]
+    node: NodeArgs,
 
     #[command(flatten)]
     filter: filter::Options,
@@ -124,7 +128,7 @@ pub(crate) fn run(args: &DumpArgs, console: &mut Console) -> Result<(), CliError
     let url = args.bucket.url(&args.paths, &[])?;
     // In a bucket, `--topic` selects whole partitions for any format.
     let filter = if url.is_some() { args.filter.narrowing() } else { args.filter.given() };
-    let inputs = Inputs::new(&args.paths)?;
+    let inputs = Inputs::new(&args.node.all_disks(&args.paths, console)?)?;
     let conflict = |option, requirement| Err(CliError::Misplaced { option, requirement });
     match (args.format, filter, url) {
         (Some(Format::Kafka), Some(option), _) => {

@@ -13,6 +13,7 @@ use crate::console::Console;
 use crate::data_dir::{log_start_of, partition_paths};
 use crate::each::{each, each_of};
 use crate::error::CliError;
+use crate::settings::NodeArgs;
 
 /// List leader epochs and their offset ranges
 ///
@@ -32,13 +33,18 @@ pub(crate) struct EpochsArgs {
     topic: Vec<String>,
 
     #[command(flatten)]
+    node: NodeArgs,
+
+    #[command(flatten)]
     bucket: BucketArgs,
 }
 
 /// Runs the command.
 pub(crate) fn run(args: &EpochsArgs, console: &mut Console) -> Result<(), CliError> {
     let Some(url) = args.bucket.url(&args.dirs, &args.topic)? else {
-        return each_of(&args.dirs, console, |dir, console| run_in(args, dir, console));
+        return each_of(&args.node.all_disks(&args.dirs, console)?, console, |dir, console| {
+            run_in(args, dir, console)
+        });
     };
     let (bucket, ids) = args.bucket.select(url, &args.topic, Incarnations::Newest, console)?;
     each_of(&ids, console, |id, console| {

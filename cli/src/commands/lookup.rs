@@ -13,6 +13,7 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::inputs::Inputs;
 use crate::live::recheck;
+use crate::settings::NodeArgs;
 use crate::values::{self, Point};
 
 /// Find a record by offset or timestamp
@@ -41,6 +42,9 @@ pub(crate) struct LookupArgs {
     /// Print JSON Lines
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    node: NodeArgs,
 }
 
 const EXAMPLES: &str = "\
@@ -63,7 +67,7 @@ enum Target {
 
 /// Runs the command.
 pub(crate) fn run(args: &LookupArgs, console: &mut Console) -> Result<(), CliError> {
-    let inputs = Inputs::new(&args.paths)?;
+    let inputs = Inputs::new(&args.node.all_disks(&args.paths, console)?)?;
     for path in &inputs.paths {
         match recheck(path, console, |console| look_up(path, inputs.paths.len() > 1, args, console))
         {

@@ -2,7 +2,7 @@
 
 mod draw;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -56,8 +56,11 @@ pub(crate) struct MapArgs {
 }
 
 /// The ranges and marks of one partition.
+#[derive(Default)]
 struct Map {
     path: PathBuf,
+    /// False for a partition that only the backup has.
+    is_local: bool,
     log_start: Offset,
     remote: Vec<Range<Offset>>,
     local: Vec<Range<Offset>>,
@@ -69,17 +72,26 @@ struct Map {
     commits: Vec<(String, Offset)>,
 }
 
-/// Returns the ranges of a replica's partition that a bucket holds.
+/// Returns a replica's partition among the sorted `ids`.
+fn find<'a>(ids: &'a [PartitionId], replica: &Replica) -> Option<&'a PartitionId> {
+    let (topic, index) = (&*replica.name.topic, replica.name.partition);
+    let exact =
+        ids.binary_search(&PartitionId::new(topic, replica.topic_id.unwrap_or_default(), index));
+    let is_match = |it: &&PartitionId| it.topic == topic && it.partition == index;
+    match exact {
+        Ok(at) => Some(&ids[at]),
+        Err(_) if replica.topic_id.is_none() => ids.iter().find(is_match),
+        Err(_) => None,
+    }
+}
+
+/// Returns the ranges of a partition that a bucket holds.
 fn stored(
-    (bucket, ids): &(Bucket, Vec<PartitionId>),
-    replica: &Replica,
+    bucket: &Bucket,
+    id: Option<&PartitionId>,
     console: &mut Console,
 ) -> Result<Vec<Range<Offset>>, CliError> {
-    let is_match = |id: &&PartitionId| {
-        (&*id.topic, id.partition) == (&*replica.name.topic, replica.name.partition)
-            && replica.topic_id.is_none_or(|it| it == id.topic_id)
-    };
-    let log = ids.iter().find(is_match).map(|id| ArchivedLog::open(bucket, id, None)).transpose();
+    let log = id.map(|id| ArchivedLog::open(bucket, id, None)).transpose();
     let Some(mut log) = bucket::report_damage(log, console)?.flatten() else {
         return Ok(Vec::new());
     };
@@ -117,27 +129,53 @@ pub(crate) fn run(args: &MapArgs, console: &mut Console) -> Result<(), CliError>
             topics => topics.iter().any(|it| it == topic),
         };
         let replicas: Vec<_> = replicas.filter(|it| is_wanted(&it.name.topic)).collect();
-        if let Some(name) =
-            args.topic.iter().find(|name| replicas.iter().all(|it| *it.name.topic != ***name))
-        {
+        let saved = backup.as_ref().map_or(&[][..], |it| &it.1);
+        let mut absent: BTreeSet<_> =
+            saved.iter().filter(|it| is_wanted(&it.topic) && disks.selects_all()).collect();
+        for id in replicas.iter().filter_map(|it| find(saved, it)) {
+            absent.remove(id);
+        }
+        let names =
+            replicas.iter().map(|it| &*it.name.topic).chain(absent.iter().map(|it| &*it.topic));
+        if let Some(name) = args.topic.iter().find(|name| names.clone().all(|it| it != *name)) {
             return Err(CliError::NotOnDisk { kind: "topic", name: name.clone() });
         }
         let commits = commits_by_partition(&groups);
-        each_of(replicas, console, |replica, console| {
+        let mut maps = Vec::new();
+        let read = each_of(replicas, console, |replica, console| {
             let mut map = local_map(replica, &disks, console)?;
             let own =
                 commits.get(&(&*replica.name.topic, replica.name.partition)).into_iter().flatten();
             let own =
                 own.filter(|it| it.2.zip(replica.topic_id).is_none_or(|(old, new)| old == new));
             map.commits = own.map(|it| (it.0.to_owned(), it.1)).collect();
-            map.backup = backup.as_ref().map(|it| stored(it, replica, console)).transpose()?;
-            if let Some(tiered) = &tiered {
-                map.remote = stored(tiered, replica, console)?;
+            map.backup = backup
+                .as_ref()
+                .map(|it| stored(&it.0, find(&it.1, replica), console))
+                .transpose()?;
+            if let Some((bucket, ids)) = &tiered {
+                map.remote = stored(bucket, find(ids, replica), console)?;
             }
-            let text = if args.json { draw::json(&map) } else { draw::text(&map, args.width) };
+            maps.push(map);
+            Ok(())
+        });
+        for (id, (bucket, _)) in absent.into_iter().zip(backup.iter().cycle()) {
+            let (path, ranges) = (
+                format!("{}-{}", id.topic, id.partition).into(),
+                stored(bucket, Some(id), console)?,
+            );
+            let log_start = ranges.first().map(|it| it.start).unwrap_or_default();
+            maps.push(Map { path, log_start, backup: Some(ranges), ..Map::default() });
+        }
+        if !args.json {
+            console.print(format_args!("{}\n", draw::summary(&maps)));
+        }
+        for map in &maps {
+            let text = if args.json { draw::json(map) } else { draw::text(map, args.width) };
             console.print(format_args!("{text}\n"));
-            console.spill()
-        })
+            console.spill()?;
+        }
+        read
     })
 }
 
@@ -172,6 +210,7 @@ fn local_map(replica: &Replica, disks: &Disks, console: &mut Console) -> Result<
     let epochs = read_epochs(&Io::new(), &partition.path)
         .or_else(|error| console.file_error(error).map(|()| Vec::new()))?;
     Ok(Map {
+        is_local: true,
         log_start,
         remote: without(log_start..start, Vec::new()),
         local: without(start..ends.end, missing.collect()),

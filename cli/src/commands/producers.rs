@@ -15,6 +15,7 @@ use crate::data_dir::{log_start_of, partition_paths, plan_load};
 use crate::each::{each, each_of};
 use crate::error::CliError;
 use crate::readable::Time;
+use crate::settings::NodeArgs;
 
 /// List producers and their open transactions
 ///
@@ -33,6 +34,9 @@ pub(crate) struct ProducersArgs {
     /// Print JSON Lines
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    node: NodeArgs,
 }
 
 /// Runs the command.
@@ -75,7 +79,9 @@ pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), Cli
         }
         Ok(())
     };
-    each_of(&args.dirs, console, |dir, console| each(&partition_paths(dir)?, console, &mut show))?;
+    each_of(&args.node.all_disks(&args.dirs, console)?, console, |dir, console| {
+        each(&partition_paths(dir)?, console, &mut show)
+    })?;
     if is_empty && !args.json {
         let what = if args.open { "no open transaction" } else { "no producers" };
         console.print(format_args!("{what}\n"));

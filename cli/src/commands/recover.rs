@@ -79,7 +79,8 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &RecoverArgs, console: &mut Console) -> Result<(), CliError> {
-    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))?;
+    args.topic.node.note_other_disks(&args.dirs, console)
 }
 
 fn run_in(args: &RecoverArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {

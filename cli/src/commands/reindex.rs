@@ -62,7 +62,8 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &ReindexArgs, console: &mut Console) -> Result<(), CliError> {
-    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))?;
+    args.topic.node.note_other_disks(&args.dirs, console)
 }
 
 fn run_in(args: &ReindexArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {

@@ -13,6 +13,7 @@ use crate::data_dir::readable_in;
 use crate::each::each_listed;
 use crate::error::CliError;
 use crate::readable::{Bytes, Count};
+use crate::settings::NodeArgs;
 
 /// Show how much of each segment is in the page cache
 ///
@@ -33,6 +34,9 @@ pub(crate) struct ResidencyArgs {
     #[arg(long, value_name = "N", default_value_t = 40)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     width: u16,
+
+    #[command(flatten)]
+    node: NodeArgs,
 }
 
 const EXAMPLES: &str = "\
@@ -95,7 +99,7 @@ struct Sums {
 
 /// Runs the command.
 pub(crate) fn run(args: &ResidencyArgs, console: &mut Console) -> Result<(), CliError> {
-    let partitions = readable_in(&args.dirs, console)?;
+    let partitions = readable_in(&args.node.all_disks(&args.dirs, console)?, console)?;
     let mut sums = Sums::default();
     each_listed(&partitions, console, |partition, console| {
         // A failed attempt must not count.

@@ -1,22 +1,32 @@
 //! `alluvium restore`: rebuilds partitions from a bucket.
 
+mod commits;
+mod configs;
+mod location;
+mod marker;
 mod node;
+mod omissions;
 mod partition;
+mod positions;
 mod script;
 mod source;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use alluvium_log_manager::DirKind;
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::repair::install::{Installer, Locking, Plan};
+use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer, Locking, Plan};
 use alluvium_record_format::Uuid;
 use alluvium_segment::files;
+use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::Restore;
 use clap::Args;
 use serde_json::{Value, json};
 
+use self::marker::Markers;
 use self::partition::Totals;
+pub(crate) use self::script::{fail_script, prints_script};
 use self::source::Source;
 use crate::bucket::{self, BucketArgs};
 use crate::console::Console;
@@ -28,17 +38,18 @@ use crate::{installed, values};
 
 /// Rebuild a node or its partitions from a backup or from tiered storage
 ///
-/// Needs only the bucket. Each partition appears once it is complete and verified. Run it again to
-/// resume. The broker of DIR must be stopped.
+/// Pass the backups of all brokers, or their common prefix, to get the current copy of each
+/// partition. The broker of DIR must be stopped, and cannot start until the restore has finished.
+/// Run it again to resume.
 ///
 /// On a Kafka disk, each partition gets the topic ID and leader epoch that the metadata log has for
 /// it, and the groups' commits are corrected. For another cluster, first create the topics with the
 /// commands of `--print topics`. Elsewhere, the topic's config is stored without its retention.
 #[derive(Args, Debug)]
-#[command(after_long_help = EXAMPLES)]
+#[command(after_long_help = EXAMPLES, override_usage = "alluvium restore [OPTIONS] <URL>... [DIR]...")]
 #[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct RestoreArgs {
-    /// A directory, or a file, s3, gs or az URL
+    /// One or more backups, or their common prefix: a directory, or a file, s3, gs or az URL
     #[arg(value_name = "URL")]
     url: String,
 
@@ -107,7 +118,7 @@ const EXAMPLES: &str = "\
 Examples:
   alluvium restore file:///mnt/backup --node
   alluvium restore file:///mnt/backup --print topics | sh
-  alluvium restore file:///mnt/backup /var/lib/kafka/data --config server.properties
+  alluvium restore /mnt/broker-1 /mnt/broker-2 /var/lib/kafka/data --config server.properties
   alluvium restore s3://backups/broker-1 restored --topic orders --to-time 2025-10-10T08:00:00Z
 
 Exit codes:
@@ -128,27 +139,37 @@ pub(crate) fn run(args: &RestoreArgs, console: &mut Console) -> Result<(), CliEr
 }
 
 fn restore(args: &RestoreArgs, console: &mut Console) -> Result<(), CliError> {
-    if args.dirs.iter().any(|dir| bucket::as_url(dir).is_some()) {
-        let requirement = "must be a local directory; the bucket comes first";
-        return Err(CliError::Misplaced { option: "DIR", requirement });
-    }
     let source = Source::open(args, console)?;
     check(args, &source)?;
+    omissions::report(&source, console)?;
     if let Some(script) = args.print {
         return script::print(script, &source, console);
     }
-    let dirs = source.prepare_node(console)?;
+    let mut markers = Markers::default();
+    let dirs = node::prepare(&source, &mut markers, console)?;
     let locking = if args.dry_run { Locking::Never } else { Locking::Always };
     let options = args.destination.options()?.log_dirs(dirs.iter().cloned());
     let mut restore = Restore::with(Installer::open(&dirs[0], options, locking)?, args.dry_run);
     console.hold_errors();
-    let mut totals = Totals::default();
+    for dir in restore.installer()?.node().log_dirs() {
+        markers.add(dir.path(), &source)?;
+    }
+    let (mut totals, mut settled) = (Totals::default(), BTreeSet::new());
     let restored = each_of(&source.ids, console, |id, console| {
+        let before = totals.failed - totals.not_created;
         let restored = partition::restore(&source, id, &dirs, &mut restore, &mut totals, console);
         totals.failed += u64::from(restored.is_err());
+        // Creating a topic needs a running broker, and an existing partition is not missing.
+        if totals.failed - totals.not_created == before
+            || (!args.replace && has_records(restore.installer()?, id))
+        {
+            settled.insert(name(id));
+        }
         bucket::report_damage(restored, console).and_then(|_| console.flush())
     });
     let finished = finish(&source, restore.installer()?, &totals, console);
+    markers.has_changed |= !totals.plans.is_empty();
+    markers.finish(&source, &settled, finished.is_ok(), console)?;
     if let (Err(earlier), Err(_)) = (&restored, &finished) {
         console.failure(earlier)?;
     }
@@ -156,15 +177,22 @@ fn restore(args: &RestoreArgs, console: &mut Console) -> Result<(), CliError> {
     if totals.failed == 0 { Ok(restore.finish()?) } else { Ok(()) }
 }
 
+/// Returns the name of a partition's directory.
+fn name(id: &PartitionId) -> String {
+    format!("{}-{}", id.topic, id.partition)
+}
+
+fn has_records(installer: &Installer, id: &PartitionId) -> bool {
+    matches!(installer.plan(&Incoming::new(&id.topic, id.partition)), Err(InstallError::Exists(_)))
+}
+
 fn check(args: &RestoreArgs, source: &Source<'_>) -> Result<(), CliError> {
     let (ids, misplaced) =
         (&source.ids, |option, requirement| Err(CliError::Misplaced { option, requirement }));
-    for dir in &args.dirs {
+    for dir in source.dirs {
         let has_segments = matches!(DirKind::of(dir), Ok(DirKind::Partition))
             && Partition::read(dir)?.logs().next().is_some();
-        if has_segments
-            || ids.iter().any(|id| dir.ends_with(format!("{}-{}", id.topic, id.partition)))
-        {
+        if has_segments || ids.iter().any(|id| dir.ends_with(name(id))) {
             return misplaced("DIR", "is a partition directory; pass its parent");
         }
     }
@@ -192,13 +220,15 @@ fn finish(
     let (dir, mut commits) = (installer.node().log_dirs()[0].path(), Vec::new());
     if !args.dry_run && !plans.is_empty() {
         let is_new = installer.is_kafka() && plans.iter().any(|it| it.has_new_id);
-        let saved = is_new.then(|| source.groups(console)).transpose();
+        let saved = is_new.then(|| commits::groups(source, console)).transpose();
         let saved = bucket::report_damage(saved, console)?.flatten().unwrap_or_default();
         commits = installed::align_commits(installer, plans, &saved, console)?;
+        positions::restore(source, &totals.restored, installer, console)?;
     }
-    if let Some(run) = source.run.as_ref().filter(|_| args.node && !args.dry_run) {
+    if let Some(run) = source.run().filter(|_| args.node && !args.dry_run) {
         node::check(run, installer, totals, console)?;
     }
+    omissions::note_splits(source, &totals.transactional, console)?;
     let mut steps = Vec::new();
     if totals.not_created > 0 {
         steps.push("`restore --print topics` prints the commands that create the missing topics");
@@ -217,7 +247,7 @@ fn finish(
         _ => {}
     }
     steps.into_iter().try_for_each(|step| console.note(dir, None, step))?;
-    let (run, count) = (source.run.as_ref().map(|it| it.id), plans.len() as u64);
+    let (run, count) = (source.run().map(|it| it.id), plans.len() as u64);
     if args.json && (run.is_some() || !commits.is_empty()) {
         let total = json!({
             "run": run, "partitions": count, "skipped": totals.skipped, "failed": totals.failed,

@@ -29,7 +29,8 @@ use crate::values;
 /// while the broker runs.
 ///
 /// A limit applies only if --set, the metadata log or --config states it. On a KRaft node, the
-/// command needs the metadata log or a limit given with --set.
+/// command needs the metadata log or a limit given with --set. In a whole log directory, it skips
+/// a partition whose cleanup.policy it would have to guess.
 ///
 /// Internal topics and partitions in cleaner-offset-checkpoint count as compacted unless the topic
 /// or --set states cleanup.policy. Limits never apply to tiered partitions or the metadata log.
@@ -72,7 +73,8 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliError> {
-    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))?;
+    args.topic.node.note_other_disks(&args.dirs, console)
 }
 
 fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
@@ -117,7 +119,7 @@ fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
 /// Plans all partitions before any is modified, so that a missing config stops the whole run.
 fn decide<'a>(
     args: &RetainArgs,
-    Session { node, data, .. }: &Session,
+    Session { dir, node, data, .. }: &Session,
     partitions: &'a [Partition],
     console: &mut Console,
 ) -> Result<Vec<Decision<'a>>, CliError> {
@@ -139,6 +141,17 @@ fn decide<'a>(
             topic => topic?,
         };
         let mut rules = Rules::of(partition, &topic, data)?;
+        let is_guess = partition.path != *dir && rules.guesses_policy(node, &topic);
+        if is_guess && rules.refusal.is_none() {
+            let reason = "its cleanup.policy is unknown, and a compacted topic would lose keys; pass \
+                          --config, --metadata-log-dir or --set cleanup.policy=delete";
+            if !args.dry_run {
+                let (path, reason) = (partition.path.clone(), format!("skipped: {reason}"));
+                console.failure(&CliError::Unsupported { path, reason })?;
+                continue;
+            }
+            console.note(&partition.path, None, format_args!("a real run skips it: {reason}"))?;
+        }
         match (rules.refusal.take(), topic.unknown()) {
             (None, _) => {}
             (Some(refusal), _) if args.dry_run => console.estimate(&refusal)?,

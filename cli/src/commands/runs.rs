@@ -10,6 +10,7 @@ use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::{Bytes, Count, Time};
+use crate::settings::NodeArgs;
 
 /// List the backup runs in a bucket
 ///
@@ -23,6 +24,9 @@ pub(crate) struct RunsArgs {
     /// Print JSON Lines, with the generation of each partition
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    node: NodeArgs,
 }
 
 /// Runs the command.
@@ -30,6 +34,14 @@ pub(crate) fn run(args: &RunsArgs, console: &mut Console) -> Result<(), CliError
     let (bucket, mut runs) = (bucket::open(&args.url, &Bucket::options())?, Vec::new());
     for id in BackupRun::ids(&bucket)? {
         runs.extend(bucket::report_damage(BackupRun::read(&bucket, id), console)?);
+    }
+    let own: Option<i32> = args.node.server()?.and_then(|it| it.get("node.id")?.parse().ok());
+    if let Some((own, theirs)) =
+        own.zip(runs.last().and_then(|it| it.node_id)).filter(|it| it.0 != it.1)
+    {
+        let text =
+            format_args!("these are the runs of node {theirs}, but --config is of node {own}");
+        console.note(bucket.to_string().as_ref(), None, text)?;
     }
     if args.json {
         return runs.iter().try_for_each(|run| {

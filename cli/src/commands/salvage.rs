@@ -159,6 +159,12 @@ fn show(event: SalvageEvent<'_>, is_json: bool, console: &mut Console) -> Result
             });
             (object, format!("lost: {name}, offsets {first} to {last}: {reason}"))
         }
+        SalvageEvent::AbortRebuilt(txn) => {
+            let (producer, first, last) =
+                (txn.producer_id.get(), txn.first_offset.get(), txn.last_offset.get());
+            let object = json!({ "aborted": producer, "first_offset": first, "last_offset": last });
+            (object, format!("rebuilt: the abort marker of producer {producer} at offset {last}"))
+        }
         SalvageEvent::StateFile(error) => return console.file_error(error),
         _ => return Ok(()),
     };

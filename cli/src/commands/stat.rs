@@ -18,6 +18,7 @@ use crate::data_dir::{readable_in, readable_start_of};
 use crate::each::each_listed;
 use crate::error::CliError;
 use crate::progress::Progress;
+use crate::settings::NodeArgs;
 
 /// Show statistics for a partition, log directory or bucket
 ///
@@ -47,6 +48,9 @@ pub(crate) struct StatArgs {
     topic: Vec<String>,
 
     #[command(flatten)]
+    node: NodeArgs,
+
+    #[command(flatten)]
     bucket: BucketArgs,
 }
 
@@ -65,7 +69,7 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     if let Some(url) = args.bucket.url(&args.dirs, &args.topic)? {
         return remote::run(url, args, console);
     }
-    let partitions = readable_in(&args.dirs, console)?;
+    let partitions = readable_in(&args.node.all_disks(&args.dirs, console)?, console)?;
     let mut jobs = Vec::new();
     for (partition, files) in partitions.iter().enumerate() {
         jobs.extend(files.logs().map(|(files, log)| SegmentJob {

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log_manager::inspect::Inventory;
 use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
-use alluvium_log_manager::{Inline, LogConfig};
+use alluvium_log_manager::{Inline, LogConfig, Node, NodeKind};
+use alluvium_metadata::InternalLog;
 use alluvium_record_format::Offset;
 use alluvium_recovery::LoadPlan;
 use alluvium_segment::{FileKind, SegmentFileName};
@@ -72,7 +74,12 @@ fn truncate(
         check_tiered(partition, target, console)?;
     }
     let Some(lock) = lock else {
-        return preview(partition, data, &config, &load, target, console);
+        let end = preview(partition, data, &config, &load, target, console)?;
+        return if target < load.log_end_offset() {
+            note_commits(node, partition, end, console)
+        } else {
+            Ok(())
+        };
     };
     let options = data.options(partition, config.clone())?;
     let options = options.background(Arc::new(Inline::default())).lock(lock.clone());
@@ -105,10 +112,51 @@ fn truncate(
     let name = partition.path.display();
     if is_truncated {
         console.print(format_args!("{name}: truncated from offset {before} to {end}\n"));
+        note_commits(node, partition, end, console)?;
     } else {
         console.print(format_args!("{name}: ends at offset {end}, nothing to truncate\n"));
     }
     Ok(())
+}
+
+/// Names the groups that would skip the next records, because they have committed past `end`.
+fn note_commits(
+    node: &Node,
+    partition: &Partition,
+    end: Offset,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let Some(key) = partition.key() else { return Ok(()) };
+    let (topic, index, mut errors) = (key.topic(), key.partition(), Vec::new());
+    let inventory = Inventory::read(node.log_dirs(), &mut errors);
+    for group in inventory.groups(&mut errors) {
+        let own = group
+            .partitions
+            .iter()
+            .filter(|it| it.topic.as_deref() == Some(topic) && it.partition == index);
+        for offset in own.filter_map(|it| it.offset).filter(|it| *it > end) {
+            let text = format_args!(
+                "group {} has committed offset {offset}, and would skip the next records; reset it \
+                 with --reset-offsets --topic {topic}:{index} --to-offset {end} before it runs",
+                crate::columns::printable(&group.id)
+            );
+            console.note(&partition.path, None, text)?;
+        }
+    }
+    let offsets = InternalLog::ConsumerOffsets.topic();
+    let count = node
+        .metadata_log()
+        .map(|log| log.image().topic(offsets).map_or(0, |it| it.partitions().count()));
+    let has_all = count.map_or(node.kind() == NodeKind::Standalone, |it| {
+        inventory.partitions(offsets).len() >= it
+    });
+    if has_all && errors.is_empty() {
+        return Ok(());
+    }
+    let text = format_args!(
+        "not all commits could be read here; reset any group that has committed past offset {end}"
+    );
+    console.note(&partition.path, None, text)
 }
 
 /// Refuses to truncate into the part of a tiered log that exists only in remote storage.
@@ -128,7 +176,7 @@ fn check_tiered(
     console.note(&partition.path, None, "tiered: segments already uploaded are not truncated")
 }
 
-/// Prints the changes that a real run would make.
+/// Prints the changes that a real run would make, and returns the new log end offset.
 fn preview(
     partition: &Partition,
     data: &DataDir,
@@ -136,7 +184,7 @@ fn preview(
     load: &LoadPlan,
     target: Offset,
     console: &mut Console,
-) -> Result<(), CliError> {
+) -> Result<Offset, CliError> {
     let (start, end) = (load.log_start_offset(), load.log_end_offset());
     let name = partition.path.display();
     let mut changes = Changes::of_load(partition, load);
@@ -177,7 +225,7 @@ fn preview(
     changes.extend(data.checkpoint_changes(partition, bounds));
     changes.state_file(partition);
     changes.print(true, console);
-    Ok(())
+    Ok(bounds.end)
 }
 
 /// Lists the segment files to delete or shorten. Returns the end of the remaining batches, if any.

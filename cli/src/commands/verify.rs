@@ -18,6 +18,7 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::inputs::Inputs;
 use crate::progress::Progress;
+use crate::settings::NodeArgs;
 
 /// Check files, partitions, log directories or a bucket for corruption
 ///
@@ -47,6 +48,9 @@ pub(crate) struct VerifyArgs {
     topic: Vec<String>,
 
     #[command(flatten)]
+    node: NodeArgs,
+
+    #[command(flatten)]
     bucket: BucketArgs,
 }
 
@@ -56,7 +60,7 @@ pub(crate) fn run(args: &VerifyArgs, console: &mut Console) -> Result<(), CliErr
         return remote::run(url, args, console);
     }
     let jobs = args.jobs.unwrap_or_else(default_jobs);
-    let inputs = Inputs::new(&args.paths)?;
+    let inputs = Inputs::new(&args.node.all_disks(&args.paths, console)?)?;
     let mut report = Report::new(args.json, console);
     let summary = check(&inputs.paths, jobs, |event| report.event(event))?;
     report.finish(&summary);

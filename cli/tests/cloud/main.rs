@@ -1,5 +1,8 @@
 //! The cloud features of the executable.
 
+mod refusals;
+mod server;
+
 use std::process::Command;
 
 #[test]

@@ -326,7 +326,7 @@ fn a_partial_or_empty_restore_prints_a_warning() {
     host.remove("b/alluvium-runs/0000000002.run");
     warns("", "parts past offset 9 are left out", 9);
 
-    host.metadata("d", &[("remote.storage.enable", "true")]);
+    host.metadata("d", &[("remote.storage.enable", "true"), ("local.retention.ms", "1")]);
     host.remove(&file(0, "log"));
     assert!(host.exits(0, "backup d b").stderr.contains("only the local segments are copied"));
     warns("", "may hold records below offset 3", 6);

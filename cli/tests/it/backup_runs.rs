@@ -11,7 +11,7 @@ use crate::install::OLD;
 
 type Change = fn(&Host);
 
-fn remove_segments(host: &Host, bases: &[i64]) {
+pub(crate) fn remove_segments(host: &Host, bases: &[i64]) {
     for name in testkit::names(host.path("d/t-0")) {
         if bases.iter().any(|base| name.starts_with(&format!("{base:020}"))) {
             host.remove(&format!("d/t-0/{name}"));
@@ -19,7 +19,7 @@ fn remove_segments(host: &Host, bases: &[i64]) {
     }
 }
 
-fn in_epoch(offset: i64, epoch: i32) -> Vec<u8> {
+pub(crate) fn in_epoch(offset: i64, epoch: i32) -> Vec<u8> {
     patched(batch(offset), 12, &epoch.to_be_bytes())
 }
 
@@ -121,7 +121,7 @@ fn an_unexplained_loss_is_reported_until_it_is_accepted_and_its_copy_stays() {
 }
 
 #[test]
-fn retention_deleted_records_and_a_new_leader_are_no_loss() {
+fn retention_and_deleted_records_are_no_loss() {
     let changes: [(&str, Change); 3] = [
         ("1000", |host| remove_segments(host, &[0])),
         ("-1", |host| {
@@ -129,8 +129,8 @@ fn retention_deleted_records_and_a_new_leader_are_no_loss() {
             host.write(STARTS, "0\n1\nt 0 4\n");
         }),
         ("-1", |host| {
-            host.write(&file(6, "log"), [batch(6), in_epoch(7, 2)].concat());
-            host.write(EPOCHS, "0\n2\n1 0\n2 7\n");
+            remove_segments(host, &[0]);
+            host.write(EPOCHS, "0\n1\n1 3\n");
         }),
     ];
     for (retention, change) in changes {
@@ -163,7 +163,9 @@ fn objects_are_no_more_readable_than_their_source() {
     fs::set_permissions(host.path("d"), PermissionsExt::from_mode(0o700)).unwrap();
     host.exits(0, "backup d b");
     let mut objects = testkit::files_below(&host.path("b"));
-    objects.retain(|it| it.extension().is_none_or(|it| it != "run" && it != "backup"));
+    objects.retain(|it| {
+        it.extension().is_none_or(|it| it != "run" && it != "backup" && it != "lease")
+    });
     assert_eq!(objects.len(), 11);
     for path in objects.iter().flat_map(|it| it.ancestors().take(2)) {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());

@@ -221,15 +221,15 @@ fn an_unfinished_backup_of_the_local_tier_is_reported() {
 }
 
 #[test]
-fn a_bucket_directory_is_answered_with_its_url() {
+fn a_bucket_directory_needs_no_url() {
     let host = Host::new();
     let object = FIRST.upload(&host, 0..3).replacen('b', "b#1", 1);
     host.rename("b", "b#1");
     for dir in std::path::Path::new(&object).ancestors().skip(1).take(3) {
         for command in ["stat", "verify", "dump"] {
-            let hint = host.exits(2, &format!("{command} {}", dir.display())).stderr;
-            host.exits(0, &format!("{command} {}", hint.split_once("pass it as ").unwrap().1));
+            host.exits(0, &format!("{command} {}", dir.display())).assert_stdout("216 B");
         }
+        host.refuses(&format!("producers {}", dir.display()), "is a bucket");
     }
 }
 

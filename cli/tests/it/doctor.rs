@@ -29,8 +29,9 @@ impl Patient {
             ("machine/proc/sys/vm/max_map_count", b"65530\n"),
             ("machine/sys/dev/block/8:1/queue/rotational", b"0\n"),
             ("server.properties", PROPERTIES),
-            ("disk/meta.properties", b"version=1\n"),
+            ("disk/meta.properties", crate::fixture::KRAFT.as_bytes()),
             ("disk/t-0/00000000000000000000.log", &three_batches()),
+            ("disk/t-0/partition.metadata", b"version: 0\ntopic_id: AQEBAQEBAQEBAQEBAQEBAQ"),
         ]);
         let args = ["--json", "--root", "machine", "--min-free", "0", "--config"];
         let args = args.into_iter().chain(["server.properties", "disk"]);
@@ -57,7 +58,11 @@ impl Patient {
     }
 
     pub(crate) fn examine(&self) -> Run {
-        let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
+        let mut args: Vec<&str> = self.args.iter().map(String::as_str).collect();
+        if self.dir.path().join(METADATA_LOG).exists() {
+            // These metadata logs have configs only. `doctor_startup` has those with assignments.
+            args.extend(["--ignore", "unserved-partition"]);
+        }
         run(self.dir.path(), &[&["doctor"][..], &args].concat())
     }
 }
@@ -257,6 +262,25 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
         says_of_broker(patient, &[("log.cleaner.min.cleanable.ratio", "0.5")]);
     }),
     ("misspelled-setting", |patient| patient.setting("log.retention.hour=1")),
+    ("misspelled-setting", |patient| patient.setting("retention.ms=1")),
+    ("startup-failure", |patient| patient.setting("node.id=7")),
+    ("unserved-partition", |patient| {
+        patient.write("disk/log-start-offset-checkpoint", "0\n1\nt 0 50\n");
+    }),
+    ("leftover-directory", |patient| patient.write(&format!("disk/t-1.{:032}-stray/file", 0), "")),
+    ("slow-startup", |patient| {
+        patient.args.push("--quick".into());
+        patient.setting("num.recovery.threads.per.data.dir=1");
+        (1..2000)
+            .for_each(|it| patient.write(&format!("disk/t-{it}/{:020}.log", 0), three_batches()));
+    }),
+    ("heap", |patient| {
+        patient.write("machine/proc/meminfo", "MemTotal:  67108864 kB\n");
+        patient.write("machine/proc/7/cmdline", "java\0-Xmx1G\0-Xmx6g\0kafka.Kafka\0");
+        patient.write("machine/proc/7/cgroup", "0::/pod/kafka\n");
+        patient.write("machine/sys/fs/cgroup/pod/memory.max", "8589934592\n");
+        patient.arg("--pid", "7");
+    }),
     ("quarantine", |patient| {
         patient.write("disk/t-0/quarantine-00000000000000000000-0-0.bin", three_batches());
     }),

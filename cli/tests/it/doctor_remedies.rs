@@ -25,6 +25,15 @@ fn expire(patient: &mut Patient) {
 
 /// The finding, a phrase of its remedy, and that remedy applied to the simulated host.
 const REMEDIES: &[(&str, &str, Spoil)] = &[
+    ("startup-failure", "Correct", |it| it.setting("node.id=1")),
+    ("unserved-partition", "restore the file", |it| {
+        it.write("disk/log-start-offset-checkpoint", "0\n0\n");
+    }),
+    ("leftover-directory", "Delete it", |it| {
+        std::fs::remove_dir_all(it.dir.path().join(format!("disk/t-1.{:032}-stray", 0))).unwrap();
+    }),
+    ("slow-startup", "Raise", |it| it.setting("num.recovery.threads.per.data.dir=8")),
+    ("heap", "half", |it| it.write("machine/proc/7/cmdline", "java\0-Xmx4g\0")),
     ("atime", "noatime", remount),
     ("barriers", "Remove the mount option", remount),
     ("file-system", "ext4", remount),

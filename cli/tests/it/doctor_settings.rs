@@ -17,7 +17,8 @@ fn metadata_log_corruption_is_reported_without_other_findings() {
     let run = patient.examine().exits(1);
     run.assert_stderr("00000000000000000000.log: byte 17: ");
     assert_eq!(run.stderr.lines().count(), 1, "{}", run.stderr);
-    run.assert_stdout(r#""findings":0"#);
+    run.assert_stdout(r#""findings":1"#);
+    run.assert_stdout(r#""will_start":false"#);
 }
 
 /// Kafka accepts some values that Alluvium rejects.

@@ -24,8 +24,8 @@ fn deletions_list_their_files_and_checkpoints() {
         "truncate d/t-0 --to 0",
         "truncate d/t-0 --to 3",
         "truncate d/t-0 --to 4",
-        "retain --set retention.bytes=1 d",
-        "retain --set retention.ms=1 d",
+        "retain --set retention.bytes=1 --set cleanup.policy=delete d",
+        "retain --set retention.ms=1 --set cleanup.policy=delete d",
         "compact --set cleanup.policy=compact d/t-0",
     ] {
         check(&Host::new(), line);
@@ -37,7 +37,11 @@ fn deletions_list_their_files_and_checkpoints() {
 
 #[test]
 fn repairs_after_a_crash_list_their_files_and_checkpoints() {
-    for line in ["recover d", "recover --all d", "retain --set retention.ms=1 d"] {
+    for line in [
+        "recover d",
+        "recover --all d",
+        "retain --set retention.ms=1 --set cleanup.policy=delete d",
+    ] {
         let host = Host::new();
         host.crash();
         host.write(EPOCHS, "0\n2\n1 0\n2 40\n");

@@ -59,6 +59,11 @@ pub(crate) fn transactional(offset: i64) -> Vec<u8> {
     patched(of_producer(batch(offset), 0x10), 53, &[0; 4])
 }
 
+/// Returns a commit marker of producer 77.
+pub(crate) fn commit(offset: i64) -> Vec<u8> {
+    of_producer(batch_of(offset, &[0, 0, 0, 1], &[0; 6]), 0x30)
+}
+
 /// Returns an abort marker of producer 77.
 pub(crate) fn abort(offset: i64) -> Vec<u8> {
     of_producer(batch_of(offset, &[0; 4], &[0; 6]), 0x30)

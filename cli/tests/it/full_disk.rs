@@ -11,9 +11,9 @@ fn retain_deletes_sealed_segments_and_leaves_a_torn_tail_to_recovery() {
     let size = || host.path(&file(6, "log")).metadata().unwrap().len();
     let before = size();
     // The torn bytes do not count towards the limit.
-    host.exits(0, &format!("retain --set retention.bytes={before} d"));
+    host.exits(0, &format!("retain --set retention.bytes={before} --set cleanup.policy=delete d"));
     assert_eq!(host.offsets("d/t-0")[0], 3);
-    host.exits(0, "retain --set retention.ms=1 d");
+    host.exits(0, "retain --set retention.ms=1 --set cleanup.policy=delete d");
     assert_eq!(size(), before);
     host.exits(1, "recover d");
     host.exits(0, "verify d");
@@ -41,7 +41,8 @@ fn retain_works_without_a_single_free_block() {
             host.crash();
         }
         let script = format!(
-            "cp -r d m; ! cat /dev/zero > m/fill; \"$0\" retain --set retention.{limit}=1 m/d; \
+            "cp -r d m; ! cat /dev/zero > m/fill; \"$0\" retain --set retention.{limit}=1 m/d \
+             --set cleanup.policy=delete; \
              cp -r m/d after"
         );
         let output = on_tmpfs(&host, &script).unwrap();

@@ -119,7 +119,15 @@ fn a_partition_that_fails_keeps_retain_from_no_other() {
     let log = dir.path().join("compacted-0/00000000000000000000.log");
     fs::remove_dir_all(dir.path().join("compacted-0")).unwrap();
     fs::create_dir_all(log).unwrap();
-    let args = ["retain", "--now", A_DAY_AFTER, "--set", "retention.ms=86400000", "."];
+    let args = [
+        "retain",
+        "--now",
+        A_DAY_AFTER,
+        "--set",
+        "retention.ms=86400000",
+        "--set=cleanup.policy=delete",
+        ".",
+    ];
     let done = run(dir.path(), &args).exits(2);
     done.assert_stderr("compacted-0");
     assert!(

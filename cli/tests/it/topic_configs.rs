@@ -38,7 +38,7 @@ fn a_kraft_node_without_its_metadata_log_needs_explicit_values() {
     }
     // The file's time limit does not come along, and one run does not block the next.
     for (bytes, first) in [(400, 3), (1, 6)] {
-        host.exits(0, &format!("retain --config server --set retention.bytes={bytes} d"));
+        host.exits(0, &format!("retain --config server --set retention.bytes={bytes} d/t-0"));
         assert_eq!(host.offsets("d/t-0")[0], first);
     }
 }
@@ -131,5 +131,7 @@ fn doctor_compares_a_high_cleaner_checkpoint_with_the_log_end() {
 fn a_torn_tail_does_not_change_the_reported_size_limit() {
     let host = Host::new();
     host.crash();
-    assert!(host.run("retain --set retention.bytes=400 d").text().contains("the limit of 400\n"));
+    assert!(
+        host.run("retain --set retention.bytes=400 d/t-0").text().contains("the limit of 400\n")
+    );
 }

@@ -128,7 +128,7 @@ fn every_entry_of_an_offset_index_is_compared_with_the_log() {
     assert_eq!(check("00000008 00000162"), [entry(0)], "at the end");
     assert_eq!(check("00000004 00000076"), [entry(0)], "another offset");
     assert_eq!(check("00000005 00000076 00000007 000000ec"), [entry(8)], "another offset");
-    assert_eq!(check("00000008 000000ec 00000005 00000076"), [entry(8), entry(8)], "order");
+    assert_eq!(check("00000008 000000ec 00000005 00000076"), [entry(8)], "order");
     assert_eq!(check("00000005"), [format!("index-length {INDEX}:0")], "cut");
     assert_eq!(check(&"00".repeat(1024)), [""; 0], "padding of the active segment");
     assert_eq!(check("0000000000000000 00000008 000000ec"), [entry(8)], "behind padding");

@@ -105,12 +105,19 @@ const CASES: &[(&str, Action, usize)] = &[
         },
         6,
     ),
+    ("unfinished-restore", |host| host.write("d/alluvium-restore-unfinished/pending", "t-0\n"), 9),
 ];
 
 /// Follows `advice` for a finding about `path`.
 fn apply(host: &Host, path: &str, advice: &str) {
     let commands = advice.split('`').filter_map(|part| part.strip_prefix("alluvium "));
     let commands: Vec<_> = commands.collect();
+    if advice.contains("the same `alluvium restore`") {
+        let old = Host::new();
+        old.exits(0, "backup d b");
+        host.exits(0, &format!("restore {} --node d", old.url()));
+        return;
+    }
     if advice.contains("delete the file") || advice.contains("Move it out") {
         host.rename(path, "removed");
     } else if advice.contains("Rewrite the file") {

@@ -12,7 +12,7 @@ use crate::bucket::report_damage;
 use crate::console::Console;
 use crate::error::CliError;
 
-/// Refuses a bucket that holds another cluster's runs, and records what the node has lost.
+/// Refuses a controller that has begun again, and records what the node has lost.
 pub(super) fn check(
     run: &mut BackupRun,
     node: &Node,
@@ -24,12 +24,10 @@ pub(super) fn check(
         return Ok(());
     };
     let url = PathBuf::from(bucket.to_string());
-    let is_foreign =
-        last.cluster_id.as_ref().zip(run.cluster_id.as_ref()).is_some_and(|(a, b)| a != b);
     // A broker's copy can end earlier while it catches up.
     let has_begun_again = run.is_controller
         && run.metadata_end.zip(last.metadata_end).is_some_and(|(new, old)| new < old);
-    if is_foreign || has_begun_again {
+    if has_begun_again {
         let reason = format!(
             "run {} is of another cluster, or has a longer metadata log; back up to a new URL, \
              or pass --accept-loss",

@@ -2,7 +2,7 @@
 
 use alluvium_log_manager::Node;
 use alluvium_log_manager::repair::Partition;
-use alluvium_tiered::archive::{Backup, BackupRun, BackupSummary, Loss};
+use alluvium_tiered::archive::{Backup, BackupRun, BackupSummary, Cut, Loss};
 use serde_json::{Value, json};
 
 use super::BackupArgs;
@@ -15,6 +15,7 @@ pub(super) fn warnings(
     node: &Node,
     partition: &Partition,
     summary: &BackupSummary,
+    run: &mut BackupRun,
     console: &mut Console,
 ) -> Result<(), CliError> {
     let (path, config) = (&partition.path, Backup::config(node, partition));
@@ -23,11 +24,47 @@ pub(super) fn warnings(
                     adds the remote ones";
         console.note(path, None, text)?;
     }
+    let has_lost_start = summary.losses.iter().any(|it| it.offsets.start < summary.offsets.start);
+    if has_lost_start && (config.unknown().is_some() || node.lacks_retention_time()) {
+        console.note(path, None, "the broker's retention is not assumed; see --config")?;
+    }
+    if summary.has_passed_cut {
+        let text = "compaction or retention has overtaken the run, so its last transactions may be \
+                    absent from the other partitions";
+        run.split.push(name(path));
+        console.note(path, None, text)?;
+    }
+    if let Some(reason) = &summary.unreadable {
+        console.damage(path, None, format_args!("its backup cannot be restored now: {reason}"))?;
+    }
     for loss in &summary.losses {
         let held = loss.generation.map(|_| ", and stays until you pass --accept-loss");
         console.damage(path, None, format_args!("{loss}{}", held.unwrap_or_default()))?;
     }
     Ok(())
+}
+
+/// Reports the transactions that the run may split.
+pub(super) fn splits(
+    cut: &Cut,
+    run: &mut BackupRun,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    for it in cut.splits() {
+        let text = format_args!(
+            "the transaction of producer {} at offset {} is open here, but may be committed in \
+             another partition",
+            it.producer_id, it.first_offset
+        );
+        run.split.push(name(&it.partition));
+        console.note(&it.partition, None, text)?;
+    }
+    run.split.dedup();
+    Ok(())
+}
+
+fn name(partition: &std::path::Path) -> String {
+    partition.file_name().unwrap_or_default().to_string_lossy().into()
 }
 
 fn loss(loss: &Loss) -> Value {
@@ -57,7 +94,7 @@ pub(super) fn partition(
     }
     let (upload, delete) =
         if args.dry_run { ("would upload", "would delete") } else { ("uploaded", "deleted") };
-    let deleted = args.keep.map(|_| format!(", {delete} {}", Bytes(deleted_bytes)));
+    let deleted = args.options().prunes().then(|| format!(", {delete} {}", Bytes(deleted_bytes)));
     console.print(format_args!(
         "{name}: generation {generation}, offsets {begin} to {end}, {upload} {} of {}{}\n",
         Bytes(uploaded_bytes),
@@ -81,7 +118,7 @@ pub(super) fn totals(
         let total = json!({
             "run": run.id, "partitions": done.len(), "failed": run.failed, "losses": losses,
             "metadata_log": has_metadata, "bytes": run.size_bytes(), "uploaded_bytes": uploaded,
-            "deleted_bytes": deleted, "dry_run": args.dry_run,
+            "deleted_bytes": deleted, "dry_run": args.dry_run, "split": run.split,
         });
         console.print(format_args!("{}\n", json!({ "total": total })));
         return console.flush();
@@ -93,7 +130,7 @@ pub(super) fn totals(
         format!("{verb} {} of {}", Bytes(uploaded), Bytes(run.size_bytes())),
     ];
     let verb = if args.dry_run { "would delete" } else { "deleted" };
-    line.extend(args.keep.map(|_| format!("{verb} {}", Bytes(deleted))));
+    line.extend(args.options().prunes().then(|| format!("{verb} {}", Bytes(deleted))));
     line.extend((losses > 0).then(|| Count(losses, "loss").to_string()));
     line.extend((!run.failed.is_empty()).then(|| format!("{} failed", run.failed.len())));
     console.print(format_args!("{}\n", line.join(", ")));

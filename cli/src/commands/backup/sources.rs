@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{DirKind, LogDir, Node};
-use alluvium_segment::{PartitionDirState, files};
+use alluvium_segment::{PartitionDirName, PartitionDirState, files};
 use alluvium_tiered::archive::{Backup, BackupRun};
 
 use super::BackupArgs;
@@ -32,6 +32,10 @@ pub(super) fn find(args: &BackupArgs, console: &mut Console) -> Result<Sources, 
     check_destination(&args.url)?;
     let mut paths = partition_paths(&args.path)?;
     let node = args.config.open_checked(&args.path, console)?;
+    if let Some(dir) = node.log_dirs().iter().find(|it| it.has_unfinished_restore()) {
+        let reason = "a restore is unfinished; run it again before the next backup".into();
+        return Err(CliError::Unsupported { path: dir.path().into(), reason });
+    }
     let is_single = DirKind::of(&args.path)? == DirKind::Partition;
     let is_partial = is_single || !args.topic.is_empty();
     let mut found = Sources { node, partitions: Vec::new(), is_partial, failed: Vec::new() };
@@ -52,6 +56,7 @@ pub(super) fn find(args: &BackupArgs, console: &mut Console) -> Result<Sources, 
         }
     }
     select(&mut found.partitions, args, console)?;
+    add_store_state(&mut found, console)?;
     check_metadata_log(&found.node, &args.config, &[], console)?;
     let corrupt = found.node.metadata_log().filter(|it| !it.problems().is_empty() && !is_partial);
     found.failed.extend(corrupt.map(|it| it.path().display().to_string()));
@@ -108,6 +113,28 @@ fn select(
         return Err(CliError::Unsupported { path: state.path.clone(), reason: reason.into() });
     }
     partitions.sort_by_key(|it| BackupRun::order(it.topic()));
+    Ok(())
+}
+
+/// Adds the consumer positions to a backup of some logs of a store.
+fn add_store_state(found: &mut Sources, console: &mut Console) -> Result<(), CliError> {
+    let name = PartitionDirName::new(files::STORE_STATE_TOPIC, 0).to_string();
+    let path = found.node.log_dirs()[0].path().join(name);
+    if !found.is_partial
+        || !path.is_dir()
+        || found.partitions.iter().any(|it| it.topic() == files::STORE_STATE_TOPIC)
+    {
+        return Ok(());
+    }
+    let state = Partition::read(&path)?;
+    if state.is_live {
+        return console.note(
+            &path,
+            None,
+            "the store is running, so consumer positions are left out",
+        );
+    }
+    found.partitions.push(state);
     Ok(())
 }
 

@@ -30,6 +30,30 @@ macro_rules! pitfalls {
 }
 
 pitfalls! {
+    StartupFailure "startup-failure"
+        "Kafka exits during startup if its disks contradict each other or its config, or if it \
+         cannot parse a name or a state file."
+        "Correct or restore the named file. Never format a disk that still has partitions."
+    UnservedPartition "unserved-partition"
+        "Kafka starts without an error, but the partition is empty, shorter or offline. New \
+         records then reuse the offsets of an only replica."
+        "Before you start Kafka, mount the disk, or restore the file or the partition from another \
+         replica or with `alluvium restore --node`."
+    LeftoverDirectory "leftover-directory"
+        "Retention does not apply to a -stray directory, and a -future directory is a second copy \
+         of a partition."
+        "Compare it with the current replica by `alluvium diff`. Delete it only if it has no \
+         record that you need, and kafka-log-dirs.sh shows no move."
+    SlowStartup "slow-startup"
+        "The broker serves nothing until it has read every segment that is unflushed or lacks an \
+         index. A liveness probe that kills it meanwhile makes it begin again."
+        "Raise num.recovery.threads.per.data.dir and the startup timeout, or run `alluvium \
+         recover` first."
+    Heap "heap"
+        "Kafka serves reads from the page cache. A large heap leaves it little memory, so \
+         consumers and followers read from the disk."
+        "Lower -Xmx in KAFKA_HEAP_OPTS to at most half of the memory. Few brokers need more than \
+         6 GiB."
     Atime "atime"
         "Without noatime, reading a file also writes its inode. relatime does not help the active \
          segment, which changes constantly."

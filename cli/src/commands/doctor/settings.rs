@@ -33,6 +33,10 @@ pub(super) fn check(
         found.push(Finding::new(pitfall, subject, text));
     });
     let inherited = found.len();
+    for key in args.node.server()?.into_iter().flat_map(ServerProperties::ignored_topic_keys) {
+        let text = format!("{key} is a topic key, which has another name for a broker");
+        found.push(Finding::new(Pitfall::MisspelledSetting, file, text));
+    }
     for key in node.misspelled() {
         let text = format!("{}: did you mean {}?", key.key, key.nearest);
         found.push(Finding::new(Pitfall::MisspelledSetting, file, text));
@@ -54,7 +58,7 @@ pub(super) fn check(
 
 /// Returns whether the `--config` file turns the log cleaner off.
 pub(super) fn is_cleaner_disabled(args: &TopicArgs) -> Result<bool, CliError> {
-    let Some(file) = args.file().map(ServerProperties::read).transpose()? else { return Ok(false) };
+    let Some(file) = args.node.server()? else { return Ok(false) };
     let is = |key, off| file.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case(off));
     Ok(is("log.cleaner.enable", "false") || is("log.cleaner.threads", "0"))
 }

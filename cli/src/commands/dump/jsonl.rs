@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{BatchMeta, Node, RecordRef};
+use alluvium_log_manager::{BatchMeta, NodeOptions, RecordRef};
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::{
     Codec, LeaderEpoch, Offset, Sequence, Timestamp, TimestampType, crc32c,
@@ -170,10 +170,10 @@ pub(super) fn header(
 
 /// Returns the log start offset and the leader epochs of a partition that has records in remote
 /// storage. An import needs them to keep those records.
-pub(super) fn remote_tier(dir: &Path) -> Option<(Offset, Vec<EpochEntry>)> {
+pub(super) fn remote_tier(dir: &Path, options: NodeOptions) -> Option<(Offset, Vec<EpochEntry>)> {
     let partition = Partition::read(dir).ok()?;
     let start = partition.checkpoint(CheckpointKind::LogStart).ok()?.unwrap_or_default();
-    let node = Node::options()
+    let node = options
         .open(dir)
         .ok()
         .filter(|_| partition.logs().next().is_some_and(|it| start < it.0.base))?;

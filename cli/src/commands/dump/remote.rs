@@ -78,6 +78,9 @@ fn search(
         let text = "skipped: without all segments, aborted records cannot be identified";
         return printer.console.note(log.url().as_ref(), None, text);
     }
+    for loss in log.losses() {
+        printer.console.damage(log.url().as_ref(), None, loss)?;
+    }
     let aborted = if is_committed { log.aborted()? } else { Vec::new() };
     filter.offsets = filter.offsets.start.min(offsets.end)..filter.offsets.end.min(offsets.end);
     if args.format.is_some() {

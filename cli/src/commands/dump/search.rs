@@ -127,7 +127,11 @@ impl<'a> Printer<'a> {
         }
         self.note_if_outside(path, &offsets)?;
         if args.format.is_some() {
-            let remote = args.jsonl.lossless.then(|| jsonl::remote_tier(path)).flatten();
+            let options = args.node.options()?;
+            let remote = args.jsonl.lossless.then(|| jsonl::remote_tier(path, options)).flatten();
+            if path.is_dir() && (args.jsonl.lossless || args.filter.narrowing().is_none()) {
+                recheck(path, self.console, |it| report_missing(path, &filter.offsets, args, it))?;
+            }
             jsonl::header(
                 path,
                 &filter.offsets,
@@ -256,6 +260,32 @@ impl<'a> Printer<'a> {
         self.remaining -= 1;
         console.spill()
     }
+}
+
+/// Reports the lost records that an export leaves out. Importing it would accept their loss.
+fn report_missing(
+    path: &Path,
+    exported: &Range<Offset>,
+    args: &DumpArgs,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let partition = Partition::read(path)?;
+    if partition.missing_offsets(None)?.is_empty() {
+        return Ok(());
+    }
+    let config = args.node.options()?.open(path)?.config(&partition.location);
+    let mut missing = partition.missing_offsets(Some(&config))?;
+    missing.retain(|it| {
+        args.filter.narrowing().is_none()
+            || (it.offsets.start < exported.end && exported.start < it.offsets.end)
+    });
+    for it in missing {
+        if it.was_flushed {
+            console.mark_corrupt();
+        }
+        console.note(path, None, format_args!("the export is incomplete: {it}"))?;
+    }
+    Ok(())
 }
 
 /// Points out the `hidden` offsets after the last stable one, unless the output ends earlier

@@ -59,6 +59,39 @@ fn marks(map: &Map) -> [(char, Vec<(String, Offset)>); 4] {
     ]
 }
 
+/// Returns the partition count, and a line for each condition that needs attention.
+pub(super) fn summary(maps: &[Map]) -> String {
+    let end = |ranges: &[Range<Offset>]| ranges.last().map(|it| it.end);
+    let saved = |it: &Map| it.backup.as_deref().map(end);
+    let conditions = |it: &Map| {
+        [
+            ("only in the backup", !it.is_local),
+            ("with missing offsets", it.local.len() > 1),
+            (
+                "shorter than the backup",
+                !it.local.is_empty() && saved(it).flatten() > end(&it.local),
+            ),
+            ("without a backup", !it.local.is_empty() && saved(it) == Some(None)),
+            (
+                "with records after the backup",
+                saved(it).flatten().is_some_and(|at| Some(at) < end(&it.local)),
+            ),
+            ("with an open transaction", !it.transactions.is_empty()),
+            ("with remote records", !it.remote.is_empty()),
+        ]
+    };
+    let mut lines = vec![crate::readable::Count(maps.len() as u64, "partition").to_string()];
+    for (index, (label, _)) in conditions(&Map::default()).into_iter().enumerate() {
+        let found =
+            maps.iter().filter(|it| conditions(it)[index].1).filter_map(|it| it.path.file_name());
+        let names: Vec<_> = found.map(|it| it.to_string_lossy().into_owned()).collect();
+        if !names.is_empty() {
+            lines.push(format!("  {} {label}: {}", names.len(), crate::readable::some_of(&names)));
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
 pub(super) fn text(map: &Map, width: u16) -> String {
     let remote = Some(&map.remote).filter(|it| !it.is_empty());
     let lanes = [("remote", remote), ("local", Some(&map.local)), ("backup", map.backup.as_ref())];
@@ -119,6 +152,7 @@ pub(super) fn json(map: &Map) -> String {
         "remote": ranges(&map.remote), "local": ranges(&map.local),
         "backup": map.backup.as_ref().map(ranges), "epochs": epochs.collect::<Value>(),
         "open_transactions": open.collect::<Value>(), "commits": commits.collect::<Value>(),
+        "on_disk": map.is_local,
     });
     object.to_string()
 }

@@ -1,18 +1,61 @@
-//! Checks that the restored and the surviving parts of a node fit together.
+//! Restores a node's own files, and checks that its restored and surviving parts fit together.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer};
+use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer, create_dir_all};
 use alluvium_log_manager::{LogDir, PartitionPath};
 use alluvium_metadata::InternalLog;
 use alluvium_recovery::{EpochEntry, PartitionMetadata, read_epochs};
 use alluvium_segment::{Io, PartitionDirName};
 use alluvium_tiered::archive::{ArchivedLog, BackupRun};
 
+use super::marker::Markers;
 use super::partition::Totals;
+use super::source::Source;
 use crate::console::Console;
+use crate::data_dir::lock;
 use crate::error::CliError;
+
+/// Returns the log directories. With `--node`, first restores the node's own files into them.
+pub(super) fn prepare(
+    source: &Source<'_>,
+    markers: &mut Markers,
+    console: &mut Console,
+) -> Result<Vec<PathBuf>, CliError> {
+    let (args, bucket) = (source.args, &source.locations[0].bucket);
+    let Some(run) = source.run().filter(|_| args.node) else { return Ok(source.dirs.to_vec()) };
+    let dirs = if source.dirs.is_empty() { &run.log_dirs } else { source.dirs };
+    if dirs.len() != run.log_dirs.len() {
+        let paths: Vec<_> = run.log_dirs.iter().map(|it| it.to_string_lossy()).collect();
+        let reason = format!("pass no DIR, or one for each of {}", paths.join(", "));
+        return Err(CliError::Unsupported { path: bucket.to_string().into(), reason });
+    }
+    if args.dry_run {
+        run.verify_node_files(bucket)?;
+    } else if !run.restore_node_files(bucket, dirs, true)?.is_empty() {
+        dirs.iter().try_for_each(|dir| create_dir_all(dir))?;
+        let _locks = dirs.iter().map(|dir| lock(dir)).collect::<Result<Vec<_>, _>>()?;
+        dirs.iter().try_for_each(|dir| markers.add(dir, source))?;
+        markers.has_changed = true;
+    }
+    for path in run.restore_node_files(bucket, dirs, args.dry_run)? {
+        let (path, verb) =
+            (path.display(), if args.dry_run { "would restore" } else { "restored" });
+        if args.json {
+            let object = serde_json::json!({ "file": path.to_string(), "dry_run": args.dry_run });
+            console.print(format_args!("{object}\n"));
+        } else {
+            console.print(format_args!("{path}: {verb}\n"));
+        }
+    }
+    if run.metadata_dir().is_none() && run.cluster_id.is_some() {
+        let text =
+            format_args!("run {} has no metadata log, which only a broker can fetch again", run.id);
+        console.note(&dirs[0], None, text)?;
+    }
+    Ok(dirs.to_vec())
+}
 
 /// Returns whether `--node` leaves an existing partition alone, and says why.
 pub(super) fn keeps(

@@ -12,7 +12,7 @@ use alluvium_tiered::archive::{ArchiveError, ArchivedLog, Restore, RestoreSummar
 use serde_json::json;
 
 use super::source::Source;
-use super::{RestoreArgs, node};
+use super::{RestoreArgs, node, omissions};
 use crate::console::Console;
 use crate::data_dir::log_start_of;
 use crate::error::CliError;
@@ -24,6 +24,9 @@ use crate::{bucket, installed};
 pub(super) struct Totals {
     /// The partitions that were restored.
     pub(super) plans: Vec<Plan>,
+    pub(super) restored: Vec<PartitionId>,
+    /// The selected partitions that have transactional producers.
+    pub(super) transactional: Vec<PartitionId>,
     /// The partitions that `--node` has left alone.
     pub(super) survivors: Vec<PathBuf>,
     pub(super) bytes: u64,
@@ -44,6 +47,7 @@ pub(super) fn restore(
     let (args, name) = (source.args, PartitionDirName::new(&id.topic, id.partition));
     let existing = restore.installer()?.find(&name)?;
     let mut log = source.log(id, console)?;
+    totals.transactional.extend(log.has_transactions().then(|| id.clone()));
     let (config, end) = (log.config(&args.settings)?, log.offsets().end);
     let shown = existing.clone().unwrap_or_else(|| dirs[0].join(log.name()));
     let mut notes: Vec<_> =
@@ -54,8 +58,9 @@ pub(super) fn restore(
     }
     let mut incoming = log.incoming(&config);
     (incoming.new_topic_id, incoming.replace) = (args.set_topic_id, args.replace);
-    incoming.log_dir = source.log_dir(id, dirs).filter(|_| existing.is_none());
     if args.node {
+        let listed = source.origin(id).run_of(id).filter(|_| existing.is_none());
+        incoming.log_dir = listed.and_then(|it| dirs.get(it.1.log_dir)).cloned();
         // The node's own files have the config, unless it was stored with the partition.
         let is_stored = log.topic().config.is_some_and(|it| !it.is_empty());
         incoming.config.take_if(|_| !is_stored || dirs[0].join(files::BROKER_TOPICS).exists());
@@ -68,9 +73,45 @@ pub(super) fn restore(
             return Ok(());
         }
     }
-    let skip = match restore.installer()?.plan(&incoming) {
-        Err(InstallError::Exists(_)) if args.skip_existing && !restore.has_restored(&log)? => {
-            Some("it has records".to_owned())
+    let skip = skip_reason(source, &log, &incoming, restore, totals, console)?;
+    if let Some(reason) = skip {
+        totals.skipped += 1;
+        return console.note(&shown, None, format_args!("skipped: {reason}"));
+    }
+    if omissions::is_stale(source, id, console)? {
+        totals.failed += 1;
+        return Ok(());
+    }
+    if bucket::report_problems(&mut log, console)? > 0 {
+        totals.failed += 1;
+        let text = "not restored; --to-offset or --from-offset restores the records on one side";
+        return console.note(&shown, None, text);
+    }
+    notes.iter().try_for_each(|note| console.note(&shown, None, note))?;
+    install(log, &incoming, restore, args, totals, console)?;
+    totals.restored.push(id.clone());
+    Ok(())
+}
+
+fn skip_reason(
+    source: &Source<'_>,
+    log: &ArchivedLog,
+    incoming: &Incoming,
+    restore: &mut Restore,
+    totals: &mut Totals,
+    console: &mut Console,
+) -> Result<Option<String>, CliError> {
+    let args = source.args;
+    let skip = match restore.installer()?.plan(incoming) {
+        Err(InstallError::Exists(path)) if args.skip_existing && !restore.has_restored(log)? => {
+            let (own, saved) = (Partition::read(&path)?.end_offset()?, log.offsets().end);
+            if own >= saved {
+                return Ok(Some("it has records".into()));
+            }
+            console.mark_corrupt();
+            Some(format!(
+                "it has records, but ends at offset {own}, and the backup at {saved}; see --replace"
+            ))
         }
         Err(error @ InstallError::NotCreated(_)) if !args.node => {
             totals.not_created += 1;
@@ -88,17 +129,7 @@ pub(super) fn restore(
         }
         _ => None,
     };
-    if let Some(reason) = skip {
-        totals.skipped += 1;
-        return console.note(&shown, None, format_args!("skipped: {reason}"));
-    }
-    if bucket::report_problems(&mut log, console)? > 0 {
-        totals.failed += 1;
-        let text = "not restored; --to-offset or --from-offset restores the records on one side";
-        return console.note(&shown, None, text);
-    }
-    notes.iter().try_for_each(|note| console.note(&shown, None, note))?;
-    install(log, &incoming, restore, args, totals, console)
+    Ok(skip)
 }
 
 fn install(
@@ -151,7 +182,9 @@ fn report(
         (log.offsets().start, log.offsets().end, log.size_bytes());
     if was_complete || !args.dry_run {
         let partition = Partition::read(out)?;
-        begin = log_start_of(&partition, console)?;
+        // The checkpoints get the entries of this run when it ends.
+        let stored = log_start_of(&partition, console)?;
+        begin = if was_complete { stored } else { stored.max(begin) };
         let ends = partition.log_end(begin)?;
         (end, bytes) = (ends.end, partition.logs().map(|it| it.1.bytes).sum());
         for (producer, first) in ends.open {

@@ -1,9 +1,11 @@
 //! Prints the commands that prepare a running Kafka for a restore, or complete one.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::io::{IsTerminal, Write};
 
 use alluvium_metadata::InternalLog;
-use alluvium_tiered::archive::ArchivedLog;
 use clap::ValueEnum;
 
 use super::partition::limit;
@@ -52,21 +54,36 @@ pub(super) fn print(
 }
 
 fn topics(source: &Source<'_>, console: &mut Console) -> Result<Vec<String>, CliError> {
-    let offsets = source.offset_logs()?;
-    let own = source.ids.iter().filter(|id| InternalLog::of_topic(&id.topic).is_none());
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    let own: Vec<_> =
+        source.ids.iter().filter(|it| InternalLog::of_topic(&it.topic).is_none()).collect();
+    for ids in own.chunk_by(|a, b| a.topic == b.topic) {
+        let (first, mut copies) = (ids[0], Vec::new());
+        for location in &source.locations {
+            let saved = ids.iter().filter(|id| location.ids.binary_search(id).is_ok());
+            let runs = saved.map(|id| (location.run_of(id).map(|it| it.0.started), *id));
+            copies.extend(runs.max().map(|(time, id)| (time, location, id)));
+        }
+        copies.sort_by_key(|it| Reverse(it.0));
+        // A node that the topic has left has an outdated config.
+        let newest = copies[0].0;
+        for (_, location, id) in copies.into_iter().filter(|it| it.0.is_some() == newest.is_some())
+        {
+            topics
+                .entry((&*first.topic, ids[ids.len() - 1].partition))
+                .or_default()
+                .push(location.log(id, console)?);
+        }
+    }
     // The restore writes the commits into the cluster's own `__consumer_offsets`.
-    let mut ids: Vec<_> = own.chain(offsets.iter().map(|it| &it.0)).collect();
-    ids.sort();
-    let (last, mut commands): (BTreeMap<_, _>, _) =
-        (ids.iter().map(|it| (&it.topic, *it)).collect(), Vec::new());
-    for (name, id) in last {
-        let is_internal = InternalLog::of_topic(name).is_some();
-        let log = if is_internal {
-            ArchivedLog::open(&source.bucket, id, None)?
-        } else {
-            source.log(id, console)?
-        };
-        let (topic, seen) = (log.topic(), usize::try_from(id.partition).unwrap_or_default() + 1);
+    if let Some((last, log)) =
+        super::commits::offset_logs(source, &mut console.capture())?.pop_last()
+    {
+        topics.insert((InternalLog::ConsumerOffsets.topic(), last), vec![log]);
+    }
+    let mut commands = Vec::new();
+    for ((name, last), logs) in topics {
+        let (topic, seen) = (logs[0].topic(), usize::try_from(last).unwrap_or_default() + 1);
         let mut words =
             vec![format!("kafka-topics.sh {SERVER} --create --if-not-exists --topic={name}")];
         words.push(format!("--partitions {}", topic.partitions.unwrap_or(seen).max(seen)));
@@ -76,18 +93,10 @@ fn topics(source: &Source<'_>, console: &mut Console) -> Result<Vec<String>, Cli
             console.note(name.as_ref(), None, text)?;
         }
         let mut config = topic.config.clone().unwrap_or_default();
-        if is_internal {
+        if InternalLog::of_topic(name).is_some() {
             config.entry("cleanup.policy".into()).or_insert_with(|| "compact".into());
         } else {
-            if topic.config.is_none() {
-                console.note(
-                    name.as_ref(),
-                    None,
-                    "the backup has no config; using retention.ms=-1",
-                )?;
-                config.insert("retention.ms".into(), "-1".into());
-            }
-            config.extend(source.args.settings.iter().cloned());
+            config = super::configs::effective(name, &logs, source, console)?;
         }
         // Throttles name the old cluster's brokers.
         config.retain(|key, _| !key.ends_with(".throttled.replicas"));
@@ -106,7 +115,15 @@ fn commits(source: &Source<'_>, console: &mut Console) -> Result<Vec<String>, Cl
         limit(&mut log, source.args, console)?;
         ends.insert((id.topic.clone(), id.partition), (log.topic_id(), log.offsets().end));
     }
-    for (name, group) in source.groups(console)? {
+    let mut left_out = BTreeSet::new();
+    for (name, group) in super::commits::groups(source, console)? {
+        left_out.extend(
+            group
+                .offsets
+                .keys()
+                .filter(|it| !ends.contains_key(it))
+                .map(|it| format!("{}-{}", it.0, it.1)),
+        );
         let lines = group.offsets.iter().filter_map(|(key, commit)| {
             let (topic_id, end) = ends.get(key).filter(|_| commit.offset.get() >= 0)?;
             let is_same = commit.topic_id.zip(*topic_id).is_none_or(|(old, new)| old == new);
@@ -116,7 +133,28 @@ fn commits(source: &Source<'_>, console: &mut Console) -> Result<Vec<String>, Cl
         commands
             .extend((!lines.is_empty()).then(|| format!("reset {group} <<'END'\n{lines}END\n")));
     }
+    if !left_out.is_empty() && source.args.topic.is_empty() && !source.args.bucket.is_narrowed() {
+        let names = crate::readable::some_of(left_out);
+        console.report(format_args!(
+            "alluvium: no backup has {names}, so their commits are left out"
+        ))?;
+    }
     Ok(commands)
+}
+
+/// Returns whether a command line, valid or not, asks for a script.
+pub(crate) fn prints_script(args: &[OsString]) -> bool {
+    let is_flag = |it: &OsString| it.to_string_lossy().split('=').next() == Some("--print");
+    args.iter().skip_while(|it| *it != "restore").any(is_flag)
+}
+
+/// Ends the script with the command's exit code, because a pipeline reports only the shell's.
+pub(crate) fn fail_script(code: u8) {
+    let mut stdout = std::io::stdout().lock();
+    if !stdout.is_terminal() {
+        // If the shell has gone, so has the need.
+        let _ = writeln!(stdout, "exit {code}");
+    }
 }
 
 /// Quotes text as one word of a POSIX shell.

@@ -1,184 +1,249 @@
-//! The partitions, run and committed offsets that a restore reads.
+//! Picks the current copy of each partition from the backups of a cluster.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use alluvium_metadata::{Group, InternalLog};
-use alluvium_segment::files;
-use alluvium_tiered::archive::{ArchivedLog, BackupRun, Selection};
-use alluvium_tiered::{Bucket, PartitionId};
+use alluvium_log_manager::MetadataLog;
+use alluvium_metadata::MetadataImage;
+use alluvium_tiered::PartitionId;
+use alluvium_tiered::archive::{ArchivedLog, BackupRun};
 
-use super::RestoreArgs;
-use crate::bucket::Incarnations;
+use super::location::{Location, expand};
+use super::{RestoreArgs, name};
+use crate::bucket::{as_bucket, report_damage};
 use crate::console::Console;
 use crate::error::CliError;
-use crate::spool::RemoteCommits;
 
 pub(super) struct Source<'a> {
     pub(super) args: &'a RestoreArgs,
-    pub(super) bucket: Bucket,
+    /// The arguments that follow the backups.
+    pub(super) dirs: &'a [PathBuf],
+    pub(super) locations: Vec<Location>,
     pub(super) ids: Vec<PartitionId>,
-    /// The run that is restored. Without one, each partition has its newest generation.
-    pub(super) run: Option<BackupRun>,
+    /// The index of the location with each partition's current copy.
+    origins: BTreeMap<PartitionId, usize>,
+    /// The newest metadata log in the backups.
+    metadata: Option<MetadataLog>,
+}
+
+/// Orders the copies of a partition as a leader election would: by epoch, then by length.
+fn rank(log: &ArchivedLog, run: Option<&BackupRun>) -> impl Ord + use<> {
+    // A replica that has left its node may end in records that were never committed.
+    let end = log.high_watermark().filter(|_| run.is_none()).unwrap_or(log.offsets().end);
+    let epoch = log.epochs().last().filter(|_| !log.offsets().is_empty()).map(|it| it.epoch);
+    let is_intact = log.losses().next().is_none() && !log.has_problems();
+    (epoch, end, is_intact, run.map(|it| it.started))
+}
+
+/// Returns the index of the current one among copies of a partition, each with its run.
+pub(super) fn current(copies: &[(ArchivedLog, Option<&BackupRun>)]) -> Option<usize> {
+    // Retention can leave a log without records or epochs. It still supersedes all before its start.
+    let start = copies.iter().map(|it| it.0.offsets().start).max()?;
+    let ranks = copies.iter().map(|(log, run)| {
+        (log.offsets().end > start, log.offsets() == (start..start), rank(log, *run))
+    });
+    ranks.zip(0..).max().map(|it| it.1)
 }
 
 impl<'a> Source<'a> {
     pub(super) fn open(args: &'a RestoreArgs, console: &mut Console) -> Result<Self, CliError> {
-        let (bucket, mut ids) = if args.node {
-            // A controller has no partitions.
-            args.bucket.open_run(&args.url, console)?
-        } else {
-            args.bucket.select(&args.url, &args.topic, Incarnations::Newest, console)?
-        };
-        let (shown, mut run) = (PathBuf::from(bucket.to_string()), args.bucket.run().cloned());
-        if args.node {
-            if run.is_none() {
-                run = BackupRun::newest(&bucket, BackupRun::has_identity)?;
-            }
-            let Some(run) = run.as_ref().filter(|it| it.has_identity()) else {
-                let reason =
-                    "--node needs a run that copied whole log directories; see `alluvium runs`";
-                return Err(CliError::Unsupported { path: shown, reason: reason.to_owned() });
-            };
-            ids = run.partitions.iter().map(|it| it.id.clone()).collect();
+        let (urls, dirs) = split_arguments(args)?;
+        let locations = urls.iter().map(|it| Location::open(it, args, console));
+        let locations = locations.collect::<Result<_, _>>()?;
+        let (ids, origins, metadata) = Default::default();
+        let mut source = Self { args, dirs, locations, ids, origins, metadata };
+        source.check_locations()?;
+        if !args.node {
+            source.read_metadata(console)?;
         }
-        if args.bucket.has_generation() && ids.len() > 1 {
+        source.choose_copies(console)?;
+        let first = &source.locations[0];
+        // A backup of some logs must not replace the consumer positions of the others.
+        if args.topic.is_empty()
+            && source.ids.len() > 1
+            && !first.runs.is_empty()
+            && first.runs.iter().all(|it| it.is_partial)
+        {
+            source.ids.retain(|it| it.topic != alluvium_segment::files::STORE_STATE_TOPIC);
+        }
+        // A controller has no partitions.
+        if !args.node {
+            args.bucket.check_found(&first.bucket, &source.ids, &args.topic)?;
+        }
+        if args.bucket.has_generation() && source.ids.len() > 1 {
             let text = "each partition counts its own generations, so --generation can mix the \
                         states of several runs; see --run";
-            console.note(&shown, None, text)?;
-        }
-        let source = Self { args, bucket, ids, run };
-        if args.topic.is_empty() && !args.bucket.is_narrowed() {
-            source.report_gaps(&shown, console)?;
+            console.note(&first.shown(), None, text)?;
         }
         Ok(source)
     }
 
-    /// Reports what the run failed to copy, and what the restore leaves out.
-    fn report_gaps(&self, shown: &std::path::Path, console: &mut Console) -> Result<(), CliError> {
-        let Some(run) = self.run.as_ref().or(self.args.bucket.newest()) else { return Ok(()) };
-        let is_blank = |dir: &PathBuf| !dir.join(files::META_PROPERTIES).exists();
-        if run.metadata_dir().is_some() && !self.args.node && self.args.dirs.iter().any(is_blank) {
-            let text =
-                "only partitions are restored; --node adds the metadata log and meta.properties";
-            console.note(shown, None, text)?;
+    /// Refuses backups that do not belong together. For `--node`, keeps that of `--config`.
+    fn check_locations(&mut self) -> Result<(), CliError> {
+        let (args, path) = (self.args, self.locations[0].shown());
+        let own = args.destination.server()?.and_then(|it| it.get("node.id")?.parse::<i32>().ok());
+        if args.node && own.is_some() {
+            self.locations.retain(|it| it.node_id() == own);
         }
-        for failed in &run.failed {
-            console.damage(shown, None, format_args!("run {} could not copy {failed}", run.id))?;
+        let runs = self.locations.iter().filter_map(|it| it.runs.first());
+        let clusters: BTreeSet<_> = runs.map(|it| &it.cluster_id).collect();
+        let reason = match self.locations.len() {
+            0 => "no backup is of the node.id in --config",
+            1 => return Ok(()),
+            _ if args.node => "--node restores one backup; pass its URL alone, or --config",
+            _ if clusters.len() > 1 || clusters.contains(&None) => {
+                "these backups are not of one Kafka cluster; restore them one at a time"
+            }
+            _ if args.bucket.has_number() => {
+                "each backup has its own numbers; pass a time to --run"
+            }
+            _ => return Ok(()),
+        };
+        Err(CliError::Unsupported { path, reason: reason.into() })
+    }
+
+    fn read_metadata(&mut self, console: &mut Console) -> Result<(), CliError> {
+        let runs = self.locations.iter().flat_map(|it| it.runs.iter().map(move |run| (it, run)));
+        let mut runs: Vec<_> = runs.collect();
+        runs.sort_by_key(|it| Reverse((it.1.metadata_end, it.1.started)));
+        for (location, run) in runs {
+            let log = report_damage(run.read_metadata(&location.bucket), console)?.flatten();
+            self.metadata = log.filter(|it| it.problems().is_empty());
+            if self.metadata.is_some() {
+                break;
+            }
         }
         Ok(())
     }
 
-    /// Opens a partition. With `--node` and `--tiered`, later remote segments extend it.
+    fn choose_copies(&mut self, console: &mut Console) -> Result<(), CliError> {
+        let mut holders = BTreeMap::<_, Vec<_>>::new();
+        for (index, location) in self.locations.iter().enumerate() {
+            location.ids.iter().for_each(|id| holders.entry(id.clone()).or_default().push(index));
+        }
+        for (id, indexes) in holders {
+            let chosen =
+                if let [only] = indexes[..] { only } else { self.choose(&id, &indexes, console)? };
+            self.origins.insert(id, chosen);
+        }
+        let ids: Vec<_> = self.origins.keys().cloned().collect();
+        for topic in ids.chunk_by(|a, b| a.topic == b.topic) {
+            let mut newest = &topic[0];
+            if !self.args.node && topic.iter().any(|it| it.topic_id != newest.topic_id) {
+                let age = |id: &&PartitionId| {
+                    let log = self.log(id, &mut console.capture()).ok()?;
+                    let is_listed =
+                        self.image().is_some_and(|it| it.topic_by_id(id.topic_id).is_some());
+                    Some((log.offsets().end.get() > 0, is_listed, log.generation().map(|it| it.1)))
+                };
+                newest = topic.iter().max_by_key(age).unwrap_or(newest);
+                let text = format_args!(
+                    "the backups have several topics of this name; using {}; see --topic-id",
+                    newest.topic_id
+                );
+                console.note(newest.topic.as_ref(), None, text)?;
+            }
+            self.ids.extend(
+                topic.iter().filter(|it| self.args.node || it.topic_id == newest.topic_id).cloned(),
+            );
+        }
+        Ok(())
+    }
+
+    fn choose(
+        &self,
+        id: &PartitionId,
+        holders: &[usize],
+        console: &mut Console,
+    ) -> Result<usize, CliError> {
+        let (mut indexes, mut copies) = (Vec::new(), Vec::new());
+        for (index, location) in holders.iter().map(|it| (*it, &self.locations[*it])) {
+            let (log, run) =
+                (location.log(id, &mut console.capture()), location.run_of(id).map(|it| it.0));
+            // A killed run can leave parts without a generation.
+            if run.is_none() && matches!(&log, Err(CliError::Archive(it)) if it.damaged().is_some())
+            {
+                continue;
+            }
+            if let Some(log) = report_damage(log, console)? {
+                indexes.push(index);
+                copies.push((log, run));
+            }
+        }
+        let Some(best) = current(&copies) else { return Ok(holders[0]) };
+        let chosen = &copies[best].0;
+        for (other, _) in &copies {
+            let committed = other.high_watermark().unwrap_or(other.offsets().end);
+            let last = other.epochs().last().map(|it| it.epoch);
+            let next = chosen.epochs().iter().find(|it| last.is_some_and(|last| it.epoch > last));
+            let shared = next.map_or(chosen.offsets().end, |it| it.start_offset);
+            if shared < committed {
+                let text = format_args!(
+                    "its current copy lacks the committed offsets {shared}..{committed} of {}",
+                    other.url()
+                );
+                console.damage(name(id).as_ref(), None, text)?;
+            }
+        }
+        Ok(indexes[best])
+    }
+
+    /// Returns the old cluster's metadata.
+    pub(super) fn image(&self) -> Option<&MetadataImage> {
+        self.metadata.as_ref().map(MetadataLog::image)
+    }
+
+    /// Returns the backup with the current copy of one of [`ids`](Self::ids).
+    pub(super) fn origin(&self, id: &PartitionId) -> &Location {
+        &self.locations[self.origins[id]]
+    }
+
     pub(super) fn log(
         &self,
         id: &PartitionId,
         console: &mut Console,
     ) -> Result<ArchivedLog, CliError> {
-        let (flags, bucket) = (&self.args.bucket, &self.bucket);
-        let Some(number) =
-            self.run.as_ref().filter(|_| flags.run().is_none()).and_then(|run| run.generation(id))
-        else {
-            return flags.log(bucket, id, console);
-        };
-        let newest =
-            flags.log(bucket, id, &mut console.capture()).ok().and_then(|log| log.generation());
-        flags.log_at(
-            bucket,
-            id,
-            Some(number).filter(|_| newest.is_none_or(|it| it.0 != number)),
-            console,
-        )
+        self.origin(id).log(id, console)
     }
 
-    /// Returns the directory in which `--node` puts a partition.
-    pub(super) fn log_dir(&self, id: &PartitionId, dirs: &[PathBuf]) -> Option<PathBuf> {
-        let run = self.run.as_ref().filter(|_| self.args.node)?;
-        dirs.get(run.partitions.iter().find(|it| it.id == *id)?.log_dir).cloned()
+    /// Returns the run of `--run` or `--node`, if there is one backup.
+    pub(super) fn run(&self) -> Option<&BackupRun> {
+        self.locations[0].chosen().filter(|_| self.locations.len() == 1)
     }
 
-    /// Returns the log directories. With `--node`, first restores the node's own files into them.
-    pub(super) fn prepare_node(&self, console: &mut Console) -> Result<Vec<PathBuf>, CliError> {
-        let args = self.args;
-        let Some(run) = self.run.as_ref().filter(|_| args.node) else {
-            return Ok(args.dirs.clone());
-        };
-        let dirs = if args.dirs.is_empty() { &run.log_dirs } else { &args.dirs };
-        if dirs.len() != run.log_dirs.len() {
-            let paths: Vec<_> = run.log_dirs.iter().map(|it| it.to_string_lossy()).collect();
-            let reason = format!("pass no DIR, or one for each of {}", paths.join(", "));
-            return Err(CliError::Unsupported { path: self.bucket.to_string().into(), reason });
-        }
-        if args.dry_run {
-            run.verify_node_files(&self.bucket)?;
-        }
-        for path in run.restore_node_files(&self.bucket, dirs, args.dry_run)? {
-            let (path, verb) =
-                (path.display(), if args.dry_run { "would restore" } else { "restored" });
-            if args.json {
-                let object =
-                    serde_json::json!({ "file": path.to_string(), "dry_run": args.dry_run });
-                console.print(format_args!("{object}\n"));
-            } else {
-                console.print(format_args!("{path}: {verb}\n"));
-            }
-        }
-        if run.metadata_dir().is_none() && run.cluster_id.is_some() {
-            let text = format_args!(
-                "run {} has no metadata log, which only a broker can fetch again",
-                run.id
-            );
-            console.note(&dirs[0], None, text)?;
-        }
-        Ok(dirs.clone())
-    }
-
-    /// Returns the partitions of `__consumer_offsets`, each with the generation that the last run
-    /// with a selected topic copied. Kafka deletes a topic's commits with the topic.
-    pub(super) fn offset_logs(&self) -> Result<Vec<(PartitionId, Option<u32>)>, CliError> {
-        let topic = InternalLog::ConsumerOffsets.topic();
-        let has_offsets = |run: &BackupRun| run.partitions.iter().any(|it| it.id.topic == topic);
-        let is_selected =
-            |id: &PartitionId| InternalLog::of_topic(&id.topic).is_none() && self.ids.contains(id);
-        let is_match = |run: &BackupRun| {
-            has_offsets(run) && run.partitions.iter().any(|it| is_selected(&it.id))
-        };
-        let run = match self.run.clone().filter(has_offsets) {
-            Some(run) => Some(run),
-            None => BackupRun::newest(&self.bucket, |it| {
-                is_match(it) && self.run.as_ref().is_none_or(|run| it.id < run.id)
-            })?,
-        };
-        if let Some(run) = run {
-            let own = run.partitions.into_iter().filter(|it| it.id.topic == topic);
-            return Ok(own.map(|it| (it.id, Some(it.generation))).collect());
-        }
-        let mut selection = Selection::default();
-        selection.topics = vec![topic.to_owned()];
-        let found = selection.list(&self.bucket)?;
-        let newest = Selection::newest_topic_id(&self.bucket, &found)?;
-        Ok(found
-            .into_iter()
-            .filter(|it| Some(it.topic_id) == newest)
-            .map(|it| (it, None))
-            .collect())
-    }
-
-    /// Returns the groups in the backup.
-    pub(super) fn groups(
+    /// Reports what the backups lack. That is expected of one broker's, and a failure for several.
+    pub(super) fn report_absent(
         &self,
+        text: std::fmt::Arguments<'_>,
         console: &mut Console,
-    ) -> Result<BTreeMap<String, Group>, CliError> {
-        let (commits, logs) = (RemoteCommits::new()?, self.offset_logs()?);
-        let has_runs = !BackupRun::ids(&self.bucket)?.is_empty();
-        if logs.is_empty() || (has_runs && logs[0].1.is_none()) {
-            let text = "no run has these topics together with their commits, so their groups may \
-                        start where auto.offset.reset says";
-            console.note(self.bucket.to_string().as_ref(), None, text)?;
+    ) -> Result<(), CliError> {
+        if self.locations.len() > 1 {
+            console.mark_corrupt();
         }
-        for (id, generation) in logs {
-            commits.add(ArchivedLog::open(&self.bucket, &id, generation)?)?;
-        }
-        commits.groups(console)
+        console.report(format_args!("alluvium: {text}; pass the backups of all brokers"))
     }
+}
+
+/// Returns the URLs of the backups, and the directories after them.
+fn split_arguments(args: &RestoreArgs) -> Result<(Vec<String>, &[PathBuf]), CliError> {
+    let more: Vec<_> = args.dirs.iter().map_while(|it| as_bucket(it)).collect();
+    let dirs = &args.dirs[more.len()..];
+    let misplaced = |requirement| Err(CliError::Misplaced { option: "DIR", requirement });
+    if (dirs.is_empty() && !args.node && args.print.is_none())
+        || dirs.iter().any(|it| as_bucket(it).is_some())
+    {
+        return misplaced("must be a local directory; the bucket comes first");
+    }
+    // A mistyped or unmounted backup must not become a log directory.
+    let is_used = |it: &PathBuf| alluvium_segment::files::is_managed(it);
+    let is_ambiguous = !args.node
+        && dirs.len() > usize::from(args.print.is_none())
+        && (!more.is_empty() || dirs.iter().any(is_used));
+    if let Some(path) = dirs.first().filter(|it| is_ambiguous && !is_used(it)) {
+        let reason = "neither a backup nor a log directory".into();
+        return Err(CliError::Unsupported { path: path.clone(), reason });
+    }
+    let urls = [&*args.url].into_iter().chain(more).map(expand);
+    Ok((urls.collect::<Result<Vec<_>, _>>()?.concat(), dirs))
 }

@@ -1,7 +1,9 @@
 //! Decides which retention limits may be applied to a partition.
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{CleanupPolicy, ConfigSource, LogConfig, TopicConfig, UnknownConfig};
+use alluvium_log_manager::{
+    CleanupPolicy, ConfigSource, LogConfig, Node, NodeKind, TopicConfig, UnknownConfig,
+};
 use alluvium_recovery::CheckpointKind;
 
 use crate::data_dir::DataDir;
@@ -63,6 +65,13 @@ impl Rules {
         let builder = builder.properties(unstated.map(|key| (key, "-1")));
         let config = builder?.build()?;
         Ok(Self { exemption, config, refusal })
+    }
+
+    /// Returns whether the limits would delete records of a topic that may be compacted.
+    pub(super) fn guesses_policy(&self, node: &Node, topic: &TopicConfig) -> bool {
+        self.config.cleanup_policy().deletes()
+            && (topic.unknown().is_some() || node.kind() == NodeKind::ZooKeeper)
+            && source_of(topic, "cleanup.policy") > ConfigSource::InternalTopic
     }
 }
 

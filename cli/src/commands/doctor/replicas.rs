@@ -1,0 +1,184 @@
+//! Compares a node's partition directories with its metadata log and checkpoints.
+
+use std::collections::BTreeSet;
+
+use alluvium_log_manager::LogDir;
+use alluvium_log_manager::NodeKind;
+use alluvium_log_manager::inspect::{Inventory, Replica};
+use alluvium_log_manager::repair::install::parent;
+use alluvium_log_manager::repair::{Partition, RepairError, is_live};
+use alluvium_metadata::MetadataImage;
+use alluvium_record_format::Uuid;
+use alluvium_recovery::{CheckpointKind, PartitionMetadata, read_epochs};
+use alluvium_segment::{Io, PartitionDirState, files};
+
+use super::Finding;
+use super::pitfall::Pitfall;
+use super::startup::Layout;
+use crate::readable::{Bytes, some_of};
+
+/// Returns the partitions that Kafka would not serve whole, and the directories that it ignores.
+pub(super) fn check(layout: &Layout<'_>) -> Vec<Finding> {
+    let (node, dirs): (_, Vec<_>) = (&layout.node, layout.dirs.iter().map(LogDir::new).collect());
+    // The checks of each replica and directory report what is unreadable.
+    let (inventory, mut found) = (Inventory::read(&dirs, &mut Vec::new()), Vec::new());
+    let replicas = inventory.replicas().iter().filter(|it| !it.path.ends_with(files::METADATA_LOG));
+    found.extend(replicas.clone().filter_map(leftover));
+    // The standalone broker also serves topics that the metadata log lacks.
+    if node.kind() == NodeKind::Standalone
+        || layout.dirs.iter().any(|it| it.join(files::BROKER_TOPICS).exists())
+    {
+        return found;
+    }
+    let directory_ids: Option<Vec<_>> =
+        layout.has_all_dirs().then(|| dirs.iter().filter_map(LogDir::directory_id).collect());
+    let is_controller = layout.get("process.roles").is_some_and(|it| it.contains("controller"));
+    let image = node
+        .metadata_log()
+        .filter(|it| it.problems().is_empty())
+        .map(alluvium_log_manager::MetadataLog::image);
+    for replica in replicas.clone().filter(|it| it.is_current()) {
+        let stray = || {
+            let text = stray_reason(replica, image?, node.node_id()?)
+                .map(|it| it + ", so Kafka renames it to -stray");
+            let text = text.or_else(|| {
+                lost_directory(replica, image?, node.node_id()?, directory_ids.as_ref()?)
+            })?;
+            Some(Finding::new(Pitfall::UnservedPartition, &replica.path, text))
+        };
+        found.extend(check_files(replica, layout).ok().flatten().or_else(stray));
+    }
+    if is_controller
+        && layout.has_all_dirs()
+        && node.metadata_log().is_none()
+        && replicas.clone().next().is_some()
+    {
+        let text =
+            "the metadata log is missing; without other controllers, Kafka forgets every topic";
+        found.push(Finding::new(Pitfall::UnservedPartition, &layout.dirs[0], text.into()));
+    }
+    let Some((image, id)) = image.zip(node.node_id()).filter(|_| layout.is_complete()) else {
+        return found;
+    };
+    // Kafka promotes a future replica whose move was nearly complete.
+    let usable = replicas.filter(|it| it.is_current() || is_promoted(it, image));
+    let present: BTreeSet<_> = usable.map(|it| (&*it.name.topic, it.name.partition)).collect();
+    for (is_alone, outcome) in
+        [(true, "serves them empty"), (false, "must copy them from other replicas")]
+    {
+        let all = image
+            .topics()
+            .flat_map(|topic| topic.partitions().map(move |it| (topic.name(), it.0, it.1)));
+        let own = all.filter(|it| {
+            it.2.replicas.contains(&id)
+                && !it.2.adding_replicas.contains(&id)
+                && (it.2.replicas.len() == 1) == is_alone
+        });
+        let absent: Vec<_> = own
+            .filter(|it| !present.contains(&(it.0, it.1)))
+            .map(|it| format!("{}-{}", it.0, it.1))
+            .collect();
+        if !absent.is_empty() {
+            let text = format!(
+                "these partitions of node {id} have no directory, so Kafka {outcome}: {}",
+                some_of(absent)
+            );
+            found.push(Finding::new(Pitfall::UnservedPartition, &layout.dirs[0], text));
+        }
+    }
+    found
+}
+
+fn is_promoted(replica: &Replica, image: &MetadataImage) -> bool {
+    let assigned =
+        image.topic(&replica.name.topic).and_then(|it| it.partition(replica.name.partition));
+    matches!(replica.name.state, PartitionDirState::Future(_))
+        && assigned
+            .zip(LogDir::new(parent(&replica.path)).directory_id())
+            .is_some_and(|it| it.0.directories.contains(&it.1))
+}
+
+fn leftover(replica: &Replica) -> Option<Finding> {
+    let kind = match replica.name.state {
+        PartitionDirState::Stray(_) => "a stray replica, which Kafka neither serves nor deletes",
+        PartitionDirState::Future(_) if is_live(&replica.path) => {
+            "a move between disks, which may still be running"
+        }
+        PartitionDirState::Future(_) => "an unfinished move between disks",
+        _ => return None,
+    };
+    let bytes = Bytes(replica.usage().unwrap_or_default().bytes);
+    Some(Finding::new(Pitfall::LeftoverDirectory, &replica.path, format!("{bytes} of {kind}")))
+}
+
+/// Source: `LogManager.isStrayReplica` in Kafka.
+fn stray_reason(replica: &Replica, image: &MetadataImage, node: i32) -> Option<String> {
+    let Some(id) = replica.topic_id else { return Some("it has no partition.metadata".into()) };
+    match image.topic_by_id(id).and_then(|it| it.partition(replica.name.partition)) {
+        None => Some(format!("the metadata log has no such partition of topic ID {id}")),
+        Some(it) => (!it.replicas.contains(&node))
+            .then(|| format!("it is assigned to nodes {:?}", it.replicas)),
+    }
+}
+
+/// The controller elects no replica whose assigned directory the broker does not register.
+fn lost_directory(
+    replica: &Replica,
+    image: &MetadataImage,
+    node: i32,
+    known: &[Uuid],
+) -> Option<String> {
+    let assigned = image.topic_by_id(replica.topic_id?)?.partition(replica.name.partition)?;
+    let id = assigned.directories.get(assigned.replicas.iter().position(|it| *it == node)?)?;
+    // The first 100 IDs stand for states such as "unassigned".
+    (u128::from_be_bytes(id.into_bytes()) >= 100 && !known.contains(id)).then(|| {
+        format!(
+            "no disk has its directory.id {id}, so this replica cannot lead after the next startup"
+        )
+    })
+}
+
+fn check_files(replica: &Replica, layout: &Layout<'_>) -> Result<Option<Finding>, RepairError> {
+    let (io, path) = (Io::new(), &replica.path);
+    let metadata = path.join(files::PARTITION_METADATA);
+    if metadata.metadata().is_ok_and(|it| it.len() == 0) {
+        return Ok(Some(Finding::new(Pitfall::StartupFailure, &metadata, "it is empty".into())));
+    }
+    if let Some(error) =
+        PartitionMetadata::read(&io, path).err().or_else(|| read_epochs(&io, path).err())
+    {
+        // The broker may be allowed to read what this user is not.
+        return if error.damage().is_some() {
+            Ok(Some(layout.offline(parent(path), error.path(), &error)))
+        } else {
+            Err(error.into())
+        };
+    }
+    let partition = Partition::survey(path)?;
+    let is_misnamed = |name: &str| {
+        let is_segments = name.rsplit_once('.').is_some_and(|it| {
+            ["log", "index", "timeindex", "txnindex", "snapshot"].contains(&it.1)
+        });
+        is_segments && name.split('.').next().is_some_and(|it| it.parse::<i64>().is_err())
+    };
+    if let Some(file) =
+        partition.others.iter().find(|it| !it.is_dir && is_misnamed(&it.name.to_string_lossy()))
+    {
+        return Ok(Some(Finding::new(
+            Pitfall::StartupFailure,
+            &file.path,
+            "its name is not an offset; move it away".into(),
+        )));
+    }
+    let [start, flushed] = [CheckpointKind::LogStart, CheckpointKind::RecoveryPoint]
+        .map(|it| partition.checkpoint(it).ok().flatten().unwrap_or_default());
+    let text = match partition.end_offset()? {
+        _ if partition.is_live || !partition.complete_swaps.is_empty() => return Ok(None),
+        end if end < start => format!(
+            "its log start offset {start} is past its end {end}, so Kafka deletes all of it"
+        ),
+        end if end < flushed => format!("it ends at offset {end}, but was flushed up to {flushed}"),
+        _ => return Ok(None),
+    };
+    Ok(Some(Finding::new(Pitfall::UnservedPartition, path, text)))
+}

@@ -1,0 +1,130 @@
+//! Reports what the backups lack of their cluster, and which transactions may be split.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use alluvium_metadata::InternalLog;
+use alluvium_segment::files;
+use alluvium_tiered::PartitionId;
+use alluvium_tiered::archive::Selection;
+
+use super::name;
+use super::source::Source;
+use crate::console::Console;
+use crate::error::CliError;
+use crate::readable::some_of;
+
+/// Reports what the runs failed to copy, and the partitions that no backup has.
+pub(super) fn report(source: &Source<'_>, console: &mut Console) -> Result<(), CliError> {
+    let args = source.args;
+    if args.bucket.is_narrowed() || Selection::split_url(&args.url).is_some() {
+        return Ok(());
+    }
+    for location in source.locations.iter().filter(|_| args.topic.is_empty()) {
+        let Some(run) = location.main_run() else { continue };
+        let is_blank = |dir: &PathBuf| !dir.join(files::META_PROPERTIES).exists();
+        if run.metadata_dir().is_some()
+            && source.locations.len() == 1
+            && !args.node
+            && source.dirs.iter().any(is_blank)
+        {
+            let text =
+                "only partitions are restored; --node adds the metadata log and meta.properties";
+            console.note(&location.shown(), None, text)?;
+        }
+        for failed in &run.failed {
+            console.damage(
+                &location.shown(),
+                None,
+                format_args!("run {} could not copy {failed}", run.id),
+            )?;
+        }
+    }
+    let Some(image) = source.image() else { return Ok(()) };
+    let (found, mut absent): (BTreeSet<_>, _) = (source.ids.iter().map(name).collect(), Vec::new());
+    for topic in image.topics().filter(|it| InternalLog::of_topic(it.name()).is_none()) {
+        if args.topic.is_empty() || args.topic.iter().any(|it| it == topic.name()) {
+            let names = topic.partitions().map(|it| format!("{}-{}", topic.name(), it.0));
+            absent.extend(names.filter(|it| !found.contains(it)));
+        }
+    }
+    if !absent.is_empty() {
+        source.report_absent(format_args!("the cluster also had {}", some_of(absent)), console)?;
+    }
+    let gone = source.ids.iter().filter(|id| {
+        image.topic_by_id(id.topic_id).is_none() && source.origin(id).run_of(id).is_none()
+    });
+    let gone: BTreeSet<_> = gone.map(|it| &it.topic).collect();
+    if gone.is_empty() || !args.topic.is_empty() {
+        return Ok(());
+    }
+    console.report(format_args!(
+        "alluvium: these deleted topics are included, unless you pass --run latest: {}",
+        some_of(gone)
+    ))
+}
+
+/// Reports a partition that has moved to other nodes since its copy was made. Returns whether to
+/// leave it to their backups.
+pub(super) fn is_stale(
+    source: &Source<'_>,
+    id: &PartitionId,
+    console: &mut Console,
+) -> Result<bool, CliError> {
+    let assigned =
+        source.image().and_then(|it| it.topic_by_id(id.topic_id)?.partition(id.partition));
+    let Some(replicas) = assigned.map(|it| &it.replicas) else { return Ok(false) };
+    let owners =
+        source.locations.iter().filter(|it| it.node_id().is_none_or(|it| replicas.contains(&it)));
+    if source.args.bucket.has_generation()
+        || owners.clone().any(|it| it.ids.binary_search(id).is_ok())
+    {
+        return Ok(false);
+    }
+    let is_skipped = owners.count() == 0 && source.args.topic.is_empty();
+    let outcome = if is_skipped {
+        "skipped; add their backups, or pass --topic for this old copy"
+    } else {
+        "this copy lacks any later records"
+    };
+    console.damage(
+        name(id).as_ref(),
+        None,
+        format_args!("it has moved to nodes {replicas:?}: {outcome}"),
+    )?;
+    Ok(is_skipped)
+}
+
+/// Names the `transactional` partitions that were not copied in one cut.
+pub(super) fn note_splits(
+    source: &Source<'_>,
+    transactional: &[PartitionId],
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let (args, mut cuts, mut split) = (source.args, BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    for id in transactional {
+        let location = source.origin(id);
+        let run = location.run_of(id).map(|it| it.0);
+        cuts.entry((location.shown(), run.map(|it| it.id))).or_default().push(name(id));
+        split.extend(Some(name(id)).filter(|it| run.is_some_and(|run| run.split.contains(it))));
+    }
+    if cuts.len() > 1 {
+        let sets: Vec<_> = cuts.values().map(|it| format!("({})", some_of(it))).collect();
+        console.report(format_args!(
+            "alluvium: a transaction may be split between these sets, which are from different \
+             runs: {}",
+            sets.join(", ")
+        ))?;
+    }
+    let has_limit = args.to_time.is_some() || args.bucket.has_generation();
+    if has_limit && transactional.len() > 1 {
+        split = transactional.iter().map(name).collect();
+    }
+    if split.is_empty() {
+        return Ok(());
+    }
+    console.report(format_args!(
+        "alluvium: the last transactions of these partitions may be split: {}",
+        some_of(split)
+    ))
+}
