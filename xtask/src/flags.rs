@@ -218,6 +218,15 @@ xflags::xflags! {
         }
         /// Runs the kernel TLS tests on two Debian kernels under QEMU.
         cmd ktls {}
+        /// Checks scheduled backups of three brokers against a model.
+        cmd backups {
+            /// The number of histories; default 50.
+            optional --count count: u64
+            /// The seed of the first history; default 1.
+            optional --seed seed: u64
+            /// Requires the model to find the known faults of de766fc0.
+            optional --release
+        }
         /// Checks concurrent calls on a store for linearizability and progress.
         cmd histories {
             /// The number of histories; default 10000.
@@ -260,7 +269,10 @@ xflags::xflags! {
             optional --transactions
         }
         /// Runs the disaster runbooks of the backup guide against Kafka.
-        cmd drills {}
+        cmd drills {
+            /// Instead compares `doctor` with Kafka's startup on faulty disks.
+            optional --doctor
+        }
         /// Checks tiered storage against Kafka with Aiven's plugin, and on a loopback S3 server.
         cmd tiered {
             /// Runs only these parts, separated by commas: kafka, faults, backup, kills, scale.

@@ -10,7 +10,7 @@ use xtask::{flags, release, workspace};
 pub(crate) const DIR: &str = "xtask/histories";
 
 /// The release whose wrong results the checker must find.
-const FAULTY_RELEASE: &str = "de766fc0";
+pub(crate) const FAULTY_RELEASE: &str = "de766fc0";
 
 /// Builds and runs the checker.
 pub(crate) fn run(flags: &flags::Histories) -> Result<()> {

@@ -6,6 +6,7 @@
 #![expect(clippy::print_stdout, reason = "a command-line tool")]
 
 mod alerts;
+mod backups;
 mod campaign;
 mod ci;
 mod conventions;
@@ -91,6 +92,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Schedules(schedules) => schedules::run(&schedules),
         Cmd::Simulate(simulate) => simulate::run(&simulate),
         Cmd::Mutants(mutants) => mutants::run(&mutants),
+        Cmd::Backups(flags) => backups::run(&flags),
         Cmd::Histories(flags) => histories::run(&flags),
         Cmd::Shortages(flags) => shortages::run(&flags),
         Cmd::Ktls(_) => ktls::run(),

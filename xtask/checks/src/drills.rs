@@ -1,6 +1,8 @@
 //! `drills`: loses Kafka's data in four ways, and follows the runbooks of `docs/guides/backup.md`.
 
 mod site;
+pub(crate) mod startup;
+mod transfers;
 
 use std::{fs, thread};
 
@@ -19,7 +21,14 @@ type Drill = (&'static str, fn(&mut Site) -> Result<()>);
 
 /// The number of brokers, and the drills that run on them in order.
 const SITES: [(usize, &[Drill]); 2] = [
-    (3, &[("a lost disk", lost_disk), ("deleted topics", deleted_topics)]),
+    (
+        3,
+        &[
+            ("a lost disk", lost_disk),
+            ("deleted topics", deleted_topics),
+            ("a new cluster of three", new_cluster_of_three),
+        ],
+    ),
     (
         1,
         &[
@@ -94,6 +103,28 @@ fn new_cluster(site: &mut Site) -> Result<()> {
     let commands = site.follow("Into a new cluster", &[BROKER])?;
     ensure!(commands <= 6, "the runbook has {commands} commands");
     site.check()
+}
+
+/// No backup has all partitions, and the first has stale copies of those that moved.
+fn new_cluster_of_three(site: &mut Site) -> Result<()> {
+    const BROKERS: [i32; 3] = [1, 2, 3];
+    // The transfers are dated 1970, so only this default keeps them.
+    site.cluster.driver.run("configure * log.retention.ms=-1")?;
+    for topic in transfers::TOPICS {
+        site.cluster.create(topic, &[&[2]], "max.message.bytes=3000")?;
+    }
+    site.cluster.reassign("epochs", &[&[BROKER]])?;
+    site.follow("Back up", &BROKERS)?;
+    site.cluster.reassign("epochs", &[&[3]])?;
+    site.cluster.reassign("__consumer_offsets", &[&[2], &[3], &[2]])?;
+    transfers::during(site, |site| site.back_up_under_load(&BROKERS))?;
+    let all = [CONTROLLER, 1, 2, 3];
+    all.into_iter().try_for_each(|id| site.destroy(id))?;
+    site.cluster.start(&all)?;
+    site.follow("Into a new cluster", &BROKERS)?;
+    site.check()?;
+    ensure!(transfers::check(site)? > 0, "no transfer was restored");
+    site.cluster.compare_replicas("replicated")
 }
 
 fn erased_user(site: &mut Site) -> Result<()> {

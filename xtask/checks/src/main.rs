@@ -33,6 +33,7 @@ fn main() -> std::process::ExitCode {
         Cmd::Compat(flags) => compat::run(&flags),
         Cmd::Conformance(flags) => conformance::run(&flags.dirs),
         Cmd::Crash(flags) => crash::run(&flags),
+        Cmd::Drills(flags) if flags.doctor => drills::startup::run(),
         Cmd::Drills(_) => drills::run(),
         Cmd::FileSystems(flags) => file_systems::run(&flags),
         Cmd::Fuzz(flags) => fuzz::run(&flags),

@@ -104,13 +104,20 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
     },
     Campaign {
         name: "backup",
-        stages: &[stage("tiered", "tiered", KAFKA), stage("drills", "drills", KAFKA)],
+        stages: &[
+            stage("tiered", "tiered", KAFKA),
+            stage("drills", "drills", KAFKA),
+            stage("doctor", "drills --doctor", KAFKA),
+            stage("model", "backups --seed {n}", &[]),
+            stage("model", "backups --release", &[]),
+        ],
         inputs: &[
             Crates(&["cli", "distributed/tiered", "log-manager/repair"]),
             Paths("", &["broker/src/tiered", "store/src/tiering", "docs/guides/backup.md"]),
             Paths("", &["broker/src/settings/tiered"]),
             Paths("store", &["src/backup", "examples/tiered_log"]),
             Paths(CHECKS, &["drills", "tiered"]),
+            Paths("", &["cli/tests/it/prop_backup", "xtask/src/backups"]),
             RIG,
         ],
     },

@@ -23,6 +23,9 @@ const TOPICS: [(&str, &str); 5] = [
     ("replicated", "min.insync.replicas=1"),
 ];
 
+/// The brokers' topic defaults.
+const INHERITED: &[&str] = &["file.delete.delay.ms=500", "min.insync.replicas=1"];
+
 /// Kafka deletes the remote segments of a deleted topic, so the tiered one is spared.
 pub(super) const DELETED: &str = "compacted,transactional,epochs,replicated";
 
@@ -98,7 +101,7 @@ impl Site {
     }
 
     pub(super) fn bucket(&self, id: i32) -> PathBuf {
-        self.cluster.dir.join(format!("backup-{id}"))
+        self.cluster.dir.join(format!("backups/{id}"))
     }
 
     /// Backs up nodes while producers and groups run, and lets those continue past the backup.
@@ -145,8 +148,8 @@ impl Site {
             match line {
                 "systemctl start kafka" => self.cluster.start(ids)?,
                 "systemctl stop kafka" => ids.iter().try_for_each(|id| self.stop(*id))?,
-                _ if is_local => ids.iter().try_for_each(|id| self.shell(line, *id, heading))?,
-                _ => self.shell(line, ids[0], heading)?,
+                _ if is_local => ids.iter().try_for_each(|id| self.shell(line, *id))?,
+                _ => self.shell(line, ids[0])?,
             }
         }
         Ok(block.lines().count())
@@ -157,16 +160,17 @@ impl Site {
         if node.is_up() { node.stop() } else { Ok(()) }
     }
 
-    fn shell(&self, line: &str, id: i32, heading: &str) -> Result<()> {
+    fn shell(&self, line: &str, id: i32) -> Result<()> {
         let (node, dir) = (&self.cluster.nodes[&id], &self.cluster.dir);
         let bin = self.cluster.programs.broker.with_file_name("");
         let path = format!("{}:{}/bin:{}", bin.display(), dir.display(), std::env::var("PATH")?);
-        // Every broker restores a deleted topic from the same backup.
-        let owner = if heading == "A deleted topic" { BROKER } else { id };
         let mut shell = workspace::command("bash");
         shell.args(["-o", "pipefail", "-c", line]).current_dir(dir).env("PATH", path);
         shell.env("DATA", &node.log_dirs[0]).env("CONFIG", node.log.with_extension("properties"));
-        shell.env("BACKUP", self.bucket(owner)).env("TIERED", dir.join("tiered"));
+        shell
+            .env("BACKUP", self.bucket(id))
+            .env("BACKUPS", dir.join("backups"))
+            .env("TIERED", dir.join("tiered"));
         shell.env("BOOTSTRAP_SERVER", self.cluster.bootstrap()).env("TOPICS", DELETED);
         let out =
             shell.env("PARTITION", node.partition_dir("epochs", 0).unwrap_or_default()).output()?;
@@ -187,8 +191,16 @@ impl Site {
         }
         let lost = self.load.run(&["check"])?.remove(0);
         let described = self.load.run(&["describe"])?;
+        // A re-created topic also states the values that it had inherited.
+        let words = |line: &str| {
+            line.split(['[', ']', ',', ' ']).map(String::from).collect::<BTreeSet<_>>()
+        };
+        let is_same = |(old, new): (&String, &String)| {
+            let (old, new) = (words(old), words(new));
+            old.is_subset(&new) && new.difference(&old).all(|it| INHERITED.contains(&it.as_str()))
+        };
         ensure!(
-            described == self.described,
+            self.described.iter().zip(&described).all(is_same),
             "the topics were {:?}, and are {described:?}",
             self.described
         );
