@@ -1,5 +1,6 @@
 //! The lock, clean-shutdown marker and checkpoints of a log directory.
 
+use std::cell::RefCell;
 use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -34,6 +35,8 @@ pub(crate) struct DataDir {
     /// Whether the last shutdown was clean.
     pub(crate) is_clean: bool,
     checkpoints: Checkpoints,
+    /// The entries that are written when the command has finished its last partition.
+    raised: RefCell<Vec<CheckpointChange>>,
 }
 
 /// The offset range of a log after a command, from which its checkpoint entries follow.
@@ -63,7 +66,7 @@ impl DataDir {
             console.shared_file_error(error)?;
         }
         let is_clean = checkpoints.clean_shutdown().is_some();
-        Ok(Self { path: path.to_path_buf(), is_clean, checkpoints })
+        Ok(Self { path: path.to_path_buf(), is_clean, checkpoints, raised: RefCell::default() })
     }
 
     /// Locks the log directory of `dir` before reading it, because a broker rewrites checkpoints
@@ -167,7 +170,11 @@ impl DataDir {
         work: impl FnOnce(&Self, &mut Console) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         console.hold_errors();
-        LogDir::new(&self.path).without_shutdown_marker(|| work(self, console))
+        LogDir::new(&self.path).without_shutdown_marker(|| {
+            let result = work(self, console);
+            let written = self.apply(&self.raised.take());
+            result.and_then(|value| written.map(|()| value))
+        })
     }
 
     /// Returns the checkpoint entries that must change for a log with these bounds. A corrupt
@@ -195,15 +202,28 @@ impl DataDir {
     /// Writes checkpoint entries. Each file is reread, because open logs update their own entries.
     pub(crate) fn apply(&self, changes: &[CheckpointChange]) -> Result<(), CliError> {
         let io = Io::new();
-        for change in changes {
-            let mut checkpoint = match OffsetCheckpoint::read(&io, change.kind, &self.path) {
+        for kind in
+            CheckpointKind::ALL.into_iter().filter(|kind| changes.iter().any(|it| it.kind == *kind))
+        {
+            let mut checkpoint = match OffsetCheckpoint::read(&io, kind, &self.path) {
                 Err(error) if error.damage().is_some() => OffsetCheckpoint::default(),
                 read => read?,
             };
-            checkpoint.insert(change.key.clone(), change.to);
-            LogDir::new(&self.path).write_checkpoint(&io, change.kind, checkpoint)?;
+            for change in changes.iter().filter(|it| it.kind == kind) {
+                checkpoint.insert(change.key.clone(), change.to);
+            }
+            LogDir::new(&self.path).write_checkpoint(&io, kind, checkpoint)?;
         }
         Ok(())
+    }
+
+    /// Like [`apply`](Self::apply), inside [`without_shutdown_marker`](Self::without_shutdown_marker).
+    /// Raised entries are written together at its end, because a crash can safely lose them.
+    pub(crate) fn apply_batched(&self, changes: &[CheckpointChange]) -> Result<(), CliError> {
+        let (raised, lowered): (Vec<_>, Vec<_>) =
+            changes.iter().cloned().partition(|it| it.from < Some(it.to));
+        self.raised.borrow_mut().extend(raised);
+        self.apply(&lowered)
     }
 }
 

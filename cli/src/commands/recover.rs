@@ -175,7 +175,7 @@ fn recover(
     let closed = log.close()?;
     let bounds = bounds(partition, config, closed.log_start_offset, log.log_end_offset());
     let checkpoints = data.checkpoint_changes(partition, bounds);
-    data.apply(&checkpoints)?;
+    data.apply_batched(&checkpoints)?;
     let mut changes = Changes::default();
     changes.epochs(epochs() != epochs_before);
     changes.extend(checkpoints);

@@ -101,8 +101,8 @@ fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
         });
     }
     let mut decisions = decide(args, &session, &partitions, console)?;
-    let has_work = decisions.iter().any(|decision| decision.count() > 0);
-    let Some(lock) = session.lock.as_ref().filter(|_| has_work) else {
+    let changed = decisions.iter().filter(|decision| decision.count() > 0).count();
+    let Some(lock) = session.lock.as_ref().filter(|_| changed > 0) else {
         return each_of(&decisions, console, show);
     };
     session.data.without_shutdown_marker(console, |data, console| {
@@ -110,7 +110,7 @@ fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
         let freed: Vec<_> = decisions.iter_mut().map(Decision::free_space).collect();
         each_of(decisions.iter_mut().zip(freed), console, |(decision, freed), console| {
             freed?;
-            decision.apply(data, lock)?;
+            decision.apply(data, lock, changed > 1)?;
             show(decision, console)
         })
     })

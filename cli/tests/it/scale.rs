@@ -16,12 +16,18 @@ fn io_bytes(count: usize) -> Vec<(String, u64)> {
     for name in [POINTS, STARTS] {
         host.write(name, format!("0\n{count}\n{}", entries.concat()));
     }
-    // The commands do not cache a file that has just changed.
-    std::thread::sleep(Duration::from_millis(50));
     let mut found = Vec::new();
-    for line in
-        ["backup d b", "backup d b --keep 1", "restore b --node r", "verify d", "map d --backup b"]
-    {
+    for line in [
+        "backup d b",
+        "backup d b --keep 1",
+        "restore b --node r",
+        "verify d",
+        "map d --backup b",
+        "recover --all d",
+        "retain r --set retention.ms=1 --set cleanup.policy=delete",
+    ] {
+        // The commands do not cache a file that has just changed.
+        std::thread::sleep(Duration::from_millis(50));
         let script = format!("\"$0\" {line} >/dev/null && head -2 /proc/$$/io");
         let mut shell = Command::new("sh");
         let output = shell

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use alluvium_recovery::{FileError, OffsetCheckpoint};
 use alluvium_segment::Io;
+use parking_lot::Mutex;
 
 /// Enough for 256 log directories.
 const MAX_FILES: usize = 1024;
@@ -32,7 +33,7 @@ pub(crate) fn read(io: &Io, path: PathBuf) -> Result<Arc<OffsetCheckpoint>, File
     else {
         return OffsetCheckpoint::read_file(io, &path).map(Arc::new);
     };
-    let mut files = cache.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut files = cache.lock();
     if let Some((_, parsed)) = files.get(&path).filter(|it| it.0 == stamp) {
         return Ok(Arc::clone(parsed));
     }

@@ -1,9 +1,10 @@
 //! Updates one log's entries in the checkpoint files of its log directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
+use alluvium_recovery::{CheckpointKind, FileError, TopicPartition};
 use alluvium_segment::Io;
 use parking_lot::Mutex;
 
@@ -36,13 +37,21 @@ use crate::{LogDir, OffsetKeeper};
 pub struct CheckpointKeeper {
     dir: PathBuf,
     partition: TopicPartition,
+    keeps_start: bool,
 }
 
 impl CheckpointKeeper {
     /// Creates a keeper for `partition` in the log directory `dir`.
     #[must_use]
     pub fn new(dir: impl AsRef<Path>, partition: TopicPartition) -> Self {
-        Self { dir: dir.as_ref().to_path_buf(), partition }
+        Self { dir: dir.as_ref().to_path_buf(), partition, keeps_start: true }
+    }
+
+    /// Makes retention sync each deletion, instead of rewriting the log start checkpoint first.
+    /// Use it for a local log, if the caller then writes the entries of many logs at once.
+    #[must_use]
+    pub fn without_retention_writes(self) -> Self {
+        Self { keeps_start: false, ..self }
     }
 
     /// Sets or removes this log's entry. Returns `false` without writing if the checkpoint is
@@ -58,16 +67,18 @@ impl CheckpointKeeper {
             return Ok(false);
         }
         let _writing = WRITING.lock();
-        let mut checkpoint = match OffsetCheckpoint::read(io, kind, &self.dir) {
+        let checkpoint = match LogDir::new(&self.dir).checkpoint(io, kind) {
             Err(error) if error.damage().is_some() => return Ok(false),
             read => read?,
         };
-        let old = checkpoint.remove(&self.partition);
+        let old = checkpoint.offset(&self.partition);
         let new = change(old);
-        if let Some(offset) = new {
-            checkpoint.insert(self.partition.clone(), offset);
-        }
         if new != old {
+            let mut checkpoint = Arc::unwrap_or_clone(checkpoint);
+            match new {
+                Some(offset) => checkpoint.insert(self.partition.clone(), offset),
+                None => checkpoint.remove(&self.partition),
+            };
             LogDir::new(&self.dir).write_checkpoint(io, kind, checkpoint)?;
         }
         Ok(true)
@@ -103,6 +114,9 @@ impl OffsetKeeper for CheckpointKeeper {
     }
 
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
+        if !self.keeps_start {
+            return Ok(false);
+        }
         match self.update(&Io::new(), CheckpointKind::LogStart, |_| Some(offset)) {
             // Retention must be able to free space on a full disk.
             Err(error) if error.is_storage_full() => Ok(false),

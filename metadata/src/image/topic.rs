@@ -38,7 +38,8 @@ impl TopicImage {
     }
 
     /// Returns all partitions with their indexes, in order.
-    pub fn partitions(&self) -> impl Iterator<Item = (i32, &PartitionImage)> {
+    #[must_use]
+    pub fn partitions(&self) -> impl ExactSizeIterator<Item = (i32, &PartitionImage)> {
         self.partitions.iter().map(|(index, partition)| (*index, &**partition))
     }
 }

@@ -49,6 +49,10 @@ pub(super) fn current(copies: &[(ArchivedLog, Option<&BackupRun>)]) -> Option<us
 impl<'a> Source<'a> {
     pub(super) fn open(args: &'a RestoreArgs, console: &mut Console) -> Result<Self, CliError> {
         let (urls, dirs) = split_arguments(args)?;
+        if urls.len() > 1 && args.bucket.has_number() {
+            let requirement = "and `--generation` count separately in each backup; pass a time";
+            return Err(CliError::Misplaced { option: "--run", requirement });
+        }
         let locations = urls.iter().map(|it| Location::open(it, args, console));
         let locations = locations.collect::<Result<_, _>>()?;
         let (ids, origins, metadata) = Default::default();
@@ -94,9 +98,6 @@ impl<'a> Source<'a> {
             _ if args.node => "--node restores one backup; pass its URL alone, or --config",
             _ if clusters.len() > 1 || clusters.contains(&None) => {
                 "these backups are not of one Kafka cluster; restore them one at a time"
-            }
-            _ if args.bucket.has_number() => {
-                "each backup has its own numbers; pass a time to --run"
             }
             _ => return Ok(()),
         };

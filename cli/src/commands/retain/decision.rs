@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{
-    Inline, ManualClock, RetentionFinding, RetentionPlan, RetentionRule, RetentionState,
+    CheckpointKeeper, Inline, ManualClock, RetentionFinding, RetentionPlan, RetentionRule,
+    RetentionState,
 };
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{Change, LoadPlan, Reason, Step, sync_directory};
@@ -122,7 +123,12 @@ impl<'a> Decision<'a> {
     }
 
     /// Deletes the remaining segments through the log and updates the checkpoints.
-    pub(super) fn apply(&mut self, data: &DataDir, lock: &DirLock) -> Result<(), CliError> {
+    pub(super) fn apply(
+        &mut self,
+        data: &DataDir,
+        lock: &DirLock,
+        is_one_of_many: bool,
+    ) -> Result<(), CliError> {
         if self.count() == 0 {
             return Ok(());
         }
@@ -137,6 +143,14 @@ impl<'a> Decision<'a> {
                 let first = self.plan.segments[self.unlinkable()].base_offset;
                 options = options.log_start_offset(first.max(self.state.log_start_offset));
             }
+            if let Some(key) = self
+                .partition
+                .key()
+                .filter(|_| is_one_of_many && !self.rules.config.remote_storage())
+            {
+                let keeper = CheckpointKeeper::new(&data.path, key).without_retention_writes();
+                options = options.offset_keeper(Arc::new(keeper));
+            }
             let log = options.open(self.partition.location.path())?;
             // Recovery may have changed segments or timestamps: the open log has the last word.
             let unlinked = if self.has_unlinked { self.unlinkable() } else { 0 };
@@ -145,7 +159,7 @@ impl<'a> Decision<'a> {
             log.delete_old_segments()?;
             log.close()?;
         }
-        data.apply(&data.checkpoint_changes(self.partition, self.bounds()))
+        data.apply_batched(&data.checkpoint_changes(self.partition, self.bounds()))
     }
 
     fn bounds(&self) -> Bounds {
