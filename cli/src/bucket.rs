@@ -132,7 +132,8 @@ impl BucketArgs {
         self.chosen.get()
     }
 
-    /// Returns whether `--run` or `--generation` gives a number, which each bucket counts separately.
+    /// Returns whether `--run` or `--generation` gives a number, which each bucket counts
+    /// separately.
     pub(crate) const fn has_number(&self) -> bool {
         matches!(self.run, Some(RunChoice::Id(_))) || self.generation.is_some()
     }

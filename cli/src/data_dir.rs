@@ -217,7 +217,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Like [`apply`](Self::apply), inside [`without_shutdown_marker`](Self::without_shutdown_marker).
+    /// Like [`apply`](Self::apply), inside
+    /// [`without_shutdown_marker`](Self::without_shutdown_marker).
     /// Raised entries are written together at its end, because a crash can safely lose them.
     pub(crate) fn apply_batched(&self, changes: &[CheckpointChange]) -> Result<(), CliError> {
         let (raised, lowered): (Vec<_>, Vec<_>) =

@@ -71,7 +71,7 @@ impl NodeArgs {
             let absent = node.absent_directory_ids().len();
             if absent > node.missing_log_dirs().len() {
                 let text = format_args!(
-                    "not checked: {absent} more of this broker's log directories; pass them, or --config"
+                    "not checked: {absent} more of this broker's disks; pass them, or --config"
                 );
                 console.note(dir, None, text)?;
             }

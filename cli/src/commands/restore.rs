@@ -46,7 +46,8 @@ use crate::{installed, values};
 /// it, and the groups' commits are corrected. For another cluster, first create the topics with the
 /// commands of `--print topics`. Elsewhere, the topic's config is stored without its retention.
 #[derive(Args, Debug)]
-#[command(after_long_help = EXAMPLES, override_usage = "alluvium restore [OPTIONS] <URL>... [DIR]...")]
+#[command(after_long_help = EXAMPLES)]
+#[command(override_usage = "alluvium restore [OPTIONS] <URL>... [DIR]...")]
 #[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct RestoreArgs {
     /// One or more backups, or their common prefix: a directory, or a file, s3, gs or az URL

@@ -143,8 +143,8 @@ fn decide<'a>(
         let mut rules = Rules::of(partition, &topic, data)?;
         let is_guess = partition.path != *dir && rules.guesses_policy(node, &topic);
         if is_guess && rules.refusal.is_none() {
-            let reason = "its cleanup.policy is unknown, and a compacted topic would lose keys; pass \
-                          --config, --metadata-log-dir or --set cleanup.policy=delete";
+            let reason = "its cleanup.policy is unknown, and a compacted topic would lose keys; \
+                          pass --config, --metadata-log-dir or --set cleanup.policy=delete";
             if !args.dry_run {
                 let (path, reason) = (partition.path.clone(), format!("skipped: {reason}"));
                 console.failure(&CliError::Unsupported { path, reason })?;

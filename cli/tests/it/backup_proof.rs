@@ -42,6 +42,17 @@ fn retention_by_size_never_takes_a_log_below_its_limit() {
 }
 
 #[test]
+fn trimmed_leader_epochs_state_a_deletion_but_a_new_file_does_not() {
+    for (epochs, is_loss) in [("0\n1\n1 9\n", false), ("0\n1\n2 9\n", true)] {
+        let host = Host::with_topic(&[]);
+        host.exits(0, "backup d b");
+        remove_segments(&host, &[0]);
+        host.write(EPOCHS, epochs);
+        assert_loss(&host, is_loss);
+    }
+}
+
+#[test]
 fn a_late_checkpoint_ends_the_report_unless_the_offsets_were_reused() {
     for is_reused in [false, true] {
         let host = Host::with_topic(&[("retention.ms", "-1")]);

@@ -171,7 +171,7 @@ impl World {
             (Some(lost), Some(code @ (0 | 1))) => {
                 let log = &self.logs[lost.log];
                 let kept = self.runs[&node].values().filter_map(|it| it.get(log.name));
-                let mut needed = lost.saved.iter().filter(|it| log.needs(it));
+                let mut needed = lost.saved.iter().filter(|it| log.needs(it, &lost.saved));
                 if needed.clone().any(|it| kept.clone().all(|run| !run.contains(it))) {
                     Some(lost.if_pruned)
                 } else {

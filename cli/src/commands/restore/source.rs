@@ -38,7 +38,8 @@ fn rank(log: &ArchivedLog, run: Option<&BackupRun>) -> impl Ord + use<> {
 
 /// Returns the index of the current one among copies of a partition, each with its run.
 pub(super) fn current(copies: &[(ArchivedLog, Option<&BackupRun>)]) -> Option<usize> {
-    // Retention can leave a log without records or epochs. It still supersedes all before its start.
+    // Retention can leave a log without records or epochs. It still supersedes all before its
+    // start.
     let start = copies.iter().map(|it| it.0.offsets().start).max()?;
     let ranks = copies.iter().map(|(log, run)| {
         (log.offsets().end > start, log.offsets() == (start..start), rank(log, *run))

@@ -114,10 +114,11 @@ impl Log {
         }
     }
 
-    /// Returns whether the cleanup policy would ever keep `record`, if no other is written.
-    pub(super) fn needs(&self, record: &Record) -> bool {
+    /// Returns whether the cleanup policy would keep `record`, which is one of the `lost` ones.
+    pub(super) fn needs(&self, record: &Record, lost: &[Record]) -> bool {
         let is_later = |it: &Record| it.key == record.key && it.offset > record.offset;
-        self.name != "table" || !(record.is_tombstone || self.records().iter().any(is_later))
+        self.name != "table"
+            || !(record.is_tombstone || self.records().iter().chain(lost).any(is_later))
     }
 
     /// Deletes a sealed segment, if there is one at `index`.
@@ -148,7 +149,7 @@ impl Log {
         let mut replica = self.replicas.contains(&node).then(|| self.clone())?;
         if node != self.replicas[0] {
             replica.truncate(self.committed);
-            replica.epochs.retain(|it| it.1 < self.committed);
+            replica.epochs.retain(|it| it.1 < self.committed || it.1 == self.start);
         }
         Some(replica)
     }
@@ -196,7 +197,7 @@ pub(super) fn write(host: &Host, logs: &[Log], node: i32) -> Contents {
     host.write(&format!("d{node}/meta.properties"), KRAFT.replace("id=1", &format!("id={node}")));
     let marks = own.iter().map(|it| format!("{} 0 {}", it.name, it.committed));
     host.write(&format!("d{node}/replication-offset-checkpoint"), checkpoint(marks));
-    let inside = own.iter().filter(|it| !it.segments.contains_key(&it.start));
+    let inside = own.iter().filter(|it| it.segments.keys().next() < Some(&it.start));
     let starts = inside.map(|it| format!("{} 0 {}", it.name, it.start));
     host.write(&format!("d{node}/log-start-offset-checkpoint"), checkpoint(starts));
     own.iter().map(|it| (it.name.into(), it.records())).collect()

@@ -145,7 +145,8 @@ fn may_have_transactions(node: &Node) -> bool {
 struct Doubt {
     tail: usize,
     transaction: Transaction,
-    /// False if the timestamps say that it follows them. A client sets those, so they prove nothing.
+    /// False if the timestamps say that it follows them. A client sets those, so they prove
+    /// nothing.
     is_likely: bool,
 }
 

@@ -195,9 +195,9 @@ fn compare_owner(bucket: &Bucket, lease: &Value, node: &Node, is_lenient: bool) 
     let is_foreign =
         owner["cluster_id"].as_str().zip(cluster_id(node)).is_some_and(|it| it.0 != it.1);
     let reason = match (theirs, ours) {
-        (Some(theirs), Some(ours)) if theirs != ours => format!(
-            "it has the backups of node {theirs}, and this is node {ours}; give each node its own URL"
-        ),
+        (Some(theirs), Some(ours)) if theirs != ours => {
+            format!("it has the backups of node {theirs}, not {ours}; give each node its own URL")
+        }
         _ if !is_lenient && (is_foreign || theirs != ours) => {
             "it has the backups of another cluster or store; back up to a new URL, or pass \
              --accept-loss"

@@ -229,7 +229,15 @@ impl Change<'_> {
             return Offset::MAX;
         }
         // Kafka trims the leader epochs whenever it raises the log start offset.
-        let trimmed = facts.epochs.first().map(|it| it.start_offset);
+        // A file that was lost instead begins with the next election, after an older epoch's
+        // records.
+        let is_trimmed = |first: &&EpochEntry| {
+            let mut written = self.new.parts.iter().flat_map(|it| &it.segment.epochs);
+            written
+                .rfind(|it| it.start_offset < first.start_offset)
+                .is_none_or(|it| it.epoch >= first.epoch)
+        };
+        let trimmed = facts.epochs.first().filter(is_trimmed).map(|it| it.start_offset);
         let (checkpoint, evidence) = (self.new.checkpoint, &facts.evidence);
         let stated = evidence.expected_start(checkpoint, trimmed).unwrap_or(checkpoint);
         let holes = self.new.losses.iter().map(|it| it.offsets.start);

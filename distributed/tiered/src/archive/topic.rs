@@ -15,7 +15,8 @@ pub struct TopicInfo {
     pub replication_factor: Option<usize>,
     /// The values that were set on the topic itself, or `None` if they were unknown.
     pub config: Option<BTreeMap<String, String>>,
-    /// The values that came from `server.properties` or a dynamic broker config, if they were saved.
+    /// The values that came from `server.properties` or a dynamic broker config, if they were
+    /// saved.
     pub inherited: Option<BTreeMap<String, String>>,
 }
 

@@ -47,7 +47,8 @@ impl Transaction {
         self.marker.map(|it| it.next_offset)
     }
 
-    /// Returns whether this is certainly a later transaction than that of another partition's marker.
+    /// Returns whether this is certainly a later transaction than that of another partition's
+    /// marker.
     pub(super) fn follows(&self, marker: &Marker) -> bool {
         let is_seen_later = self.absent_at > marker.seen_at || self.open_at > marker.complete_at;
         self.epoch > marker.epoch || (is_seen_later && !marker.is_bumped)
