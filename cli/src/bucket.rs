@@ -314,6 +314,9 @@ pub(crate) fn open_listed(
         bucket = open(root, &options)?;
         found = directory.list(&bucket)?;
     }
+    if found.is_empty() {
+        refuse_prefix(&bucket)?;
+    }
     let ends = found.first().into_iter().chain(found.last()).filter(|_| prefix.is_none());
     let mut guesses = ends.filter_map(|id| Selection::key_prefix(&bucket, id).transpose());
     let Some(guess) = guesses.next().transpose()? else { return Ok((bucket, found)) };
@@ -328,6 +331,19 @@ pub(crate) fn open_listed(
     }
     console.note(&shown, None, format_args!("some objects need --key-prefix {guess}"))?;
     Ok((bucket, found))
+}
+
+/// Fails if the bucket is the common prefix of backups, and names them.
+pub(crate) fn refuse_prefix(bucket: &Bucket) -> Result<(), CliError> {
+    let below = BackupRun::locations(bucket)?;
+    if below.is_empty() || !BackupRun::ids(bucket)?.is_empty() {
+        return Ok(());
+    }
+    let reason = format!(
+        "it has the backups {}; add one of these to the URL",
+        crate::readable::some_of(below)
+    );
+    Err(CliError::Unsupported { path: bucket.to_string().into(), reason })
 }
 
 /// Returns `path` if it starts with a URL scheme.

@@ -375,6 +375,14 @@ pub(crate) fn readable_start_of(
     Ok(local)
 }
 
+/// Describes the flushed records that a stopped broker's partition lacks after `end`.
+pub(crate) fn lost_tail(partition: &Partition, end: Offset) -> Option<String> {
+    let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok()??;
+    (end < flushed && !partition.is_live).then(|| {
+        format!("offsets {end}..{flushed} were flushed, but are missing at the end of the log")
+    })
+}
+
 /// Reads the log directory that `dir` is or belongs to.
 pub(crate) fn data_dir(dir: &Path, console: &mut Console) -> Result<DataDir, CliError> {
     DataDir::read(&log_dir_of(dir)?, console)

@@ -80,13 +80,22 @@ impl NodeArgs {
         Ok(others)
     }
 
-    /// Returns `paths` and their [other disks](Self::other_disks), for a command that only reads.
+    /// Returns `paths`, their other disks and `metadata.log.dir`, for a command that only reads.
     pub(crate) fn all_disks(
         &self,
         paths: &[PathBuf],
         console: &mut Console,
     ) -> Result<Vec<PathBuf>, CliError> {
-        Ok([paths, &self.other_disks(paths, console)?].concat())
+        let mut all = [paths, &self.other_disks(paths, console)?].concat();
+        let Some(server) = self.server()? else { return Ok(all) };
+        let real: Vec<_> = all.iter().flat_map(|it| it.canonicalize()).collect();
+        let is_read = |dir: &PathBuf| {
+            dir.canonicalize().is_ok_and(|dir| real.iter().any(|it| dir.starts_with(it)))
+        };
+        if server.stated_log_dirs().any(|it| is_read(&it)) {
+            all.extend(server.stated_metadata_dir().filter(|it| it.is_dir() && !is_read(it)));
+        }
+        Ok(all)
     }
 
     /// Names the other disks, because a command that writes changes only the given ones.

@@ -153,6 +153,11 @@ pub(crate) fn duration(text: &str) -> Result<i64, String> {
     }
 }
 
+/// Parses a positive number.
+pub(crate) fn count(text: &str) -> Result<std::num::NonZeroUsize, &'static str> {
+    text.trim().parse().or(Err("expected a whole number of 1 or more"))
+}
+
 /// Parses a positive [`duration`].
 pub(crate) fn period(text: &str) -> Result<std::time::Duration, String> {
     let millis = u64::try_from(duration(text)?).ok().filter(|it| *it > 0);

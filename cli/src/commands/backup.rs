@@ -50,7 +50,7 @@ pub(crate) struct BackupArgs {
     topic: Vec<String>,
 
     /// Delete all but the newest N runs, and the newest N generations of each partition
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = values::count)]
     keep: Option<NonZeroUsize>,
 
     /// Delete the runs that are older than this, such as 30d, except those that --keep keeps
@@ -110,7 +110,7 @@ pub(crate) fn run(args: &BackupArgs, console: &mut Console) -> Result<(), CliErr
     run.failed = std::mem::take(&mut sources.failed);
     let node = &sources.node;
     if !args.accept_loss {
-        history::check(&mut run, node, &sources.partitions, &bucket, console)?;
+        history::check(&mut run, node, &sources.partitions, &args.topic, &bucket, console)?;
     }
     console.hold_errors();
     let mut done = Vec::new();

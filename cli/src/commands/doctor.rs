@@ -146,6 +146,17 @@ struct Outcome {
     has_crashed: bool,
 }
 
+impl Outcome {
+    fn merge(mut self, other: Self) -> Self {
+        self.found.extend(other.found);
+        self.counts.partitions += other.counts.partitions;
+        self.counts.segments += other.counts.segments;
+        self.unknown += other.unknown;
+        self.has_crashed |= other.has_crashed;
+        self
+    }
+}
+
 /// Checks the log directories of one node, or one partition.
 fn check_node(
     args: &DoctorArgs,
@@ -186,6 +197,9 @@ fn check_node(
         }
     }
     verdict.take_if(|it| it.serves_all && (checked.is_err() || console.has_failed()));
+    if !args.json {
+        outcomes = Vec::from_iter(outcomes.into_iter().reduce(Outcome::merge));
+    }
     outcomes.into_iter().try_for_each(|it| report(args, it, verdict, console))?;
     checked
 }

@@ -35,6 +35,9 @@ pub(crate) fn run(args: &RunsArgs, console: &mut Console) -> Result<(), CliError
     for id in BackupRun::ids(&bucket)? {
         runs.extend(bucket::report_damage(BackupRun::read(&bucket, id), console)?);
     }
+    if runs.is_empty() {
+        bucket::refuse_prefix(&bucket)?;
+    }
     let own: Option<i32> = args.node.server()?.and_then(|it| it.get("node.id")?.parse().ok());
     if let Some((own, theirs)) =
         own.zip(runs.last().and_then(|it| it.node_id)).filter(|it| it.0 != it.1)

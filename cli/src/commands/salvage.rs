@@ -13,7 +13,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::console::Console;
-use crate::data_dir::{hold, log_dir_of, must_be_partition};
+use crate::data_dir::{hold, log_dir_of, lost_tail, must_be_partition};
 use crate::error::CliError;
 use crate::installed;
 use crate::open_files::refuse_if_open;
@@ -100,6 +100,9 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
         let text = "skipped: the log has moved past these offsets; extract them separately with \
                     --quarantine-only";
         console.damage(path, None, text)?;
+    }
+    if let Some(text) = lost_tail(&partition, partition.end_offset()?) {
+        console.note(&dir, None, text)?;
     }
     let mut incoming = Incoming::new("", 0);
     incoming.is_spare = partition.location.name() != Some(&name);

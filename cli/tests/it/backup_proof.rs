@@ -7,6 +7,8 @@ use crate::backup_runs::{in_epoch, remove_segments};
 use crate::fixture::{EPOCHS, Host, STARTS, abort, batch, batch_of, commit, file, transactional};
 use crate::install::{OLD, topic};
 
+const CLEANED: &str = "d/cleaner-offset-checkpoint";
+
 /// Asserts the result of a run that prunes, and that it spares the first run only for a loss.
 #[track_caller]
 fn assert_loss(host: &Host, is_loss: bool) {
@@ -109,8 +111,7 @@ fn compaction_explains_only_the_records_that_it_selects() {
         ("zt", "z_!", "9999999", false),
         ("kz", "_zt+", "9999999", false),
         ("kz", "_zt!", "9999999", true),
-        // A tombstone came and went between the runs, unless it had no time or offset for that.
-        ("az", "_z_y", "0", false),
+        // No tombstone came and went between the runs, because it had no time or no offset.
         ("az", "_z_y", "9999999", true),
         ("az", "_zy", "0", true),
     ] {
@@ -123,8 +124,40 @@ fn compaction_explains_only_the_records_that_it_selects() {
         host.write(&file(0, "log"), segment(before));
         host.exits(0, "backup d b");
         host.write(&file(0, "log"), segment(after));
+        host.write(CLEANED, "0\n1\nt 0 3\n");
         assert_loss(&host, is_loss);
     }
+}
+
+#[test]
+fn keys_that_an_unseen_tombstone_may_have_deleted_stay_without_an_alert() {
+    for (epochs, code) in [("0\n1\n1 0\n", 0), ("0\n2\n1 0\n2 1\n", 1)] {
+        let host = Host::with_topic(&[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+        remove_segments(&host, &[0, 3, 6, 9]);
+        host.write(&file(0, "log"), segment("za"));
+        host.exits(0, "backup d b");
+        host.write(&file(0, "log"), segment("z__y"));
+        host.write(CLEANED, "0\n1\nt 0 3\n");
+        host.write(EPOCHS, epochs);
+        for _ in 0..2 {
+            host.exits(code, "backup d b --keep 1").assert_stderr("until you pass --accept-loss");
+        }
+        assert_eq!(host.offsets("b --generation 1"), [0, 1]);
+        host.exits(0, "backup d b --keep 1 --accept-loss");
+        host.exits(2, "restore b r --generation 1");
+    }
+}
+
+#[test]
+fn a_lost_topic_id_or_a_narrow_run_hides_no_loss() {
+    let host = Host::with_topic(&[]);
+    host.exits(0, "backup d b");
+    host.remove("d/t-0/partition.metadata");
+    remove_segments(&host, &[6]);
+    assert_loss(&host, true);
+    host.rename("d/t-0", "d/t-1");
+    host.exits(1, "backup d b --topic t").assert_stderr("its directory is gone");
+    host.exits(0, "backup d new").assert_stderr("assigned to this node: t-0");
 }
 
 #[test]

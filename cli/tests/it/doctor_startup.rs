@@ -10,7 +10,7 @@ const PARTLY: &str = "will not serve every record";
 
 #[test]
 fn each_layout_gets_its_answer() {
-    let cases: [(i32, &str, Change); 15] = [
+    let cases: [(i32, &str, Change); 18] = [
         (0, "start and serve every partition", |_| {}),
         (0, "run `alluvium verify` before startup", |host| host.remove(MARKER)),
         (1, FATAL, |host| host.write("broker", "node.id=7\nlog.dirs=d,e")),
@@ -23,6 +23,9 @@ fn each_layout_gets_its_answer() {
         (1, FATAL, |host| host.write("d/__cluster_metadata-0/quorum-state", "")),
         (1, PARTLY, |host| host.remove("d/t-0/partition.metadata")),
         (1, PARTLY, |host| host.remove("d/t-0")),
+        (1, FATAL, |host| host.write("d/__cluster_metadata-0/leader-epoch-checkpoint", "junk")),
+        (1, FATAL, |host| host.write("d/bootstrap.checkpoint", "junk")),
+        (1, FATAL, |host| host.write("d/t-0/copy.log.swap", "")),
         (1, FATAL, |host| host.write("d/log-start-offset-checkpoint", "junk")),
         (1, PARTLY, |host| host.write("e/recovery-point-offset-checkpoint", "junk")),
         (1, PARTLY, |host| host.node("d", &topic("t", OLD, &[2], 1))),

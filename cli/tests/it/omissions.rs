@@ -15,6 +15,15 @@ fn an_export_reports_a_lost_segment() {
 }
 
 #[test]
+fn an_export_reports_a_lost_first_or_last_segment() {
+    for (base, code, offsets) in [(0, 0, "0..3"), (6, 1, "6..9")] {
+        let host = Host::new();
+        remove_segments(&host, &[base]);
+        host.exits(code, "dump --json --lossless d/t-0").assert_stderr(offsets);
+    }
+}
+
+#[test]
 fn salvage_keeps_an_abort_that_only_the_index_has() {
     for (rest, last) in [(vec![], 8), ([transactional(11), commit(12)].concat(), 11)] {
         let host = Host::new();

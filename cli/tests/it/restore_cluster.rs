@@ -59,6 +59,20 @@ fn one_backup_says_what_it_lacks() {
 }
 
 #[test]
+fn a_cluster_restore_reports_absent_backups_and_the_losses_of_other_copies() {
+    let host = moved();
+    host.exits(2, "runs b").assert_stderr("it has the backups 1, 2");
+    host.rename("b/1", "away");
+    host.exits(1, "restore b --print commits");
+    host.remove(&format!("e/t-0/{:020}.log", 0));
+    host.exits(1, "backup e b/2");
+    host.write("e/meta.properties", KRAFT.replace("id=1", "id=3"));
+    host.write("e/t-0/leader-epoch-checkpoint", "0\n1\n1 3\n");
+    host.exits(0, "backup e b/3");
+    host.exits(1, "restore b r").assert_stderr("lost offsets 0..3");
+}
+
+#[test]
 fn a_script_that_cannot_be_printed_fails_its_shell() {
     for line in ["restore nowhere --print commits", "restore b --print typo"] {
         assert_eq!(Host::new().exits(2, line).text(), "exit 2\n");

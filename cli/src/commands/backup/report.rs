@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::BackupArgs;
 use crate::console::Console;
+use crate::data_dir::lost_tail;
 use crate::error::CliError;
 use crate::readable::{Bytes, Count};
 
@@ -27,6 +28,19 @@ pub(super) fn warnings(
     let has_lost_start = summary.losses.iter().any(|it| it.offsets.start < summary.offsets.start);
     if has_lost_start && (config.unknown().is_some() || node.lacks_retention_time()) {
         console.note(path, None, "the broker's retention is not assumed; see --config")?;
+    }
+    if !summary.unproven.is_empty() {
+        let text = format_args!(
+            "keys have vanished, possibly by tombstones that no run saw, so generations {} stay \
+             until you pass --accept-loss; back up more often than delete.retention.ms",
+            crate::readable::some_of(summary.unproven.iter().map(u32::to_string))
+        );
+        console.note(path, None, text)?;
+    }
+    if let Some(text) =
+        lost_tail(partition, summary.offsets.end).filter(|_| summary.losses.is_empty())
+    {
+        console.note(path, None, text)?;
     }
     if summary.has_passed_cut {
         let text = "compaction or retention has overtaken the run, so its last transactions may be \
@@ -89,6 +103,7 @@ pub(super) fn partition(
             "begin": begin.get(), "end": end.get(), "bytes": bytes, "dry_run": args.dry_run,
             "uploaded_bytes": uploaded_bytes, "deleted_bytes": deleted_bytes,
             "losses": summary.losses.iter().map(loss).collect::<Value>(),
+            "unproven": summary.unproven,
         });
         return console.print(format_args!("{object}\n"));
     }

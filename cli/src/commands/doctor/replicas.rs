@@ -1,12 +1,12 @@
 //! Compares a node's partition directories with its metadata log and checkpoints.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use alluvium_log_manager::LogDir;
-use alluvium_log_manager::NodeKind;
 use alluvium_log_manager::inspect::{Inventory, Replica};
 use alluvium_log_manager::repair::install::parent;
 use alluvium_log_manager::repair::{Partition, RepairError, is_live};
+use alluvium_log_manager::{LogDir, MetadataLog, NodeKind};
 use alluvium_metadata::MetadataImage;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{CheckpointKind, PartitionMetadata, read_epochs};
@@ -33,20 +33,33 @@ pub(super) fn check(layout: &Layout<'_>) -> Vec<Finding> {
     let directory_ids: Option<Vec<_>> =
         layout.has_all_dirs().then(|| dirs.iter().filter_map(LogDir::directory_id).collect());
     let is_controller = layout.get("process.roles").is_some_and(|it| it.contains("controller"));
-    let image = node
-        .metadata_log()
-        .filter(|it| it.problems().is_empty())
-        .map(alluvium_log_manager::MetadataLog::image);
+    let image = node.metadata_log().filter(|it| it.problems().is_empty()).map(MetadataLog::image);
+    // Kafka loads these too, before it deletes or ignores them.
+    let others = inventory
+        .replicas()
+        .iter()
+        .filter(|it| !it.is_current() || it.path.ends_with(files::METADATA_LOG));
+    let separate =
+        node.metadata_log().map(MetadataLog::path).filter(|it| !layout.has_log_dir(parent(it)));
+    let paths = others.map(|it| it.path.as_path()).chain(separate);
+    found.extend(paths.filter_map(|it| check_files(it, layout).ok().flatten()));
     for replica in replicas.clone().filter(|it| it.is_current()) {
         let stray = || {
             let text = stray_reason(replica, image?, node.node_id()?)
                 .map(|it| it + ", so Kafka renames it to -stray");
+            let owner = replica
+                .topic_id
+                .and_then(|id| image?.topic_by_id(id))
+                .filter(|it| *it.name() != *replica.name.topic);
+            let text = text
+                .or(owner
+                    .map(|it| format!("its partition.metadata has the ID of topic {}", it.name())));
             let text = text.or_else(|| {
                 lost_directory(replica, image?, node.node_id()?, directory_ids.as_ref()?)
             })?;
             Some(Finding::new(Pitfall::UnservedPartition, &replica.path, text))
         };
-        found.extend(check_files(replica, layout).ok().flatten().or_else(stray));
+        found.extend(check_files(&replica.path, layout).ok().flatten().or_else(stray));
     }
     if is_controller
         && layout.has_all_dirs()
@@ -57,9 +70,15 @@ pub(super) fn check(layout: &Layout<'_>) -> Vec<Finding> {
             "the metadata log is missing; without other controllers, Kafka forgets every topic";
         found.push(Finding::new(Pitfall::UnservedPartition, &layout.dirs[0], text.into()));
     }
-    let Some((image, id)) = image.zip(node.node_id()).filter(|_| layout.is_complete()) else {
-        return found;
-    };
+    if let Some((image, id)) = image.zip(node.node_id()).filter(|_| layout.is_complete()) {
+        found.extend(absent(&inventory, image, id, &layout.dirs[0]));
+    }
+    found
+}
+
+/// Reports the partitions that are assigned to the node `id`, and have no directory.
+fn absent(inventory: &Inventory, image: &MetadataImage, id: i32, subject: &Path) -> Vec<Finding> {
+    let (replicas, mut found) = (inventory.replicas().iter(), Vec::new());
     // Kafka promotes a future replica whose move was nearly complete.
     let usable = replicas.filter(|it| it.is_current() || is_promoted(it, image));
     let present: BTreeSet<_> = usable.map(|it| (&*it.name.topic, it.name.partition)).collect();
@@ -83,7 +102,7 @@ pub(super) fn check(layout: &Layout<'_>) -> Vec<Finding> {
                 "these partitions of node {id} have no directory, so Kafka {outcome}: {}",
                 some_of(absent)
             );
-            found.push(Finding::new(Pitfall::UnservedPartition, &layout.dirs[0], text));
+            found.push(Finding::new(Pitfall::UnservedPartition, subject, text));
         }
     }
     found
@@ -138,8 +157,8 @@ fn lost_directory(
     })
 }
 
-fn check_files(replica: &Replica, layout: &Layout<'_>) -> Result<Option<Finding>, RepairError> {
-    let (io, path) = (Io::new(), &replica.path);
+fn check_files(path: &Path, layout: &Layout<'_>) -> Result<Option<Finding>, RepairError> {
+    let io = Io::new();
     let metadata = path.join(files::PARTITION_METADATA);
     if metadata.metadata().is_ok_and(|it| it.len() == 0) {
         return Ok(Some(Finding::new(Pitfall::StartupFailure, &metadata, "it is empty".into())));
@@ -156,6 +175,7 @@ fn check_files(replica: &Replica, layout: &Layout<'_>) -> Result<Option<Finding>
     }
     let partition = Partition::survey(path)?;
     let is_misnamed = |name: &str| {
+        let name = name.trim_end_matches(".swap").trim_end_matches(".cleaned");
         let is_segments = name.rsplit_once('.').is_some_and(|it| {
             ["log", "index", "timeindex", "txnindex", "snapshot"].contains(&it.1)
         });
@@ -170,15 +190,15 @@ fn check_files(replica: &Replica, layout: &Layout<'_>) -> Result<Option<Finding>
             "its name is not an offset; move it away".into(),
         )));
     }
-    let [start, flushed] = [CheckpointKind::LogStart, CheckpointKind::RecoveryPoint]
-        .map(|it| partition.checkpoint(it).ok().flatten().unwrap_or_default());
-    let text = match partition.end_offset()? {
-        _ if partition.is_live || !partition.complete_swaps.is_empty() => return Ok(None),
-        end if end < start => format!(
-            "its log start offset {start} is past its end {end}, so Kafka deletes all of it"
-        ),
-        end if end < flushed => format!("it ends at offset {end}, but was flushed up to {flushed}"),
-        _ => return Ok(None),
-    };
-    Ok(Some(Finding::new(Pitfall::UnservedPartition, path, text)))
+    let is_served =
+        partition.location.name().is_some_and(|it| it.state == PartitionDirState::Current);
+    if !is_served || partition.is_live || !partition.complete_swaps.is_empty() {
+        return Ok(None);
+    }
+    let (start, end) = (partition.checkpoint(CheckpointKind::LogStart)?, partition.end_offset()?);
+    let text = start.filter(|it| end < *it).map(|it| {
+        format!("its log start offset {it} is past its end {end}, so Kafka deletes all of it")
+    });
+    let text = text.or_else(|| crate::data_dir::lost_tail(&partition, end));
+    Ok(text.map(|it| Finding::new(Pitfall::UnservedPartition, path, it)))
 }

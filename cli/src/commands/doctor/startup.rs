@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::Severity;
 use alluvium_log_manager::{DirKind, LogDir, Node, NodeKind, ServerProperties, with_causes};
 use alluvium_recovery::{CheckpointKind, MetaProperties, MetaVersion};
 use alluvium_segment::{Io, PartitionDirName, files};
@@ -65,9 +66,12 @@ impl<'a> Layout<'a> {
         self.all_dirs().any(|it| is_same(it, dir))
     }
 
+    pub(super) fn has_log_dir(&self, dir: &Path) -> bool {
+        self.dirs.iter().any(|it| is_same(it, dir))
+    }
+
     fn all_dirs(&self) -> impl Iterator<Item = &PathBuf> {
-        let separate =
-            self.metadata_dir.iter().filter(|dir| self.dirs.iter().all(|it| !is_same(it, dir)));
+        let separate = self.metadata_dir.iter().filter(|dir| !self.has_log_dir(dir));
         self.dirs.iter().chain(separate)
     }
 
@@ -172,6 +176,11 @@ impl<'a> Layout<'a> {
                 &dir.join(files::METADATA_LOG),
                 format!("the metadata log belongs in {}", home.display()),
             );
+        }
+        let bootstrap = home.join(files::BOOTSTRAP);
+        let mut faults = crate::commands::verify::findings(&bootstrap).into_iter().flatten();
+        if let Some(fault) = faults.find(|it| it.kind.severity() == Severity::Damage) {
+            fatal(&bootstrap, fault.detail);
         }
         let Some(log) = self.node.metadata_log() else { return };
         if let Some(problem) = log.problems().first() {

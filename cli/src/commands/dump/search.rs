@@ -9,13 +9,15 @@ use alluvium_log_manager::repair::{
 use alluvium_log_manager::{AbortFilter, RecordRef};
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::{Codec, Offset};
+use alluvium_recovery::{CheckpointKind, read_epochs};
+use alluvium_segment::Io;
 use alluvium_sparse_index::TransactionIndex;
 use anstyle::Style;
 
 use super::follow::{self, Tail};
 use super::{DumpArgs, internal, jsonl, table};
 use crate::console::Console;
-use crate::data_dir::{must_be_partition, readable_start_of};
+use crate::data_dir::{lost_tail, must_be_partition, readable_start_of};
 use crate::error::CliError;
 use crate::inputs;
 use crate::live::recheck;
@@ -270,7 +272,23 @@ fn report_missing(
     console: &mut Console,
 ) -> Result<(), CliError> {
     let partition = Partition::read(path)?;
-    if partition.missing_offsets(None)?.is_empty() {
+    if args.jsonl.lossless && args.filter.narrowing().is_none() {
+        if let Some(text) = lost_tail(&partition, partition.end_offset()?) {
+            console.damage(path, None, format_args!("the export is incomplete: {text}"))?;
+        }
+        // A crash during retention leaves the same files, so this is no proof of a loss.
+        let first =
+            read_epochs(&Io::new(), path).ok().and_then(|it| Some(it.first()?.start_offset));
+        let is_stated = matches!(partition.checkpoint(CheckpointKind::LogStart), Ok(Some(_)));
+        if let Some(first) = first.filter(|it| *it < exported.start && !is_stated) {
+            let text = format_args!(
+                "offsets {first}..{} are missing, and no file states their deletion",
+                exported.start
+            );
+            console.note(path, None, text)?;
+        }
+    }
+    if args.node.server()?.is_none() && partition.missing_offsets(None)?.is_empty() {
         return Ok(());
     }
     let config = args.node.options()?.open(path)?.config(&partition.location);

@@ -1,12 +1,14 @@
 //! Reports what the backups lack of their cluster, and which transactions may be split.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 
 use alluvium_metadata::InternalLog;
+use alluvium_record_format::Offset;
 use alluvium_segment::files;
 use alluvium_tiered::PartitionId;
-use alluvium_tiered::archive::Selection;
+use alluvium_tiered::archive::{ArchivedLog, Selection};
 
 use super::name;
 use super::source::Source;
@@ -93,6 +95,56 @@ pub(super) fn is_stale(
         format_args!("it has moved to nodes {replicas:?}: {outcome}"),
     )?;
     Ok(is_skipped)
+}
+
+/// Reports what another backup has, or once had, that the `chosen` copy lacks.
+pub(super) fn compare_copies(
+    chosen: &ArchivedLog,
+    other: &ArchivedLog,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let (path, url, own) = (PathBuf::from(chosen.name()), other.url(), chosen.offsets());
+    let committed = other.high_watermark().unwrap_or(other.offsets().end);
+    let last = other.epochs().last().map(|it| it.epoch);
+    let next = chosen.epochs().iter().find(|it| last.is_some_and(|last| it.epoch > last));
+    let shared = next.map_or(own.end, |it| it.start_offset);
+    if shared < committed {
+        console.damage(
+            &path,
+            None,
+            format_args!(
+                "the chosen copy lacks the committed offsets {shared}..{committed} of {url}"
+            ),
+        )?;
+    }
+    let has = |offsets: &Range<Offset>| {
+        let mut extents = chosen.extents().iter();
+        own.start <= offsets.start
+            && offsets.end <= own.end
+            && extents.any(|it| it.offsets.contains(&offsets.start))
+    };
+    for loss in other.losses() {
+        if !has(&loss.offsets) {
+            console.mark_corrupt();
+        }
+        console.note(&path, None, format_args!("in {url}, {loss}"))?;
+    }
+    let config = chosen.effective_config().unwrap_or_default();
+    let is_unlimited = config.get("retention.ms").is_some_and(|it| it == "-1")
+        && config.get("retention.bytes").is_none_or(|it| it == "-1");
+    let has_more = (is_unlimited && !chosen.was_tiered() && other.offsets().start < own.start)
+        || chosen.losses().next().is_some();
+    if has_more && other.losses().next().is_none() {
+        let Range { start, end } = other.offsets();
+        console.note(
+            &path,
+            None,
+            format_args!(
+                "{url} has offsets {start}..{end}, some of which the chosen copy may lack"
+            ),
+        )?;
+    }
+    Ok(())
 }
 
 /// Names the `transactional` partitions that were not copied in one cut.

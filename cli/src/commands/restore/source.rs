@@ -9,8 +9,8 @@ use alluvium_metadata::MetadataImage;
 use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{ArchivedLog, BackupRun};
 
+use super::RestoreArgs;
 use super::location::{Location, expand};
-use super::{RestoreArgs, name};
 use crate::bucket::{as_bucket, report_damage};
 use crate::console::Console;
 use crate::error::CliError;
@@ -25,15 +25,17 @@ pub(super) struct Source<'a> {
     origins: BTreeMap<PartitionId, usize>,
     /// The newest metadata log in the backups.
     metadata: Option<MetadataLog>,
+    /// Whether the arguments stand for all backups of a cluster.
+    is_cluster: bool,
 }
 
-/// Orders the copies of a partition as a leader election would: by epoch, then by length.
+/// Orders the restorable copies of a partition as a leader election would: by epoch, then by
+/// length.
 fn rank(log: &ArchivedLog, run: Option<&BackupRun>) -> impl Ord + use<> {
     // A replica that has left its node may end in records that were never committed.
     let end = log.high_watermark().filter(|_| run.is_none()).unwrap_or(log.offsets().end);
     let epoch = log.epochs().last().filter(|_| !log.offsets().is_empty()).map(|it| it.epoch);
-    let is_intact = log.losses().next().is_none() && !log.has_problems();
-    (epoch, end, is_intact, run.map(|it| it.started))
+    (!log.has_problems(), epoch, end, log.losses().next().is_none(), run.map(|it| it.started))
 }
 
 /// Returns the index of the current one among copies of a partition, each with its run.
@@ -57,7 +59,8 @@ impl<'a> Source<'a> {
         let locations = urls.iter().map(|it| Location::open(it, args, console));
         let locations = locations.collect::<Result<_, _>>()?;
         let (ids, origins, metadata) = Default::default();
-        let mut source = Self { args, dirs, locations, ids, origins, metadata };
+        let is_cluster = urls != [&*args.url];
+        let mut source = Self { args, dirs, locations, ids, origins, metadata, is_cluster };
         source.check_locations()?;
         if !args.node {
             source.read_metadata(console)?;
@@ -174,20 +177,10 @@ impl<'a> Source<'a> {
             }
         }
         let Some(best) = current(&copies) else { return Ok(holders[0]) };
-        let chosen = &copies[best].0;
-        for (other, _) in &copies {
-            let committed = other.high_watermark().unwrap_or(other.offsets().end);
-            let last = other.epochs().last().map(|it| it.epoch);
-            let next = chosen.epochs().iter().find(|it| last.is_some_and(|last| it.epoch > last));
-            let shared = next.map_or(chosen.offsets().end, |it| it.start_offset);
-            if shared < committed {
-                let text = format_args!(
-                    "its current copy lacks the committed offsets {shared}..{committed} of {}",
-                    other.url()
-                );
-                console.damage(name(id).as_ref(), None, text)?;
-            }
-        }
+        let (chosen, _) = copies.swap_remove(best);
+        copies
+            .iter()
+            .try_for_each(|it| super::omissions::compare_copies(&chosen, &it.0, console))?;
         Ok(indexes[best])
     }
 
@@ -220,7 +213,7 @@ impl<'a> Source<'a> {
         text: std::fmt::Arguments<'_>,
         console: &mut Console,
     ) -> Result<(), CliError> {
-        if self.locations.len() > 1 {
+        if self.is_cluster {
             console.mark_corrupt();
         }
         console.report(format_args!("alluvium: {text}; pass the backups of all brokers"))

@@ -76,6 +76,9 @@ pub struct BackupSummary {
     pub partition: Option<PartitionId>,
     /// The records that the source has lost, in this or an earlier backup.
     pub losses: Vec<Loss>,
+    /// The generations with keys that have since vanished without a tombstone. The cleaner may have
+    /// removed those between two backups, but nothing proves it, so they stay as for a loss.
+    pub unproven: Vec<u32>,
     /// Whether compaction or retention has moved the end of a transactional partition past its cut.
     pub has_passed_cut: bool,
     /// The reason that an object of an earlier backup cannot be read, such as its storage class.
@@ -153,14 +156,14 @@ impl Backup {
         progress: &mut dyn FnMut(BackupProgress),
     ) -> Result<BackupSummary> {
         alluvium_recovery::journal::check_replayed(&alluvium_recovery::Io::new(), dir)?;
-        let id = identify(dir)?;
-        let listing = Listing::read(bucket, &id)?;
+        let (node, cut) = (source.map(|it| it.0), source.and_then(|it| it.1));
+        let found = identify(dir)?;
+        let (id, listing) = locate(bucket, node, &found)?;
         let latest = listing.generations.last().copied();
         let previous = newest_valid(bucket, &id, &listing)?;
         let old = previous.as_ref().map(|it| &it.1);
         let mut copier = Copier::new(*self, (bucket, &id), listing, old, progress);
         let mut pauses = rechecks().chain(rechecks());
-        let (node, cut) = (source.map(|it| it.0), source.and_then(|it| it.1));
         let assigned = node
             .and_then(|it| it.metadata_log()?.image().topic(&id.topic)?.partition(id.partition));
         let mut attempt = || {
@@ -173,6 +176,9 @@ impl Backup {
                 let change =
                     Change { bucket, id: &id, dir, config, leader_epoch, new: &new, confirmed };
                 new.losses = change.losses(*number, old)?;
+                let unproven =
+                    new.losses.extract_if(.., |it| it.is_unproven).filter_map(|it| it.generation);
+                new.unproven = old.unproven.iter().copied().chain(unproven).collect();
             }
             Ok(new)
         };
@@ -182,7 +188,7 @@ impl Backup {
                 result => break result?,
             }
         };
-        if identify(dir)? != id {
+        if identify(dir)? != found {
             return Err(ArchiveError::Changed(dir.into()));
         }
         generation.config = config.map(known_config).unwrap_or_default();
@@ -212,6 +218,7 @@ impl Backup {
             offsets: generation.offsets,
             partition: Some(id),
             losses: generation.losses,
+            unproven: generation.unproven,
             parts: generation.parts.iter().map(|it| it.segment.key.clone()).collect(),
         })
     }
@@ -254,6 +261,23 @@ fn newest_valid(
 pub(super) fn cluster_of(node: &Node) -> Option<String> {
     let mut dirs = node.log_dirs().iter().filter(|_| node.kind() != NodeKind::Standalone);
     dirs.find_map(|dir| dir.identity()?.cluster_id)
+}
+
+/// Lists a partition's objects. One that has lost its `partition.metadata` continues its backup.
+fn locate(
+    bucket: &Bucket,
+    node: Option<&Node>,
+    id: &PartitionId,
+) -> Result<(PartitionId, Listing)> {
+    let topic = node.and_then(|it| it.metadata_log()?.image().topic(&id.topic));
+    if let Some(topic) = topic.filter(|_| id.topic_id == NO_TOPIC_ID) {
+        let id = PartitionId::new(&*id.topic, topic.id(), id.partition);
+        let listing = Listing::read(bucket, &id)?;
+        if !listing.generations.is_empty() {
+            return Ok((id, listing));
+        }
+    }
+    Ok((id.clone(), Listing::read(bucket, id)?))
 }
 
 fn identify(dir: &Path) -> Result<PartitionId> {

@@ -34,6 +34,8 @@ pub(super) struct Difference {
     pub(super) is_rewritten: bool,
     /// Whether the source has any of the compared records.
     pub(super) has_match: bool,
+    /// Whether only keys are missing, and later offsets have a gap for a tombstone of each.
+    pub(super) fits_tombstones: bool,
 }
 
 impl Difference {
@@ -168,14 +170,14 @@ impl<'a> Comparison<'a> {
     pub(super) fn finish(mut self, unseen: Offset) -> Result<Difference> {
         if !(self.keys.is_empty() && self.transactions.0.is_empty()) {
             let gaps = self.search_keys(unseen)?;
-            if (self.keys.len() + self.transactions.0.len()) as u64 > gaps {
-                let undecided = self.transactions.0.values().flatten().map(|it| it.offset);
-                self.keys
-                    .values()
-                    .map(|it| it.0)
-                    .chain(undecided)
-                    .for_each(|it| self.found.add_record(it));
-            }
+            let count = (self.keys.len() + self.transactions.0.len()) as u64;
+            self.found.fits_tombstones = self.found.lost.is_none() && count <= gaps;
+            let undecided = self.transactions.0.values().flatten().map(|it| it.offset);
+            self.keys
+                .values()
+                .map(|it| it.0)
+                .chain(undecided)
+                .for_each(|it| self.found.add_record(it));
         }
         Ok(self.found)
     }

@@ -79,7 +79,8 @@ impl<'a> Copier<'a> {
             if !self.options.skips_losses {
                 return Err(ArchiveError::Missing(missing));
             }
-            let reason = "no segment has them; `alluvium salvage` accepts the loss".into();
+            let reason =
+                "no segment has them; restore them, or accept that with `alluvium salvage`".into();
             self.holes.push(Loss::hole(missing.offsets, reason));
         }
         let (mut parts, mut producers) = (Vec::new(), None);
@@ -123,6 +124,7 @@ impl<'a> Copier<'a> {
             are_gaps_valid: true,
             topic: None,
             cluster_id: None,
+            unproven: Vec::new(),
             losses: std::mem::take(&mut self.holes),
         })
     }

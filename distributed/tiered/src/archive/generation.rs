@@ -40,6 +40,8 @@ pub(super) struct Generation {
     pub(super) cluster_id: Option<String>,
     /// The losses that the operator has not accepted.
     pub(super) losses: Vec<Loss>,
+    /// See [`BackupSummary::unproven`](super::BackupSummary::unproven).
+    pub(super) unproven: Vec<u32>,
 }
 
 impl Generation {
@@ -79,6 +81,7 @@ impl Generation {
             "epochs": encode_epochs(&self.epochs), "config": self.config,
             "gaps_valid": self.are_gaps_valid, "cluster_id": self.cluster_id,
             "committed": self.committed.map(Offset::get), "transactions": self.has_transactions,
+            "unproven": self.unproven,
             "topic": self.topic.as_ref().map(TopicInfo::encode),
             "losses": self.losses.iter().map(Loss::encode).collect::<Value>(),
         });
@@ -97,6 +100,7 @@ impl Generation {
             checkpoint: offset("checkpoint")?,
             committed: offset("committed").ok(),
             has_transactions: header["transactions"] == true,
+            unproven: serde_json::from_value(header["unproven"].clone()).unwrap_or_default(),
             epochs: parse_epochs(text(header, "epochs")?.as_bytes()).map_err(Fault::corrupt)?,
             config: serde_json::from_value(header["config"].clone()).map_err(Fault::corrupt)?,
             are_gaps_valid: header["gaps_valid"] == true,

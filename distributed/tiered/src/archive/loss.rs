@@ -16,7 +16,7 @@ use super::compare::{Comparison, Difference};
 use super::generation::Generation;
 use super::part::Part;
 use super::source::{hint, list, read_valid_epochs};
-use super::{ArchiveError, Result};
+use super::{ArchiveError, BackupRun, Result};
 use crate::error::Fault;
 use crate::json::{number, text};
 use crate::segment::epoch_at;
@@ -40,6 +40,8 @@ pub struct Loss {
     pub(super) is_hole: bool,
     /// Whether other records may have taken the offsets, so that deleting those explains nothing.
     is_reused: bool,
+    /// Whether tombstones that no backup has seen may explain it. Such a loss is never stored.
+    pub(super) is_unproven: bool,
 }
 
 impl fmt::Display for Loss {
@@ -52,7 +54,14 @@ impl fmt::Display for Loss {
 
 impl Loss {
     pub(super) fn hole(offsets: Range<Offset>, reason: String) -> Self {
-        Self { offsets, reason, generation: None, is_hole: true, is_reused: false }
+        Self {
+            offsets,
+            reason,
+            generation: None,
+            is_hole: true,
+            is_reused: false,
+            is_unproven: false,
+        }
     }
 
     pub(super) fn encode(&self) -> Value {
@@ -68,6 +77,7 @@ impl Loss {
             reason: text(json, "reason")?.to_owned(),
             generation: number(json, "generation").ok(),
             is_hole: json["hole"] == true,
+            is_unproven: false,
             is_reused: json["reused"]
                 .as_bool()
                 .unwrap_or(json["hole"] != true && json["reason"] != LOST_START),
@@ -124,7 +134,7 @@ impl Change<'_> {
             return Err(ArchiveError::Changed(self.dir.into()));
         }
         for hole in &self.new.losses {
-            match losses.iter_mut().find(|it| it.offsets == hole.offsets) {
+            match losses.iter_mut().find(|it| it.offsets == hole.offsets && !it.is_unproven) {
                 Some(loss) => (loss.reason, loss.is_hole) = (hole.reason.clone(), true),
                 None => losses.push(hole.clone()),
             }
@@ -149,7 +159,7 @@ impl Change<'_> {
         let start = first.max(self.new.offsets.start);
         let expired = expired_below(facts, old).min(start).max(offsets.start);
         let deleted = self.deleted_below(facts).min(start).max(expired);
-        let mut found = self.compare(facts, old, deleted..offsets.end, earlier.is_none())?;
+        let mut found = self.compare(facts, old, deleted..offsets.end)?;
         let was_reused = earlier.is_some_and(|it| it.is_reused) && !found.has_match;
         if was_reused {
             found.add(expired..deleted.min(offsets.end));
@@ -170,6 +180,9 @@ impl Change<'_> {
             reason: reason.to_owned(),
             generation: Some(number),
             is_hole: false,
+            is_unproven: earlier.is_none()
+                && found.fits_tombstones
+                && self.may_miss_tombstones(facts, number, old)?,
             is_reused: was_reused || found.is_rewritten || (is_shorter && has_diverged),
         }))
     }
@@ -179,7 +192,6 @@ impl Change<'_> {
         facts: &Facts,
         old: &Generation,
         offsets: Range<Offset>,
-        is_new: bool,
     ) -> Result<Difference> {
         let compacted_below = self.compacted_below(facts, old)?;
         let mut comparison = Comparison::new(&facts.partition, facts.end, compacted_below);
@@ -196,18 +208,31 @@ impl Change<'_> {
         for parts in old.parts.split(|it| !is_read(it)) {
             comparison.compare(self.bucket, parts, &offsets)?;
         }
-        let age_ms = SystemClock.now().get().abs_diff(old.created.get());
-        let may_miss_tombstones =
-            is_new && facts.rules.as_ref().is_some_and(|it| age_ms >= it.delete_retention_ms());
-        let mut found =
-            comparison.finish(if may_miss_tombstones { old.offsets.end } else { Offset::MAX })?;
+        let mut found = comparison.finish(old.offsets.end)?;
         for part in old.parts.iter().filter(|it| !shared(it).is_empty()) {
             found.has_match |= self.has(part);
             if !self.has(part) && is_outside(part) {
                 found.add(shared(part));
+                found.fits_tombstones = false;
             }
         }
         Ok(found)
+    }
+
+    /// Returns whether the cleaner could have removed tombstones that followed a generation.
+    fn may_miss_tombstones(&self, facts: &Facts, number: u32, old: &Generation) -> Result<bool> {
+        // An unchanged partition keeps its generation, so the last run may have seen it much later.
+        let last = BackupRun::newest(self.bucket, |_| true).ok().flatten();
+        let seen = last
+            .filter(|it| it.generation(self.id) == Some(number))
+            .map_or(old.created, |it| it.started);
+        let age_ms = SystemClock.now().get().abs_diff(seen.get());
+        let known = self.config.filter(|it| it.unknown().is_none());
+        // A follower can copy a log that its leader has compacted.
+        let was_cleaned = old.committed.is_some() || cleaned_below(facts)? > old.offsets.end;
+        Ok(was_cleaned
+            && diverges_at(facts, old) >= old.committed.unwrap_or(old.offsets.end)
+            && known.is_none_or(|it| age_ms >= it.config().delete_retention_ms()))
     }
 
     /// Returns the offset from which a later leader has discarded records above the high watermark.
@@ -249,13 +274,13 @@ impl Change<'_> {
             |it: &TopicConfig| it.config().cleanup_policy().compacts() || it.looks_compacted();
         let has_policy = self.config.is_some_and(compacts)
             || old.config.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
-        let cleaned = hint(&facts.partition, CheckpointKind::Cleaner)?.unwrap_or_default();
-        Ok(if has_policy {
-            facts.end
-        } else {
-            cleaned.max(facts.evidence.ledger.compacted_below).min(facts.end)
-        })
+        Ok(if has_policy { facts.end } else { cleaned_below(facts)?.min(facts.end) })
     }
+}
+
+fn cleaned_below(facts: &Facts) -> Result<Offset> {
+    let cleaned = hint(&facts.partition, CheckpointKind::Cleaner)?.unwrap_or_default();
+    Ok(cleaned.max(facts.evidence.ledger.compacted_below))
 }
 
 /// Returns the first offset at which the source has a later leader epoch than the generation.

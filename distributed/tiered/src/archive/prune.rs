@@ -33,7 +33,8 @@ impl Backup {
         }
         let (mut excess, mut is_recent) = (Vec::new(), self.keep_within.is_some());
         for (age, number) in (1..).zip(listing.generations.range(..summary.generation).rev()) {
-            let is_held = summary.losses.iter().any(|it| it.generation == Some(*number));
+            let is_held = summary.losses.iter().any(|it| it.generation == Some(*number))
+                || summary.unproven.contains(number);
             let is_needed =
                 age < self.count() || is_held || pinned.contains(&(id.clone(), *number));
             let read = (is_needed || is_recent)
