@@ -116,7 +116,7 @@ impl Node<'_> {
             client.send(
                 "producer",
                 topic,
-                &Vec::from_iter((0..RECORDS).map(|it| Seen::sample(it, 1))),
+                &(0..RECORDS).map(|it| Seen::sample(it, 1)).collect::<Vec<_>>(),
             )?;
         }
         broker.stop()?;
