@@ -171,7 +171,9 @@ impl Core {
             if let Some(next) = next.filter(|_| drops) {
                 self.drop_oldest(log, state, next)?;
             }
-            if second_base(log) != next || usage.generation() != seen {
+            // After a split and the deletion of its first part, only the first base offset differs.
+            let bases = |all: &[(_, u32)]| [0, 1].map(|at| all.get(at).map(|it| it.0));
+            if bases(&log.segments()) != bases(&before) || usage.generation() != seen {
                 continue;
             }
             if let Some(room) = overdraft() {
