@@ -38,8 +38,7 @@ impl TopicImage {
     }
 
     /// Returns all partitions with their indexes, in order.
-    #[must_use]
-    pub fn partitions(&self) -> impl ExactSizeIterator<Item = (i32, &PartitionImage)> {
+    pub fn partitions(&self) -> impl Iterator<Item = (i32, &PartitionImage)> {
         self.partitions.iter().map(|(index, partition)| (*index, &**partition))
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 
+use alluvium_log_manager::{Clock, LogConfig, SystemClock};
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::Offset;
 use alluvium_segment::files;
@@ -129,11 +130,7 @@ pub(super) fn compare_copies(
         }
         console.note(&path, None, format_args!("in {url}, {loss}"))?;
     }
-    let config = chosen.effective_config().unwrap_or_default();
-    let is_unlimited = config.get("retention.ms").is_some_and(|it| it == "-1")
-        && config.get("retention.bytes").is_none_or(|it| it == "-1");
-    let has_more = (is_unlimited && !chosen.was_tiered() && other.offsets().start < own.start)
-        || chosen.losses().next().is_some();
+    let has_more = has_earlier_records(other, own.start) || chosen.losses().next().is_some();
     if has_more && other.losses().next().is_none() {
         let Range { start, end } = other.offsets();
         console.note(
@@ -145,6 +142,20 @@ pub(super) fn compare_copies(
         )?;
     }
     Ok(())
+}
+
+/// Returns whether `log` has records below `start` that retention is not known to select.
+fn has_earlier_records(log: &ArchivedLog, start: Offset) -> bool {
+    let values = log.effective_config().unwrap_or_default();
+    let limits = values.iter().filter(|it| it.0.starts_with("retention."));
+    let config = LogConfig::from_properties(limits.map(|it| (it.0.as_str(), it.1.as_str())))
+        .unwrap_or_default();
+    let oldest =
+        config.retention_ms().map(|it| SystemClock.now().get().saturating_sub_unsigned(it));
+    let mut earlier = log.extents().iter().filter(|it| it.offsets.end <= start);
+    !log.was_tiered()
+        && config.retention_bytes().is_none()
+        && earlier.any(|it| Some(it.segment.max_timestamp.get()) > oldest)
 }
 
 /// Names the `transactional` partitions that were not copied in one cut.

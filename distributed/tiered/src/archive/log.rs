@@ -282,10 +282,10 @@ impl ArchivedLog {
         &self.warnings
     }
 
-    /// Returns whether [`take_problems`](Self::take_problems) would return any.
+    /// Returns whether the log has a problem other than missing `.indexes` objects.
     #[must_use]
     pub const fn has_problems(&self) -> bool {
-        !self.problems.is_empty()
+        self.problems.len() > self.unindexed.len()
     }
 
     /// Removes and returns the gaps, missing objects and corrupt manifests. A restore fails while

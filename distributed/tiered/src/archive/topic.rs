@@ -41,7 +41,8 @@ impl TopicInfo {
         let inherited = config.values().filter(|it| of_broker.contains(&it.1.source));
         let first = found.and_then(|it| it.partition(0));
         Self {
-            partitions: first.and(found).map(|it| it.partitions().len()),
+            // The hint is exact, and counting for each partition would be quadratic.
+            partitions: first.and(found).map(|it| it.partitions().size_hint().0),
             replication_factor: first
                 .map(|it| it.replicas.len().saturating_sub(it.adding_replicas.len())),
             config: config.unknown().is_none().then_some(stated),
