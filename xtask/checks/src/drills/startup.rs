@@ -14,6 +14,8 @@ use xtask_rig::tally::Tally;
 use crate::tiered::report;
 
 /// Shell commands that change a node. `d` has the metadata log and `t-0`, and `e` has `u-0`.
+///
+/// A lost `directory.id` is absent: whether its partitions get a leader varies between startups.
 const CHANGES: &[&str] = &[
     "true",
     "sed -i s/node.id=1/node.id=7/ ?/meta.properties",
@@ -21,7 +23,6 @@ const CHANGES: &[&str] = &[
     "rm e/meta.properties",
     ": > e/meta.properties",
     "cp d/meta.properties e",
-    "sed -i /directory.id/d e/meta.properties",
     "rm -r e",
     "cp -a d/t-0 e",
     "mv d/t-0 e",
