@@ -73,7 +73,11 @@ impl Core {
         }
         match self.commit_state(|entries| Ok(addition(entries, log, name, start..end))) {
             // Even the reserve is gone, so only the deletion can make room.
-            Err(error) if error.is_storage_full() && !error.must_reopen() => Ok(()),
+            Err(error) if error.is_storage_full() && !error.must_reopen() => {
+                let changes = addition(&self.state.entries(), log, name, start..end);
+                self.state.apply_unwritten(changes);
+                Ok(())
+            }
             stored => stored,
         }
     }

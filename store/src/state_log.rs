@@ -217,6 +217,10 @@ impl StateLog {
         self.unwritten.lock().extend(changes);
     }
 
+    pub(crate) fn has_unwritten(&self) -> bool {
+        !self.unwritten.lock().is_empty()
+    }
+
     /// Rewrites the log if it exceeds `min_bytes`, and most of it is outdated.
     fn shrink(&self, min_bytes: u64) -> Result<()> {
         let Some(log) = self.log()?.filter(|it| it.size_bytes() > min_bytes) else { return Ok(()) };

@@ -78,6 +78,9 @@ impl Log {
         if !is_stored {
             core.store_start_offsets()?;
         }
+        if core.state.has_unwritten() {
+            core.commit_state(|_| Ok(Vec::new()))?;
+        }
         trimmed
     }
 

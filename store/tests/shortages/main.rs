@@ -13,7 +13,7 @@ mod world;
 use std::env;
 use std::time::{Duration, Instant};
 
-use alluvium_store::{Durability, ErrorKind, Options, Store, TaskKind};
+use alluvium_store::{Durability, ErrorKind, Options, Record, Store, TaskKind};
 
 use injector::{Injector, SHORTAGES};
 use world::{STEPS, World};
@@ -34,10 +34,33 @@ struct Fault {
 fn a_store_recovers_from_a_shortage_at_any_call_without_a_reopen() {
     let seed = env::var("ALLUVIUM_SEED").map_or(1, |seed| seed.parse().unwrap());
     let injector = Injector::install();
+    trim_past_marker(&injector);
     run(&injector, "synced", seed, |_| Store::options());
     run(&injector, "buffered", seed, |_| Store::options().durability(Durability::Buffered));
     #[cfg(feature = "tiered")]
     run(&injector, "tiered", seed, |bucket| Store::options().tiered_storage(bucket));
+}
+
+/// A consumer loses nothing when a trim deletes only its next marker, even if the disk is too full
+/// to record that.
+fn trim_past_marker(injector: &Injector) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir).unwrap();
+    let log = store.log("log").unwrap();
+    store.atomic().append(&log, [Record::unkeyed("done")]).commit().unwrap();
+    let consumer = log.consumer("consumer").unwrap();
+    consumer.ack(0).unwrap();
+    log.append([Record::unkeyed("next")]).unwrap();
+    injector.arm(libc::ENOSPC, 0, true);
+    let refused = log.trim(2);
+    injector.disarm();
+    assert!(refused.unwrap_err().is_storage_full());
+    assert_eq!(consumer.position(), 2);
+    log.trim(2).unwrap();
+    drop((log, consumer));
+    store.close().unwrap();
+    let consumer = Store::open(&dir).unwrap().log("log").unwrap().consumer("consumer").unwrap();
+    assert_eq!(consumer.records().next().unwrap().unwrap().offset, 2);
 }
 
 fn run(injector: &Injector, kind: &str, seed: u64, options: fn(&str) -> Options) {
