@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::fs;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -378,9 +378,9 @@ pub(crate) fn readable_start_of(
 /// Describes the flushed records that a stopped broker's partition lacks after `end`.
 pub(crate) fn lost_tail(partition: &Partition, end: Offset) -> Option<String> {
     let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok()??;
-    (end < flushed && !partition.is_live).then(|| {
-        format!("offsets {end}..{flushed} were flushed, but are missing at the end of the log")
-    })
+    let evidence = Evidence::read(&Io::new(), &partition.path).unwrap_or_default();
+    let Range { start, end } = evidence.lost_tail(end, flushed).filter(|_| !partition.is_live)?;
+    Some(format!("offsets {start}..{end} were flushed, but are missing at the end of the log"))
 }
 
 /// Reads the log directory that `dir` is or belongs to.

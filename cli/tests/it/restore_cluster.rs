@@ -1,10 +1,11 @@
 //! `restore` with the backups of several brokers, with a store's consumers, and unfinished.
 
 use alluvium_metadata::Message;
-use alluvium_record_format::Uuid;
+use alluvium_metadata::schemas::{OFFSET_COMMIT_KEY, OFFSET_COMMIT_VALUE};
+use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Uuid};
 use alluvium_store::{Record, Store};
 
-use crate::fixture::{Host, KRAFT, STARTS, batch, file};
+use crate::fixture::{Host, KRAFT, STARTS, batch, batch_of, file};
 use crate::install::{OLD, topic};
 
 /// Backs up node 1 with the commits and a stale `t-0`, and node 2, to which `t-0` has moved.
@@ -41,6 +42,25 @@ fn records_commits_and_configs_come_from_whichever_backup_has_them() {
     }
     host.exits(0, "restore b --node r --config two");
     assert!(host.text("r/meta.properties").contains("node.id=2"));
+}
+
+#[test]
+fn a_deleted_topic_keeps_its_commits_when_it_is_restored_with_a_live_one() {
+    let (host, live) = (Host::with_topic(&[]), Uuid::from_bytes([3; 16]));
+    host.commit(4);
+    host.exits(0, "backup d b");
+    host.rename("d/t-0", "d/u-0");
+    host.write("d/u-0/partition.metadata", format!("version: 0\ntopic_id: {live}"));
+    host.node("d", &topic("u", live, &[1], 1));
+    let key = |it| Message::new(&OFFSET_COMMIT_KEY).with("group", "it's").with("topic", it);
+    let value = Message::new(&OFFSET_COMMIT_VALUE).with("offset", 7_i64).encode().unwrap();
+    let mut tombstone = BatchBuilder::new(BatchSettings::new(Offset::new(2)));
+    tombstone.append(&SimpleRecord::new().key(&key("t").encode().unwrap())).unwrap();
+    let commit = batch_of(1, &key("u").encode().unwrap(), &value);
+    let added = [&commit[..], tombstone.finish().unwrap()].concat();
+    host.edit(&format!("d/__consumer_offsets-0/{:020}.log", 0), |log| log.extend(&added));
+    host.exits(0, "backup d b");
+    host.exits(0, "restore b --topic t --topic u --print commits").assert_stdout("t,0,4\nu,0,7");
 }
 
 #[test]

@@ -151,9 +151,7 @@ fn lost_directory(
     let id = assigned.directories.get(assigned.replicas.iter().position(|it| *it == node)?)?;
     // The first 100 IDs stand for states such as "unassigned".
     (u128::from_be_bytes(id.into_bytes()) >= 100 && !known.contains(id)).then(|| {
-        format!(
-            "no disk has its directory.id {id}, so this replica cannot lead after the next startup"
-        )
+        format!("no disk has its directory.id {id}, so this replica may be offline after startup")
     })
 }
 

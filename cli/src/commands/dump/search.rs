@@ -276,7 +276,7 @@ fn report_missing(
         if let Some(text) = lost_tail(&partition, partition.end_offset()?) {
             console.damage(path, None, format_args!("the export is incomplete: {text}"))?;
         }
-        // A crash during retention leaves the same files, so this is no proof of a loss.
+        // A crash during retention leaves the same files, so `missing_offsets` does not count this.
         let first =
             read_epochs(&Io::new(), path).ok().and_then(|it| Some(it.first()?.start_offset));
         let is_stated = matches!(partition.checkpoint(CheckpointKind::LogStart), Ok(Some(_)));

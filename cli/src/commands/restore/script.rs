@@ -76,9 +76,7 @@ fn topics(source: &Source<'_>, console: &mut Console) -> Result<Vec<String>, Cli
         }
     }
     // The restore writes the commits into the cluster's own `__consumer_offsets`.
-    if let Some((last, log)) =
-        super::commits::offset_logs(source, &mut console.capture())?.pop_last()
-    {
+    if let Some((last, log)) = super::commits::last_offset_log(source, &mut console.capture())? {
         topics.insert((InternalLog::ConsumerOffsets.topic(), last), vec![log]);
     }
     let mut commands = Vec::new();
