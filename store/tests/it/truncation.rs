@@ -161,3 +161,22 @@ fn opening_deletes_the_segments_of_an_interrupted_trim_and_applies_no_other_rete
     assert_eq!(offsets(store.log("log").unwrap().records(..)), [2, 3, 4, 5]);
     assert!(store.health().is_healthy(), "{}", store.health());
 }
+
+/// XFS zeroes the rest of the last block, and a power failure can then lose the new file size.
+#[test]
+fn a_truncation_that_only_zeroed_its_block_is_complete_after_a_power_failure() {
+    for zeros in [9, 12, 17, 30, 61, 100, 2309] {
+        let (dir, store, log) = open();
+        let segment = first_segment(dir.path(), log.name());
+        log.append([Record::unkeyed(vec![b'a'; 4096 - 70 - zeros])]).unwrap();
+        store.atomic().append(&log, [Record::unkeyed(vec![b'b'; 3000])]).commit().unwrap();
+        let mut bytes = std::fs::read(&segment).unwrap();
+        log.truncate(1).unwrap();
+        assert_eq!(std::fs::read(&segment).unwrap().len(), 4096 - zeros);
+        bytes[4096 - zeros..4096].fill(0);
+        let copy = killed(&store);
+        std::fs::write(first_segment(copy.path(), log.name()), bytes).unwrap();
+        let log = Store::open(&copy).unwrap().log(log.name()).unwrap();
+        assert_eq!((offsets(log.records(..)), log.end_offset()), (vec![0], 1), "{zeros}");
+    }
+}

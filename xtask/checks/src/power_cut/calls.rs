@@ -13,7 +13,7 @@ use super::CUTS_PER_STORE;
 use super::disk::{Disk, Probe};
 use super::event::Event;
 use super::round::{command, cut_after};
-use crate::store_calls::{Mark, Model, Workload, observe, open};
+use crate::store_calls::{Call, Mark, Model, Workload, observe, open};
 
 /// The store's directory on the disk. A child that is given this directory runs this workload.
 pub(super) const STORE: &str = "calls";
@@ -30,9 +30,9 @@ pub(super) fn cut_repeatedly(
 ) -> Result<(u64, u64)> {
     let (start, mut cuts, mut calls) = (Instant::now(), 0, 0);
     while cuts == 0 || start.elapsed() < budget {
-        let mut model = Model::new(durability);
+        let (mut model, mut truncating) = (Model::new(durability), None);
         for _ in 0..CUTS_PER_STORE {
-            let result = run_until_cut(disk, &mut model, rng);
+            let result = run_until_cut(disk, &mut model, &mut truncating, rng);
             calls += result.with_context(|| format!("after {cuts} power cuts of `{STORE}`"))?;
             cuts += 1;
         }
@@ -42,7 +42,14 @@ pub(super) fn cut_repeatedly(
 }
 
 /// Runs one round, and returns the number of calls. One in five aims the power cut at startup.
-fn run_until_cut(disk: &Disk, model: &mut Model, rng: &mut Rng) -> Result<u64> {
+///
+/// `truncating` is the log whose truncation has not returned.
+fn run_until_cut(
+    disk: &Disk,
+    model: &mut Model,
+    truncating: &mut Option<String>,
+    rng: &mut Rng,
+) -> Result<u64> {
     let event_count = if rng.one_in(5) { 1 } else { 2 + rng.index(MAX_EVENTS) };
     let delay = Duration::from_millis(rng.below(10));
     let events = disk.mounted(|mount_point| {
@@ -54,8 +61,17 @@ fn run_until_cut(disk: &Disk, model: &mut Model, rng: &mut Rng) -> Result<u64> {
         match event {
             Event::Marked(mark) => {
                 calls += u64::from(matches!(mark, Mark::Returned(_)));
+                *truncating = match &mark {
+                    Mark::Calling(Call::Truncate(log, _)) => Some(log.clone()),
+                    _ => None,
+                };
                 model.take(mark)?;
             }
+            // XFS can store the zeroed end of a truncated block before the new file size.
+            Event::Quarantined(log) => ensure!(
+                model.durability == Durability::Buffered || truncating.as_ref() == Some(&log),
+                "recovery quarantined bytes of `{log}`"
+            ),
             Event::Failed(message) => bail!(message),
             _ => {}
         }
@@ -90,9 +106,9 @@ pub(super) fn run_child(
     };
     Event::Opening.print();
     let result: Result<()> = open(path, durability, create).and_then(|store| {
-        let quarantined: Vec<_> = store.recovery_report().quarantined().collect();
-        let is_buffered = durability == Durability::Buffered;
-        ensure!(is_buffered || quarantined.is_empty(), "recovery quarantined {quarantined:?}");
+        for (partition, _) in store.recovery_report().quarantined() {
+            Event::Quarantined(partition.topic().into()).print();
+        }
         let mut rng = Rng::new(seed);
         let mut workload = Workload::new(store, &mut rng, &mut report)?;
         loop {

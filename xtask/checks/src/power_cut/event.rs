@@ -20,6 +20,8 @@ pub(super) enum Event {
     Promised(LogKind, Promises),
     /// A report from the workload of [`calls`](super::calls).
     Marked(Mark),
+    /// Recovery has quarantined bytes of this log.
+    Quarantined(String),
     /// A thread has committed the transfer for the request at this offset.
     Transferred(usize, u64),
     /// An error or a panic.

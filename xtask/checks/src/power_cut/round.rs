@@ -78,7 +78,7 @@ impl Subject {
 
     fn apply(&mut self, event: Event, counts: &mut Counts) -> Result<()> {
         match event {
-            Event::Opening | Event::Marked(_) | Event::Transferred(..) => {}
+            Event::Opening | Event::Marked(_) | Event::Quarantined(_) | Event::Transferred(..) => {}
             Event::Recovered(found) => self.check(&found, counts)?,
             Event::Wrote(kind, write) => {
                 let model = &mut self.models[kind as usize];
