@@ -1,14 +1,14 @@
 //! SASL PLAIN and SCRAM exchanges, for both sides.
 
 mod login;
+mod scram;
 mod users;
 
 use std::fmt;
 use std::sync::Arc;
 
-use rsasl::callback::{Context, Request, SessionCallback, SessionData};
-use rsasl::mechanisms::scram::properties::ScramStoredPassword;
-use rsasl::prelude::{Mechname, SASLClient, SASLConfig, SASLServer, Session, SessionError};
+use rsasl::callback::{Context, SessionCallback, SessionData};
+use rsasl::prelude::{Mechname, SASLClient, SASLConfig, SASLServer, Session};
 use rsasl::property::{AuthId, AuthzId, Password};
 use rsasl::validate::{NoValidation, Validate, Validation, ValidationError};
 
@@ -83,8 +83,10 @@ pub type ScramLookup = Arc<dyn Fn(&str) -> Option<ScramKeys> + Send + Sync>;
 /// The server side of one exchange.
 pub struct ServerExchange {
     mechanism: Mechanism,
-    session: Session<UserName>,
-    is_first_message: bool,
+    users: Arc<Users>,
+    lookup: Option<ScramLookup>,
+    /// Set after the first SCRAM message.
+    challenge: Option<scram::Challenge>,
 }
 
 impl ServerExchange {
@@ -92,20 +94,13 @@ impl ServerExchange {
     ///
     /// # Errors
     ///
-    /// Fails only if `rsasl` lacks the mechanism.
+    /// Does not fail for a supported mechanism.
     pub fn start(
         mechanism: Mechanism,
         users: Arc<Users>,
         lookup: Option<ScramLookup>,
     ) -> Result<Self, Failed> {
-        let config = SASLConfig::builder().with_defaults().with_callback(Verifier {
-            mechanism,
-            users,
-            lookup,
-        });
-        let session = config.map(SASLServer::new).map_err(|_unknown| Failed)?;
-        let session = session.start_suggested(mechanism.mechname()?).map_err(|_unknown| Failed)?;
-        Ok(Self { mechanism, session, is_first_message: true })
+        Ok(Self { mechanism, users, lookup, challenge: None })
     }
 
     /// Handles a client's message. Returns the response, and the user's name after the last one.
@@ -114,15 +109,27 @@ impl ServerExchange {
     ///
     /// Fails on wrong credentials or a malformed message. The exchange is then over.
     pub fn step(mut self, message: &[u8]) -> Result<(Vec<u8>, Progress), Failed> {
-        check_outline(self.mechanism, message, std::mem::take(&mut self.is_first_message))?;
-        let (response, is_finished) = step(&mut self.session, Some(message))?;
-        if is_finished {
-            return Ok((
-                response,
-                Progress::Authenticated(self.session.validation().flatten().ok_or(Failed)?),
-            ));
+        if self.mechanism == Mechanism::Plain {
+            let config = SASLConfig::builder().with_defaults().with_callback(Verifier(self.users));
+            let server = config.map(SASLServer::<UserName>::new).map_err(|_unknown| Failed)?;
+            let mut session =
+                server.start_suggested(self.mechanism.mechname()?).map_err(|_unknown| Failed)?;
+            let (response, _) = step(&mut session, Some(message))?;
+            let user = session.validation().flatten().ok_or(Failed)?;
+            return Ok((response, Progress::Authenticated(user)));
         }
-        Ok((response, Progress::Running(Box::new(self))))
+        let message = str::from_utf8(message).map_err(|_invalid| Failed)?;
+        if let Some(challenge) = self.challenge {
+            let (response, user) = challenge.verify(self.mechanism, message).ok_or(Failed)?;
+            return Ok((response.into(), Progress::Authenticated(user)));
+        }
+        let keys = |user: &str| match &self.lookup {
+            Some(lookup) => lookup(user),
+            None => self.users.scram_keys(user),
+        };
+        let (challenge, response) = scram::Challenge::new(message, keys).ok_or(Failed)?;
+        self.challenge = Some(challenge);
+        Ok((response.into(), Progress::Running(Box::new(self))))
     }
 }
 
@@ -168,7 +175,7 @@ impl ClientExchange {
         if self.is_finished {
             return Ok(None);
         }
-        check_outline(self.mechanism, response, false)?;
+        check_outline(self.mechanism, response)?;
         let (message, is_finished) = step(&mut self.session, Some(response))?;
         Ok((!is_finished).then_some((self, message)))
     }
@@ -196,24 +203,17 @@ fn step<V: Validation>(
 }
 
 /// Returns whether a SCRAM client's first message has fields after the nonce.
-///
-/// Such an exchange fails, because `rsasl` leaves them out of the signed text.
+#[deprecated(note = "`ServerExchange` accepts extensions")]
 #[must_use]
 pub fn has_scram_extensions(message: &[u8]) -> bool {
     matches!(message, [b'n' | b'y', b',', ..]) && message.split(|it| *it == b',').count() > 4
 }
 
-/// Checks the outline of a SCRAM message, because `rsasl` panics on a field shorter than `x=`.
-/// Only the client's first message has a GS2 header.
-fn check_outline(mechanism: Mechanism, message: &[u8], has_header: bool) -> Result<(), Failed> {
-    let header =
-        [&b"n,,"[..], b"y,,", b"n,", b"y,"].into_iter().find_map(|it| message.strip_prefix(it));
-    let mut fields = header.filter(|_| has_header).unwrap_or(message).split(|byte| *byte == b',');
-    let is_valid = fields.all(|field| match field {
+/// Checks the outline of a SCRAM response, because `rsasl` panics on a field shorter than `x=`.
+fn check_outline(mechanism: Mechanism, message: &[u8]) -> Result<(), Failed> {
+    let is_valid = message.split(|byte| *byte == b',').all(|field| match field {
         [b'i', b'=', count @ ..] => str::from_utf8(count)
             .is_ok_and(|it| it.parse().is_ok_and(|it: u32| it <= MAX_ITERATIONS)),
-        // A `p` in the first field requests channel binding, which Kafka lacks.
-        [b'p', ..] if message.starts_with(b"p") => false,
         [_, b'=', _, ..] => true,
         _ => false,
     });
@@ -227,59 +227,24 @@ impl Validation for UserName {
     type Value = Option<String>;
 }
 
-struct Verifier {
-    mechanism: Mechanism,
-    users: Arc<Users>,
-    lookup: Option<ScramLookup>,
-}
-
-impl Verifier {
-    /// Returns the user that the client claims to be. As in Kafka, it cannot act for another.
-    fn claimed(&self, context: &Context<'_>) -> Option<String> {
-        let user = context.get_ref::<AuthId>()?;
-        context.get_ref::<AuthzId>().is_none_or(|it| it.is_empty() || it == user).then(
-            || match self.mechanism {
-                Mechanism::Plain => user.to_owned(),
-                _ => user.replace("=2C", ",").replace("=3D", "="),
-            },
-        )
-    }
-}
+/// Checks a PLAIN password.
+struct Verifier(Arc<Users>);
 
 impl SessionCallback for Verifier {
-    fn callback(
-        &self,
-        _session: &SessionData,
-        context: &Context<'_>,
-        request: &mut Request<'_>,
-    ) -> Result<(), SessionError> {
-        let keys = self.claimed(context).and_then(|user| match &self.lookup {
-            Some(lookup) => lookup(&user),
-            None => self.users.scram_keys(&user),
-        });
-        if let Some(ScramKeys { iterations, salt, stored_key, server_key }) = &keys {
-            request.satisfy::<ScramStoredPassword<'_>>(&ScramStoredPassword::new(
-                *iterations,
-                salt,
-                stored_key,
-                server_key,
-            ))?;
-        }
-        Ok(())
-    }
-
-    /// `rsasl` calls this for SCRAM only after it has verified the client's proof.
     fn validate(
         &self,
         _session: &SessionData,
         context: &Context<'_>,
         validate: &mut Validate<'_>,
     ) -> Result<(), ValidationError> {
-        let user = self.claimed(context).and_then(|user| match self.mechanism {
-            Mechanism::Plain => self.users.verify(&user, context.get_ref::<Password>()?),
-            _ => Some(user),
-        });
-        validate.finalize::<UserName>(user);
+        // As in Kafka, a user cannot act for another.
+        let is_own = |user: &&str| {
+            context.get_ref::<AuthzId>().is_none_or(|it| it.is_empty() || it == *user)
+        };
+        let user = context.get_ref::<AuthId>().filter(is_own);
+        validate.finalize::<UserName>(
+            user.and_then(|it| self.0.verify(it, context.get_ref::<Password>()?)),
+        );
         Ok(())
     }
 }

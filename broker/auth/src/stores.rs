@@ -1,22 +1,26 @@
 //! Key stores and trust stores in the formats PEM, PKCS12 and JKS.
 
+mod der;
+
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use p12_keystore::{KeyStoreEntry, Pkcs12ImportPolicy};
+use p12_keystore::{KeyStoreEntry, Pkcs12Archive, Pkcs12ImportPolicy};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const JKS_DIGEST_BYTES: usize = 20;
 const DER_SEQUENCE: u8 = 0x30;
+const TO_PKCS12: &str = "convert it with `keytool -importkeystore -srckeystore OLD -destkeystore \
+                         NEW.p12 -deststoretype PKCS12`";
 
 /// The reason that a store cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
     /// The content has an unknown format.
-    #[error("the format is not PEM, PKCS12 or JKS; convert it with `keytool -importkeystore`")]
+    #[error("the format is not PEM, PKCS12 or JKS; {TO_PKCS12}")]
     Format,
     /// The store ends early or has an invalid structure.
     #[error("the store is incomplete or corrupt")]
@@ -28,13 +32,16 @@ pub enum StoreError {
     #[error("the private key cannot be decrypted; check `ssl.key.password`")]
     KeyPassword,
     /// The private key has an obsolete encryption.
-    #[error("the private key is not encrypted with AES; convert it with `openssl pkcs12 -export`")]
+    #[error(
+        "the private key's encryption is not supported; convert it with `openssl pkcs8 -topk8 \
+         -v1 PBE-SHA1-3DES -provider default -provider legacy -in OLD.pem -out NEW.pem`"
+    )]
     KeyEncryption,
     /// The `jks` crate supports only Latin-1 passwords.
-    #[error("a JKS password must be Latin-1; convert the store to PKCS12")]
+    #[error("a JKS password must be Latin-1; {TO_PKCS12}")]
     WidePassword,
     /// A PKCS12 store cannot be decoded.
-    #[error("{0}")]
+    #[error("{0}; if Java reads this store, {TO_PKCS12}")]
     Pkcs12(p12_keystore::error::Error),
 }
 
@@ -87,6 +94,11 @@ impl Store {
         } else {
             return Err(StoreError::Format);
         }
+        if let (Some(key), Some(certificate)) = (&mut store.key, store.chain.first())
+            && let Some(complete) = der::with_public_key(key, certificate)
+        {
+            *key = complete;
+        }
         Ok(store)
     }
 
@@ -109,11 +121,8 @@ impl Store {
             match label {
                 "CERTIFICATE" => self.chain.push(der()?.into()),
                 "ENCRYPTED PRIVATE KEY" if is_key => {
-                    let der = der()?;
-                    let info = pkcs8::EncryptedPrivateKeyInfoRef::try_from(&der[..]);
-                    let info = info.map_err(|_unknown| StoreError::KeyEncryption)?;
-                    let key = info.decrypt(passwords.key.or(passwords.store).unwrap_or_default());
-                    self.set_key(key.map_err(|_failed| StoreError::KeyPassword)?.as_bytes())?;
+                    let password = passwords.key.or(passwords.store).unwrap_or_default();
+                    self.decrypt_key(&der()?, password)?;
                 }
                 _ if is_key => self.set_key(&der()?)?,
                 _ => {}
@@ -121,6 +130,24 @@ impl Store {
         }
         self.trusted.clone_from(&self.chain);
         Ok(())
+    }
+
+    fn decrypt_key(&mut self, encrypted: &[u8], password: &str) -> Result<(), StoreError> {
+        use p12_keystore::error::Error::UnsupportedEncryptionScheme;
+
+        if let Ok(info) = pkcs8::EncryptedPrivateKeyInfoRef::try_from(encrypted)
+            && info.encryption_algorithm.pbes2().is_some()
+        {
+            let key = info.decrypt(password).map_err(|_failed| StoreError::KeyPassword)?;
+            return self.set_key(key.as_bytes());
+        }
+        // Java reads only the schemes of PKCS12, which `pkcs8` lacks.
+        let store = der::as_pkcs12(encrypted).ok_or(StoreError::KeyEncryption)?;
+        let keys = Pkcs12Archive::from_pkcs12(&store, password).map_err(|error| match error {
+            UnsupportedEncryptionScheme => StoreError::KeyEncryption,
+            _ => StoreError::KeyPassword,
+        })?;
+        self.set_key(keys.keys.first().ok_or(StoreError::KeyPassword)?.key.as_der())
     }
 
     fn read_pkcs12(

@@ -221,7 +221,11 @@ pub fn describe(config: &Config) -> Option<Identity> {
 pub fn explain(error: &dyn Error) -> String {
     /// Each name in rustls's errors, with the property that the new certificate needs.
     const REMEDIES: [(&str, &str); 6] = [
-        ("UnsupportedCertVersion", "as X.509 version 3, with a subject alternative name"),
+        (
+            "UnsupportedCertVersion",
+            "as X.509 version 3, with a subject alternative name: add `-extfile <(echo \
+             subjectAltName=DNS:HOST)` to `openssl x509 -req`",
+        ),
         ("CaUsedAsEndEntity", "with `CA:FALSE`, or add it to the trust store"),
         ("UnsupportedSignatureAlgorithm", "with SHA-256, from an RSA, P-256 or P-384 CA"),
         ("UnsupportedCriticalExtension", "without critical policies or custom critical extensions"),
@@ -338,7 +342,9 @@ fn identity(
     let Some(key) = store.key.filter(|_| !store.chain.is_empty()) else {
         return Err(error("expected a private key and its certificate"));
     };
-    let reason = "the private key must be RSA with at least 2048 bits, P-256, P-384 or Ed25519";
+    let reason = "the private key must be RSA with at least 2048 bits, P-256, P-384 or Ed25519, \
+                  and belong to the first certificate; create one with `keytool -genkeypair \
+                  -keyalg EC -groupname secp384r1`";
     let key = provider.key_provider.load_private_key(key).map_err(|_other| error(reason))?;
     let identity = CertifiedKey::new(store.chain, key);
     // Other errors come from a certificate of version 1, which Java and OpenSSL peers accept.

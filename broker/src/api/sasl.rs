@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_auth::sasl::{self, Mechanism, Progress, ScramKeys, ScramLookup, ServerExchange};
+use alluvium_auth::sasl::{Mechanism, Progress, ScramKeys, ScramLookup, ServerExchange};
 use alluvium_zerocopy_net::Response;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
@@ -142,10 +142,6 @@ impl<'a> Authentication<'a> {
         message: &[u8],
     ) -> (Vec<u8>, Step<'a>) {
         let Offered { mechanism, lifetime, .. } = *offered;
-        if mechanism != Mechanism::Plain && sasl::has_scram_extensions(message) {
-            let reason = "SCRAM extensions, such as `tokenauth`, are not supported; remove them";
-            return (Vec::new(), Step::Failed(reason.to_owned()));
-        }
         match exchange.step(message) {
             Ok((response, Progress::Running(next))) => {
                 (response, Step::Running(Self { exchange: Some((offered, next)), ..self }))

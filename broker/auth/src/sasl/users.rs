@@ -12,7 +12,7 @@ use crate::ConfigError;
 use crate::jaas::LoginModule;
 
 /// Kafka's default.
-const ITERATIONS: u32 = 4096;
+pub(super) const ITERATIONS: u32 = 4096;
 
 const PROHIBITED: &str = "has a name or password with a character that RFC 4013 prohibits, such as a \
                           tab or an emoji; change it, or use SCRAM";
@@ -86,8 +86,7 @@ impl Users {
 
 impl ScramKeys {
     fn new(mechanism: Mechanism, password: &str) -> Option<Self> {
-        let mut salt = vec![0; 32];
-        rustls::crypto::ring::default_provider().secure_random.fill(&mut salt).ok()?;
+        let salt = super::scram::random()?.to_vec();
         macro_rules! derive {
             ($hash:ty) => {{
                 let mut salted = Default::default();

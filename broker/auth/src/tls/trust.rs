@@ -13,9 +13,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
 };
-use x509_parser::prelude::{
-    ASN1Time, FromDer, GeneralName, KeyUsage, X509Certificate, X509Version,
-};
+use x509_parser::prelude::{FromDer, GeneralName, KeyUsage, X509Certificate, X509Version};
 
 use crate::ConfigError;
 
@@ -59,13 +57,23 @@ impl Trust {
         Self { is_strict, ..self }
     }
 
-    /// Returns whether the certificate itself is trusted and currently valid.
-    fn is_pinned(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let is_valid = || {
-            let now = ASN1Time::from_timestamp(now.as_secs().try_into().ok()?).ok()?;
-            Some(X509Certificate::from_der(certificate).ok()?.1.validity().is_valid_at(now))
+    /// Returns whether the certificate itself is trusted. Fails if it is, but is not valid now.
+    fn is_pinned(
+        &self,
+        certificate: &CertificateDer<'_>,
+        now: UnixTime,
+    ) -> Result<bool, CertificateError> {
+        let pinned = self.certificates.iter().find(|it| *it == certificate);
+        let Some(Ok((_, parsed))) = pinned.map(|it| X509Certificate::from_der(it)) else {
+            return Ok(false);
         };
-        self.certificates.contains(certificate) && is_valid() == Some(true)
+        match now.as_secs().cast_signed() {
+            now if now < parsed.validity().not_before.timestamp() => {
+                Err(CertificateError::NotValidYet)
+            }
+            now if now > parsed.validity().not_after.timestamp() => Err(CertificateError::Expired),
+            _ => Ok(true),
+        }
     }
 }
 
@@ -163,7 +171,7 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
-        if !self.is_pinned(certificate, now) {
+        if !self.is_pinned(certificate, now)? {
             check_key_usage(certificate)?;
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
@@ -197,7 +205,7 @@ impl ClientCertVerifier for Trust {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.is_pinned(certificate, now) {
+        if self.is_pinned(certificate, now)? {
             return Ok(ClientCertVerified::assertion());
         }
         check_key_usage(certificate)?;

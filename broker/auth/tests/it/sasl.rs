@@ -86,3 +86,35 @@ fn a_client_limits_the_iterations_and_verifies_the_server() {
         assert!(next.and_then(|it| it.unwrap().0.step(b"v=c2FsdA==")).is_err());
     }
 }
+
+/// Sends `sent` after the nonce, but signs `signed`. `edit` changes the last message before
+/// signing.
+fn accepts(sent: &str, signed: &str, edit: fn(String) -> String) -> bool {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+    use hmac::{Hmac, Mac};
+    use rsasl::mechanisms::scram::tools::{derive_keys, hash_password};
+    use sha2::{Digest, Sha256};
+
+    let first = server(Mechanism::ScramSha256).step(format!("n,,n=app,r=x{sent}").as_bytes());
+    let Ok((challenge, Progress::Running(server))) = first else { return false };
+    let challenge = String::from_utf8(challenge).unwrap();
+    let fields: Vec<_> = challenge.split(',').collect();
+    let (salt, mut salted) = (BASE64_STANDARD.decode(&fields[1][2..]).unwrap(), [0; 32].into());
+    hash_password::<Sha256>("pässword".as_bytes(), 4096, &salt, &mut salted);
+    let (key, last) = (derive_keys::<Sha256>(&salted).0, edit(format!("c=biws,{}", fields[0])));
+    let mask = Hmac::<Sha256>::new_from_slice(&Sha256::digest(key)).unwrap();
+    let mask = mask.chain_update(format!("n=app,r=x{signed},{challenge},{last}")).finalize();
+    let proof: Vec<_> = key.iter().zip(mask.into_bytes()).map(|(a, b)| a ^ b).collect();
+    server.step(format!("{last},p={}", BASE64_STANDARD.encode(proof)).as_bytes()).is_ok()
+}
+
+#[test]
+fn scram_signs_its_extensions_and_checks_the_nonce_and_the_binding() {
+    for extensions in ["", ",tokenauth=false", ",a=b,trace=1"] {
+        assert!(accepts(extensions, extensions, |it| it), "{extensions}");
+    }
+    assert!(!accepts(",tokenauth=false", "", |it| it));
+    assert!(!accepts(",tokenauth=true", ",tokenauth=true", |it| it));
+    assert!(!accepts("", "", |it| it + "x") && !accepts("", "", |it| it.replace("biws", "eSws")));
+    assert!(server(Mechanism::ScramSha256).step(b"n,a=admin,n=app,r=x").is_err());
+}

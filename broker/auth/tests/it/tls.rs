@@ -11,10 +11,11 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 
 /// Stores of one key for `CN=localhost`, written by `keytool` 17 and OpenSSL 3. The store password
 /// is `store-pass` for PKCS12 and JKS, and the key password is `key-pass` for JKS and PEM.
-const STORES: [&[u8]; 3] = [
+const STORES: [&[u8]; 4] = [
     include_bytes!("../stores/key.p12"),
     include_bytes!("../stores/key.jks"),
     include_bytes!("../stores/key.pem"),
+    include_bytes!("../stores/key-3des.pem"),
 ];
 const PASSWORDS: Passwords<'_> = Passwords { store: Some("store-pass"), key: Some("key-pass") };
 
@@ -249,4 +250,25 @@ fn a_trusted_certificate_that_is_no_ca_vouches_only_for_itself() {
             assert!(handshake(&broker, "admin", &forged).unwrap_err().contains("UnknownIssuer"));
         }
     }
+}
+
+/// `keytool` omits the public key from an EC private key.
+#[test]
+fn javas_keys_can_serve_a_listener() {
+    for name in ["key.p12", "key.jks", "key.pem", "key-3des.pem", "p384.p12"] {
+        let path = format!("{}/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+        let config =
+            Config::default().with(tls::KEY_STORE, path).with("ssl.key.password", "key-pass");
+        tls::server(&config.with("ssl.keystore.password", "store-pass")).expect(name);
+    }
+}
+
+#[test]
+fn an_expired_certificate_in_the_trust_store_is_reported_as_expired() {
+    let (key, mut params) = (KeyPair::generate().unwrap(), params("old", &[]));
+    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let pem = params.self_signed(&key).unwrap().pem();
+    let config = Config::default().with(tls::KEY, key.serialize_pem()).with(tls::CHAIN, &pem);
+    let error = tls::check_peers(&config.with("ssl.truststore.certificates", pem)).unwrap_err();
+    assert!(error.reason.contains("Expired"), "{error}");
 }
