@@ -166,6 +166,12 @@ impl MetadataImage {
         self.other_configs.get(&resource_type).into_iter().flatten().map(|(name, _)| &**name)
     }
 
+    /// Returns the configs of a group (type 32) or a client metrics subscription (type 16).
+    #[must_use]
+    pub fn resource_configs(&self, resource_type: i8, name: &str) -> &Configs {
+        self.other_configs.get(&resource_type).and_then(|it| it.get(name)).unwrap_or(&NO_CONFIGS)
+    }
+
     /// Returns whether at least one client quota is set.
     #[must_use]
     pub fn has_client_quotas(&self) -> bool {
