@@ -23,7 +23,8 @@ pub(crate) fn zero_copy_lost(reason: CopyReason) {
     let now = Instant::now();
     let due = WARNED[kind].lock().unwrap_or_else(PoisonError::into_inner).due(now, interval);
     if let Some(suppressed) = due {
-        warn!(%reason, unsaid = suppressed, "zero-copy is unavailable; falling back to copying");
+        let unsaid = Some(suppressed).filter(|count| *count > 0);
+        warn!(%reason, unsaid, "zero-copy is unavailable; falling back to copying");
     }
 }
 
