@@ -48,8 +48,10 @@ pub(crate) const fn rule(key: ApiKey) -> Option<Rule> {
             &[(Cluster, ClusterAction), (Group, Describe), (TransactionalId, Describe)]
         }
         Api::JoinGroup | Api::SyncGroup | Api::Heartbeat | Api::LeaveGroup => &[(Group, Read)],
-        Api::ConsumerGroupHeartbeat => &[(Group, Read), (Topic, Describe)],
-        Api::OffsetCommit => &[(Group, Read), (Topic, Read)],
+        Api::ConsumerGroupHeartbeat | Api::ShareGroupHeartbeat => {
+            &[(Group, Read), (Topic, Describe)]
+        }
+        Api::OffsetCommit | Api::ShareFetch => &[(Group, Read), (Topic, Read)],
         Api::OffsetFetch => &[(Group, Describe), (Topic, Describe)],
         Api::OffsetDelete => &[(Group, Delete), (Topic, Read)],
         Api::DescribeGroups => &[(Group, Describe)],

@@ -35,6 +35,9 @@ use bytes::{Buf, BytesMut};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Encodable, Request};
 
+pub(crate) use self::fetch::handle as fetch;
+pub(crate) use self::fetch::session::Session;
+pub(crate) use self::produce::pending::PendingProduce;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
 use crate::state::{BrokerState, Mode};
@@ -93,6 +96,7 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::ConsumerGroupHeartbeat, 0, 1),
     served(ApiKey::ListConfigResources, 0, 1),
     served(ApiKey::DescribeTopicPartitions, 0, 0),
+    served(ApiKey::ShareGroupHeartbeat, 1, 1),
 ];
 
 /// Returns whether the broker supports this API version in either mode.
@@ -102,38 +106,30 @@ pub(crate) fn supports(key: ApiKey, version: i16) -> bool {
         || clustered::supports(key, version)
 }
 
-/// Handles a request. Returns `None` if the client expects no response (`acks=0`).
+/// Handles any request except Produce and Fetch.
 pub(crate) async fn handle(
     state: &BrokerState,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
-) -> Result<Option<Reply>, Disconnect> {
+) -> Result<Reply, Disconnect> {
     observe::requested(header.key);
     match (&state.mode, header.key) {
         (Mode::Cluster { cluster, replicas }, _) => {
             let handle = Box::pin(clustered::handle(state, replicas, cluster, peer, header, frame));
             if let Some(reply) = handle.await? {
-                return Ok(Some(reply));
+                return Ok(reply);
             }
         }
-        (Mode::Standalone(own), ApiKey::Fetch) => {
-            return fetch::handle(state, &own.topics, peer, header, frame).await.map(Some);
-        }
-        (Mode::Standalone(own), ApiKey::Produce) => {
-            return produce::handle(state, &own.topics, header, frame).await;
-        }
         (Mode::Standalone(own), ApiKey::Metadata) => {
-            return metadata::handle(state, &own.topics, peer, header, frame).await.map(Some);
+            return metadata::handle(state, &own.topics, peer, header, frame).await;
         }
         (Mode::Standalone(_), _) => {}
     }
     match header.key {
-        ApiKey::ListOffsets => {
-            Box::pin(list_offsets::handle(state, peer, header, frame)).await.map(Some)
-        }
-        ApiKey::ApiVersions => state.usage.busy(|| api_versions::handle(state, header)).map(Some),
-        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => sasl::reject(header).map(Some),
+        ApiKey::ListOffsets => Box::pin(list_offsets::handle(state, peer, header, frame)).await,
+        ApiKey::ApiVersions => state.usage.busy(|| api_versions::handle(state, header)),
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => sasl::reject(header),
         ApiKey::OffsetCommit
         | ApiKey::OffsetFetch
         | ApiKey::FindCoordinator
@@ -145,9 +141,8 @@ pub(crate) async fn handle(
         | ApiKey::ListGroups
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
-        | ApiKey::OffsetDelete => {
-            Box::pin(groups::handle(state, peer, header, frame)).await.map(Some)
-        }
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::OffsetDelete => Box::pin(groups::handle(state, peer, header, frame)).await,
         key => {
             let permits = match key {
                 ApiKey::InitProducerId => &state.permits.disk,
@@ -161,7 +156,7 @@ pub(crate) async fn handle(
                 _ => &state.permits.request,
             };
             let handle = || handle_blocking(state, peer, header, frame);
-            permits.run(handle).await.map(Some)
+            permits.run(handle).await
         }
     }
 }

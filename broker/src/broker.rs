@@ -20,8 +20,8 @@ use crate::groups::Coordinator;
 use crate::identity::{Identity, IdentityError};
 use crate::net::{Budget, ListenerSecurity, bind};
 use crate::replicas::{ReplicaSettings, Replicas};
-use crate::server::{Server, reload_stores};
-use crate::settings::{Settings, SettingsError, TieredSettings};
+use crate::server::{Admission, Server, reload_stores};
+use crate::settings::{Endpoint, Settings, SettingsError, TieredSettings};
 use crate::state::{BrokerState, Mode};
 use crate::store::{
     ConfigFile, DiskError, OffsetsTopic, PartitionCounts, ProducerIds, Standalone, TopicConfigs,
@@ -115,7 +115,8 @@ impl Broker {
     /// loaded.
     pub async fn start(mut settings: Settings) -> Result<Self, StartError> {
         let socket_error = |action| fail(action, Reason::Socket);
-        let sockets = bind_listeners(&mut settings).map_err(socket_error("listen"))?;
+        let sockets =
+            block_in_place(|| bind_listeners(&mut settings)).map_err(socket_error("listen"))?;
         let metrics = block_in_place(|| settings.metrics.map(observe::Endpoint::start).transpose())
             .map_err(socket_error("serve metrics"))?;
         let mut membership = None;
@@ -141,12 +142,23 @@ impl Broker {
                 own.resume_offsets(&state.groups, &state.permits.admin).await;
             }
         }
-        let servers = (sockets.into_iter().zip(state.listeners.clone()))
-            .map(|(socket, security)| Server::start(socket, Arc::clone(&state), security));
+        let servers =
+            (sockets.into_iter().zip(Admission::all(&state)).zip(state.listeners.clone())).map(
+                |((socket, admission), security)| {
+                    Server::start(socket, Arc::clone(&state), security, admission)
+                },
+            );
         let servers: Vec<_> = servers.collect::<Result<_, _>>().map_err(socket_error("listen"))?;
         let mut tasks = JoinSet::new();
         tasks.spawn(reload_stores(Arc::clone(&state)));
-        Ok(Self { state, addr: servers[0].addr, servers, membership, metrics, tasks })
+        Ok(Self {
+            addr: state.settings.listeners[0].bind,
+            state,
+            servers,
+            membership,
+            metrics,
+            tasks,
+        })
     }
 
     /// Waits until the controller has unfenced the broker. A standalone broker is ready at once.
@@ -174,6 +186,11 @@ impl Broker {
     #[must_use]
     pub const fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Iterates over the addresses of all listeners, in the order of `listeners`.
+    pub fn addrs(&self) -> impl Iterator<Item = SocketAddr> {
+        self.state.settings.listeners.iter().map(|it| it.bind)
     }
 
     /// Returns the address of the Prometheus endpoint, if enabled.
@@ -243,8 +260,6 @@ impl BrokerState {
         let dynamic = cluster.as_ref().map(|it| it.dynamic_configs()).unwrap_or_default();
         let listeners = ListenerSecurity::load_all(&settings, &dynamic)
             .map_err(fail("secure its listeners", Reason::Security))?;
-        let replication =
-            ReplicaSettings::read(&settings).map_err(fail("apply its config", Reason::Settings))?;
         let bucket = settings.tiered.clone().map(TieredSettings::open).transpose();
         let bucket =
             bucket.map_err(Into::into).map_err(fail("open its bucket", Reason::Tiering))?;
@@ -257,9 +272,7 @@ impl BrokerState {
             .cleaning_gate(Arc::clone(&gate) as _)
             .when_all_offline(move || notifier.notify_one());
         let Storage { identity, manager, tiering, mode } = match cluster {
-            Some(cluster) => {
-                Storage::clustered(&mut settings, options, bucket, cluster, replication)?
-            }
+            Some(cluster) => Storage::clustered(&mut settings, options, bucket, cluster)?,
             None => Storage::standalone(&mut settings, options, bucket)?,
         };
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
@@ -312,10 +325,6 @@ impl Storage {
         let first = dirs.first().cloned().unwrap_or_default();
         let producer_ids = ProducerIds::open(&first, &SystemClock)
             .map_err(fail("read the next producer ID", Reason::Store))?;
-        if settings.min_in_sync_replicas > 1 {
-            tracing::warn!("`min.insync.replicas` is above 1, so requests with acks=all will fail");
-        }
-
         // Everything above is read-only.
         let identity = Identity::establish(&dirs, settings.node_id, settings.cluster_id.as_deref())
             .map_err(fail("determine its node ID", Reason::Identity))?;
@@ -351,8 +360,9 @@ impl Storage {
         options: ManagerOptions,
         bucket: Option<(TieredSettings, Bucket)>,
         cluster: Arc<Cluster>,
-        replication: ReplicaSettings,
     ) -> Result<Self, StartError> {
+        let replication =
+            ReplicaSettings::read(settings).map_err(fail("apply its config", Reason::Settings))?;
         settings.distrust_default_offset_retention();
         let (manager, report) =
             cluster.load_logs(settings, options).map_err(fail("load the logs", Reason::Cluster))?;
@@ -367,17 +377,20 @@ impl Storage {
     }
 }
 
-/// Binds at least one socket, and replaces port 0 in a cluster member's listeners.
+/// Binds at least one socket, and completes the advertised addresses.
 fn bind_listeners(settings: &mut Settings) -> std::io::Result<Vec<TcpSocket>> {
-    let Some(cluster) = &mut settings.cluster else { return Ok(vec![bind(settings.listen)?]) };
     let mut sockets = Vec::new();
-    for listener in &mut cluster.listeners {
-        let socket = bind(listener.bind)?;
-        listener.bind = socket.local_addr()?;
-        if listener.port == 0 {
-            listener.port = listener.bind.port();
-        }
+    settings.listeners = settings.endpoints();
+    for listener in &mut settings.listeners {
+        let socket = bind(listener.bind, listener.is_dual_stack)?;
+        listener.bound(socket.local_addr()?.port());
+        let Endpoint { channel, host, port, .. } = &*listener;
+        let (address, advertised) = (socket.local_addr()?, format!("{host}:{port}"));
+        tracing::info!(listener = channel.name, %address, advertised, "bound");
         sockets.push(socket);
+    }
+    if let Some(cluster) = &mut settings.cluster {
+        cluster.listeners.clone_from(&settings.listeners);
     }
     Ok(sockets)
 }

@@ -32,7 +32,7 @@ use kafka_protocol::messages::AllocateProducerIdsRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub(crate) use self::configs::{Defaults, check_dynamic};
+pub(crate) use self::configs::Defaults;
 pub(crate) use self::connection::{CallError, Connection, check};
 use self::controller::Controller;
 pub(crate) use self::disk::live_dirs;
@@ -81,6 +81,8 @@ pub(crate) struct Cluster {
     failure: membership::Failure,
     /// The unused part of the current producer id block.
     producer_ids: tokio::sync::Mutex<Range<i64>>,
+    /// Held from the validation of a broker config change until the image has it.
+    pub(crate) configuring: tokio::sync::Mutex<()>,
     /// The topics that are being created automatically.
     creating: Mutex<HashSet<String>>,
 }
@@ -139,7 +141,7 @@ impl Cluster {
         broker_id: i32,
         local: SocketAddr,
     ) -> Option<&'a BrokerEndpoint> {
-        let listener = self.settings.listeners.iter().find(|it| it.bind.port() == local.port())?;
+        let listener = self.settings.listeners.iter().find(|it| it.accepts(local))?;
         named(image.broker(broker_id)?, &listener.channel.name)
     }
 

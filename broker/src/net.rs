@@ -18,7 +18,7 @@ pub(crate) use reply::{Reply, ReplyBuilder};
 pub(crate) use stream::Stream;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use kafka_protocol::messages::ApiKey;
 use tokio::net::TcpSocket;
@@ -77,9 +77,24 @@ impl From<Malformed> for Disconnect {
 }
 
 /// Binds a socket without listening, so that clients are refused until the logs are loaded.
-pub(crate) fn bind(addr: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+pub(crate) fn bind(addr: SocketAddr, is_dual_stack: bool) -> io::Result<TcpSocket> {
+    // A host without IPv6 cannot create such a socket.
+    let (socket, local) = match TcpSocket::new_v6() {
+        Ok(socket) if is_dual_stack => (socket, (Ipv6Addr::UNSPECIFIED, addr.port()).into()),
+        _ if addr.is_ipv4() => (TcpSocket::new_v4()?, addr),
+        socket => (socket?, addr),
+    };
+    if local.is_ipv6() && local.ip().is_unspecified() {
+        rustix::net::sockopt::set_ipv6_v6only(&socket, !is_dual_stack)?;
+    }
+    // Accepted sockets inherit this.
+    socket.set_keepalive(true)?;
     socket.set_reuseaddr(true)?;
-    socket.bind(addr).map_err(|error| io::Error::new(error.kind(), format!("{addr}: {error}")))?;
+    socket.bind(local).map_err(|error| io::Error::new(error.kind(), format!("{addr}: {error}")))?;
     Ok(socket)
+}
+
+/// Converts the IPv4-mapped address that a dual-stack socket reports to IPv4.
+pub(crate) const fn canonical(addr: SocketAddr) -> SocketAddr {
+    SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

@@ -1,5 +1,6 @@
 //! The accept loop and graceful connection shutdown.
 
+mod admission;
 mod connection;
 mod login;
 mod pipeline;
@@ -12,22 +13,22 @@ use std::time::Duration;
 
 use alluvium_metadata::Requester;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
+pub(crate) use self::admission::Admission;
 use self::connection::serve;
 use self::login::Login;
 pub(crate) use self::reload::reload_stores;
 use crate::blocking::with_disk_handoff;
-use crate::net::{Disconnect, ListenerSecurity};
+use crate::net::{Disconnect, ListenerSecurity, canonical};
 use crate::observe::Open;
 use crate::state::BrokerState;
 
 /// The listening socket and its connections.
 #[derive(Debug)]
 pub(crate) struct Server {
-    pub(crate) addr: SocketAddr,
     stop: watch::Sender<bool>,
     accepting: JoinHandle<()>,
 }
@@ -38,12 +39,12 @@ impl Server {
         socket: TcpSocket,
         state: Arc<BrokerState>,
         security: Arc<ListenerSecurity>,
+        admission: Admission,
     ) -> io::Result<Self> {
         let listener = socket.listen(BACKLOG)?;
-        let addr = listener.local_addr()?;
         let (stop, stopping) = watch::channel(false);
-        let accepting = tokio::spawn(accept(state, security, listener, stopping));
-        Ok(Self { addr, stop, accepting })
+        let accepting = tokio::spawn(accept(state, security, admission, listener, stopping));
+        Ok(Self { stop, accepting })
     }
 
     /// Stops accepting, waits for in-flight requests and closes every connection.
@@ -56,11 +57,10 @@ impl Server {
 async fn accept(
     state: Arc<BrokerState>,
     security: Arc<ListenerSecurity>,
+    mut admission: Admission,
     listener: TcpListener,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let max = usize::try_from(state.settings.max_connections).unwrap_or(usize::MAX);
-    let slots = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -69,7 +69,7 @@ async fn accept(
             _ = stopping.wait_for(|stopping| *stopping) => break,
         };
         let (socket, peer) = match accepted {
-            Ok(accepted) => accepted,
+            Ok((socket, peer)) => (socket, canonical(peer)),
             Err(error) => {
                 // Usually the file descriptor limit: back off until connections close.
                 tracing::warn!(%error, "cannot accept a connection");
@@ -77,10 +77,11 @@ async fn accept(
                 continue;
             }
         };
-        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
-            tracing::warn!(%peer, max, "connection limit reached");
-            continue;
+        let admitted = tokio::select! {
+            admitted = admission.admit(&state, peer) => admitted,
+            _ = stopping.wait_for(|stopping| *stopping) => break,
         };
+        let Some(slot) = admitted else { continue };
         let (state, security, stopping) =
             (Arc::clone(&state), Arc::clone(&security), stopping.clone());
         connections.spawn(async move {

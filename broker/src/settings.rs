@@ -3,8 +3,13 @@
 mod args;
 mod backends;
 mod cluster;
+pub(crate) mod connections;
 pub(crate) mod dynamic;
+mod endpoint;
+mod error;
 mod groups;
+mod keys;
+mod layers;
 mod listeners;
 mod providers;
 mod security;
@@ -14,21 +19,22 @@ mod tests;
 mod tiered;
 mod unsupported;
 
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerProperties};
+use alluvium_log_manager::{BrokerConfig, LogConfig, ServerProperties};
 use alluvium_metadata::Configs;
-use alluvium_recovery::Damage;
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
 pub(crate) use self::cluster::ClusterSettings;
+pub(crate) use self::endpoint::Endpoint;
+pub use self::error::SettingsError;
 pub(crate) use self::groups::GroupSettings;
+pub(crate) use self::keys::{Key, Resource, Type, Update};
+pub(crate) use self::layers::{Layers, Source, Synonym};
 use self::listeners::{Listeners, host_and_port};
 pub(crate) use self::security::{Channel, Protocol, SecuritySettings, is_security_key, unusable};
 pub(crate) use self::tiered::{TieredSettings, with_broker_defaults};
-use self::unsupported::Feature;
 
 /// The broker's settings.
 ///
@@ -51,9 +57,9 @@ use self::unsupported::Feature;
 pub struct Settings {
     /// The log storage config.
     pub logs: BrokerConfig,
-    /// The address to listen on. Port 0 picks a free port.
+    /// The address of a standalone broker's first listener. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// The advertised host and port. Defaults to the address that the client connected to.
+    /// Its advertised host and port. Defaults to the listener's own.
     pub advertise: Option<(String, u16)>,
     /// `node.id`. Defaults to the ID in `meta.properties`, or 1.
     pub node_id: Option<i32>,
@@ -67,7 +73,7 @@ pub struct Settings {
     pub auto_create_topics: bool,
     /// `delete.topic.enable`.
     pub delete_topics: bool,
-    /// `min.insync.replicas` for topics without an override. Above 1, `acks=all` requests fail.
+    /// `min.insync.replicas` for topics without an override. It is capped at the replica count.
     pub min_in_sync_replicas: u32,
     /// `metadata.log.dir`: the location of Kafka's metadata log, if not in a log directory.
     pub metadata_log_dir: Option<PathBuf>,
@@ -100,78 +106,26 @@ pub struct Settings {
     /// `None` in standalone mode.
     pub(crate) cluster: Option<ClusterSettings>,
     pub(crate) tiered: Option<TieredSettings>,
-    /// The listener of standalone mode.
-    pub(crate) channel: Channel,
+    /// The listeners to open; at least one.
+    pub(crate) listeners: Vec<Endpoint>,
+    /// This node's and the cluster's dynamic configs on a Kafka disk that is served standalone.
+    pub(crate) disk_configs: [Configs; 2],
     pub(crate) security: SecuritySettings,
     /// The config file and `--set` values.
     static_config: ServerProperties,
     has_config_file: bool,
 }
 
-/// An error reading or validating the settings.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum SettingsError {
-    /// The properties file cannot be read.
-    #[error("cannot read {}", path.display())]
-    #[non_exhaustive]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The I/O error.
-        source: io::Error,
-    },
-    /// The properties file cannot be parsed.
-    #[error("{} is not a valid properties file", path.display())]
-    #[non_exhaustive]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// The parse error.
-        source: Damage,
-    },
-    /// A log storage config is invalid.
-    #[error(transparent)]
-    #[non_exhaustive]
-    Logs {
-        /// The validation error.
-        source: ConfigError,
-    },
-    /// A broker config or flag has an invalid value.
-    #[error("`{key}` is {value}, expected {expected}")]
-    #[non_exhaustive]
-    Value {
-        /// Kafka's key, or the flag.
-        key: &'static str,
-        /// The value as given.
-        value: String,
-        /// The accepted values.
-        expected: &'static str,
-    },
-    /// A security or safety setting asks for protection that the broker does not provide.
-    #[error("cannot honour `{key}`: {reason}")]
-    #[non_exhaustive]
-    Unsupported {
-        /// Kafka's key.
-        key: String,
-        /// The missing feature and the next step.
-        reason: String,
-    },
-}
-
-impl SettingsError {
-    fn value(key: &'static str, value: &str, expected: &'static str) -> Self {
-        Self::Value { key, value: value.to_owned(), expected }
-    }
-}
-
 impl Settings {
     /// Returns the default settings, which listen on a free loopback port.
     #[must_use]
     pub fn new(logs: BrokerConfig) -> Self {
+        let listen = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+        let channel =
+            Channel { name: listeners::DEFAULT_NAME.to_owned(), protocol: Protocol::Plaintext };
         Self {
             logs,
-            listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0),
+            listen,
             advertise: None,
             node_id: None,
             cluster_id: None,
@@ -186,7 +140,7 @@ impl Settings {
             partition_count: 1,
             max_request_bytes: 100 << 20,
             max_fetch_bytes: 55 << 20,
-            max_connections: 10_000,
+            max_connections: connections::DEFAULT_MAX,
             max_in_flight_bytes: 256 << 20,
             max_idle_ms: 600_000,
             stall_ms: 30_000,
@@ -196,10 +150,8 @@ impl Settings {
             kernel_tls: KernelTlsMode::default(),
             cluster: None,
             tiered: None,
-            channel: Channel {
-                name: listeners::DEFAULT_NAME.to_owned(),
-                protocol: Protocol::Plaintext,
-            },
+            listeners: vec![Endpoint::at(channel, listen)],
+            disk_configs: Default::default(),
             security: SecuritySettings::default(),
             static_config: ServerProperties::default(),
             has_config_file: false,
@@ -229,17 +181,18 @@ impl Settings {
         settings.security = SecuritySettings::read(&config, args)?;
         let listeners = settings.apply_protections(&config, args.cluster)?;
         settings.apply_static(&config)?;
+        settings.listeners = Endpoint::all(&listeners, args)?;
         if args.cluster {
-            let cluster = ClusterSettings::read(&config, args, &settings, &listeners)?;
+            let cluster = ClusterSettings::read(&config, &settings, &listeners)?;
             security::check_case(&cluster, &capitalized)?;
+            settings.security.inter_broker = Some(cluster.inter_broker.clone());
             for (channel, key) in cluster.outbound() {
                 let scoped = settings.security.scoped(channel, &Configs::new())?;
                 settings.security.login(channel, &scoped, key)?;
             }
-            settings.security.inter_broker = Some(cluster.inter_broker.clone());
             settings.cluster = Some(cluster);
         } else {
-            settings.select_listener(&listeners, args)?;
+            settings.expose_first_listener(&config, &listeners, args)?;
         }
         settings.metrics = args.metrics;
         settings.partition_metrics = args.partition_metrics;
@@ -251,22 +204,22 @@ impl Settings {
         Ok(settings)
     }
 
-    fn select_listener(
+    /// Sets the public fields that describe a standalone broker's first listener.
+    fn expose_first_listener(
         &mut self,
+        config: &ServerProperties,
         listeners: &Listeners<'_>,
         args: &Args,
     ) -> Result<(), SettingsError> {
-        for closed in &listeners.others {
-            tracing::warn!(
-                closed = closed.channel.name,
-                "only the first client listener is opened"
-            );
+        let Endpoint { channel, bind, .. } = &self.listeners[0];
+        let mut advertised = listeners.advertised(channel);
+        if self.listeners.len() == 1 {
+            advertised = advertised.or(listeners.advertised.first().map(|it| it.address));
+            let own =
+                config.get(&(channel.prefix() + connections::MAX)).and_then(|it| it.parse().ok());
+            self.max_connections = self.max_connections.min(own.unwrap_or(u32::MAX));
         }
-        self.channel = listeners.served.channel.clone();
-        let advertised = listeners
-            .advertised(&self.channel)
-            .or(listeners.advertised.first().map(|it| it.address));
-        self.listen = args.listen.map_or_else(|| listeners.served.socket_addr(), Ok)?;
+        self.listen = *bind;
         self.advertise = match (&args.advertise, advertised) {
             (Some(text), _) => Some(host_and_port("--advertise", text)?),
             (None, Some(it)) => Some(host_and_port("advertised.listeners", it)?),
@@ -275,17 +228,35 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns the host that the config advertises for a listener.
-    pub(crate) fn advertised_host(&self, channel: &Channel) -> Option<String> {
-        match &self.cluster {
-            Some(it) => Some(it.listeners.iter().find(|it| it.channel == *channel)?.host.clone()),
-            None => Some(self.advertise.clone()?.0),
+    /// Returns the listeners, with the caller's changes to the public fields.
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+        let mut all = self.listeners.clone();
+        if let (Some(first), None) = (all.first_mut(), &self.cluster) {
+            if first.bind != self.listen {
+                *first = Endpoint::at(first.channel.clone(), self.listen);
+            }
+            if let Some(address) = self.advertise.clone() {
+                (first.host, first.port) = address;
+            }
         }
+        all
     }
 
-    /// Returns a static config that is a non-negative integer.
-    pub(crate) fn number(&self, key: &'static str, default: u64) -> Result<u64, SettingsError> {
-        let Some(text) = self.static_config.get(key) else { return Ok(default) };
+    /// Returns a channel with the protocol that it has once the PEM files have turned TLS on.
+    pub(crate) fn secured(&self, channel: &Channel) -> Channel {
+        let protocol = match channel.protocol {
+            protocol if self.cluster.is_some() => protocol,
+            Protocol::Plaintext if self.tls.is_some() => Protocol::Ssl,
+            Protocol::SaslPlaintext if self.tls.is_some() => Protocol::SaslSsl,
+            protocol => protocol,
+        };
+        Channel { protocol, ..channel.clone() }
+    }
+
+    /// Returns a static config that is a non-negative integer, or Kafka's default.
+    pub(crate) fn number(&self, key: &'static str) -> Result<u64, SettingsError> {
+        let text =
+            self.static_config.get(key).or_else(|| Key::of_broker(key)?.default).unwrap_or("unset");
         text.parse().map_err(|_other| SettingsError::value(key, text, "a non-negative integer"))
     }
 
@@ -295,20 +266,24 @@ impl Settings {
     }
 
     /// Checks and applies dynamic broker configs, which take precedence over static ones.
-    pub(crate) fn apply_dynamic<'a>(
+    pub(crate) fn apply_dynamic(
         &mut self,
-        dynamic: impl Iterator<Item = (&'a String, &'a String)>,
+        own: &Configs,
+        cluster: &Configs,
     ) -> Result<(), SettingsError> {
+        self.disk_configs = [own.clone(), cluster.clone()];
         let mut pairs: Vec<_> = self.static_config.iter().collect();
         let mut changed = None;
-        for (key, value) in dynamic {
+        for (key, value) in cluster.iter().chain(own) {
             changed = changed
                 .or(Some(key.as_str()).filter(|key| is_security_key(key) && !value.is_empty()));
             pairs.push((key, value));
         }
         let merged = pairs.into_iter().collect();
-        let served = self.apply_protections(&merged, false)?.served.channel;
-        let changed = changed.or((served.protocol != self.channel.protocol).then_some("listeners"));
+        let listeners = self.apply_protections(&merged, false)?;
+        let mut pairs = listeners.all().zip(&self.listeners);
+        let differs = pairs.any(|(new, old)| new.channel.protocol != old.channel.protocol);
+        let changed = changed.or(differs.then_some("listeners"));
         let reason = "a standalone broker takes its security settings only from --config and --set";
         changed.map_or(Ok(()), |key| {
             Err(SettingsError::Unsupported { key: key.into(), reason: reason.into() })
@@ -341,25 +316,24 @@ impl Settings {
     ) -> Result<Listeners<'a>, SettingsError> {
         self.min_in_sync_replicas =
             integer(config, "min.insync.replicas", self.min_in_sync_replicas)?;
-        self.max_connections = integer(config, "max.connections", self.max_connections)?;
+        let none = &Configs::new();
+        connections::check(Layers { own: none, cluster: none, file: config }).map_err(
+            |(key, reason)| match config.get(key) {
+                Some(text) if key.ends_with(connections::MAX) => {
+                    SettingsError::value(connections::MAX, text, "an integer from 0 to 2147483647")
+                }
+                _ => unsupported::refusal(key, &reason),
+            },
+        )?;
+        let max = config.get(connections::MAX).and_then(|it| it.parse().ok());
+        self.max_connections = max.unwrap_or(self.max_connections);
         let listeners = Listeners::read(config)?;
-        if let Some(text) = config.get(&(listeners.served.channel.prefix() + "max.connections")) {
-            self.max_connections = self.max_connections.min(positive("max.connections", text)?);
-        }
-        listeners.mentioned().try_for_each(|it| self.security.check(it, self.tls.is_some()))?;
-        listeners.check_misplaced(self.tls.is_some())?;
+        listeners
+            .mentioned()
+            .try_for_each(|it| self.security.check(&self.secured(it), self.tls.is_some()))?;
         let controller = is_cluster.then(|| listeners::controller(config)).transpose()?;
-        let protocols =
-            || listeners.all().map(|it| &it.channel).chain(&controller).map(|it| it.protocol);
-        let used = [
-            (Feature::Tls, self.tls.is_some() || protocols().any(Protocol::has_tls)),
-            (Feature::Sasl, protocols().any(Protocol::has_sasl)),
-            (Feature::Authorizer, security::authorizer(config)?.is_some()),
-            (Feature::Cluster, is_cluster),
-        ];
-        let used: Vec<_> = used.into_iter().filter(|it| it.1).map(|it| it.0).collect();
-        let names: Vec<_> = listeners.all().map(|it| &*it.channel.name).collect();
-        unsupported::check(config, &used, &names)?;
+        let channels = listeners.all().map(|it| self.secured(&it.channel)).chain(controller);
+        unsupported::check(config, &channels.collect::<Vec<_>>(), is_cluster)?;
         Ok(listeners)
     }
 
@@ -372,7 +346,14 @@ impl Settings {
                 Some(id.ok_or_else(|| SettingsError::value(key, text, "a non-negative integer"))?);
         }
         if let Some((key, text)) = given("queued.max.request.bytes") {
-            self.max_in_flight_bytes = positive(key, text)?;
+            match text.parse::<i64>() {
+                Ok(..=0) => {}
+                Ok(bytes) => {
+                    self.max_in_flight_bytes =
+                        i32::try_from(bytes).unwrap_or(i32::MAX).cast_unsigned();
+                }
+                Err(_) => return Err(SettingsError::value(key, text, "a number of bytes")),
+            }
         }
         self.groups = GroupSettings::read(config)?;
         self.tiered = TieredSettings::read(config)?;
@@ -394,7 +375,7 @@ impl Settings {
 }
 
 /// Splits a comma-separated list.
-fn list(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 

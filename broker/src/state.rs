@@ -13,7 +13,7 @@ use crate::groups::Coordinator;
 use crate::identity::Identity;
 use crate::net::{Budget, ListenerSecurity};
 use crate::replicas::Replicas;
-use crate::settings::Settings;
+use crate::settings::{Layers, Settings};
 use crate::store::Standalone;
 use crate::tiered::Tiering;
 
@@ -69,9 +69,29 @@ impl BrokerState {
 
     /// Returns the host and port to advertise to a client that connected to `local`.
     pub(crate) fn advertised(&self, local: SocketAddr) -> (String, i32) {
-        match &self.settings.advertise {
-            Some((host, port)) => (host.clone(), i32::from(*port)),
-            None => (local.ip().to_string(), i32::from(local.port())),
+        let listener = self.settings.listeners.iter().find(|it| it.accepts(local));
+        let host = listener.map(|it| it.host.clone()).filter(|it| !it.is_empty());
+        (
+            host.unwrap_or_else(|| local.ip().to_string()),
+            listener.map_or(local.port(), |it| it.port).into(),
+        )
+    }
+
+    /// Calls `read` with the broker's current configs.
+    pub(crate) fn with_layers<T>(&self, read: impl FnOnce(Layers<'_>) -> T) -> T {
+        let image = self.cluster().map(|it| it.image());
+        let [own, cluster] = match &image {
+            Some(image) => [image.broker_configs(self.identity.node_id), image.cluster_configs()],
+            None => self.settings.disk_configs.each_ref(),
+        };
+        read(Layers { own, cluster, file: self.settings.static_config() })
+    }
+
+    /// Returns the replicas, or `None` in standalone mode.
+    pub(crate) fn replicas(&self) -> Option<&Replicas> {
+        match &self.mode {
+            Mode::Standalone(_) => None,
+            Mode::Cluster { replicas, .. } => Some(replicas),
         }
     }
 }

@@ -289,6 +289,8 @@ xflags::xflags! {
             optional --only parts: String
             /// Uses this `alluvium-broker` executable instead of building one.
             optional --broker path: PathBuf
+            /// Runs the Java nodes of the checks on the oldest Kafka that the broker accepts.
+            optional --oldest
             /// Injects this many faults under load, in a cluster with three controllers.
             optional --faults count: usize
             /// The random seed of the faults, and of the parts `metadata` and `secured`; default 1.

@@ -34,7 +34,8 @@ pub enum StoreError {
     /// The private key has an obsolete encryption.
     #[error(
         "the private key's encryption is not supported; convert it with `openssl pkcs8 -topk8 \
-         -v1 PBE-SHA1-3DES -provider default -provider legacy -in OLD.pem -out NEW.pem`"
+         -v1 PBE-SHA1-3DES -provider default -provider legacy -in OLD.pem -out NEW.pem`, and \
+         append the certificates: `sed -n '/BEGIN CERT/,/END CERT/p' OLD.pem >>NEW.pem`"
     )]
     KeyEncryption,
     /// The `jks` crate supports only Latin-1 passwords.

@@ -1,6 +1,7 @@
 //! Dispatch in cluster mode, for the requests that the metadata image or the controller answers.
 
 mod acls;
+mod broker_configs;
 mod configs;
 mod coordinators;
 mod forward;
@@ -8,6 +9,7 @@ mod metadata;
 mod min_isr;
 mod quotas;
 mod scram;
+mod share;
 mod transactions;
 mod versions;
 
@@ -16,7 +18,6 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use kafka_protocol::messages::ApiKey;
 
-pub(super) use self::configs::describe as describe_config;
 pub(super) use self::versions::extend as extend_versions;
 use super::{SupportedApi, decode, describe_producers, encode, served, typed};
 use crate::cluster::Cluster;
@@ -36,6 +37,7 @@ const CLUSTER_APIS: &[SupportedApi] = &[
     served(ApiKey::DescribeUserScramCredentials, 0, 0),
     served(ApiKey::DescribeProducers, 0, 0),
     served(ApiKey::ListTransactions, 0, 2),
+    served(ApiKey::ShareFetch, 1, 2),
 ];
 
 /// Returns whether cluster mode adds this API version.
@@ -102,9 +104,11 @@ pub(super) async fn handle(
         ApiKey::ListTransactions => {
             encode(header, version, &kafka_protocol::messages::ListTransactionsResponse::default())
         }
-        key if forward::KEYS.contains(&key) => {
-            forward::handle(state, cluster, peer, header, frame).await
+        ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => {
+            configs::alter(state, cluster, peer, header, frame).await
         }
+        ApiKey::ShareFetch => share::reject(cluster, peer, header, frame).await,
+        key if forward::KEYS.contains(&key) => forward::handle(cluster, peer, header, frame).await,
         _ => return Ok(None),
     };
     reply.map(Some)

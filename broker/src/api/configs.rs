@@ -1,118 +1,163 @@
-//! Topic and broker configs in protocol form: key, value, type and source.
+//! Configs in protocol form: key, value, type, source and synonyms.
+//!
+//! Source: `ConfigHelper` in Kafka.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use alluvium_log_manager::{BrokerConfig, LogConfig};
+use alluvium_log_manager::{BrokerConfig, LogConfig, ServerProperties};
+use alluvium_metadata::Configs;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult as Entry, DescribeConfigsSynonym,
+};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::error::ApiError;
+use crate::groups::text;
+use crate::settings::{Key, Layers, Resource, Source, Synonym, Type, Update, list};
 use crate::state::BrokerState;
 use crate::store::Topics;
-use crate::topic::Overrides;
 
-/// The source of a config value. Discriminants are Kafka's `ConfigSource` IDs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
-    Topic = 1,
-    DynamicBroker = 2,
-    DynamicCluster = 3,
-    /// The static broker config.
-    Broker = 4,
-    Default = 5,
+/// Builds an entry with the value of its first synonym. As in Kafka, an unknown key may be a
+/// secret.
+fn entry(name: &str, key: Option<&Key>, synonyms: &[Synonym<'_>]) -> Entry {
+    let visible = key.filter(|it| it.kind != Type::Password);
+    let (_, value, source) = synonyms.first().copied().unwrap_or((name, None, Source::Default));
+    let synonyms = synonyms.iter().map(|&(name, value, source)| {
+        let synonym = DescribeConfigsSynonym::default().with_name(text(name));
+        synonym.with_value(visible.and(value).map(text)).with_source(source as i8)
+    });
+    Entry::default()
+        .with_name(text(name))
+        .with_value(visible.and_then(|it| Some(it.normalize(value.or(it.default)?).into())))
+        .with_is_sensitive(visible.is_none())
+        .with_read_only(key.is_none_or(|it| it.update == Update::ReadOnly || it.name != name))
+        .with_config_source(source as i8)
+        .with_synonyms(synonyms.collect())
+        .with_config_type(key.map_or(0, |it| it.kind as i8))
+        .with_documentation(None)
 }
 
-/// A config resource type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Resource {
-    Topic,
-    Broker,
-}
-
-impl Resource {
-    pub(super) const fn from_kafka(number: i8) -> Option<Self> {
-        match number {
-            2 => Some(Self::Topic),
-            4 => Some(Self::Broker),
-            _ => None,
-        }
-    }
-}
-
-/// A config entry.
-#[derive(Clone, Debug)]
-pub(super) struct ConfigEntry {
-    pub(super) key: Cow<'static, str>,
-    pub(super) value: String,
-    pub(super) source: Source,
-    /// Kafka's `ConfigType` ID.
-    pub(super) kind: i8,
-}
-
-impl ConfigEntry {
-    /// Returns whether the value may be a secret. As in Kafka, an unknown broker key may be one.
-    pub(super) fn is_sensitive(&self) -> bool {
-        let key = &*self.key;
-        let is_known = BrokerConfig::OTHER_KEYS.contains(&key)
-            || BrokerConfig::KEYS.contains(&key)
-            || ["log.", "compression.", "message.max."].iter().any(|it| key.starts_with(it))
-            || key.ends_with(".replication.throttled.rate");
-        let is_secret = ["ssl.", "sasl.", "password", "secret"].iter().any(|it| key.contains(it));
-        let is_setting = [
-            ".location",
-            "store.type",
-            ".client.auth",
-            ".cipher.suites",
-            ".enabled.protocols",
-            ".enabled.mechanisms",
-        ];
-        let is_setting = is_secret && is_setting.iter().any(|it| key.ends_with(it));
-        !is_setting
-            && matches!(self.source, Source::DynamicBroker | Source::DynamicCluster)
-            && (is_secret || !is_known)
-    }
-}
-
-/// Returns a topic's effective config, sorted by key.
-pub(super) fn of_topic(
-    state: &BrokerState,
-    topics: &Topics,
-    overrides: &Overrides,
-) -> Vec<ConfigEntry> {
-    entries(topics.defaults(), state.settings.min_in_sync_replicas, overrides)
-}
-
-pub(super) fn entries(
-    defaults: &LogConfig,
-    default_min_in_sync: u32,
-    overrides: &Overrides,
-) -> Vec<ConfigEntry> {
-    let own = crate::store::config_with(defaults, overrides);
-    let config = own.as_ref().unwrap_or(defaults);
-    let of = |(key, value): (&'static str, String)| {
-        let source = if overrides.contains_key(key) { Source::Topic } else { Source::Default };
-        ConfigEntry { key: key.into(), value, source, kind: kind(key) }
+/// Returns the config of a topic, a group or a client metrics subscription, sorted by key.
+pub(super) fn of_resource(layers: Layers<'_>, kind: Resource, own: &Configs) -> Vec<Entry> {
+    let source = match kind {
+        Resource::Group => Source::Group,
+        Resource::ClientMetrics => Source::ClientMetrics,
+        _ => Source::Topic,
     };
-    let (mut all, key) = (values(config), "min.insync.replicas");
-    all.insert(key, overrides.get(key).cloned().unwrap_or_else(|| default_min_in_sync.to_string()));
-    all.into_iter().map(of).collect()
+    let mut names: BTreeSet<&str> = kind.public_keys().map(|it| it.name).collect();
+    names.extend(own.keys().map(String::as_str));
+    let describe = |name| {
+        let key = kind.key(name);
+        let mut synonyms = Vec::from_iter(own.get(name).map(|it| (name, Some(&**it), source)));
+        match key.map(|it| (it.fallback(), it.default)) {
+            Some((Some(fallback), _)) => synonyms.extend(layers.synonyms(fallback.name)),
+            Some((None, default @ Some(_))) if kind == Resource::Group => {
+                synonyms.push((name, default, Source::Default));
+            }
+            _ => {}
+        }
+        entry(name, key, &synonyms)
+    };
+    names.into_iter().map(describe).collect()
+}
+
+/// Returns a topic's config, with the values that its logs use.
+pub(super) fn of_topic(state: &BrokerState, defaults: &LogConfig, own: &Configs) -> Vec<Entry> {
+    let mut all = state.with_layers(|it| of_resource(it, Resource::Topic, own));
+    for entry in all.iter_mut().filter(|it| it.config_source >= Source::Broker as i8) {
+        let value = match &*entry.name {
+            "min.insync.replicas" => Some(state.settings.min_in_sync_replicas.to_string()),
+            name => defaults.value(name),
+        };
+        entry.value = value.map(StrBytes::from_string).or(entry.value.take());
+    }
+    all
 }
 
 /// Returns the config entries for a `CreateTopics` response.
 pub(super) fn created(
     state: &BrokerState,
     topics: &Topics,
-    overrides: &Overrides,
+    own: &Configs,
 ) -> Vec<CreatableTopicConfigs> {
-    let of = |described: ConfigEntry| {
+    let of = |it: Entry| {
         CreatableTopicConfigs::default()
-            .with_name(StrBytes::from_string(described.key.into()))
-            .with_value(Some(StrBytes::from_string(described.value)))
-            .with_config_source(described.source as i8)
+            .with_name(it.name)
+            .with_value(it.value)
+            .with_config_source(it.config_source)
     };
-    of_topic(state, topics, overrides).into_iter().map(of).collect()
+    of_topic(state, topics.defaults(), own).into_iter().map(of).collect()
+}
+
+/// Returns the cluster-wide dynamic configs.
+pub(super) fn of_cluster(layers: Layers<'_>) -> Vec<Entry> {
+    let describe = |(name, value): (&String, &String)| {
+        entry(name, Key::of_broker(name), &[(name, Some(value), Source::DynamicCluster)])
+    };
+    layers.cluster.iter().map(describe).collect()
+}
+
+/// Returns the broker's config, sorted by key.
+pub(super) fn of_broker(state: &BrokerState, defaults: &LogConfig) -> Vec<Entry> {
+    state.with_layers(|layers| {
+        let layers = Layers { file: &static_config(state, layers, defaults), ..layers };
+        // A key without a dot can be a line of a PEM value that lacks its backslash.
+        let mut names: BTreeSet<_> =
+            layers.pairs().map(|it| it.0).filter(|it| it.contains('.')).collect();
+        names.extend(Resource::Broker.public_keys().map(|it| it.name));
+        names.into_iter().map(|it| entry(it, Key::of_broker(it), &layers.synonyms(it))).collect()
+    })
+}
+
+/// Returns the static config, with the values from flags, from the caller and from this broker's
+/// own defaults wherever they differ from Kafka's.
+fn static_config(
+    state: &BrokerState,
+    layers: Layers<'_>,
+    defaults: &LogConfig,
+) -> ServerProperties {
+    let settings = &state.settings;
+    let listeners =
+        settings.listeners.iter().map(|it| format!("{}://{}", it.channel.name, it.bind));
+    let mut used = vec![
+        ("auto.create.topics.enable", settings.auto_create_topics.to_string()),
+        ("broker.id", state.identity.node_id.to_string()),
+        ("delete.topic.enable", settings.delete_topics.to_string()),
+        ("fetch.max.bytes", settings.max_fetch_bytes.to_string()),
+        ("group.max.size", settings.groups.max_members.to_string()),
+        ("max.connections", settings.max_connections.to_string()),
+        ("min.insync.replicas", settings.min_in_sync_replicas.to_string()),
+        ("node.id", state.identity.node_id.to_string()),
+        ("num.partitions", settings.partition_count.to_string()),
+        ("queued.max.request.bytes", settings.max_in_flight_bytes.to_string()),
+        ("socket.request.max.bytes", settings.max_request_bytes.to_string()),
+    ];
+    used.retain(|(name, value)| {
+        layers.file.get(name).or_else(|| Key::of_broker(name)?.default) != Some(value)
+    });
+    let dirs: Vec<_> = settings.logs.log_dirs().iter().map(|it| it.display().to_string()).collect();
+    let mut unstated =
+        vec![("listeners", listeners.collect::<Vec<_>>().join(",")), ("log.dirs", dirs.join(","))];
+    let stated = BrokerConfig::from_properties(layers.file.iter())
+        .map(|it| it.0.log_defaults())
+        .unwrap_or_default();
+    for key in Resource::Topic.public_keys() {
+        let value =
+            defaults.value(key.name).filter(|it| Some(it) != stated.value(key.name).as_ref());
+        unstated.extend(key.fallback().map(|it| it.name).zip(value));
+    }
+    unstated.retain(|it| layers.get(it.0).is_none());
+    let added = used.iter().chain(&unstated).map(|it| (it.0, &*it.1));
+    layers.file.iter().chain(added).collect()
+}
+
+/// Returns the root logger, with the most verbose level that is enabled.
+pub(super) fn of_loggers() -> Vec<Entry> {
+    let level = tracing::level_filters::LevelFilter::current().to_string().to_ascii_uppercase();
+    let root = entry("root", None, &[]).with_is_sensitive(false).with_value(Some(level.into()));
+    vec![root.with_config_source(Source::BrokerLogger as i8)]
 }
 
 /// Checks the keys that a request changes in one resource, each with whether it lacks a needed
@@ -143,103 +188,24 @@ pub(super) fn check_broker(state: &BrokerState, name: &str) -> Result<(), ApiErr
     Err(ApiError::new(ResponseError::InvalidRequest, format!("unknown broker ID `{name}`")))
 }
 
-/// Returns the broker config, sorted by key.
-pub(super) fn of_broker(state: &BrokerState) -> Vec<ConfigEntry> {
-    let settings = &state.settings;
-    let dirs: Vec<_> =
-        settings.logs.log_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
-    let described = |key: &'static str, kind, value| ConfigEntry {
-        key: key.into(),
-        value,
-        source: Source::Broker,
-        kind,
-    };
-    vec![
-        described("auto.create.topics.enable", BOOLEAN, settings.auto_create_topics.to_string()),
-        described("delete.topic.enable", BOOLEAN, settings.delete_topics.to_string()),
-        described("fetch.max.bytes", INT, settings.max_fetch_bytes.to_string()),
-        described("log.dirs", STRING, dirs.join(",")),
-        described("max.connections", INT, settings.max_connections.to_string()),
-        described("min.insync.replicas", INT, settings.min_in_sync_replicas.to_string()),
-        described("node.id", INT, state.identity.node_id.to_string()),
-        described("num.partitions", INT, settings.partition_count.to_string()),
-        described("queued.max.request.bytes", LONG, settings.max_in_flight_bytes.to_string()),
-        described("socket.request.max.bytes", INT, settings.max_request_bytes.to_string()),
-    ]
-}
-
-/// Returns the items of a list config, or `None` if `key` is not a list.
-pub(super) fn list(
-    state: &BrokerState,
-    topics: &Topics,
-    overrides: &Overrides,
-    key: &str,
-) -> Option<Vec<String>> {
-    let described = of_topic(state, topics, overrides);
-    let found =
-        described.iter().find(|described| described.key == key && described.kind == LIST)?;
-    let words = found.value.split(',').filter(|word| !word.is_empty());
-    Some(words.map(str::to_owned).collect())
-}
-
-/// Returns the key and value of each log config.
-fn values(config: &LogConfig) -> BTreeMap<&'static str, String> {
-    let (mut values, tiering) = (config.to_properties(), config.tiering());
-    values.retain(|key, _| !UNDESCRIBED.contains(key));
-    // `to_properties` omits these at their defaults.
-    values.extend([
-        ("local.retention.bytes", tiering.local_retention_bytes.to_string()),
-        ("local.retention.ms", tiering.local_retention_ms.to_string()),
-        ("remote.copy.lag.bytes", tiering.copy_lag_bytes.to_string()),
-        ("remote.copy.lag.ms", tiering.copy_lag_ms.to_string()),
-        ("remote.log.copy.disable", tiering.copy_disable.to_string()),
-        ("remote.log.delete.on.disable", tiering.delete_on_disable.to_string()),
-    ]);
-    values
-}
-
-/// Returns the type of a topic key.
-fn kind(key: &str) -> i8 {
-    match key.rsplit('.').next().unwrap_or(key) {
-        "policy" => LIST,
-        "type" => STRING,
-        "ratio" => DOUBLE,
-        "enable" | "disable" | "preallocate" => BOOLEAN,
-        "ms" | "messages" => LONG,
-        "bytes" if key.contains("retention") || key.contains("lag") => LONG,
-        _ => INT,
-    }
-}
-
-const UNDESCRIBED: [&str; 2] = ["internal.segment.bytes", "max.decompressed.message.bytes"];
-
-const BOOLEAN: i8 = 1;
-const STRING: i8 = 2;
-const INT: i8 = 3;
-const LONG: i8 = 5;
-const DOUBLE: i8 = 6;
-const LIST: i8 = 7;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn described_values_round_trip() {
-        let own = Overrides::from([
-            ("cleanup.policy".to_owned(), "compact,delete".to_owned()),
-            ("compression.type".to_owned(), "lz4".to_owned()),
-            ("retention.ms".to_owned(), "-1".to_owned()),
-            ("min.insync.replicas".to_owned(), "2".to_owned()),
-        ]);
-        let all = entries(&LogConfig::default(), 1, &own);
-        let pairs = all.iter().map(|described| (&*described.key, described.value.as_str()));
-        let config = LogConfig::from_properties(pairs).unwrap();
-        let expected = crate::store::config_with(&LogConfig::default(), &own).unwrap();
-        assert_eq!(config, expected);
-        let from_topic = all.iter().filter(|described| described.source == Source::Topic);
-        assert_eq!(from_topic.count(), 4);
-        let count = |kind| all.iter().filter(|described| described.kind == kind).count();
-        assert_eq!([BOOLEAN, STRING, INT, LONG, DOUBLE, LIST].map(count), [4, 2, 8, 16, 1, 1]);
-    }
+/// Checks a topic's values against the table, because the log layer skips the keys that it ignores.
+pub(super) fn check_topic_values<'a>(
+    values: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> Result<(), ApiError> {
+    let is_number = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
+    let is_replica =
+        |it: &str| it.split_once(':').is_some_and(|it| is_number(it.0) && is_number(it.1));
+    let checked =
+        values.into_iter().try_for_each(|(name, value)| match Resource::Topic.key(name) {
+            Some(key) if key.kind != Type::List => key.check(value),
+            Some(_)
+                if name.ends_with(".throttled.replicas")
+                    && value.trim() != "*"
+                    && !list(value).all(is_replica) =>
+            {
+                Err(format!("`{name}` is {value:.255}, expected `*` or a list of PARTITION:BROKER"))
+            }
+            _ => Ok(()),
+        });
+    checked.map_err(|reason| ApiError::new(ResponseError::InvalidConfig, reason))
 }

@@ -58,6 +58,7 @@ fn create(
         partition_count: partition_count(state, topic)?,
         overrides: overrides(topic),
     };
+    super::configs::check_topic_values(&new.overrides)?;
     let id = if validate_only {
         topics.check_new(&new).map_err(|error| ApiError::from(&error))?;
         uuid::Uuid::nil()

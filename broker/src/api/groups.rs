@@ -8,12 +8,14 @@ mod offset_fetch;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
-    ApiKey, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+    ApiKey, ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, TopicName,
 };
+use kafka_protocol::protocol::Request;
 
 use super::{codes, decode, encode, find_coordinator};
 use crate::access::Access;
 use crate::cluster::java_brokers;
+use crate::error::ApiError;
 use crate::groups::Outcome;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::state::{BrokerState, Mode};
@@ -29,6 +31,15 @@ pub(super) async fn handle(
         ($handler:path, $($argument:expr),*) => {{
             let request = decode(header, frame)?;
             encode(header, version, &$handler($($argument,)* request).await)
+        }};
+    }
+    macro_rules! reject {
+        ($request:ty) => {{
+            let request: $request = decode(header, frame)?;
+            let topics = request.subscribed_topic_names.unwrap_or_default();
+            let error = rejection(state, access, &request.group_id, &topics);
+            let response = <$request as Request>::Response::default().with_error_code(error.code);
+            encode(header, version, &response.with_error_message(error.text()))
         }};
     }
     if let (ApiKey::FindCoordinator, Mode::Standalone(own)) = (header.key, &state.mode) {
@@ -48,35 +59,31 @@ pub(super) async fn handle(
         ApiKey::DescribeGroups => serve!(admin::describe, groups, access, version),
         ApiKey::DeleteGroups => serve!(admin::delete, groups, access),
         ApiKey::OffsetDelete => serve!(admin::delete_offsets, state, access),
-        ApiKey::ConsumerGroupHeartbeat => encode(
-            header,
-            version,
-            &reject_consumer_protocol(state, access, &decode(header, frame)?),
-        ),
+        ApiKey::ConsumerGroupHeartbeat => reject!(ConsumerGroupHeartbeatRequest),
+        ApiKey::ShareGroupHeartbeat => reject!(ShareGroupHeartbeatRequest),
         key => Err(Disconnect::Unsupported { key: key as i16, version }),
     }
 }
 
-/// Rejects a KIP-848 client. The API is advertised because librdkafka otherwise retries forever.
-fn reject_consumer_protocol(
+/// Returns the error for a KIP-848 or share consumer. Without these APIs, librdkafka would retry
+/// forever, and Java would give up although a Java broker is about to coordinate the group.
+fn rejection(
     state: &BrokerState,
     access: &Access<'_>,
-    request: &ConsumerGroupHeartbeatRequest,
-) -> ConsumerGroupHeartbeatResponse {
-    let mut topics = request.subscribed_topic_names.iter().flatten();
+    group: &str,
+    topics: &[TopicName],
+) -> ApiError {
     if let Err(error) =
-        access.group(&request.group_id).and_then(|()| topics.try_for_each(|it| access.topic(it)))
+        access.group(group).and_then(|()| topics.iter().try_for_each(|it| access.topic(it)))
     {
-        return ConsumerGroupHeartbeatResponse::default().with_error_code(error.code());
+        return error.into();
     }
     // A Java broker takes over the group, so the client only has to look it up again.
     let error = match state.cluster() {
         Some(it) if java_brokers(&it.image()).next().is_some() => ResponseError::NotCoordinator,
         _ => ResponseError::UnsupportedVersion,
     };
-    ConsumerGroupHeartbeatResponse::default()
-        .with_error_code(error.code())
-        .with_error_message(Some("this broker supports only `group.protocol=classic`".into()))
+    ApiError::new(error, "this broker supports only `group.protocol=classic`")
 }
 
 fn code<T>(outcome: &Outcome<T>) -> i16 {

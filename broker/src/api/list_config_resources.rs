@@ -5,13 +5,14 @@ use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use crate::access::Access;
+use crate::settings::Resource;
 use crate::state::{BrokerState, Mode};
 
-pub(super) const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const BROKER_LOGGER: i8 = 8;
-const CLIENT_METRICS: i8 = 16;
-pub(super) const GROUP: i8 = 32;
+pub(super) const TOPIC: i8 = Resource::Topic as i8;
+const BROKER: i8 = Resource::Broker as i8;
+const BROKER_LOGGER: i8 = Resource::BrokerLogger as i8;
+const CLIENT_METRICS: i8 = Resource::ClientMetrics as i8;
+pub(super) const GROUP: i8 = Resource::Group as i8;
 
 pub(super) fn handle(
     state: &BrokerState,

@@ -1,13 +1,71 @@
-//! Finds the standalone broker's topics as requests name them.
+//! Finds the partitions that Produce and Fetch requests name, in either mode.
 
 use std::sync::Arc;
 
+use alluvium_log_manager::Log;
+use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 
 use crate::error::ApiError;
-use crate::replicas::TopicRef;
+use crate::replicas::{Partition, Share, TopicRef};
+use crate::state::{BrokerState, Mode};
 use crate::store::Topics;
 use crate::topic::Topic;
+
+/// A partition on this broker.
+#[derive(Debug)]
+pub(super) enum Local {
+    /// The only replica, on a standalone broker.
+    Sole(Arc<Topic>, Log),
+    Replica(Arc<Partition>),
+}
+
+impl Local {
+    pub(super) fn find(
+        state: &BrokerState,
+        topic: TopicRef<'_>,
+        index: i32,
+    ) -> Result<Self, ApiError> {
+        let found = match &state.mode {
+            Mode::Cluster { replicas, .. } => {
+                return Ok(Self::Replica(replicas.find(topic, index)?));
+            }
+            Mode::Standalone(own) => find(&own.topics, topic)?,
+        };
+        let log = found.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?.clone();
+        Ok(Self::Sole(found, log))
+    }
+
+    pub(super) fn log(&self) -> &Log {
+        match self {
+            Self::Sole(_, log) => log,
+            Self::Replica(partition) => &partition.log,
+        }
+    }
+
+    /// Returns the topic's name and ID.
+    pub(super) fn topic(&self) -> (&str, Uuid) {
+        match self {
+            Self::Sole(topic, _) => (&topic.name, topic.id),
+            Self::Replica(partition) => (partition.name.topic(), partition.topic_id),
+        }
+    }
+
+    /// Replaces the storage error that a standalone log returns once its topic has been deleted.
+    pub(super) fn unless_deleted(
+        &self,
+        state: &BrokerState,
+        named: TopicRef<'_>,
+        error: ApiError,
+    ) -> ApiError {
+        match &state.mode {
+            Mode::Standalone(own) if own.topics.by_id(self.topic().1).is_none() => {
+                named.unknown().into()
+            }
+            _ => error,
+        }
+    }
+}
 
 pub(super) fn find(topics: &Topics, topic: TopicRef<'_>) -> Result<Arc<Topic>, ResponseError> {
     let found = match topic {
@@ -17,12 +75,8 @@ pub(super) fn find(topics: &Topics, topic: TopicRef<'_>) -> Result<Arc<Topic>, R
     found.ok_or_else(|| topic.unknown())
 }
 
-/// Replaces the storage error that a log returns once `topic` has been deleted.
-pub(super) fn unless_deleted(
-    topics: &Topics,
-    named: TopicRef<'_>,
-    topic: &Topic,
-    error: ApiError,
-) -> ApiError {
-    if topics.by_id(topic.id).is_some() { error } else { named.unknown().into() }
+/// Allows a request to wait. A standalone broker needs no quota, because the request keeps its
+/// share of the memory budget.
+pub(super) fn admit_wait(state: &BrokerState, partitions: usize) -> Option<Share> {
+    state.replicas().map_or_else(|| Some(Share::default()), |it| it.limits.admit_wait(partitions))
 }

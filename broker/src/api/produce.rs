@@ -1,90 +1,29 @@
 //! Produce: appends records directly from the request buffer, without copying.
 
-pub(super) mod replicated;
+pub(super) mod pending;
 mod verify;
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alluvium_log_manager::{AppendError, Appended, LeaderRequest, Log, ValidationError};
 use alluvium_record_format::{BatchHeader, Codec, Offset, Position, Timestamp, Uuid};
-use bytes::BytesMut;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
-use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 
-use super::lookup::{find, unless_deleted};
-use super::{codes, encode};
 use crate::error::{ApiError, chain};
-use crate::net::{Disconnect, Header, Reply};
+use crate::net::Header;
 use crate::replicas::TopicRef;
-use crate::state::BrokerState;
-use crate::store::Topics;
-use crate::topic::{Topic, is_internal, leader_epoch};
+use crate::topic::{is_internal, leader_epoch};
 use crate::wire::{Malformed, Reader};
 
 /// On a full disk, every retry of every producer fails.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Appends each partition's records in request order.
-///
-/// A request that may wait for the disk, or is large or compressed, runs as blocking work so that
-/// it does not stall other connections. Other requests avoid the thread handoff.
-pub(super) async fn handle(
-    state: &BrokerState,
-    topics: &Topics,
-    header: &Header,
-    frame: &mut BytesMut,
-) -> Result<Option<Reply>, Disconnect> {
-    let request = Request::read(header, frame)?;
-    if request.may_block(topics, frame) {
-        let append = || append_all(state, topics, header, &request, frame);
-        state.permits.disk.run(append).await
-    } else if frame.len() > LARGE || request.is_compressed(frame) {
-        let append = || append_all(state, topics, header, &request, frame);
-        state.permits.append.run(append).await
-    } else {
-        state.usage.busy(|| append_all(state, topics, header, &request, frame))
-    }
-}
-
-fn append_all(
-    state: &BrokerState,
-    topics: &Topics,
-    header: &Header,
-    request: &Request,
-    frame: &mut BytesMut,
-) -> Result<Option<Reply>, Disconnect> {
-    let mut first_error = codes::NONE;
-    let mut responses = Vec::with_capacity(request.topics.len());
-    for data in &request.topics {
-        let topic = find(topics, data.as_ref());
-        let mut results = Vec::with_capacity(data.partitions.len());
-        for partition in &data.partitions {
-            let records = partition.records.clone().and_then(|range| frame.get_mut(range));
-            let job = Job { state, topics, header, request, topic: topic.as_ref() };
-            let result = job.append(data, partition.index, records.unwrap_or_default());
-            if first_error == codes::NONE {
-                first_error = result.error_code;
-            }
-            results.push(result);
-        }
-        responses.push(data.response(results));
-    }
-    if request.acks == 0 {
-        // As in Kafka, closing the connection signals an error to an `acks=0` producer.
-        return match first_error {
-            codes::NONE => Ok(None),
-            code => Err(Disconnect::Unacknowledged { code }),
-        };
-    }
-    encode(header, header.version, &ProduceResponse::default().with_responses(responses)).map(Some)
-}
 
 /// A decoded Produce request. Records are byte ranges of the frame.
 #[derive(Debug)]
@@ -123,31 +62,6 @@ impl Request {
     const fn check_acks(&self) -> Result<(), ResponseError> {
         if matches!(self.acks, -1..=1) { Ok(()) } else { Err(ResponseError::InvalidRequiredAcks) }
     }
-
-    /// Returns whether any append may fsync, roll a segment or wait for a stalled writer.
-    fn may_block(&self, topics: &Topics, frame: &[u8]) -> bool {
-        self.topics.iter().any(|data| {
-            let Ok(topic) = find(topics, data.as_ref()) else { return false };
-            let mut appends = data.partitions.iter().filter_map(|partition| {
-                let records = frame.get(partition.records.clone()?)?;
-                let batch = BatchHeader::parse(records, Position::new(0)).ok()?;
-                Some((topic.log(partition.index)?, batch))
-            });
-            appends.any(|(log, batch)| log.append_may_block(batch))
-        })
-    }
-
-    /// Returns whether any records are compressed, which makes the validation cost unpredictable.
-    fn is_compressed(&self, frame: &[u8]) -> bool {
-        let mut partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.any(|partition| {
-            let records = partition.records.clone().and_then(|range| frame.get(range));
-            match first_batch(records.unwrap_or_default()) {
-                FirstBatch::Current(codec) => codec.is_some_and(|codec| codec != Codec::None),
-                FirstBatch::None | FirstBatch::Old => false,
-            }
-        })
-    }
 }
 
 impl TopicData {
@@ -180,58 +94,6 @@ impl TopicData {
             .with_name(TopicName(StrBytes::from_string(self.name.clone())))
             .with_topic_id(uuid::Uuid::from_bytes(self.id.into_bytes()))
             .with_partition_responses(results)
-    }
-}
-
-/// The request context of one append.
-#[derive(Clone, Copy)]
-struct Job<'a> {
-    state: &'a BrokerState,
-    topics: &'a Topics,
-    header: &'a Header,
-    request: &'a Request,
-    topic: Result<&'a Arc<Topic>, &'a ResponseError>,
-}
-
-impl Job<'_> {
-    fn append(&self, data: &TopicData, index: i32, records: &mut [u8]) -> PartitionProduceResponse {
-        let log = self.check(index, records).map_err(Failure::from);
-        match log.and_then(|log| Ok(accepted(index, &append(log, records)?, log))) {
-            Ok(response) => response,
-            Err(mut failure) => {
-                if let Ok(topic) = self.topic {
-                    failure.api_error =
-                        unless_deleted(self.topics, data.as_ref(), topic, failure.api_error);
-                }
-                tracing::debug!(
-                    topic = data.name,
-                    index,
-                    node = self.state.identity.node_id,
-                    error = ?failure.api_error,
-                    "append rejected"
-                );
-                failure.response(index)
-            }
-        }
-    }
-
-    /// Runs the checks that precede an append. Source: `ProduceRequest.validateRecords` in Kafka.
-    fn check(&self, index: i32, records: &[u8]) -> Result<&Log, ApiError> {
-        self.request.check_acks()?;
-        let topic = self.topic.map_err(|error| ApiError::from(*error))?;
-        let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
-        if self.request.transactional_id.is_some() {
-            let message = "transactions are not supported";
-            return Err(ApiError::new(ResponseError::InvalidTxnState, message));
-        }
-        check_topic(&topic.name)?;
-        let (topics, settings) = (self.topics, &self.state.settings);
-        if self.request.acks == -1
-            && topics.min_in_sync(&topic.name).unwrap_or(settings.min_in_sync_replicas) > 1
-        {
-            return Err(ResponseError::NotEnoughReplicas.into());
-        }
-        check_records(self.header.version, records).map(|()| log)
     }
 }
 
@@ -340,7 +202,7 @@ impl From<ApiError> for Failure {
 }
 
 /// Appends the records and advances the high watermark, since this is the only replica.
-fn append(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
+fn append_sole(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
     let appended =
         log.append_as_leader(records, LeaderRequest::new(leader_epoch(log)).ignore_partial_batch());
     let appended = appended.map_err(|error| Failure::of_append(&error, log))?;

@@ -7,8 +7,6 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 use tokio::time::Instant;
 
-pub(crate) use super::fetch::session::Session;
-pub(crate) use super::produce::replicated::PendingProduce;
 use super::{delete_records, fetch, write_txn_markers};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::observe;
@@ -17,23 +15,19 @@ use crate::state::BrokerState;
 
 /// Returns whether [`handle`] serves this API.
 pub(crate) const fn handles(key: ApiKey) -> bool {
-    matches!(key, ApiKey::Fetch | ApiKey::DeleteRecords | ApiKey::WriteTxnMarkers)
+    matches!(key, ApiKey::DeleteRecords | ApiKey::WriteTxnMarkers)
 }
 
-/// Handles a request. `session` is the connection's fetch session.
+/// Handles a request.
 pub(crate) async fn handle(
     state: &BrokerState,
     replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
     frame: Frame,
-    session: &mut Option<Session>,
 ) -> Result<Reply, Disconnect> {
     observe::requested(header.key);
     match header.key {
-        ApiKey::Fetch => {
-            fetch::replicated::handle(state, replicas, peer, header, frame, session).await
-        }
         ApiKey::DeleteRecords => {
             delete_records::replicated(state, replicas, peer, header, frame).await
         }

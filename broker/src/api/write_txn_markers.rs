@@ -36,7 +36,11 @@ pub(super) async fn handle(
             let results = topics.entry((*topic).to_owned()).or_default();
             for &index in indexes {
                 let append = |()| state.usage.busy(|| marker.append(replicas, topic, index));
-                results.push((index, checked.clone().and_then(append)));
+                let appended = checked.clone().and_then(append);
+                if appended.is_ok() && *topic == crate::topic::OFFSETS_TOPIC {
+                    state.groups.reload(index);
+                }
+                results.push((index, appended));
                 tokio::task::consume_budget().await;
             }
             count += indexes.len();

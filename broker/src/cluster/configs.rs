@@ -1,6 +1,6 @@
 //! Feeds the metadata image to the config resolver, and adds the settings of replication.
 
-use alluvium_log_manager::{BrokerConfig, CleanupPolicy, ConfigError, LogConfig, TopicDefaults};
+use alluvium_log_manager::{CleanupPolicy, LogConfig, TopicDefaults};
 use alluvium_metadata::{Configs, MetadataImage};
 
 use super::support::topic_refusal;
@@ -70,19 +70,6 @@ pub(crate) fn dynamic(image: &MetadataImage, node_id: i32) -> Configs {
     let own = image.broker_configs(node_id).iter();
     let own = own.filter(|it| dynamic::refusal(it.0, false).is_none());
     shared.chain(own).map(|(key, value)| (key.clone(), value.clone())).collect()
-}
-
-/// Validates a dynamic log setting. The controller leaves that to the forwarding broker.
-pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
-    if !TopicDefaults::is_dynamic(key) {
-        return Err(format!("`{key}` cannot be updated dynamically"));
-    }
-    log_defaults(&[(key, value)]).map(drop).map_err(|error| error.to_string())
-}
-
-fn log_defaults(broker: &[(&str, &str)]) -> Result<LogConfig, ConfigError> {
-    let (config, _) = BrokerConfig::from_properties(broker.iter().copied())?;
-    with_broker_defaults(&config.log_defaults(), broker.iter().copied())
 }
 
 fn min_in_sync(configs: &Configs) -> Option<u32> {

@@ -191,6 +191,7 @@ async fn connect(
 ) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
+    rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
     let local = socket.local_addr()?;
     let Some(config) = security.tls() else { return Ok((Box::new(socket), local)) };
     let host = address.rsplit_once(':').map_or(address, |it| it.0).trim_matches(['[', ']']);

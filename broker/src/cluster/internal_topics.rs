@@ -114,7 +114,7 @@ pub(super) fn warnings(image: &MetadataImage, configured_factor: i16) -> Vec<Str
     }
     if image.topic(SHARE_TOPIC).is_some() {
         warnings.push(
-            "the cluster has share groups, which receive no records from the partitions that this \
+            "the cluster has share groups, whose consumers fail on the partitions that this \
              broker leads; keep their topics on Java brokers"
                 .to_owned(),
         );

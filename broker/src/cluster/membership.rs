@@ -97,6 +97,7 @@ impl Membership {
             applied_end: AtomicI64::new(0),
             phase: watch::Sender::new(Phase::Starting),
             producer_ids: tokio::sync::Mutex::default(),
+            configuring: tokio::sync::Mutex::default(),
             creating: Mutex::default(),
             settings,
             controller,

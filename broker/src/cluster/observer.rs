@@ -183,7 +183,9 @@ impl Observer {
         if self.active.borrow().as_ref().is_some_and(|it| it.cluster_id != cluster_id) {
             return Err(CallError::Rejected(ResponseError::InconsistentClusterId).into());
         }
-        for feature in &versions.finalized_features {
+        // Before 4.4, a controller reports a placeholder until it has loaded its log (KAFKA-19964).
+        let is_loaded = versions.finalized_features_epoch >= 0;
+        for feature in versions.finalized_features.iter().filter(|_| is_loaded) {
             support::check_feature(&feature.name, feature.max_version_level)?;
         }
         let local_ip = connection.local_addr.ip();

@@ -9,7 +9,7 @@ use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use parking_lot::RwLock;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout_at;
 
@@ -38,6 +38,7 @@ pub(crate) struct Coordinator {
 struct Running {
     partition: Arc<Partition>,
     task: JoinHandle<()>,
+    reload: Arc<Notify>,
 }
 
 impl Drop for Running {
@@ -74,18 +75,38 @@ impl Coordinator {
         let partition = Arc::new(Partition::loading());
         let (driven, permits) = (Arc::clone(&partition), Arc::clone(&self.load_permits));
         let codec = self.limits.settings.codec;
+        let reload = Arc::new(Notify::new());
+        let is_outdated = Arc::clone(&reload);
         let task = tokio::spawn(async move {
-            replicated(log.log(), index).await;
-            let permit = permits.acquire().await;
-            let shard = spawn_blocking(replay).await.unwrap_or_else(|panic| Err(panic.into()));
-            drop(permit);
-            driven.set(shard.map_err(|error| {
-                tracing::error!("cannot load the groups in __consumer_offsets-{index}: {error:#}");
-                ResponseError::CoordinatorNotAvailable
-            }));
-            tokio::try_join!(driven.run_timers(), driven.run_writer(&log, codec)).ok();
+            loop {
+                replicated(log.log(), index).await;
+                let permit = permits.acquire().await;
+                let shard =
+                    spawn_blocking(replay.clone()).await.unwrap_or_else(|panic| Err(panic.into()));
+                drop(permit);
+                driven.set(shard.map_err(|error| {
+                    tracing::error!(
+                        "cannot load the groups in __consumer_offsets-{index}: {error:#}"
+                    );
+                    ResponseError::CoordinatorNotAvailable
+                }));
+                let serve =
+                    async { tokio::try_join!(driven.run_timers(), driven.run_writer(&log, codec)) };
+                tokio::select! {
+                    _ = serve => return,
+                    () = is_outdated.notified() => {}
+                }
+                driven.start_reload();
+            }
         });
-        self.partitions.write().insert(index, Running { partition, task });
+        self.partitions.write().insert(index, Running { partition, task, reload });
+    }
+
+    /// Reads a loaded partition again, after a transaction marker was appended to it.
+    pub(crate) fn reload(&self, index: i32) {
+        if let Some(running) = self.partitions.read().get(&index) {
+            running.reload.notify_one();
+        }
     }
 
     /// Stops coordinating a partition's groups and cancels the wait for its current append.

@@ -93,17 +93,23 @@ impl Replay {
             let count = self.unknown_records;
             tracing::warn!(count, "skipped records of unknown types; offsets will not expire");
         }
-        let mut in_transaction = HashMap::<_, BTreeMap<_, _>>::new();
-        for (group, key, commit) in self.image.pending_offsets() {
-            in_transaction
-                .entry(group.to_owned())
-                .or_default()
-                .insert(key.clone(), commit.topic_id);
+        let pending =
+            self.image.pending_offsets().map(|it| (it.0.to_owned(), it.1.clone(), it.2.clone()));
+        let pending: Vec<_> = pending.collect();
+        let (mut groups, mut in_transaction) =
+            (self.image.finish(), HashMap::<_, BTreeMap<_, _>>::new());
+        for (group, key, commit) in pending {
+            let stable = groups.entry(group.clone()).or_default().offsets.get(&key);
+            if stable.is_none_or(|it| it.record_offset < commit.record_offset) {
+                in_transaction.entry(group).or_default().insert(key, commit.topic_id);
+            }
         }
-        let mut groups = self.image.finish();
         for group in in_transaction.keys() {
-            tracing::warn!(group, "ignoring offsets in an open transaction");
-            groups.entry(group.clone()).or_default();
+            tracing::warn!(
+                group,
+                "offsets are in an open transaction, so consumers wait; end it on Kafka, or reset \
+                 the group's offsets"
+            );
         }
         let mut shard = Shard::new(Arc::clone(limits), now);
         for (id, stored) in groups {
@@ -116,7 +122,6 @@ impl Replay {
             let implied = (!stored.members.is_empty()).then_some(GroupType::Consumer);
             group.stored_type = stored.group_type.or(implied);
             group.is_uncertain = self.unknown_records > 0;
-            group.in_transaction = in_transaction.remove(&id).unwrap_or_default();
             if let (Some(GroupType::Classic), Some(value)) =
                 (group.stored_type, self.classic.get(&id))
             {
@@ -125,6 +130,7 @@ impl Replay {
             for (key, commit) in stored.offsets {
                 group.apply(&Change::Offset(key, Some(commit.into())));
             }
+            group.in_transaction = in_transaction.remove(&id).unwrap_or_default();
             shard.restore(&id, group, now);
         }
         Ok(shard)

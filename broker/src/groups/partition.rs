@@ -66,6 +66,15 @@ impl Partition {
         }
     }
 
+    /// Discards the shard, so that requests wait for the next [`set`](Self::set).
+    pub(super) fn start_reload(&self) {
+        let mut shard = self.shard.lock();
+        if shard.is_ok() {
+            *shard = Err(ResponseError::CoordinatorLoadInProgress);
+            self.is_loading.send_replace(true);
+        }
+    }
+
     /// Queues the deletion of a topic's offsets, now or when loading ends.
     pub(super) fn delete_topic(&self, name: &str, id: Uuid) {
         let mut deleted = self.deleted_topics.lock();

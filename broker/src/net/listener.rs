@@ -1,8 +1,7 @@
 //! The loaded TLS and SASL state of a listener.
 
 use std::io;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use alluvium_auth::principal::{ANONYMOUS, Mapper};
@@ -15,7 +14,7 @@ use tokio::net::TcpStream;
 use super::tls::TlsAcceptor;
 use super::{Disconnect, Stream};
 use crate::security::Reloading;
-use crate::settings::{Channel, Protocol, Settings, unusable};
+use crate::settings::{Endpoint, Settings, unusable};
 
 /// How one listener authenticates its clients.
 #[derive(Debug)]
@@ -37,24 +36,18 @@ pub(crate) struct Offered {
 impl ListenerSecurity {
     /// Loads the state of every listener that the broker opens, in order.
     pub(crate) fn load_all(settings: &Settings, dynamic: &Configs) -> Result<Vec<Arc<Self>>> {
-        let load = |channel, pem| Self::load(settings, channel, pem, dynamic).map(Arc::new);
-        if let Some(cluster) = &settings.cluster {
-            return cluster.listeners.iter().map(|it| load(it.channel.clone(), None)).collect();
-        }
-        let protocol = match settings.channel.protocol {
-            Protocol::Plaintext if settings.tls.is_some() => Protocol::Ssl,
-            Protocol::SaslPlaintext if settings.tls.is_some() => Protocol::SaslSsl,
-            protocol => protocol,
-        };
-        Ok(vec![load(Channel { protocol, ..settings.channel.clone() }, settings.tls.clone())?])
+        settings
+            .listeners
+            .iter()
+            .map(|it| Self::load(settings, it, dynamic).map(Arc::new))
+            .collect()
     }
 
-    fn load(
-        settings: &Settings,
-        channel: Channel,
-        pem: Option<(PathBuf, PathBuf)>,
-        dynamic: &Configs,
-    ) -> Result<Self> {
+    fn load(settings: &Settings, endpoint: &Endpoint, dynamic: &Configs) -> Result<Self> {
+        let (channel, pem) = (
+            settings.secured(&endpoint.channel),
+            settings.tls.clone().filter(|_| settings.cluster.is_none()),
+        );
         let (security, mut mechanisms) = (&settings.security, Vec::new());
         let first = security.scoped(&channel, dynamic)?;
         for offer in security.offers(&channel, &first)? {
@@ -70,13 +63,22 @@ impl ListenerSecurity {
         }
         let mode = settings.kernel_tls;
         // A renewed certificate must keep the advertised host, if the first one has it.
-        let host = settings.advertised_host(&channel).filter(|it| {
-            channel.protocol.has_tls() && pem.is_none() && tls::check_name(&first, it).is_ok()
-        });
+        let (host, listener, has_name) =
+            (endpoint.host.clone(), channel.name.clone(), OnceLock::new());
         let tls = Reloading::new(security, channel, pem, dynamic, move |scoped, previous| {
             let tls::Server { config, mapper, .. } = tls::server(scoped)?;
-            host.iter().try_for_each(|host| tls::check_name(scoped, host))?;
             let previous: Option<&(TlsAcceptor, Mapper)> = previous;
+            let named = tls::check_name(scoped, &host);
+            if *has_name.get_or_init(|| named.is_ok()) {
+                named?;
+            } else if named.is_err() && !host.is_empty() {
+                tracing::warn!(
+                    listener,
+                    host,
+                    "the certificate lacks the advertised host, so clients that check it will \
+                     fail; set `advertised.listeners`, or reissue the certificate"
+                );
+            }
             let acceptor = match previous {
                 Some((previous, _)) => previous.with_config(config),
                 None => TlsAcceptor::new(config, mode)?,

@@ -49,7 +49,7 @@ impl Endpoint {
     fn start_with(addr: SocketAddr, tick: Duration) -> io::Result<Self> {
         // The exporter neither accepts a socket nor reports its port, so port 0 is resolved here.
         // On Linux, this socket can keep the port reserved while the exporter binds it.
-        let socket = crate::net::bind(addr)?;
+        let socket = crate::net::bind(addr, addr.ip() == std::net::Ipv6Addr::UNSPECIFIED)?;
         let addr = socket.local_addr()?;
         let _reserved = cfg!(target_os = "linux").then_some(socket);
 

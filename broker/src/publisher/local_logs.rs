@@ -176,11 +176,9 @@ impl LocalLogs {
         }
         if configs::dynamic(image, self.node_id) != self.defaults.dynamic {
             self.defaults = Defaults::new(&self.broker.settings, image, self.node_id);
-            let keys: Vec<_> = self.defaults.dynamic.keys().collect();
-            tracing::info!(
-                ?keys,
-                "dynamic broker configs changed; topic defaults and throttles apply"
-            );
+            let (keys, ignored): (Vec<_>, Vec<_>) =
+                self.defaults.dynamic.keys().partition(|it| crate::settings::dynamic::is_live(it));
+            tracing::info!(?keys, ?ignored, "dynamic broker configs changed");
             self.configs.clear();
             self.pending.extend(self.logs.keys().cloned());
         }

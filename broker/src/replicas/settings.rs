@@ -26,19 +26,11 @@ pub(crate) struct ReplicaSettings {
 
 impl ReplicaSettings {
     pub(crate) fn read(settings: &Settings) -> Result<Self, SettingsError> {
-        // A standalone broker ignores these keys.
-        let number = |key, default| {
-            if settings.cluster.is_some() { settings.number(key, default) } else { Ok(default) }
-        };
-        let int =
-            |key, default| number(key, default).map(|it| i32::try_from(it).unwrap_or(i32::MAX));
-        let time = |key, default| {
-            int(key, default).map(|ms| Duration::from_millis(ms.unsigned_abs().into()))
-        };
-        let max_lag = time("replica.lag.time.max.ms", 30_000)?;
-        let max_sessions = int("max.incremental.fetch.session.cache.slots", 1000)?;
-        let selector =
-            settings.static_config().get(SELECTOR).filter(|_| settings.cluster.is_some());
+        let int = |key| settings.number(key).map(|it| i32::try_from(it).unwrap_or(i32::MAX));
+        let time = |key| int(key).map(|ms| Duration::from_millis(ms.unsigned_abs().into()));
+        let max_lag = time("replica.lag.time.max.ms")?;
+        let max_sessions = int("max.incremental.fetch.session.cache.slots")?;
+        let selector = settings.static_config().get(SELECTOR);
         let is_rack_aware = match selector.unwrap_or_default() {
             "" => false,
             RACK_AWARE => true,
@@ -51,15 +43,15 @@ impl ReplicaSettings {
             is_rack_aware,
             max_lag,
             // A longer wait would let an idle follower fall out of the ISR.
-            fetch_wait: time("replica.fetch.wait.max.ms", 500)?.min(max_lag),
-            fetch_backoff: time("replica.fetch.backoff.ms", 1000)?,
-            socket_timeout: time("replica.socket.timeout.ms", 30_000)?,
-            fetch_min_bytes: int("replica.fetch.min.bytes", 1)?,
-            partition_max_bytes: int("replica.fetch.max.bytes", 1 << 20)?,
-            response_max_bytes: int("replica.fetch.response.max.bytes", 10 << 20)?,
+            fetch_wait: time("replica.fetch.wait.max.ms")?.min(max_lag),
+            fetch_backoff: time("replica.fetch.backoff.ms")?,
+            socket_timeout: time("replica.socket.timeout.ms")?,
+            fetch_min_bytes: int("replica.fetch.min.bytes")?,
+            partition_max_bytes: int("replica.fetch.max.bytes")?,
+            response_max_bytes: int("replica.fetch.response.max.bytes")?,
             max_sessions: usize::try_from(max_sessions).unwrap_or(usize::MAX),
             budget_bytes: usize::try_from(settings.max_in_flight_bytes).unwrap_or(usize::MAX),
-            request_timeout: time("request.timeout.ms", 30_000)?,
+            request_timeout: time("request.timeout.ms")?,
         })
     }
 

@@ -82,8 +82,13 @@ impl<T> Reloading<T> {
         }
         let attempts = Mutex::new(Attempts { applied: inputs, failed: None });
         let current = Mutex::new(Arc::new(source.build(&build, dynamic, None)?));
-        let checks_peers =
-            source.check_peers(dynamic).inspect_err(|it| tracing::warn!("{it:#}")).is_ok();
+        let checks_peers = match source.check_peers(dynamic) {
+            // Such a broker would become a leader that no follower can reach.
+            Err(error) if settings.inter_broker.as_ref() == Some(&source.channel) => {
+                return Err(error);
+            }
+            checked => checked.is_ok(),
+        };
         Ok(Some(Self { source, build, attempts, current, checks_peers }))
     }
 

@@ -11,10 +11,10 @@ use tokio::time::timeout;
 use super::login::Login;
 use super::pipeline::Pipeline;
 use crate::access::Access;
-use crate::api::replicated::{self, PendingProduce, Session};
+use crate::api::{PendingProduce, Session, replicated};
 use crate::net::{
-    Disconnect, Frame, FrameReader, Header, Offered, Peer, Readers, Reply, Reservation, Stream,
-    Timeouts,
+    Disconnect, Frame, FrameReader, Header, Offered, Peer, Readers, Reply, ReplyBuilder,
+    Reservation, Stream, Timeouts,
 };
 use crate::state::{BrokerState, Mode};
 use crate::tiered::RemoteReads;
@@ -58,7 +58,7 @@ async fn serve_requests(
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
-    let mut sender = SocketSender::new();
+    let (local, mut sender) = (crate::net::canonical(local), SocketSender::new());
     let (readers, remote) = (&Readers::new(state.settings.read_ahead), &RemoteReads::default());
     let [idle, stall] =
         [state.settings.max_idle_ms, state.settings.stall_ms].map(Duration::from_millis);
@@ -132,22 +132,30 @@ async fn dispatch(
 ) -> Result<(Option<Reply>, Option<Reservation>), Disconnect> {
     match &state.mode {
         Mode::Cluster { cluster, .. } if cluster.has_failed() => Err(Disconnect::Stopping),
-        Mode::Cluster { replicas, .. } if header.key == ApiKey::Produce => {
+        mode if header.key == ApiKey::Produce => {
             observe::requested(header.key);
-            let start =
-                PendingProduce::start(state, replicas, &peer.access, header, &mut frame.bytes);
-            pipeline.push(start.await?);
-            frame.release(&state.budget);
+            let pending =
+                PendingProduce::start(state, &peer.access, header, &mut frame.bytes).await?;
+            state.budget.recycle(frame.bytes);
+            if let Mode::Standalone(_) = mode {
+                let response = pending.map(|it| it.respond(state, peer.local)).transpose()?;
+                return Ok((response.map(ReplyBuilder::finish), Some(frame.share)));
+            }
+            pipeline.push(pending);
             Ok((None, None))
         }
-        Mode::Cluster { replicas, .. } if replicated::handles(header.key) => Ok((
-            Some(replicated::handle(state, replicas, peer, header, frame, session).await?),
-            None,
-        )),
+        _ if header.key == ApiKey::Fetch => {
+            observe::requested(header.key);
+            let (reply, share) = api::fetch(state, peer, header, frame, session).await?;
+            Ok((Some(reply), share))
+        }
+        Mode::Cluster { replicas, .. } if replicated::handles(header.key) => {
+            Ok((Some(replicated::handle(state, replicas, peer, header, frame).await?), None))
+        }
         _ => {
             let reply = api::handle(state, peer, header, &mut frame.bytes).await?;
             state.budget.recycle(frame.bytes);
-            Ok((reply, Some(frame.share)))
+            Ok((Some(reply), Some(frame.share)))
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::state::BrokerState;
 const MAX_FRAME_BYTES: u32 = 16 << 10;
 /// The time limit of the TLS handshake, and of a SASL exchange.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Kafka's default `connection.failed.authentication.delay.ms`.
+/// Replaces an invalid `connection.failed.authentication.delay.ms`.
 const FAILURE_DELAY_MS: u64 = 100;
 
 /// Returns the time limit of each stage of authentication.
@@ -71,8 +71,7 @@ impl Login {
                 let (reply, step) = running.step(state, &mut frame.bytes)?;
                 if matches!(step, Step::Failed(_)) {
                     let key = "connection.failed.authentication.delay.ms";
-                    let delay =
-                        state.settings.number(key, FAILURE_DELAY_MS).unwrap_or(FAILURE_DELAY_MS);
+                    let delay = state.settings.number(key).unwrap_or(FAILURE_DELAY_MS);
                     sleep(Duration::from_millis(delay)).await;
                 }
                 send(stream, sender, reply, limit).await?;

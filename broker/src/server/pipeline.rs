@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use alluvium_zerocopy_net::Response;
 
-use crate::api::replicated::PendingProduce;
+use crate::api::PendingProduce;
 use crate::cluster::java_brokers;
 use crate::net::{Disconnect, Reply};
 use crate::state::BrokerState;
@@ -60,7 +60,7 @@ impl Pipeline {
                 () = ready(()) => return Ok(Reply(responses)),
             }
             if let Some(settled) = self.0.pop_front() {
-                responses.push_bytes(settled.respond(state, local)?);
+                responses.push_bytes(settled.respond(state, local)?.into_frame());
             }
         }
     }

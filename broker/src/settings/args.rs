@@ -20,7 +20,7 @@ pub struct Args {
     /// Address to listen on (default 127.0.0.1:9092); port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<SocketAddr>,
-    /// Host and port to advertise to clients (default: the address they connected to).
+    /// Host and port to advertise to clients (default: the listener's own).
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
     /// Kafka broker config file, such as `server.properties`.
@@ -51,7 +51,8 @@ pub struct Args {
     /// JAAS file with a `KafkaServer` section, as in Java's `java.security.auth.login.config`.
     #[arg(long, value_name = "FILE")]
     pub jaas_config: Option<PathBuf>,
-    /// PEM file with the TLS certificate chain; overrides the key store, and enables TLS.
+    /// PEM file with the TLS certificate chain; overrides the key store, and enables TLS on
+    /// every listener.
     #[arg(long, value_name = "FILE", requires = "tls_key", conflicts_with = "cluster")]
     pub tls_cert: Option<PathBuf>,
     /// PEM file with the TLS private key.

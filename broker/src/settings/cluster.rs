@@ -1,13 +1,13 @@
 //! The settings of cluster mode: the controller quorum, all listeners and topic creation.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use alluvium_log_manager::ServerProperties;
 use alluvium_metadata::Authorizer;
 
-use super::listeners::{self, DEFAULT_NAME, INTER_BROKER, Listener, Listeners, host_and_port};
-use super::{Args, Channel, Settings, SettingsError, integer, is_enabled, list, positive};
+use super::listeners::{self, DEFAULT_NAME, INTER_BROKER, Listeners, host_and_port};
+use super::security::{CONTROLLER_MECHANISM, INTER_BROKER_MECHANISM};
+use super::{Channel, Endpoint, Settings, SettingsError, integer, is_enabled, list, positive};
 use crate::topic::Overrides;
 
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
@@ -35,17 +35,6 @@ pub(crate) struct ClusterSettings {
     pub(crate) remote_log_topic: Option<TopicTemplate>,
 }
 
-/// A listener and its advertised address.
-#[derive(Clone, Debug)]
-pub(crate) struct Endpoint {
-    pub(crate) channel: Channel,
-    pub(crate) bind: SocketAddr,
-    /// Empty to advertise the address from which the broker reaches the controller.
-    pub(crate) host: String,
-    /// 0 to advertise the bound port.
-    pub(crate) port: u16,
-}
-
 /// The layout of an automatically created topic. -1 selects the controller's default.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicTemplate {
@@ -58,15 +47,12 @@ impl ClusterSettings {
     /// Returns the channels to the controllers and to other brokers, each with the key that names
     /// its SASL mechanism.
     pub(crate) const fn outbound(&self) -> [(&Channel, &'static str); 2] {
-        [
-            (&self.controller, "sasl.mechanism.controller.protocol"),
-            (&self.inter_broker, "sasl.mechanism.inter.broker.protocol"),
-        ]
+        [(&self.controller, CONTROLLER_MECHANISM), (&self.inter_broker, INTER_BROKER_MECHANISM)]
     }
 
     pub(super) fn read(
         config: &ServerProperties,
-        args: &Args,
+
         settings: &Settings,
         configured: &Listeners<'_>,
     ) -> Result<Self, SettingsError> {
@@ -79,7 +65,7 @@ impl ClusterSettings {
             let expected = "`broker`, because this broker cannot replace a controller";
             return Err(SettingsError::value("process.roles", roles, expected));
         }
-        let listeners = endpoints(configured, args)?;
+        let listeners = settings.listeners.clone();
         let name = configured.inter_broker.as_ref().map_or(DEFAULT_NAME, |it| &it.name);
         let inter_broker =
             listeners.iter().map(|it| &it.channel).find(|it| it.name == name).cloned();
@@ -150,39 +136,4 @@ fn controllers(
         return Err(SettingsError::value(BOOTSTRAP, "missing", "HOST:PORT of a controller"));
     }
     Ok(all)
-}
-
-/// Returns every listener. `--listen` and `--advertise` override the first.
-fn endpoints(listeners: &Listeners<'_>, args: &Args) -> Result<Vec<Endpoint>, SettingsError> {
-    let (mut listen, mut advertise) = (args.listen, args.advertise.clone());
-    let mut all: Vec<Endpoint> = Vec::new();
-    for listener in listeners.all() {
-        let channel = listener.channel.clone();
-        let own = listen.map_or_else(|| listener.address.to_owned(), |it| it.to_string());
-        let bind = listen.take().map_or_else(|| resolve(listener), Ok)?;
-        let address = advertise.take().or(listeners.advertised(&channel).map(str::to_owned));
-        let (host, port) = host_and_port("advertised.listeners", &address.unwrap_or(own))?;
-        let host = host.trim_matches(['[', ']']);
-        let host = if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) { "" } else { host };
-        if all
-            .iter()
-            .any(|it| it.channel == channel || (it.bind.port() == bind.port() && bind.port() != 0))
-        {
-            return Err(SettingsError::value(
-                "listeners",
-                listener.address,
-                "distinct names and ports",
-            ));
-        }
-        all.push(Endpoint { channel, bind, host: host.to_owned(), port });
-    }
-    Ok(all)
-}
-
-fn resolve(listener: &Listener<'_>) -> Result<SocketAddr, SettingsError> {
-    let by_name = || listener.address.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6);
-    let resolved = listener.socket_addr().ok().or_else(by_name);
-    resolved.ok_or_else(|| {
-        SettingsError::value("listeners", listener.address, "a resolvable HOST:PORT")
-    })
 }

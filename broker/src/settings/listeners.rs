@@ -1,17 +1,18 @@
 //! Parses the listeners, and finds the security protocol of each.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use alluvium_log_manager::ServerProperties;
 
 use super::{Channel, Protocol, SettingsError, list};
 
-const CLIENT_PROTOCOL: &str = "security.protocol";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 pub(super) const INTER_BROKER: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 pub(super) const DEFAULT_NAME: &str = "PLAINTEXT";
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
+/// The default in Kafka, and here once the config advertises the broker to other machines.
+const KAFKA_ADDRESS: &str = ":9092";
 
 /// One `NAME://HOST:PORT` entry.
 #[derive(Clone, Debug)]
@@ -25,18 +26,17 @@ pub(super) struct Listener<'a> {
 pub(super) struct Listeners<'a> {
     /// The first client listener.
     pub(super) served: Listener<'a>,
-    /// The remaining client listeners, which stay closed in standalone mode.
+    /// The remaining client listeners.
     pub(super) others: Vec<Listener<'a>>,
     pub(super) advertised: Vec<Listener<'a>>,
     /// The inter-broker listener, if the config names one.
     pub(super) inter_broker: Option<Channel>,
-    /// `security.protocol`, a client's key that is sometimes meant for the broker.
-    misplaced: Option<Channel>,
 }
 
 impl<'a> Listeners<'a> {
     pub(super) fn read(config: &'a ServerProperties) -> Result<Self, SettingsError> {
         let mut listeners = client_listeners(config, "listeners")?.into_iter();
+        let advertised = client_listeners(config, "advertised.listeners")?;
         let served = match (listeners.next(), config.get("listeners")) {
             (Some(first), _) => first,
             (None, Some(text)) => {
@@ -44,7 +44,11 @@ impl<'a> Listeners<'a> {
             }
             (None, None) => Listener {
                 channel: channel(config, PROTOCOL_MAP, DEFAULT_NAME)?,
-                address: DEFAULT_ADDRESS,
+                address: if advertised.iter().all(Listener::is_loopback) {
+                    DEFAULT_ADDRESS
+                } else {
+                    KAFKA_ADDRESS
+                },
             },
         };
         let named = |key| {
@@ -58,14 +62,7 @@ impl<'a> Listeners<'a> {
             }
             (listener, other) => listener.or(other),
         };
-        let advertised = client_listeners(config, "advertised.listeners")?;
-        Ok(Self {
-            served,
-            others: listeners.collect(),
-            advertised,
-            inter_broker,
-            misplaced: named(CLIENT_PROTOCOL)?,
-        })
+        Ok(Self { served, others: listeners.collect(), advertised, inter_broker })
     }
 
     /// Returns the listeners of `listeners`.
@@ -79,22 +76,6 @@ impl<'a> Listeners<'a> {
         listed.chain(&self.inter_broker)
     }
 
-    /// Fails if `security.protocol` asks for protection that no listener has.
-    pub(super) fn check_misplaced(&self, has_pem_flags: bool) -> Result<(), SettingsError> {
-        match self.misplaced.as_ref().map(|it| it.protocol) {
-            None | Some(Protocol::Plaintext) => Ok(()),
-            Some(Protocol::Ssl) if has_pem_flags => Ok(()),
-            Some(protocol) if self.all().any(|it| it.channel.protocol == protocol) => Ok(()),
-            Some(protocol) => Err(SettingsError::Unsupported {
-                key: CLIENT_PROTOCOL.to_owned(),
-                reason: format!(
-                    "no listener uses {}; check `listeners`, or remove this client setting",
-                    protocol.name()
-                ),
-            }),
-        }
-    }
-
     /// Returns the advertised address of a listener.
     pub(super) fn advertised(&self, channel: &Channel) -> Option<&'a str> {
         self.advertised.iter().find(|it| it.channel == *channel).map(|it| it.address)
@@ -102,18 +83,9 @@ impl<'a> Listeners<'a> {
 }
 
 impl Listener<'_> {
-    /// Returns the address to bind. An empty host means every interface.
-    pub(super) fn socket_addr(&self) -> Result<SocketAddr, SettingsError> {
-        let (host, port) = host_and_port("listeners", self.address)?;
-        let ip = match host.to_ascii_lowercase().as_str() {
-            "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-            "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
-            host => host.trim_matches(['[', ']']).parse().map_err(|_name| {
-                let expected = "an IP address, `localhost` or an empty host";
-                SettingsError::value("listeners", self.address, expected)
-            })?,
-        };
-        Ok(SocketAddr::new(ip, port))
+    fn is_loopback(&self) -> bool {
+        self.address.to_ascii_lowercase().starts_with("localhost:")
+            || self.address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback())
     }
 }
 

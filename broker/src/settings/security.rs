@@ -1,5 +1,6 @@
 //! The security settings: each listener's protocol, TLS and SASL configs, and the authorizer.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use alluvium_auth::jaas::{self, LoginModule, Sections};
@@ -8,14 +9,17 @@ use alluvium_auth::{Config, ConfigError, tls};
 use alluvium_log_manager::ServerProperties;
 use alluvium_metadata::{Authorizer, Configs};
 
-use super::cluster::Endpoint;
-use super::{Args, ClusterSettings, SettingsError, providers, unsupported};
+use super::keys::split_mechanism;
+use super::listeners::is_controller;
+use super::{Args, ClusterSettings, Endpoint, SettingsError, providers, unsupported};
 
-const AUTHORIZER: &str = "authorizer.class.name";
+pub(super) const AUTHORIZER: &str = "authorizer.class.name";
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-const SUPER_USERS: &str = "super.users";
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub(super) const SUPER_USERS: &str = "super.users";
+pub(super) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
+pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
+pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 const REAUTH: &str = "connections.max.reauth.ms";
 /// Kafka's default for every mechanism key.
 const DEFAULT_MECHANISM: &str = "GSSAPI";
@@ -61,7 +65,7 @@ pub(crate) struct Channel {
 
 impl Channel {
     /// Returns the prefix of the keys that apply only to this listener.
-    pub(super) fn prefix(&self) -> String {
+    pub(crate) fn prefix(&self) -> String {
         format!("listener.name.{}.", self.name.to_ascii_lowercase())
     }
 }
@@ -89,6 +93,11 @@ pub(crate) fn is_security_key(key: &str) -> bool {
     key.split('.').any(|part| ["ssl", "sasl"].contains(&part)) || key.ends_with(REAUTH)
 }
 
+/// Returns whether a key without prefixes configures SASL.
+pub(super) fn is_sasl_key(key: &str) -> bool {
+    key.starts_with("sasl.") || key == REAUTH
+}
+
 impl SecuritySettings {
     pub(super) fn read(config: &ServerProperties, args: &Args) -> Result<Self, SettingsError> {
         let read = |path: &std::path::PathBuf| {
@@ -102,8 +111,8 @@ impl SecuritySettings {
         Ok(Self { config: config.clone(), jaas: jaas.unwrap_or_default(), inter_broker: None })
     }
 
-    /// Returns the configs of a channel. Listener-prefixed keys override the others, and dynamic
-    /// configs override static ones.
+    /// Returns the configs that a channel uses. Listener-prefixed keys override the others, and
+    /// dynamic configs override static ones.
     pub(crate) fn scoped(
         &self,
         channel: &Channel,
@@ -131,10 +140,42 @@ impl SecuritySettings {
                 None if key.starts_with("listener.name.") => continue,
                 None => (&mut shared, key),
             };
-            unsupported::check_scoped(key, short, value, channel.protocol)?;
-            list.push((short, providers::resolve(&self.config, key, value)?));
+            list.push((short, (key, value)));
         }
-        Ok(shared.into_iter().chain(own).collect())
+        self.used(channel, &shared.into_iter().chain(own).collect())
+    }
+
+    /// Checks and resolves the configs that a channel's protocol and mechanisms use. `given` has
+    /// each full key and its value, by the key without the listener prefix.
+    fn used(
+        &self,
+        channel: &Channel,
+        given: &BTreeMap<&str, (&str, &str)>,
+    ) -> Result<Config, SettingsError> {
+        let is_outbound = is_controller(&self.config, &channel.name);
+        let selectors: &[_] = match &self.inter_broker {
+            _ if is_outbound => &[CONTROLLER_MECHANISM],
+            Some(it) if it == channel => &[MECHANISMS, INTER_BROKER_MECHANISM],
+            _ => &[MECHANISMS],
+        };
+        let is_enabled = |mechanism: &str| {
+            let mut names =
+                selectors.iter().filter_map(|it| given.get(it)).flat_map(|it| super::list(it.1));
+            names.any(|it| it.eq_ignore_ascii_case(mechanism) || it.contains("${"))
+        };
+        let mut config = Config::default();
+        for (&scoped, &(key, value)) in given {
+            let (mechanism, short) = split_mechanism(scoped);
+            if unsupported::is_channel_key(short)
+                && unsupported::applies(short, channel.protocol)
+                && mechanism.is_none_or(is_enabled)
+                && !(is_outbound && short.starts_with("sasl.server."))
+                && unsupported::check_value(key, short, value)?
+            {
+                config = config.with(scoped, providers::resolve(&self.config, key, value)?);
+            }
+        }
+        Ok(config)
     }
 
     /// Returns the mechanisms that a listener offers, given its configs.

@@ -74,7 +74,7 @@ fn a_bad_value_names_its_key() {
         ("num.partitions=0", "num.partitions"),
         ("auto.create.topics.enable=maybe", "auto.create.topics.enable"),
         ("listeners=nonsense", "listeners"),
-        ("listeners=PLAINTEXT://x.example:1", "listeners"),
+        ("listeners=PLAINTEXT://a..b:1", "listeners"),
         ("log.segment.bytes=1", "`log.segment.bytes` is 1"),
         ("connections.max.idle.ms=soon", "connections.max.idle.ms"),
         ("group.max.session.timeout.ms=1", "group.min.session.timeout.ms"),
@@ -127,16 +127,37 @@ fn refused_with_tls(setting: &str) -> Option<String> {
 
 #[test]
 fn a_key_that_kafka_ignores_is_refused_unless_it_is_harmless() {
-    for setting in ["security.protocol=SSL", "ssl.key.credentials=file", "Num.Partitions=2"] {
+    for setting in [
+        "security.protocol=SSL",
+        "security.protocol=SASL_SSL",
+        "sasl.login.class=a.Login",
+        "listener.name.other.ssl.provider=a",
+        "ssl.key.credentials=file",
+        "Num.Partitions=2",
+    ] {
         assert_eq!(refused_with_tls(setting), None);
     }
     for setting in [
         "listener.name.INNER.ssl.client.auth=none",
         "Super.Users=User:app",
         "Allow.Everyone.If.No.Acl.Found=true",
-        "security.protocol=SASL_SSL",
         "ssl.truststore.path=ca.pem",
     ] {
         assert_eq!(refused_with_tls(setting).as_deref(), setting.split('=').next());
+    }
+}
+
+#[test]
+fn only_a_wildcard_listener_with_its_own_port_accepts_both_ip_versions() {
+    for (pair, expected) in [
+        ("listeners=A://:1,B://0.0.0.0:2", &[true, true][..]),
+        ("listeners=A://0.0.0.0:1,B://[::]:1", &[false, false]),
+        ("advertised.listeners=PLAINTEXT://broker:9092", &[true]),
+        ("advertised.listeners=PLAINTEXT://localhost:9092", &[false]),
+    ] {
+        let all = read(&[pair, "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT"])
+            .unwrap()
+            .endpoints();
+        assert_eq!(all.iter().map(|it| it.is_dual_stack).collect::<Vec<_>>(), expected, "{pair}");
     }
 }

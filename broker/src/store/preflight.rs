@@ -141,8 +141,8 @@ fn check_metadata(node: &Node, log: &MetadataLog, settings: &mut Settings) -> Ve
     ] {
         found.extend(is_present.then_some(Unsupported::Unenforced(name)));
     }
-    let per_broker = node.node_id().into_iter().flat_map(|id| image.broker_configs(id));
-    if let Err(error) = settings.apply_dynamic(image.cluster_configs().iter().chain(per_broker)) {
+    let own = image.broker_configs(node.node_id().unwrap_or(-1));
+    if let Err(error) = settings.apply_dynamic(own, image.cluster_configs()) {
         found.push(Unsupported::DynamicConfig(Box::new(error)));
     }
     found.extend(check_assignments(node, log).err());

@@ -163,11 +163,6 @@ impl TopicConfigs {
         self.effective.read().get(topic).cloned().unwrap_or_default()
     }
 
-    /// Returns an integer override.
-    pub(crate) fn integer(&self, topic: &str, key: &str) -> Option<u32> {
-        self.effective.read().get(topic)?.get(key)?.trim().parse().ok()
-    }
-
     /// Returns the effective config of every topic.
     pub(crate) fn all(&self) -> Result<Vec<(String, LogConfig)>, ConfigError> {
         let topics = self.effective.read();

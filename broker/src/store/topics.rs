@@ -140,11 +140,6 @@ impl Topics {
         self.configs.overrides(name)
     }
 
-    /// Returns a topic's `min.insync.replicas` override.
-    pub(crate) fn min_in_sync(&self, name: &str) -> Option<u32> {
-        self.configs.integer(name, "min.insync.replicas")
-    }
-
     /// Returns a topic's partition count in Kafka's metadata log, including other brokers' logs.
     pub(crate) fn kafka_partition_count(&self, id: Uuid) -> Option<usize> {
         self.configs.kafka_partition_count(id)

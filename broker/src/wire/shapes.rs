@@ -39,6 +39,7 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::DescribeTopicPartitions => &DESCRIBE_TOPIC_PARTITIONS,
         ApiKey::DescribeUserScramCredentials => &DESCRIBE_USER_SCRAM_CREDENTIALS,
         ApiKey::ListConfigResources => &LIST_CONFIG_RESOURCES,
+        ApiKey::ShareGroupHeartbeat => &groups::SHARE_GROUP_HEARTBEAT,
         ApiKey::ConsumerGroupHeartbeat => &groups::CONSUMER_GROUP_HEARTBEAT,
         ApiKey::AddOffsetsToTxn => &ADD_OFFSETS_TO_TXN,
         ApiKey::EndTxn => &END_TXN,

@@ -145,12 +145,12 @@ fn valid_config_changes_apply_immediately_and_invalid_ones_fail() {
     assert_eq!(alter(&mut client, 1, "max.message.bytes", 0, Some("many")), 40);
     assert_eq!(alter(&mut client, 1, "no.such.key", 0, Some("1")), 40);
     assert_eq!(alter(&mut client, 1, "cleanup.policy", 2, Some("compact")), 0);
-    assert_eq!(described(&mut client, "cleanup.policy"), ("compact,delete".into(), 1));
+    assert_eq!(described(&mut client, "cleanup.policy"), ("delete,compact".into(), 1));
     assert_eq!(alter(&mut client, 1, "max.message.bytes", 1, None), 0);
     assert_eq!(described(&mut client, "max.message.bytes"), ("1048588".into(), 5));
     assert!(broker.stop());
     let broker = TestBroker::start(disk.path());
-    assert_eq!(described(&mut broker.client(), "cleanup.policy"), ("compact,delete".into(), 1));
+    assert_eq!(described(&mut broker.client(), "cleanup.policy"), ("delete,compact".into(), 1));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn every_version_describes_topic_and_broker_configs() {
     let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     for version in 1..=4 {
         for (kind, resource_name, code) in
-            [(2, "t", 0), (2, "nowhere", 3), (4, "1", 0), (4, "9", 42), (8, "1", 42)]
+            [(2, "t", 0), (2, "nowhere", 3), (4, "1", 0), (4, "9", 42), (8, "1", 0), (3, "1", 42)]
         {
             let request = describe_configs(kind, resource_name).with_include_synonyms(true);
             let response = client.call(version, &request);

@@ -107,6 +107,10 @@ impl TestBroker {
         self.broker.as_ref().unwrap().metrics_addr().unwrap()
     }
 
+    pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
+        self.broker.as_ref().unwrap().addrs().collect()
+    }
+
     /// Shuts down and returns whether the shutdown was clean.
     pub(crate) fn stop(mut self) -> bool {
         let broker = self.broker.take().unwrap();

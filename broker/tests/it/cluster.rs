@@ -16,6 +16,10 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::{CleanShutdown, PartitionMetadata};
 use clap::Parser;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::api_versions_response::FinalizedFeatureKey;
+use kafka_protocol::messages::share_fetch_request::{
+    FetchPartition, FetchTopic, ShareFetchRequest,
+};
 use kafka_protocol::messages::{
     ApiVersionsRequest, FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest,
 };
@@ -306,4 +310,30 @@ fn an_empty_disk_cannot_replace_the_last_in_sync_replica() {
     quorum.commit([Message::partition(id(1), 0, &[2, 1])]);
     start(&quorum, empty.path()).stop();
     assert_eq!(logs(empty.path()), ["t-0"]);
+}
+
+/// Before 4.4, a controller reports the lowest `metadata.version` until it has loaded its log.
+#[test]
+fn the_features_of_a_starting_controller_are_ignored() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let lowest = FinalizedFeatureKey::default().with_name("metadata.version".into());
+    quorum.state().placeholders = vec![lowest.with_max_version_level(7)];
+    let _broker = start(&quorum, disk.path());
+    quorum.state().active = 1;
+    quorum.commit(topic("t", 1));
+    eventually(|| is_placed(&quorum, 1));
+}
+
+#[test]
+fn a_share_fetch_fails_in_each_partition() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    quorum.commit(topic("t", 1));
+    let broker = start(&quorum, disk.path());
+    let partitions = [0, 1].map(|it| FetchPartition::default().with_partition_index(it));
+    let topic = FetchTopic::default().with_topic_id(uuid::Uuid::from_bytes([1; 16]));
+    let request =
+        ShareFetchRequest::default().with_topics(vec![topic.with_partitions(partitions.into())]);
+    let found = broker.client().call(1, &request).responses.remove(0).partitions;
+    assert_eq!((found[0].error_code, found[1].error_code), (35, 6));
+    assert_eq!(broker.client().call(1, &request.with_share_session_epoch(1)).error_code, 122);
 }

@@ -10,7 +10,7 @@ use alluvium_metadata::{Message, Struct, schemas};
 use alluvium_record_format::{BatchSettings, LeaderEpoch, Offset, Uuid};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey};
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::fetch_snapshot_response::{PartitionSnapshot, TopicSnapshot};
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
@@ -21,8 +21,9 @@ use kafka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
     BrokerRegistrationResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeAclsResponse,
     DescribeClusterResponse, ElectLeadersRequest, ElectLeadersResponse, EnvelopeRequest,
-    EnvelopeResponse, FetchRequest, FetchResponse, FetchSnapshotResponse, RequestHeader,
-    ResponseHeader, alter_partition_response,
+    EnvelopeResponse, FetchRequest, FetchResponse, FetchSnapshotResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, RequestHeader, ResponseHeader,
+    alter_partition_response,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
 use parking_lot::{Mutex, MutexGuard};
@@ -38,12 +39,19 @@ pub(crate) struct Quorum {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent behaviours")]
 pub(crate) struct State {
     /// One batch per record.
     log: Vec<Vec<u8>>,
     /// The active controller, which is also the leader epoch. The other one never answers.
     pub(crate) active: i32,
     pub(crate) has_authorizer: bool,
+    /// Whether forwarded configs become cluster defaults.
+    pub(crate) stores_defaults: bool,
+    /// The features in `ApiVersions`, which have no epoch.
+    pub(crate) placeholders: Vec<FinalizedFeatureKey>,
+    /// The config changes that the brokers have forwarded.
+    pub(crate) altered: Vec<IncrementalAlterConfigsRequest>,
     /// Whether the brokers' principal lacks `ClusterAction` for metadata fetches.
     pub(crate) denies_fetches: bool,
     pub(crate) registration_error: Option<ResponseError>,
@@ -140,7 +148,9 @@ impl State {
             ApiKey::ApiVersions => {
                 let api = |key| ApiVersion::default().with_api_key(key).with_max_version(18);
                 call.reply(
-                    &ApiVersionsResponse::default().with_api_keys((0..90).map(api).collect()),
+                    &ApiVersionsResponse::default()
+                        .with_api_keys((0..90).map(api).collect())
+                        .with_finalized_features(self.placeholders.clone()),
                 )
             }
             ApiKey::DescribeAcls => {
@@ -159,10 +169,7 @@ impl State {
             ApiKey::Envelope => call.handle(|it: EnvelopeRequest| {
                 EnvelopeResponse::default().with_response_data(Some(self.respond(it.request_data)))
             }),
-            ApiKey::IncrementalAlterConfigs => call.reply(
-                &kafka_protocol::messages::IncrementalAlterConfigsResponse::default()
-                    .with_responses(vec![AlterConfigsResourceResponse::default()]),
-            ),
+            ApiKey::IncrementalAlterConfigs => call.handle(|it| self.configure(it)),
             ApiKey::AlterPartition => call.handle(|it| self.alter(&it)),
             ApiKey::Fetch => call.handle(|it| self.fetch(&it)),
             ApiKey::BrokerRegistration => call.handle(|it| self.register(it)),
@@ -188,6 +195,25 @@ impl State {
             }),
             key => panic!("the mock controller does not serve {key:?}"),
         }
+    }
+
+    fn configure(
+        &mut self,
+        request: IncrementalAlterConfigsRequest,
+    ) -> IncrementalAlterConfigsResponse {
+        let results = request.resources.iter().map(|it| {
+            AlterConfigsResourceResponse::default()
+                .with_resource_type(it.resource_type)
+                .with_resource_name(it.resource_name.clone())
+        });
+        let response = IncrementalAlterConfigsResponse::default().with_responses(results.collect());
+        if self.stores_defaults {
+            for it in &request.resources[0].configs {
+                self.append(&Message::broker_config(None, &it.name, it.value.as_deref()));
+            }
+        }
+        self.altered.push(request);
+        response
     }
 
     fn fetch(&self, request: &FetchRequest) -> FetchResponse {

@@ -27,24 +27,14 @@ fn secure_listener_is_never_served_as_plaintext() {
 fn unimplemented_setting_is_named_without_revealing_secrets() {
     for setting in [
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super.users=User:admin",
-        "allow.everyone.if.no.acl.found=false",
         "create.topic.policy.class.name=a.Policy",
         "alter.config.policy.class.name=a.Policy",
         "principal.builder.class=a.Builder",
         "client.quota.callback.class=a.Callback",
         "security.providers=a.Provider",
-        "sasl.enabled.mechanisms=GSSAPI,PLAIN",
-        "sasl.jaas.config=s3cret",
-        "listener.name.plaintext.scram-sha-256.sasl.jaas.config=s3cret",
-        "delegation.token.secret.key=s3cret",
-        "ssl.keystore.password=s3cret",
-        "ssl.client.auth=required",
-        "ssl.clinet.auth=required",
-        "listener.name.plaintext.ssl.client.auth=requested",
-        "max.connections.per.ip=10",
-        "max.connections.per.ip.overrides=localhost:0",
-        "max.connection.creation.rate=10",
+        "max.connections.per.ip=0",
+        "max.connections.per.ip.overrides=localhost",
+        "max.connection.creation.rate=fast",
         "default.replication.factor=3",
         "remote.log.storage.system.enable=TRUE",
         "cordoned.log.dirs=*",
@@ -54,6 +44,45 @@ fn unimplemented_setting_is_named_without_revealing_secrets() {
     ] {
         let (key, _) = setting.split_once('=').unwrap();
         let output = Disk::new().assert_refused("d", &[setting], &format!("`{key}`"));
+        assert!(!output.contains("s3cret"), "{output}");
+    }
+}
+
+#[test]
+fn a_setting_stops_startup_only_if_a_listener_uses_it() {
+    let disk = Disk::new();
+    let unused = [
+        "super.users=User:admin",
+        "allow.everyone.if.no.acl.found=false",
+        "sasl.enabled.mechanisms=GSSAPI,PLAIN",
+        "sasl.jaas.config=s3cret",
+        "listener.name.plaintext.scram-sha-256.sasl.jaas.config=s3cret",
+        "delegation.token.secret.key=s3cret",
+        "ssl.keystore.password=s3cret",
+        "ssl.client.auth=required",
+        "ssl.clinet.auth=required",
+        "listener.name.plaintext.ssl.client.auth=requested",
+        "listener.name.plaintext.sasl.enabled.mechanisms=none",
+        "ssl.key.password=${vault:key}",
+    ];
+    assert_eq!(disk.start("d", &unused).client().metadata("t").error_code, 0);
+    let sasl = [
+        "listeners=A://127.0.0.1:0",
+        "listener.security.protocol.map=A:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=GSSAPI",
+        "listener.name.a.sasl.enabled.mechanisms=PLAIN",
+        "listener.name.a.plain.sasl.jaas.config=\
+         org.apache.kafka.common.security.plain.PlainLoginModule required user_a=b;",
+        "listener.name.a.oauthbearer.sasl.server.callback.handler.class=a.Handler",
+    ];
+    assert!(disk.start("e", &sasl).stop());
+    for key in [
+        "delegation.token.secret.key",
+        "listener.name.a.plain.sasl.server.callback.handler.class",
+        "sasl.typo",
+    ] {
+        let setting = format!("{key}=s3cret");
+        let output = Disk::new().assert_refused("d", &[&sasl[..], &[&setting]].concat(), key);
         assert!(!output.contains("s3cret"), "{output}");
     }
 }
@@ -160,16 +189,16 @@ fn disabled_topic_deletion_is_enforced_in_every_version() {
 }
 
 #[test]
-fn min_insync_replicas_applies_unless_the_topic_overrides_it() {
+fn min_insync_replicas_is_capped_at_the_replica_count() {
     let disk = Disk::new();
     let broker = disk.start("d", &["min.insync.replicas=2"]);
     let mut client = broker.client();
     client.create("t", 1);
-    assert_eq!(client.produce("t", batch(&["a"])).error_code, 19);
+    assert_eq!(client.produce("t", batch(&["a"])).error_code, 0);
     assert_eq!(client.produce_one(9, &produce("t", 1, batch(&["a"]))).error_code, 0);
     assert_eq!(client.set_config("t", "min.insync.replicas", "two"), 40);
-    assert_eq!(client.set_config("t", "min.insync.replicas", " 1"), 0);
-    assert_eq!(client.append("t", &["b"]), 1);
+    assert_eq!(client.set_config("t", "min.insync.replicas", " 3"), 0);
+    assert_eq!(client.append("t", &["b"]), 2);
 }
 
 #[test]

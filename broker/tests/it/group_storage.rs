@@ -281,3 +281,44 @@ fn compaction_keeps_the_latest_commits_and_deletions() {
     let (_broker, mut client) = start(&disk, &[]);
     assert_eq!(["g", "deleted", "busy"].map(|id| committed(&mut client, 9, id)), [2, -1, 3]);
 }
+
+/// Returns the offset and the error code.
+fn stable(client: &mut crate::client::Client, id: &str) -> Option<(i64, i16)> {
+    let found = client.call(7, &all_offsets(id).with_require_stable(true)).topics.pop()?;
+    found.partitions.first().map(|it| (it.committed_offset, it.error_code))
+}
+
+#[test]
+fn an_offset_is_unstable_until_its_transaction_ends_or_a_later_commit_replaces_it() {
+    use kafka_protocol::messages::write_txn_markers_request::{
+        WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+    };
+
+    let (disk, mut segment) = (Disk::new(), Segment::default());
+    let quorum = crate::controller::Quorum::start();
+    for topic in ["t", "__consumer_offsets"] {
+        let id = crate::disk::id(topic);
+        quorum.commit([Message::topic(topic, id), Message::partition(id, 0, &[1])]);
+    }
+    let settings = crate::cluster::settings(&quorum, 1, disk.path("d").as_ref(), &[]);
+    crate::client::TestBroker::with_settings(settings.clone()).stop();
+    for (producer, id) in [(1, "ended"), (2, "replaced")] {
+        segment.commit(None, id, 1);
+        segment.commit(Some(producer), id, 2);
+    }
+    disk.write(SEGMENT, segment.0.concat());
+    let broker = crate::client::TestBroker::with_settings(settings);
+    let client = &mut broker.client();
+    eventually(|| ["ended", "replaced"].map(|id| stable(client, id)) == [Some((-1, 88)); 2]);
+    assert_eq!(committed(client, 9, "ended"), 1);
+    assert_eq!(commit(client, 9, &commit_request("replaced", 3, "")), 0);
+    assert_eq!(stable(client, "replaced"), Some((3, 0)));
+
+    let topic = WritableTxnMarkerTopic::default().with_name(name("__consumer_offsets"));
+    let marker =
+        WritableTxnMarker::default().with_producer_id(1.into()).with_transaction_result(true);
+    let marker = marker.with_topics(vec![topic.with_partition_indexes(vec![0])]);
+    client.call(1, &WriteTxnMarkersRequest::default().with_markers(vec![marker]));
+    eventually(|| stable(client, "ended") == Some((2, 0)));
+    assert_eq!(stable(client, "replaced"), Some((3, 0)));
+}

@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
     ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
-    SyncGroupRequest,
+    ShareGroupHeartbeatRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -168,6 +168,7 @@ fn the_consumer_protocol_gets_a_fatal_error() {
     let (_broker, mut client) = start(&disk, &[]);
     for version in 0..=1 {
         assert_eq!(client.call(version, &ConsumerGroupHeartbeatRequest::default()).error_code, 35);
+        assert_eq!(client.call(1, &ShareGroupHeartbeatRequest::default()).error_code, 35);
     }
 }
 

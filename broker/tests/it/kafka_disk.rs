@@ -91,7 +91,14 @@ fn dynamic_broker_configs_override_static_ones() {
     let broker = disk.start("d1,d2", &[ONE_HOUR]);
     await_retention(&mut broker.client(), "expiring");
     assert_intact(&mut broker.client(), &["plain"]);
-    assert_eq!(broker.client().produce("plain", batch(&["a"])).error_code, 19);
+    let all = broker
+        .client()
+        .call(4, &crate::client::describe_configs(2, "plain"))
+        .results
+        .remove(0)
+        .configs;
+    let found = all.iter().find(|it| &*it.name == "min.insync.replicas").unwrap();
+    assert_eq!((found.value.as_deref(), found.config_source), (Some("2"), 3));
 }
 
 #[test]
@@ -137,7 +144,7 @@ fn unenforceable_metadata_needs_the_flag() {
         (Message::new(&schemas::CLIENT_QUOTA_RECORD), "quotas"),
         (Message::partition(id("plain"), 0, &[2, 1]), "plain-0 has replicas"),
         (Message::broker_config(Some(1), "listeners", Some("SASL_SSL://localhost:0")), "SASL"),
-        (Message::broker_config(None, "max.connections.per.ip", Some("1")), "per.ip"),
+        (Message::broker_config(Some(1), "cordoned.log.dirs", Some("*")), "cordoning"),
     ] {
         let disk = kafka_disk(&[record]);
         disk.assert_refused("d1,d2", &[], expected);

@@ -39,12 +39,12 @@ fn minimum_versions_match_kafka() {
     let min_of = |key| {
         response.api_keys.iter().find(|served| served.api_key == key).map(|it| it.min_version)
     };
-    let expected = [(0, 0), (1, 4), (2, 1), (3, 0), (19, 2), (20, 1), (23, 2), (10, 0)];
+    let expected = [(0, 0), (1, 4), (2, 1), (3, 0), (19, 2), (20, 1), (23, 2), (10, 0), (76, 1)];
     for (key, min) in expected {
         assert_eq!(min_of(key), Some(min), "{key}");
     }
     // No transactions, and no share or streams groups.
-    for key in [24, 25, 26, 28, 76, 88] {
+    for key in [24, 25, 26, 28, 78, 88] {
         assert_eq!(min_of(key), None, "{key}");
     }
 }

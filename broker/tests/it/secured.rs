@@ -270,13 +270,13 @@ fn a_replaced_key_store_is_served_and_a_corrupt_one_is_not() {
 }
 
 #[test]
-fn a_scram_extension_is_refused_by_name() {
+fn a_scram_extension_gets_a_challenge() {
     let disk = Disk::new();
     let broker = disk.start("d", &refs(&standalone("SASL_PLAINTEXT", &[])));
     let mut client = broker.client();
     assert_eq!(handshake(&mut client, 1, "SCRAM-SHA-512"), 0);
     let first = "n,,n=app,r=nonce,tokenauth=false".into();
     let response = client.call(2, &SaslAuthenticateRequest::default().with_auth_bytes(first));
-    assert_eq!(response.error_code, 58);
-    assert!(response.error_message.unwrap().contains("SCRAM extensions"));
+    assert_eq!(response.error_code, 0);
+    assert!(response.auth_bytes.starts_with(b"r=nonce"));
 }

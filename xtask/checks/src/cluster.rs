@@ -23,7 +23,7 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
     if flags.serve {
         return serve(&Programs::ready(flags.broker.as_deref())?);
     }
-    checks::run(flags.broker.as_deref(), flags.only.as_deref(), flags.seed.unwrap_or(1))
+    checks::run(flags)
 }
 
 fn serve(programs: &Programs) -> Result<()> {

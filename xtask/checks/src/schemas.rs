@@ -1,4 +1,5 @@
-//! `schemas`: generates the field tables and test vectors of `alluvium-metadata` from Kafka's jars.
+//! `schemas`: generates the field tables and test vectors of `alluvium-metadata`, and the broker's
+//! table of config keys, from Kafka's jars.
 
 mod table;
 
@@ -10,6 +11,9 @@ use xtask::workspace;
 use xtask_rig::kafka::{Kafka, VERSION};
 
 use self::table::Schema;
+
+/// The table of config keys. Only its first column is written by hand.
+pub(crate) const KEYS: &str = "broker/src/settings/keys.tsv";
 
 /// Jar name prefix, schema name prefix and the generated module. The first match wins.
 const MODULES: [(&str, &str, &str); 7] = [
@@ -47,8 +51,22 @@ pub(crate) fn run(check: bool) -> Result<()> {
         let samples: String = samples.flat_map(|line| [line, "\n"]).collect();
         update(&format!("metadata/tests/golden/{VERSION}/{module}.txt"), &samples, check)?;
     }
+    update(KEYS, &config_keys()?, check)?;
     println!("schemas: {} tables match Kafka {VERSION}", schemas.len());
     Ok(())
+}
+
+/// Returns the table with Kafka's current keys. A new key is refused until it has been reviewed.
+fn config_keys() -> Result<String> {
+    let old = fs::read_to_string(workspace::root().join(KEYS))?;
+    let new =
+        String::from_utf8(workspace::output(&mut Kafka::ready()?.java("harness.ConfigKeys"))?)?;
+    let id = |row: &str| row.split_inclusive('\t').take(2).collect::<String>();
+    let rows = old.lines().filter_map(|it| it.split_once('\t'));
+    let support: BTreeMap<_, _> = rows.map(|(support, row)| (id(row), support)).collect();
+    let rows =
+        new.lines().flat_map(|row| [support.get(&id(row)).unwrap_or(&"refuse"), "\t", row, "\n"]);
+    Ok(old.split_inclusive('\n').take(1).chain(rows).collect())
 }
 
 fn update(file: &str, text: &str, check: bool) -> Result<()> {

@@ -24,6 +24,9 @@ use xtask::workspace;
 /// The reference version. Must match `xtask/java/pom.xml`.
 pub const VERSION: &str = "4.4.0";
 
+/// The oldest version whose clusters the broker joins.
+const OLDEST: &str = "4.0.0";
+
 /// Jars and compiled harness, ready to run.
 #[derive(Clone, Debug)]
 pub struct Kafka {
@@ -68,6 +71,13 @@ impl Kafka {
         Ok(Self { archive: Some(archive), ..kafka })
     }
 
+    /// Returns the jars of the oldest supported version, without the harness.
+    pub fn oldest() -> Result<Self> {
+        let (pom, name) = ("xtask/java/pom.xml", format!("kafka-{OLDEST}"));
+        let jars = fetch_with(pom, &name, &[format!("-Dkafka.version={OLDEST}")])?;
+        Ok(Self { class_path: format!("{}/*", jars.display()), archive: None, user: None })
+    }
+
     /// Returns a Kafka that runs as `user` from a copy of the class path in `dir`. Requires root.
     pub fn run_as(&self, user: u32, dir: &Path) -> Result<Self> {
         for (entry, name) in self.class_path.split(':').zip(["jars", "classes"]) {
@@ -105,6 +115,10 @@ impl Kafka {
 
 /// Downloads the dependencies of a Maven project once, and returns their directory.
 pub fn fetch(pom: &str, name: &str) -> Result<PathBuf> {
+    fetch_with(pom, name, &[])
+}
+
+fn fetch_with(pom: &str, name: &str, options: &[String]) -> Result<PathBuf> {
     let jars = workspace::scratch().join(name);
     // The marker is written last, so an interrupted download is repeated.
     let complete = jars.join(".complete");
@@ -115,7 +129,7 @@ pub fn fetch(pom: &str, name: &str) -> Result<PathBuf> {
         bail!("mvn not found; install Maven to fetch {name} (KAFKA_LIBS can supply Kafka's jars)");
     }
     let mut mvn = workspace::command("mvn");
-    mvn.args(["-q", "-B", "-f", pom, "dependency:copy-dependencies"]);
+    mvn.args(["-q", "-B", "-f", pom, "dependency:copy-dependencies"]).args(options);
     workspace::run(mvn.arg(format!("-DoutputDirectory={}", jars.display())))?;
     fs::write(&complete, "")?;
     Ok(jars)

@@ -69,7 +69,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         ],
         inputs: &[
             CratesAndBelow(&["cli"]),
-            Paths("", &["metadata/tests"]),
+            Paths("", &["metadata/tests", "broker/src/settings/keys.tsv"]),
             Paths(CHECKS, &["conformance", "golden", "live", "oracle", "schemas"]),
             RIG,
         ],
@@ -83,6 +83,11 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("clients", "clients", CLIENTS),
             stage("soak", "clients --soak 20", CLIENTS),
             stage("cluster", "cluster --seed {n}", CLIENTS),
+            stage(
+                "cluster",
+                "cluster --oldest --only replication,admin,configs,disks,native,quorum",
+                KAFKA,
+            ),
             stage("strace", "strace", &[Strace]),
         ],
         inputs: &[

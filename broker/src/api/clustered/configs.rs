@@ -1,188 +1,145 @@
-//! Describes configs from the metadata image, and validates broker configs before forwarding.
+//! `AlterConfigs` and `IncrementalAlterConfigs` in a cluster: forwards the resources that pass the
+//! checks that the controller leaves to the broker.
+//!
+//! Source: `ConfigAdminManager` in Kafka.
 
-use alluvium_metadata::{Configs, MetadataImage, ResourceType};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use alluvium_metadata::{Configs, ResourceType};
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use kafka_protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, ApiKey, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, alter_configs_response, incremental_alter_configs_response,
+    AlterConfigsRequest, ApiKey, IncrementalAlterConfigsRequest, alter_configs_request,
+    alter_configs_response, incremental_alter_configs_response,
 };
-use tokio::task::block_in_place;
+use kafka_protocol::protocol::{Decodable, Encodable, Request};
 
 use super::min_isr::{self, Change};
+use super::{broker_configs, forward};
 use crate::access::Access;
-use crate::api::configs::{self, ConfigEntry, Resource, Source};
+use crate::api::incremental_alter_configs::{self, DELETE};
 use crate::api::{decode, encode};
-use crate::cluster::{Cluster, Defaults, check_dynamic};
+use crate::cluster::Cluster;
 use crate::error::ApiError;
-use crate::net::{Disconnect, Header, Reply};
-use crate::settings::{Settings, dynamic, is_security_key};
+use crate::net::{Disconnect, Header, Peer, Reply};
+use crate::settings::Resource;
 use crate::state::BrokerState;
 
-/// Kafka's `ConfigType` ID for a key whose type the broker does not know.
-const UNKNOWN_TYPE: i8 = 0;
-/// The `AlterConfigOp` that ignores its value.
-const DELETE: i8 = 1;
-
-pub(in crate::api) fn describe(
-    state: &BrokerState,
-    cluster: &Cluster,
-    resource: Resource,
-    name: &str,
-) -> Result<Vec<ConfigEntry>, ApiError> {
-    let (image, mut all) = (cluster.image(), Vec::new());
-    match resource {
-        Resource::Topic => {
-            image.topic(name).ok_or(ResponseError::UnknownTopicOrPartition)?;
-            let defaults = Defaults::new(&state.settings, &image, cluster.node_id);
-            all = configs::entries(&defaults.log(), defaults.min_in_sync, &Configs::new());
-            overlay(&mut all, image.topic_configs(name), Source::Topic);
-        }
-        Resource::Broker if name.is_empty() => {
-            overlay(&mut all, image.cluster_configs(), Source::DynamicCluster);
-        }
-        Resource::Broker => {
-            configs::check_broker(state, name)?;
-            all = configs::of_broker(state);
-            overlay(&mut all, image.cluster_configs(), Source::DynamicCluster);
-            overlay(&mut all, image.broker_configs(cluster.node_id), Source::DynamicBroker);
-        }
-    }
-    Ok(all)
-}
-
-fn overlay(all: &mut Vec<ConfigEntry>, overrides: &Configs, source: Source) {
-    for (key, value) in overrides {
-        let replaced = all.iter().position(|it| it.key == *key).map(|index| all.remove(index));
-        let kind = replaced.map_or(UNKNOWN_TYPE, |it| it.kind);
-        all.push(ConfigEntry { key: key.clone().into(), value: value.clone(), source, kind });
-    }
-    all.sort_by(|one, other| one.key.cmp(&other.key));
-}
-
-/// A resource of an `AlterConfigs` or `IncrementalAlterConfigs` request.
-struct Altered<'a> {
-    kind: Option<Resource>,
-    name: &'a str,
-    /// Each key, with its value unless it is deleted.
-    changes: Vec<(&'a str, Option<&'a str>)>,
+/// A resource of either request.
+pub(super) struct Altered<'a> {
+    kind: i8,
+    pub(super) name: &'a str,
+    pub(super) changes: Vec<AlterableConfig>,
     /// Whether the request deletes the keys that it omits.
-    replaces_all: bool,
+    pub(super) replaces_all: bool,
+    is_repeated: bool,
+}
+
+pub(super) async fn alter(
+    state: &BrokerState,
+    cluster: &Arc<Cluster>,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: &mut BytesMut,
+) -> Result<Reply, Disconnect> {
+    let (Header { key, version, .. }, mut rest) = (*header, BytesMut::from(&frame[..header.len]));
+    let replaces_all = key == ApiKey::AlterConfigs;
+    macro_rules! alter {
+        ($request:ty, $module:ident, $convert:expr) => {{
+            let mut request: $request = decode(header, frame)?;
+            let mut response = <$request as Request>::Response::default();
+            let mut positions = HashMap::<_, Vec<_>>::new();
+            for (at, it) in request.resources.iter().enumerate() {
+                positions.entry((it.resource_type, it.resource_name.clone())).or_default().push(at);
+            }
+            let is_serial = !request.validate_only
+                && positions.keys().any(|it| it.0 == Resource::Broker as i8)
+                && peer.access.allows_cluster();
+            let _turn = if is_serial { Some(cluster.configuring.lock().await) } else { None };
+            let mut expected = HashMap::new();
+            for resource in std::mem::take(&mut request.resources) {
+                let (kind, name) = (resource.resource_type, &resource.resource_name);
+                let changes = resource.configs.iter().cloned().map($convert).collect();
+                let is_repeated = positions[&(kind, name.clone())].len() > 1;
+                let altered = Altered { kind, name, changes, replaces_all, is_repeated };
+                match altered.check(state, cluster, &peer.access).await {
+                    Ok(configs) => {
+                        expected.extend(configs.map(|it| ((kind, name.clone()), it)));
+                        request.resources.push(resource);
+                    }
+                    Err(error) => response.responses.push(
+                        $module::AlterConfigsResourceResponse::default()
+                            .with_error_code(error.code)
+                            .with_error_message(error.text())
+                            .with_resource_type(kind)
+                            .with_resource_name(resource.resource_name),
+                    ),
+                }
+            }
+            if !request.resources.is_empty() {
+                let failed = |it: anyhow::Error| Disconnect::Forward { key, source: it.into() };
+                request.encode(&mut rest, version).map_err(failed)?;
+                let mut body = forward::exchange(cluster, peer, header, &mut rest).await?;
+                let theirs = <$request as Request>::Response::decode(&mut body, version);
+                response.responses.extend(theirs.map_err(failed)?.responses);
+            }
+            for it in response.responses.iter().filter(|it| is_serial && it.error_code == 0) {
+                if let Some(configs) = expected.get(&(it.resource_type, it.resource_name.clone())) {
+                    broker_configs::await_published(cluster, &it.resource_name, configs).await;
+                }
+            }
+            response.responses.sort_by_cached_key(|it| {
+                positions.get(&(it.resource_type, it.resource_name.clone())).map(|all| all[0])
+            });
+            encode(header, version, &response)
+        }};
+    }
+    if replaces_all {
+        alter!(AlterConfigsRequest, alter_configs_response, incremental)
+    } else {
+        alter!(IncrementalAlterConfigsRequest, incremental_alter_configs_response, |it| it)
+    }
+}
+
+fn incremental(config: alter_configs_request::AlterableConfig) -> AlterableConfig {
+    AlterableConfig::default().with_name(config.name).with_value(config.value)
 }
 
 impl Altered<'_> {
-    /// Runs the checks that the controller leaves to the broker.
-    fn check(
+    /// Returns a broker resource's configs after the change.
+    async fn check(
         &self,
         state: &BrokerState,
-        image: &MetadataImage,
+        cluster: &Arc<Cluster>,
         access: &Access<'_>,
-    ) -> Result<(), ApiError> {
-        let invalid = |reason| ApiError::new(ResponseError::InvalidConfig, reason);
-        let Some(kind) = self.kind else { return Ok(()) };
-        for (key, value) in self.changes.iter().filter(|_| kind == Resource::Broker) {
-            value.map_or(Ok(()), |value| check_dynamic(key, value)).map_err(invalid)?;
+    ) -> Result<Option<Configs>, ApiError> {
+        let invalid = |reason| ApiError::new(ResponseError::InvalidRequest, reason);
+        if self.is_repeated {
+            return Err(invalid("a resource can be listed only once"));
         }
-        // The remaining errors describe partitions and files. The controller denies other clients.
-        let is_allowed = match kind {
-            Resource::Topic => access.allows(ResourceType::Topic, self.name),
-            Resource::Broker => access.allows_cluster(),
-        };
-        if !is_allowed {
-            return Ok(());
-        }
-        if kind == Resource::Broker {
-            self.check_security(state, image).map_err(invalid)?;
-        }
-        let named =
-            self.changes.iter().find(|it| it.0 == min_isr::KEY).map(|it| Change::Named(it.1));
-        let change = named.or(self.replaces_all.then_some(Change::Omitted));
-        change.map_or(Ok(()), |change| min_isr::check(image, (kind, self.name), change))
-    }
-
-    /// Fails if this broker could not use its security settings after the change.
-    fn check_security(&self, state: &BrokerState, image: &MetadataImage) -> Result<(), String> {
-        let id = state.identity.node_id;
-        let is_own = self.name == id.to_string();
-        let is_cluster_wide = self.name.is_empty();
-        for &(key, value) in self.changes.iter().filter(|_| is_own || is_cluster_wide) {
-            let is_restated =
-                is_own && !is_security_key(key) && state.settings.static_config().get(key) == value;
-            if value.is_some()
-                && !is_restated
-                && let Some(reason) = dynamic::refusal(key, is_cluster_wide)
-            {
-                return Err(format!("`{key}` {reason}"));
+        incremental_alter_configs::check(&self.changes)?;
+        let kind =
+            Resource::from_kafka(self.kind).ok_or_else(|| invalid("unknown resource type"))?;
+        let configs = match kind {
+            Resource::Broker => {
+                access.cluster()?;
+                Some(broker_configs::check(state, cluster, self).await?)
             }
-        }
-        if !is_own || !self.changes.iter().any(|it| is_security_key(it.0)) {
-            return Ok(());
-        }
-        let mut own =
-            if self.replaces_all { Configs::new() } else { image.broker_configs(id).clone() };
-        for &(key, value) in &self.changes {
-            own.remove(key);
-            own.extend(value.map(|value| (key.to_owned(), value.to_owned())));
-        }
-        own.retain(|key, _| dynamic::refusal(key, false).is_none());
-        let Settings { security, cluster, .. } = &state.settings;
-        let previous = state.cluster().map(|it| it.dynamic_configs());
-        let check = |it| security.check_dynamic(it, &own, previous.as_ref());
-        block_in_place(|| cluster.iter().try_for_each(check)).map_err(|error| error.to_string())
-    }
-}
-
-/// Returns a response that rejects the whole request, if it is malformed, sets an invalid broker
-/// config or would strand a partition.
-pub(super) fn validate(
-    state: &BrokerState,
-    cluster: &Cluster,
-    access: &Access<'_>,
-    header: &Header,
-    frame: &BytesMut,
-) -> Result<Option<Reply>, Disconnect> {
-    macro_rules! validate {
-        ($request:ty, $response:ty, $module:ident, $has_value:expr) => {{
-            let request: $request = decode(header, &mut frame.clone())?;
-            let image = cluster.image();
-            let checked = request.resources.iter().try_for_each(|resource| {
-                let configs = resource.configs.iter().map(|it| (it, Some(it).filter($has_value)));
-                let lacking = configs
-                    .clone()
-                    .map(|(it, set)| (&*it.name, set.is_some() && it.value.is_none()));
-                configs::check_changes(lacking)?;
-                let changes = configs.map(|(it, set)| (&*it.name, set.and(it.value.as_deref())));
-                let altered = Altered {
-                    kind: Resource::from_kafka(resource.resource_type),
-                    name: &resource.resource_name,
-                    changes: changes.collect(),
-                    replaces_all: header.key == ApiKey::AlterConfigs,
-                };
-                altered.check(state, &image, access)
-            });
-            let Err(mut error) = checked else { return Ok(None) };
-            // The message quotes the value, so only the first resource carries it.
-            let results = request.resources.iter().map(|it| {
-                $module::AlterConfigsResourceResponse::default()
-                    .with_error_code(error.code)
-                    .with_error_message(Some(error.message.take().unwrap_or_default().into()))
-                    .with_resource_type(it.resource_type)
-                    .with_resource_name(it.resource_name.clone())
-            });
-            let response = <$response>::default().with_responses(results.collect());
-            encode(header, header.version, &response).map(Some)
-        }};
-    }
-    match header.key {
-        ApiKey::AlterConfigs => {
-            validate!(AlterConfigsRequest, AlterConfigsResponse, alter_configs_response, |_| true)
-        }
-        ApiKey::IncrementalAlterConfigs => validate!(
-            IncrementalAlterConfigsRequest,
-            IncrementalAlterConfigsResponse,
-            incremental_alter_configs_response,
-            |it| it.config_operation != DELETE
-        ),
-        _ => Ok(None),
+            Resource::BrokerLogger => {
+                access.cluster()?;
+                return Err(invalid("this broker takes its log levels from `RUST_LOG` at startup"));
+            }
+            // The remaining error describes partitions. The controller denies other clients.
+            Resource::Topic if access.allows(ResourceType::Topic, self.name) => None,
+            _ => return Ok(None),
+        };
+        let named = self.changes.iter().find(|it| &*it.name == min_isr::KEY);
+        let named = named.map(|it| it.value.as_deref().filter(|_| it.config_operation != DELETE));
+        let change = named.map(Change::Named).or(self.replaces_all.then_some(Change::Omitted));
+        change
+            .map_or(Ok(()), |change| min_isr::check(&cluster.image(), (kind, self.name), change))?;
+        Ok(configs)
     }
 }

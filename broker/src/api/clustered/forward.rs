@@ -1,14 +1,12 @@
 //! Forwards admin requests to the active controller.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::Decodable;
 
-use super::configs;
 use crate::api::{SupportedApi, served};
 use crate::cluster::Cluster;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
-use crate::state::BrokerState;
 
 /// The forwarded APIs. Those for delegation tokens are missing, because no listener accepts one.
 pub(super) const KEYS: [ApiKey; 17] = [
@@ -46,15 +44,23 @@ pub(super) fn apis() -> impl Iterator<Item = SupportedApi> {
 
 /// Relays the controller's response. Without one, disconnects so that the client retries.
 pub(super) async fn handle(
-    state: &BrokerState,
     cluster: &Cluster,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
-    if let Some(rejection) = configs::validate(state, cluster, &peer.access, header, frame)? {
-        return Ok(rejection);
-    }
+    let mut reply = ReplyBuilder::new(header, header.version);
+    reply.bytes.put(exchange(cluster, peer, header, frame).await?);
+    Ok(reply.finish())
+}
+
+/// Sends a request frame to the controller, and returns the body of its response.
+pub(super) async fn exchange(
+    cluster: &Cluster,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: &mut BytesMut,
+) -> Result<Bytes, Disconnect> {
     let (key, version) = (header.key, header.version);
     let failed = |source| Disconnect::Forward { key, source };
     let forwarded = cluster.forwarder.forward(frame.split().freeze(), peer.access.requester);
@@ -64,7 +70,5 @@ pub(super) async fn handle(
     };
     ResponseHeader::decode(&mut response, key.response_header_version(version))
         .map_err(|error| failed(error.into()))?;
-    let mut reply = ReplyBuilder::new(header, version);
-    reply.bytes.put(response);
-    Ok(reply.finish())
+    Ok(response)
 }

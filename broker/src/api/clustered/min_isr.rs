@@ -8,8 +8,8 @@
 use alluvium_metadata::MetadataImage;
 use kafka_protocol::ResponseError;
 
-use crate::api::configs::Resource;
 use crate::error::ApiError;
+use crate::settings::Resource;
 
 pub(super) const KEY: &str = "min.insync.replicas";
 
@@ -31,7 +31,7 @@ pub(super) fn check(
         Resource::Topic => (image.topic_configs(name), Some(name)),
         Resource::Broker if name.is_empty() => (image.cluster_configs(), None),
         // The controller rejects the key for a single broker.
-        Resource::Broker => return Ok(()),
+        _ => return Ok(()),
     };
     let current = configs.get(KEY).map(String::as_str);
     let is_recorded = match change {

@@ -1,20 +1,23 @@
-//! Fetch in cluster mode, for consumers and followers.
+//! Reads the partitions of one Fetch request, for a consumer or a follower.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_log_manager::{Isolation, Log};
 use alluvium_metadata::MetadataImage;
+use alluvium_record_format::Offset;
 use kafka_protocol::ResponseError;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
-use super::request::{FetchTopic, Request, TopicKey, WIDE};
+use super::request::{Request, TopicKey};
 use super::session::{Session, Slot};
-use super::{at_least_0, is_on_older_segment, response};
+use super::{at_least_0, is_on_older_segment, isolation, response};
+use crate::api::epoch;
 use crate::api::leader_hints::LeaderHints;
-use crate::api::replicated::deadline_after;
+use crate::api::lookup::Local;
 use crate::error::ApiError;
-use crate::net::{Disconnect, Frame, Header, Peer, Reply};
-use crate::replicas::{Changes, Client, Found, Read, Replicas, Throttled};
+use crate::net::{Header, Peer, Reply};
+use crate::replicas::{Changes, Client, FetchPartition, Found, Read, Throttled, diverging};
 use crate::state::BrokerState;
 use crate::tiered::Wanted;
 
@@ -22,98 +25,16 @@ use crate::tiered::Wanted;
 /// once would double the round trips of a steady producer.
 const OFFSETS_LINGER: Duration = Duration::from_millis(10);
 
-/// Reads the partitions that changed, waiting up to `max_wait_ms` for `min_bytes` of data.
-pub(crate) async fn handle(
-    state: &BrokerState,
-    replicas: &Replicas,
-    peer: &Peer<'_>,
-    header: &Header,
-    frame: Frame,
-    cached: &mut Option<Session>,
-) -> Result<Reply, Disconnect> {
-    let mut request = Request::read(header, &frame.bytes)?;
-    frame.release(&state.budget);
-    let is_posing = request.client().is_follower() && peer.access.cluster().is_err();
-    if is_posing && request.session_epoch == 0 {
-        // The sessions that are reserved for followers are not for this client.
-        request.session_epoch = -1;
-    }
-    let mut session = match session_for(replicas, &request, cached) {
-        Ok(session) => session,
-        Err(error) => return Ok(response::refused(header, error.code())),
-    };
-    session.adopt(peer.access.acls());
-    let listed = request.topics.iter().flat_map(FetchTopic::keys);
-    replicas.await_leadership(listed).await;
-    (request.topics, request.forgotten) = Default::default();
-    let share = replicas.limits.admit_wait(if session.id == 0 { session.slots.len() } else { 0 });
-    let deadline = deadline_after(if share.is_some() { request.max_wait_ms } else { 0 });
-    let mut job = Job {
-        state,
-        replicas,
-        peer,
-        header,
-        request: &request,
-        deadline,
-        is_arrival: true,
-        is_posing,
-    };
-    loop {
-        session.collect_changes();
-        let reply = if session.queue.len() > 10 * WIDE {
-            state.permits.request.run(|| job.attempt(&mut session)).await
-        } else {
-            state.usage.busy(|| job.attempt(&mut session))
-        };
-        if let Some(reply) = reply {
-            if session.id != 0 {
-                *cached = Some(session);
-            }
-            return Ok(reply);
-        }
-        job.is_arrival = false;
-        tokio::select! {
-            biased;
-            () = session.changes.any() => {}
-            () = peer.remote.finished.notified(), if state.tiering.is_some() => {}
-            () = sleep_until(job.deadline) => {}
-            reason = peer.gone() => return Err(reason),
-        }
-    }
-}
-
-fn session_for(
-    replicas: &Replicas,
-    request: &Request,
-    cached: &mut Option<Session>,
-) -> Result<Session, ResponseError> {
-    // A session would keep, hash and repeat such a name for each of its partitions.
-    let mut keys = request
-        .topics
-        .iter()
-        .map(|topic| &topic.key)
-        .chain(request.forgotten.iter().map(|(key, _)| key));
-    if keys.any(TopicKey::is_oversized) {
-        return Err(ResponseError::InvalidTopicException);
-    }
-    if request.is_full() {
-        cached.take_if(|old| old.id == request.session_id || request.session_epoch == 0);
-        return Ok(Session::open(replicas, request));
-    }
-    cached.take().ok_or(ResponseError::FetchSessionIdNotFound)?.resume(replicas, request)
-}
-
-struct Job<'a> {
-    state: &'a BrokerState,
-    replicas: &'a Replicas,
-    peer: &'a Peer<'a>,
-    header: &'a Header,
-    request: &'a Request,
-    deadline: Instant,
+pub(super) struct Job<'a> {
+    pub(super) state: &'a BrokerState,
+    pub(super) peer: &'a Peer<'a>,
+    pub(super) header: &'a Header,
+    pub(super) request: &'a Request,
+    pub(super) deadline: Instant,
     /// Whether this is the request's first read, which reports a follower's progress.
-    is_arrival: bool,
+    pub(super) is_arrival: bool,
     /// Whether the client claims to be a follower, without the permission.
-    is_posing: bool,
+    pub(super) is_posing: bool,
 }
 
 /// The result of reading the queued slots once.
@@ -134,8 +55,9 @@ struct Pass {
 
 impl Job<'_> {
     /// Reads the queued slots and returns the response, unless the request should wait.
-    fn attempt(&mut self, session: &mut Session) -> Option<Reply> {
+    pub(super) fn attempt(&mut self, session: &mut Session) -> Option<Reply> {
         let mut pass = Pass { racks: self.racks(self.request.client()), ..Pass::default() };
+        pass.outcomes.reserve_exact(session.queue.len());
         session.queue.retain(|&at| {
             let Some(slot) = &mut session.slots[at] else { return false };
             let outcome = self.read(slot, (&session.changes, at), &mut pass);
@@ -181,11 +103,11 @@ impl Job<'_> {
             allowed.map_err(ApiError::from).and_then(|()| self.try_read(slot, watcher, pass));
         if outcome.is_err() {
             // The replica may have been replaced, so the next read resolves it again.
-            slot.watch = None;
+            (slot.local, slot.watch) = (None, None);
             pass.is_final = true;
             allowed?;
             // Report a deleted topic as unknown.
-            self.replicas.find(slot.topic.as_ref(), slot.position.partition)?;
+            Local::find(self.state, slot.topic.as_ref(), slot.position.partition)?;
         }
         outcome
     }
@@ -197,34 +119,42 @@ impl Job<'_> {
         pass: &mut Pass,
     ) -> Result<Found, ApiError> {
         let client = self.request.client();
-        let watch = match &mut slot.watch {
-            Some(watch) => watch,
-            unresolved => {
-                let partition = self.replicas.find(slot.topic.as_ref(), slot.position.partition)?;
-                unresolved.insert(partition.watch(changes, at, client))
-            }
+        let local = match &mut slot.local {
+            Some(local) => &*local,
+            unresolved => unresolved.insert(Local::find(
+                self.state,
+                slot.topic.as_ref(),
+                slot.position.partition,
+            )?),
         };
-        let max_bytes = at_least_0(self.request.max_bytes).min(self.state.settings.max_fetch_bytes);
-        let image = pass.racks.as_ref();
-        let is_near = |id| image.is_some_and(|image| self.is_in_rack(image, id));
-        let is_leader_near = is_near(self.state.identity.node_id);
-        let read = Read {
-            client,
-            quota: (&self.replicas.quotas.leader, pass.throttled_bytes),
-            is_near: (image.is_some() && !is_leader_near).then_some(&is_near),
-            max_bytes: at_least_0(slot.position.max_bytes)
-                .min(max_bytes.saturating_sub(pass.bytes)),
-            is_first: pass.bytes == 0,
-            is_arrival: self.is_arrival,
-        };
-        let found = watch.partition.fetch(&slot.position, read).or_else(|error| {
-            let (topic_id, log) = (watch.partition.topic_id, &watch.partition.log);
-            let (at, response) = (&slot.position, (pass.bytes, max_bytes));
-            self.peer.remote.fetch(
-                self.state.tiering.as_ref(),
-                Wanted { topic_id, log, at, client, response },
-                error,
-            )
+        let limit = at_least_0(self.request.max_bytes).min(self.state.settings.max_fetch_bytes);
+        let max_bytes = at_least_0(slot.position.max_bytes).min(limit.saturating_sub(pass.bytes));
+        let (log, is_first, mut visible) = (local.log(), pass.bytes == 0, client.isolation());
+        let found =
+            if let (Local::Replica(partition), Some(replicas)) = (local, self.state.replicas()) {
+                slot.watch.get_or_insert_with(|| Arc::clone(partition).watch(changes, at, client));
+                let image = pass.racks.as_ref();
+                let is_near = |id| image.is_some_and(|image| self.is_in_rack(image, id));
+                let is_leader_near = is_near(self.state.identity.node_id);
+                let read = Read {
+                    client,
+                    quota: (&replicas.quotas.leader, pass.throttled_bytes),
+                    is_near: (image.is_some() && !is_leader_near).then_some(&is_near),
+                    max_bytes,
+                    is_first,
+                    is_arrival: self.is_arrival,
+                };
+                partition.fetch(&slot.position, read)
+            } else {
+                slot.changed = Some(log.changed(log.version()));
+                visible = isolation(self.request.replica_id, self.request.isolation_level);
+                read_sole(log, &slot.position, visible, max_bytes, is_first)
+            };
+        let found = found.or_else(|error| {
+            let (at, response) = (&slot.position, (pass.bytes, limit));
+            let wanted = Wanted { topic_id: local.topic().1, log, at, client, response };
+            let error = local.unless_deleted(self.state, slot.topic.as_ref(), error);
+            self.peer.remote.fetch(self.state.tiering.as_ref(), wanted, error)
         })?;
         pass.is_final |= found.diverging.is_some()
             || found.remote.is_some()
@@ -239,14 +169,14 @@ impl Job<'_> {
         pass.bytes = pass.bytes.saturating_add(found.size());
         if let Some(fetched) = &found.fetched {
             pass.is_final |= pass.bytes < at_least_0(self.request.min_bytes)
-                && is_on_older_segment(&watch.partition.log, client.isolation(), fetched);
+                && is_on_older_segment(log, visible, fetched);
         }
         Ok(found)
     }
 
     /// Returns the image with the brokers' racks, if the client may be directed to a follower.
     fn racks(&self, client: Client) -> Option<Arc<MetadataImage>> {
-        let applies = self.replicas.settings.is_rack_aware && self.request.rack.is_some();
+        let applies = self.state.replicas()?.settings.is_rack_aware && self.request.rack.is_some();
         self.state.cluster().filter(|_| applies && !client.is_follower()).map(|it| it.image())
     }
 
@@ -263,14 +193,16 @@ impl Job<'_> {
             let Some(slot) = &mut session.slots[*at] else { continue };
             let found = outcome.as_ref().ok().filter(|found| found.diverging.is_none());
             slot.sent = found.map(offsets);
-            if let Some((watch, slice)) = slot.watch.as_ref().zip(found.and_then(Found::slice)) {
-                self.peer.readers.note(watch.partition.topic_id, slot.position.partition, slice);
+            if let Some((local, slice)) = slot.local.as_ref().zip(found.and_then(Found::slice)) {
+                self.peer.readers.note(local.topic().1, slot.position.partition, slice);
             }
             let Some(found) = found.filter(|found| found.size() > 0) else { continue };
-            served.push(*at);
-            if let Some(Throttled::Counted { is_in_sync }) = found.throttled {
+            served.extend((session.id != 0).then_some(*at));
+            if let Some(Throttled::Counted { is_in_sync }) = found.throttled
+                && let Some(replicas) = self.state.replicas()
+            {
                 let bytes = usize::try_from(found.size()).unwrap_or(usize::MAX);
-                self.replicas.quotas.leader.record(bytes, is_in_sync, Instant::now());
+                replicas.quotas.leader.record(bytes, is_in_sync, Instant::now());
             }
         }
         // Served partitions move to the back, so that the byte limit starves no partition.
@@ -283,7 +215,7 @@ impl Job<'_> {
             Some((&slot.topic, slot.position.partition, outcome))
         });
         let entries: Vec<(&TopicKey, _, _)> = entries.collect();
-        response::in_session(
+        response::build(
             self.header,
             session.id,
             &entries,
@@ -294,4 +226,20 @@ impl Job<'_> {
 
 const fn offsets(found: &Found) -> (i64, i64) {
     (found.high_watermark.get(), found.log_start_offset.get())
+}
+
+/// Reads a standalone broker's log.
+fn read_sole(
+    log: &Log,
+    at: &FetchPartition,
+    isolation: Isolation,
+    max_bytes: u32,
+    is_first: bool,
+) -> Result<Found, ApiError> {
+    epoch::check(log, at.current_leader_epoch)?;
+    if let Some(diverging) = diverging(log, at)? {
+        return Ok(Found::new(log, Some(diverging), None));
+    }
+    let fetched = log.read(Offset::new(at.fetch_offset), max_bytes, isolation, is_first);
+    Ok(Found::new(log, None, Some(fetched.map_err(|error| ApiError::from(&error))?)))
 }

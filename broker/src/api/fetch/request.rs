@@ -98,11 +98,6 @@ impl Request {
     pub(super) const fn uses_topic_ids(&self) -> bool {
         self.version >= 13
     }
-
-    /// Returns whether the request has enough partitions to run as blocking work.
-    pub(super) fn is_wide(&self) -> bool {
-        self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > WIDE
-    }
 }
 
 impl FetchTopic {

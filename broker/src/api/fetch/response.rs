@@ -3,13 +3,12 @@
 use alluvium_log_manager::{Fetched, Isolation};
 use kafka_protocol::ResponseError;
 
-use super::request::{Request, TopicKey};
-use super::{Found, PartitionRead};
+use super::request::TopicKey;
 use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
 use crate::error::ApiError;
 use crate::net::{Header, Reply, ReplyBuilder};
-use crate::replicas::Remote;
+use crate::replicas::{Found, Remote};
 use crate::wire::Writer;
 
 /// Builds a response with a top-level error and no topics.
@@ -22,27 +21,8 @@ pub(super) fn refused(header: &Header, code: i16) -> Reply {
     reply.finish()
 }
 
-/// Builds the response from one read result per partition, in request order.
-pub(super) fn build(header: &Header, request: &Request, reads: &[PartitionRead]) -> Reply {
-    let version = header.version;
-    let is_flexible = version >= 12;
-    let mut reply = ReplyBuilder::new(header, version);
-    head(&mut reply, version, codes::NONE, 0);
-    Writer::new(&mut reply.bytes, is_flexible).count(Some(request.topics.len()));
-    let mut reads = reads.iter();
-    for topic in &request.topics {
-        topic_head(&mut reply, version, &topic.key, topic.partitions.len());
-        for (requested, read) in topic.partitions.iter().zip(&mut reads) {
-            partition(&mut reply, version, requested.partition, read, None);
-        }
-        Writer::new(&mut reply.bytes, is_flexible).no_tagged_fields();
-    }
-    Writer::new(&mut reply.bytes, is_flexible).no_tagged_fields();
-    reply.finish()
-}
-
-/// Builds a cluster-mode response from each partition's topic, index and result.
-pub(super) fn in_session(
+/// Builds a response from each partition's topic, index and result.
+pub(super) fn build(
     header: &Header,
     session_id: i32,
     entries: &[(&TopicKey, i32, &Result<Found, ApiError>)],

@@ -1,15 +1,21 @@
 //! Incremental fetch sessions (KIP-227).
 //!
 //! A session belongs to its connection and ends with it, so there is no cache to evict from. A
-//! client that reconnects gets `FETCH_SESSION_ID_NOT_FOUND` and sends a full fetch.
+//! client that reconnects gets `FETCH_SESSION_ID_NOT_FOUND` and sends a full fetch. On a
+//! standalone broker, every session lasts for one request.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 
+use alluvium_log_manager::Changed;
 use alluvium_metadata::Acls;
 use kafka_protocol::ResponseError;
 
 use super::request::{Request, TopicKey};
+use crate::api::lookup::Local;
 use crate::replicas::{
     Changes, Client, FetchPartition, Replicas, Share, Watch, next_session_epoch,
 };
@@ -40,7 +46,11 @@ pub(super) struct Slot {
     pub(super) topic: TopicKey,
     pub(super) position: FetchPartition,
     /// The local replica, once it is resolved.
+    pub(super) local: Option<Local>,
+    /// Reports a replica's changes to the session.
     pub(super) watch: Option<Watch>,
+    /// Completes when a standalone log has changed since the last read.
+    pub(super) changed: Option<Changed>,
     /// The high watermark and log start offset that the client knows.
     pub(super) sent: Option<(i64, i64)>,
     pub(super) is_queued: bool,
@@ -48,22 +58,25 @@ pub(super) struct Slot {
 
 impl Session {
     /// Creates a session for a full fetch. It gets an ID if requested and within the limits.
-    pub(super) fn open(replicas: &Replicas, request: &Request) -> Self {
+    pub(super) fn open(replicas: Option<&Replicas>, request: &Request) -> Self {
+        let count = request.topics.iter().map(|it| it.partitions.len()).sum();
         let mut session = Self {
             id: 0,
             next_epoch: 1,
             client: request.client(),
             uses_topic_ids: request.uses_topic_ids(),
             acls: None,
-            slots: Vec::new(),
+            slots: Vec::with_capacity(count),
             free: Vec::new(),
             by_key: HashMap::new(),
-            queue: Vec::new(),
+            queue: Vec::with_capacity(count),
             changes: Arc::default(),
             shares: Default::default(),
         };
-        session.update(request);
-        if request.session_epoch == 0 && session.reserve(replicas) {
+        session.update(request, replicas.is_some());
+        if request.session_epoch == 0
+            && let Some(replicas) = replicas.filter(|_| session.reserve(replicas))
+        {
             session.id = replicas.next_session_id();
         }
         session
@@ -72,7 +85,7 @@ impl Session {
     /// Applies an incremental fetch. An error ends the session.
     pub(super) fn resume(
         mut self,
-        replicas: &Replicas,
+        replicas: Option<&Replicas>,
         request: &Request,
     ) -> Result<Self, ResponseError> {
         if request.session_id != self.id || request.client() != self.client {
@@ -85,7 +98,7 @@ impl Session {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
         self.next_epoch = next_session_epoch(self.next_epoch);
-        self.update(request);
+        self.update(request, true);
         self.forget(request);
         if self.reserve(replicas) { Ok(self) } else { Err(ResponseError::FetchSessionIdNotFound) }
     }
@@ -102,19 +115,42 @@ impl Session {
         self.changes.drain(|at| enqueue(&mut self.slots, &mut self.queue, at));
     }
 
-    fn update(&mut self, request: &Request) {
+    /// Waits until a partition changes.
+    pub(super) async fn changed(&mut self, is_standalone: bool) {
+        if !is_standalone {
+            return self.changes.any().await;
+        }
+        poll_fn(|context| {
+            let mut waits = self.slots.iter_mut().flatten().filter_map(|it| it.changed.as_mut());
+            if waits.any(|it| Pin::new(it).poll(context).is_ready()) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+    }
+
+    /// Without `is_indexed`, a repeated partition gets another slot.
+    fn update(&mut self, request: &Request, is_indexed: bool) {
         for topic in &request.topics {
             for &position in &topic.partitions {
-                let key = (topic.key.clone(), position.partition);
-                let vacant = || self.free.pop().unwrap_or(self.slots.len());
-                let at = *self.by_key.entry(key).or_insert_with(vacant);
+                let key = || (topic.key.clone(), position.partition);
+                let mut vacant = || self.free.pop().unwrap_or(self.slots.len());
+                let at = if is_indexed {
+                    *self.by_key.entry(key()).or_insert_with(vacant)
+                } else {
+                    vacant()
+                };
                 if at == self.slots.len() {
                     self.slots.push(None);
                 }
                 let new = || Slot {
                     topic: topic.key.clone(),
                     position,
+                    local: None,
                     watch: None,
+                    changed: None,
                     sent: None,
                     is_queued: false,
                 };
@@ -137,8 +173,8 @@ impl Session {
         self.queue.retain(|&at| self.slots[at].is_some());
     }
 
-    fn reserve(&mut self, replicas: &Replicas) -> bool {
-        let limits = &replicas.limits;
+    fn reserve(&mut self, replicas: Option<&Replicas>) -> bool {
+        let Some(limits) = replicas.map(|it| &it.limits) else { return false };
         let class = if self.client.is_follower() { &limits.followers } else { &limits.consumers };
         class.sessions.grow(&mut self.shares.0, 1)
             && class.partitions.grow(&mut self.shares.1, self.slots.len())

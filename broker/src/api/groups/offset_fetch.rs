@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 
 use alluvium_metadata::ResourceType;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -96,7 +97,12 @@ async fn fetch(
     let found = state.groups.with(group, deadline, |shard, _| {
         let none = Offsets::new();
         let offsets = shard.offsets(group).unwrap_or(&none);
-        Ok(wanted.map_or_else(|| all(state, offsets), |wanted| select(state, offsets, wanted)))
+        let mut topics =
+            wanted.map_or_else(|| all(state, offsets), |wanted| select(state, offsets, wanted));
+        if requires_stable {
+            withhold(&mut topics, &shard.unstable(group).map(|it| (&*it.0, it.1)).collect());
+        }
+        Ok(topics)
     });
     let mut topics = found.await?;
     if wanted.is_none() {
@@ -109,6 +115,18 @@ async fn fetch(
         }
     }
     Ok(topics)
+}
+
+/// Replaces the offsets that an open transaction may still overwrite.
+fn withhold(topics: &mut Topics, unstable: &HashSet<(&str, i32)>) {
+    for topic in topics {
+        for found in &mut topic.partitions {
+            if unstable.contains(&(topic.name.as_str(), found.partition_index)) {
+                let code = ResponseError::UnstableOffsetCommit.code();
+                *found = partition(found.partition_index, None).with_error_code(code);
+            }
+        }
+    }
 }
 
 fn select(state: &BrokerState, offsets: &Offsets, wanted: &[OffsetFetchRequestTopics]) -> Topics {

@@ -1,4 +1,4 @@
-//! Produce in cluster mode: appends at once, and responds when the ISR has the records.
+//! Appends the records of a Produce request at once, and responds when the ISR has the records.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -8,7 +8,6 @@ use alluvium_log_manager::LeaderRequest;
 use alluvium_record_format::{BatchHeader, Codec, Position, Timestamp};
 use alluvium_recovery::VerificationGuard;
 use alluvium_replication::{Acks, ReplicationError};
-use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -18,12 +17,13 @@ use kafka_protocol::protocol::Encodable;
 use tokio::time::Instant;
 
 use super::{
-    Failure, FirstBatch, LARGE, Request, TopicData, accepted, check_records, check_topic,
-    first_batch, verify,
+    Failure, FirstBatch, LARGE, Request, TopicData, accepted, append_sole, check_records,
+    check_topic, first_batch, verify,
 };
 use crate::access::Access;
 use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
+use crate::api::lookup::{Local, admit_wait};
 use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, ReplyBuilder};
@@ -50,27 +50,38 @@ pub(super) struct Write {
     topic: usize,
     index: i32,
     pub(super) records: Range<usize>,
-    pub(super) target: Result<Arc<Partition>, ApiError>,
+    pub(super) target: Result<Local, ApiError>,
     pub(super) guard: Option<VerificationGuard>,
+}
+
+impl Write {
+    /// Returns whether a standalone append may fsync, roll a segment or wait for a stalled writer.
+    fn may_block(&self, frame: &[u8]) -> bool {
+        let Ok(Local::Sole(_, log)) = &self.target else { return false };
+        let batch = BatchHeader::parse(&frame[self.records.clone()], Position::new(0));
+        batch.is_ok_and(|it| log.append_may_block(it))
+    }
 }
 
 impl PendingProduce {
     /// Appends the request's records. Returns `None` if the client expects no response.
     pub(crate) async fn start(
         state: &BrokerState,
-        replicas: &Replicas,
         access: &Access<'_>,
         header: &Header,
         frame: &mut [u8],
     ) -> Result<Option<Self>, Disconnect> {
         let request = Request::read(header, frame)?;
-        let listed = request.topics.iter().flat_map(TopicData::keys);
-        replicas.await_leadership(listed).await;
-        let mut writes = plan(replicas, access, header, &request, frame);
-        verify::transaction(state, replicas, header, &request, frame, &mut writes).await;
+        if let Some(replicas) = state.replicas() {
+            replicas.await_leadership(request.topics.iter().flat_map(TopicData::keys)).await;
+        }
+        let mut writes = plan(state, access, header, &request, frame);
+        if let Some(replicas) = state.replicas() {
+            verify::transaction(state, replicas, header, &request, frame, &mut writes).await;
+        }
         // Unknown topic names are kept for the response, so long ones count too.
         let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
-        let share = replicas.limits.admit_wait(writes.len() + names / 256);
+        let share = admit_wait(state, writes.len() + names / 256);
         let mut pending = Self {
             header: *header,
             topics: request.topics,
@@ -84,9 +95,12 @@ impl PendingProduce {
             .iter()
             .map(|write| cost(&frame[write.records.clone()]))
             .fold(0, usize::saturating_add);
+        let may_block = writes.iter().any(|write| write.may_block(frame));
         let append =
-            || writes.into_iter().for_each(|write| pending.append(replicas, write, acks, frame));
-        if cost > 4 * LARGE {
+            || writes.into_iter().for_each(|write| pending.append(state, write, acks, frame));
+        if may_block {
+            state.permits.disk.run(append).await;
+        } else if cost > 4 * LARGE {
             state.permits.append.run(append).await;
         } else {
             state.usage.busy(append);
@@ -100,15 +114,46 @@ impl PendingProduce {
         }
     }
 
-    fn append(&mut self, replicas: &Replicas, write: Write, acks: Acks, frame: &mut [u8]) {
+    fn append(&mut self, state: &BrokerState, write: Write, acks: Acks, frame: &mut [u8]) {
+        let (topic, index) = (write.topic, write.index);
+        let result = match state.replicas() {
+            Some(replicas) => self.replicate(replicas, write, acks, frame),
+            None => write.target.map_err(Failure::from).and_then(|local| {
+                let appended =
+                    append_sole(local.log(), &mut frame[write.records]).map_err(|it| {
+                        let api_error =
+                            local.unless_deleted(state, self.topics[topic].as_ref(), it.api_error);
+                        Failure { api_error, ..it }
+                    })?;
+                Ok(accepted(index, &appended, local.log()))
+            }),
+        };
+        self.results.push(result.unwrap_or_else(|failure| {
+            let topic = &self.topics[topic].name;
+            tracing::debug!(topic, index, error = ?failure.api_error, "append rejected");
+            failure.response(index)
+        }));
+    }
+
+    fn replicate(
+        &mut self,
+        replicas: &Replicas,
+        write: Write,
+        acks: Acks,
+        frame: &mut [u8],
+    ) -> Result<PartitionProduceResponse, Failure> {
         let request = |epoch| {
             let request = LeaderRequest::new(epoch).ignore_partial_batch();
             write.guard.map_or(request, |guard| request.verification_guard(guard))
         };
         let key = (self.topics[write.topic].as_ref(), write.index);
-        let is_new = write.target.as_ref().ok().is_none_or(|it| it.log.log_end_offset().get() == 0);
+        let is_new =
+            write.target.as_ref().ok().is_none_or(|it| it.log().log_end_offset().get() == 0);
         let records = &mut frame[write.records];
-        let result = write.target.map_err(Failure::from).and_then(|partition| {
+        let result = write.target.map_err(Failure::from).and_then(|local| {
+            let Local::Replica(partition) = local else {
+                return Err(ApiError::from(ResponseError::NotLeaderOrFollower).into());
+            };
             let is_early = |batch| replicas.rejections.precedes(key, batch);
             if is_new && BatchHeader::parse(records, Position::new(0)).is_ok_and(is_early) {
                 partition.leader(-1).map_err(ApiError::from)?;
@@ -139,7 +184,7 @@ impl PendingProduce {
         {
             replicas.rejections.add(key, batch);
         }
-        self.results.push(result.unwrap_or_else(|failure| failure.response(write.index)));
+        result
     }
 
     /// Returns whether the request exceeds the waiting quota, so that none may queue after it.
@@ -164,7 +209,7 @@ impl PendingProduce {
         self,
         state: &BrokerState,
         local: SocketAddr,
-    ) -> Result<BytesMut, Disconnect> {
+    ) -> Result<ReplyBuilder, Disconnect> {
         let Header { key, version, .. } = self.header;
         let mut hints = LeaderHints::new(state, local);
         let mut results = self.results.into_iter();
@@ -194,13 +239,13 @@ impl PendingProduce {
             .with_node_endpoints(endpoints.collect())
             .encode(&mut reply.bytes, version)
             .map_err(|source| Disconnect::Encode { key, source })?;
-        Ok(reply.into_frame())
+        Ok(reply)
     }
 }
 
 /// Resolves the partitions and runs the checks that precede an append.
 fn plan(
-    replicas: &Replicas,
+    state: &BrokerState,
     access: &Access<'_>,
     header: &Header,
     request: &Request,
@@ -212,11 +257,17 @@ fn plan(
     let check = |topic: &TopicData, allowed: Result<(), ResponseError>, index, records: &[u8]| {
         allowed?;
         request.check_acks()?;
-        let partition = replicas.find(topic.as_ref(), index)?;
-        check_topic(partition.name.topic())?;
+        let partition = Local::find(state, topic.as_ref(), index)?;
+        if request.transactional_id.is_some() && matches!(partition, Local::Sole(..)) {
+            return Err(ApiError::new(
+                ResponseError::InvalidTxnState,
+                "transactions are not supported",
+            ));
+        }
+        check_topic(partition.topic().0)?;
         check_records(header.version, records).map(|()| partition)
     };
-    let mut writes = Vec::new();
+    let mut writes = Vec::with_capacity(request.topics.iter().map(|it| it.partitions.len()).sum());
     for (position, topic) in request.topics.iter().enumerate() {
         let allowed = transaction.and_then(|()| access.topic_ref(topic.as_ref()));
         writes.extend(topic.partitions.iter().map(|data| {

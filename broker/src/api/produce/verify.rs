@@ -10,7 +10,8 @@ use alluvium_recovery::{VerificationGuard, VerificationRequest};
 use kafka_protocol::ResponseError;
 
 use super::Request;
-use super::replicated::Write;
+use super::pending::Write;
+use crate::api::lookup::Local;
 use crate::error::ApiError;
 use crate::net::Header;
 use crate::replicas::{Partition, Replicas, Transaction};
@@ -29,7 +30,7 @@ pub(super) async fn transaction(
     let mut unconfirmed = Vec::new();
     for (at, write) in writes.iter_mut().enumerate() {
         let batch = BatchHeader::parse(&frame[write.records.clone()], Position::new(0));
-        let (Ok(partition), Ok(batch)) = (&write.target, batch) else { continue };
+        let (Ok(Local::Replica(partition)), Ok(batch)) = (&write.target, batch) else { continue };
         let Some(producer_id) =
             batch.producer_id().filter(|_| batch.attributes().is_transactional())
         else {

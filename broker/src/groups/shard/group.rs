@@ -50,10 +50,11 @@ impl Group {
         match change {
             Change::Group(value) => self.stored_type = value.as_ref().map(|_| GroupType::Classic),
             Change::Offset(key, new) => {
+                // The later record wins, even if the transaction commits.
+                self.in_transaction.remove(key);
                 let old = if let Some(new) = new {
                     self.offsets.insert(key.clone(), new.clone())
                 } else {
-                    self.in_transaction.remove(key);
                     self.offsets.remove(key)
                 };
                 let size = |commit: Option<&Commit>| commit.map_or(0, |it| it.size(key));

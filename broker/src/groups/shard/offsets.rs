@@ -38,6 +38,11 @@ impl Shard {
         self.groups.get(id).map(|group| &group.offsets)
     }
 
+    /// Iterates over the partitions for which an open transaction has a later offset.
+    pub(crate) fn unstable(&self, id: &str) -> impl Iterator<Item = &PartitionKey> {
+        self.groups.get(id).into_iter().flat_map(|group| group.in_transaction.keys())
+    }
+
     /// Deletes an empty group and its offsets.
     pub(crate) fn delete(&mut self, id: &str) -> Outcome<Deferred> {
         self.check_backlog()?;

@@ -103,3 +103,8 @@ pub(super) const CONSUMER_GROUP_HEARTBEAT: Shape = Shape {
         always(Array(&Struct(&[always(UUID), always(Array(&I32))]))),
     ],
 };
+
+pub(super) const SHARE_GROUP_HEARTBEAT: Shape = Shape {
+    flexible_from: 0,
+    fields: &[always(Text), always(Text), always(I32), always(Text), always(Array(&Text))],
+};

@@ -163,3 +163,12 @@ fn a_certificate_that_is_not_valid_yet_is_installed_once_it_is() {
     it.disk.write("store", key.serialize_pem() + &certificate);
     eventually(|| it.serves(Some("guest"), "early"));
 }
+
+#[test]
+fn a_broker_that_its_peers_would_reject_does_not_start() {
+    let Fixture { broker, settings, quorum, disk } = Fixture::start();
+    broker.stop();
+    fs::copy(disk.path("foreign"), disk.path("store")).unwrap();
+    assert!(refusal(settings).contains("brokers would reject each other"));
+    assert_eq!(quorum.state().registrations.len(), 1);
+}

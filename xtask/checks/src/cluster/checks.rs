@@ -1,22 +1,26 @@
-//! Selects the checks and runs them on three shared clusters.
+//! Selects the checks and runs them on four shared clusters.
 
 mod admin;
 mod availability;
 mod clients;
+mod configs;
 mod coordinators;
 mod eligible;
 mod movement;
+mod quorum;
 mod refusals;
 mod responses;
 mod secured;
 mod sequence;
+mod share;
 mod throttles;
 mod wire;
 
-use std::path::Path;
 use std::thread;
 
 use anyhow::{Result, ensure};
+use xtask::flags;
+use xtask_rig::kafka::Kafka;
 use xtask_rig::tally::Tally;
 
 use super::{CONTROLLER, Cluster, Kind, MIXED, Programs, TEST_PROPERTIES, image};
@@ -45,21 +49,29 @@ const MIXED_PARTS: &[Part] = &[
     ("replication", movement::REPLICATION),
     ("coordinators", coordinators::ON_JAVA),
     ("admin", admin::CHECKS),
+    ("configs", configs::CHANGES),
+    ("describe", configs::DESCRIPTIONS),
     ("availability", availability::CHECKS),
     ("responses", responses::CHECKS),
     ("wire", wire::CHECKS),
     ("throttles", throttles::SHORT),
     (LONG_THROTTLES, throttles::LONG),
     (CLIENTS, &[("the client suite's topics have byte-identical replicas", clients::compare)]),
+    ("share", share::MIXED),
     ("disks", movement::DISKS),
 ];
 
 /// The parts that run on three Alluvium brokers. `refusals` leaves the cluster unusable.
 const NATIVE_PARTS: &[Part] = &[
     ("native", coordinators::NATIVE),
+    ("native-share", share::NATIVE),
     (METADATA, eligible::CHECKS),
     ("refusals", refusals::CHECKS),
 ];
+
+/// The part whose cluster has three controllers.
+const QUORUM: &str = "quorum";
+const QUORUM_PARTS: &[Part] = &[(QUORUM, quorum::CHECKS)];
 
 const SECURED_PARTS: &[Part] = &[(SECURED, secured::CHECKS)];
 
@@ -73,15 +85,20 @@ const ROTATED: &[&[i32]] = &[&[2, 3, 1], &[3, 1, 2], &[1, 2, 3]];
 const RATE: u32 = 500;
 
 /// Runs the parts listed in `only`, or the default ones, and prints `N passed, M failed`.
-pub(crate) fn run(broker: Option<&Path>, only: Option<&str>, seed: u64) -> Result<()> {
-    let known: Vec<_> =
-        [MIXED_PARTS, NATIVE_PARTS, SECURED_PARTS].concat().iter().map(|it| it.0).collect();
+pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
+    let (only, seed) = (flags.only.as_deref(), flags.seed.unwrap_or(1));
+    let known: Vec<_> = [MIXED_PARTS, NATIVE_PARTS, SECURED_PARTS, QUORUM_PARTS]
+        .concat()
+        .iter()
+        .map(|it| it.0)
+        .collect();
     let defaults = || known.iter().copied().filter(|it| *it != LONG_THROTTLES).collect();
     let selected: Vec<_> = only.map_or_else(defaults, |it| it.split(',').map(str::trim).collect());
     for name in &selected {
         ensure!(known.contains(name), "unknown part `{name}`; the parts are {}", known.join(", "));
     }
-    let programs = Programs::ready(broker)?;
+    let mut programs = Programs::ready(flags.broker.as_deref())?;
+    programs.servers = flags.oldest.then(Kafka::oldest).transpose()?;
     let run_cluster = |name, brokers: [Kind; 3], controller: &str, parts: &[Part]| {
         let mut tally = Tally::default();
         let parts: Vec<_> = parts.iter().filter(|it| selected.contains(&it.0)).collect();
@@ -102,6 +119,7 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>, seed: u64) -> Resul
                 refusals::CONTROLLER_PROPERTIES,
                 NATIVE_PARTS,
             )
+            .merge(&run_cluster(QUORUM, MIXED, "", QUORUM_PARTS))
         });
         let secured = scope.spawn(|| run_cluster(SECURED, MIXED, "", SECURED_PARTS));
         let mixed = run_cluster("mixed", MIXED, availability::CONTROLLER_PROPERTIES, MIXED_PARTS);
@@ -113,10 +131,13 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>, seed: u64) -> Resul
 fn define(programs: &Programs, name: &str, brokers: &[Kind], controller: &str) -> Result<Cluster> {
     // Additional brokers share a rack. Kafka places replicas on a rack whose brokers are all down.
     let properties = format!("{TEST_PROPERTIES}{}", responses::rack_properties(1));
-    let mut cluster = Cluster::new(programs, name, 1, brokers, &properties)?;
+    let mut cluster =
+        Cluster::new(programs, name, if name == QUORUM { 3 } else { 1 }, brokers, &properties)?;
+    cluster.is_dynamic = true;
     // A controller drops heartbeats that have been queued for longer than its own interval.
-    cluster.node(CONTROLLER).properties =
-        format!("broker.heartbeat.interval.ms=2000\n{controller}");
+    for (_, node) in cluster.nodes.range_mut(CONTROLLER..) {
+        node.properties = format!("broker.heartbeat.interval.ms=2000\n{controller}");
+    }
     for node in cluster.nodes.values_mut().filter(|it| it.kind != Kind::Controller) {
         node.properties = responses::rack_properties(node.id) + coordinators::PROPERTIES;
     }
@@ -163,7 +184,7 @@ fn run_part(
 
 /// Closes the previous check's clients, removes its additional brokers and starts the other nodes.
 fn restore(cluster: &mut Cluster) -> Result<()> {
-    cluster.nodes.retain(|id, _| matches!(*id, 1..=3 | CONTROLLER));
+    cluster.nodes.retain(|id, _| matches!(*id, 1..=3 | CONTROLLER..));
     for node in cluster.nodes.values_mut().filter(|it| !it.is_up()) {
         node.kill()?;
     }

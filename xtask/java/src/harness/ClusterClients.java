@@ -12,6 +12,7 @@ import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
@@ -87,6 +88,20 @@ final class ClusterClients {
         throw new TimeoutException("waiting for " + what.get());
       }
       Thread.sleep(10);
+    }
+  }
+
+  /** Polls a share consumer, and returns the exception that reaches the application. */
+  String shareFailure(String topic) {
+    StringDeserializer text = new StringDeserializer();
+    try (var consumer = new KafkaShareConsumer<>(config(Map.of("group.id", topic)), text, text)) {
+      consumer.subscribe(List.of(topic));
+      for (long left = TIMEOUT.dividedBy(POLL); left > 0; left--) {
+        consumer.poll(POLL);
+      }
+      return "no exception";
+    } catch (RuntimeException error) {
+      return error.toString();
     }
   }
 

@@ -46,6 +46,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
  * configure TOPIC|* KEY=VALUE...        a star is the broker default; an empty value deletes a key
  * configure @BROKER KEY=VALUE...        the same, for one broker
  * delete TOPIC
+ * share TOPIC                           returns the exception that a share consumer gets
  * delete-records TOPIC OFFSET           returns the low watermark of partition 0
  * offset TOPIC start|local-start|end    returns that offset of partition 0
  * image DIR                             see {@link MetadataImages}
@@ -100,6 +101,7 @@ public final class ClusterDriver {
       case "image" -> MetadataImages.replay(Path.of(words[1]));
       case "verify" -> loads.get(words[1]).verify();
       case "stop-transactions" -> transactions.stop();
+      case "share" -> clients.shareFailure(words[1]);
       case "drain" -> groups.get(words[1]).drain();
       default -> {
         run(words);

@@ -107,9 +107,4 @@ impl Driver {
         let response = self.0.run(&["call", api, &port, &version, &body.to_string()])?;
         Ok(serde_json::from_str(&response.concat())?)
     }
-
-    pub(super) fn format(&mut self, config: &Path, is_sole_controller: bool) -> Result<()> {
-        let flag = if is_sole_controller { "--standalone" } else { "--ignore-formatted" };
-        self.0.run(&["format", &config.to_string_lossy(), flag]).map(drop)
-    }
 }

@@ -30,6 +30,8 @@ offsets.topic.num.partitions=3
 transaction.state.log.num.partitions=3
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
+share.coordinator.state.topic.num.partitions=1
+share.coordinator.state.topic.replication.factor=1
 log.cleaner.dedupe.buffer.size=4194304
 log.initial.task.delay.ms=500
 log.retention.check.interval.ms=1000
@@ -40,6 +42,8 @@ log.segment.delete.delay.ms=500
 #[derive(Clone, Debug)]
 pub struct Programs {
     pub kafka: Kafka,
+    /// The Kafka of the nodes, if it is not that of the clients.
+    pub servers: Option<Kafka>,
     /// The `alluvium-broker` executable.
     pub broker: PathBuf,
     /// Whether Java brokers get the JVM options that Kafka ships with.
@@ -51,7 +55,11 @@ impl Programs {
     pub fn ready(broker: Option<&Path>) -> Result<Self> {
         let broker = broker.map_or_else(Broker::build, |it| Ok(path::absolute(it)?))?;
         ensure!(broker.is_file(), "the broker executable {} does not exist", broker.display());
-        Ok(Self { kafka: Kafka::ready()?, broker, is_measured: false })
+        Ok(Self { kafka: Kafka::ready()?, servers: None, broker, is_measured: false })
+    }
+
+    fn servers(&self) -> &Kafka {
+        self.servers.as_ref().unwrap_or(&self.kafka)
     }
 
     fn command(&self, node: &Node, config: &Path) -> Command {
@@ -61,12 +69,12 @@ impl Programs {
             broker.arg("--config").arg(config);
             return broker;
         }
-        let class_path = [&[self.kafka.class_path().to_owned()], &node.class_path[..]].concat();
+        let class_path = [&[self.servers().class_path().to_owned()], &node.class_path[..]].concat();
         let mut java = Command::new("java");
         if self.is_measured && node.kind == Kind::Java {
             java.args(SHIPPED_OPTIONS);
         } else {
-            java.args(self.kafka.short_lived_options("info"));
+            java.args(self.servers().short_lived_options("info"));
         }
         java.arg("-Dorg.slf4j.simpleLogger.showDateTime=true");
         java.arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS");
@@ -83,6 +91,8 @@ pub struct Cluster {
     /// The directory of the nodes' properties, output and data.
     pub dir: PathBuf,
     pub nodes: BTreeMap<i32, Node>,
+    /// Whether the controllers form a dynamic quorum (KIP-853).
+    pub is_dynamic: bool,
     pub(super) security: Option<Security>,
     properties: String,
     _lock: File,
@@ -106,13 +116,23 @@ impl Cluster {
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
             .with_context(|| format!("another cluster is running in {}", dir.display()))?;
         workspace::empty_dir(&dir)?;
+        let is_dynamic = controllers == 1;
         let controllers = (CONTROLLER..).zip(vec![Kind::Controller; controllers]);
         let kinds = controllers.chain((1..).zip(brokers.iter().copied()));
         let nodes = kinds.map(|(id, kind)| Ok((id, Node::new(id, kind, &dir)?)));
         let nodes = nodes.collect::<Result<BTreeMap<_, _>>>()?;
         let driver = Driver::start(&programs.kafka, &bootstrap(&nodes))?;
         let (programs, properties) = (programs.clone(), properties.to_owned());
-        Ok(Self { driver, programs, dir, nodes, security: None, properties, _lock: lock })
+        Ok(Self {
+            driver,
+            programs,
+            dir,
+            nodes,
+            is_dynamic,
+            security: None,
+            properties,
+            _lock: lock,
+        })
     }
 
     /// Defines another broker without starting it.
@@ -161,16 +181,30 @@ impl Cluster {
     /// Starts a node without waiting. It runs at most as long as the calling thread.
     pub fn spawn(&mut self, id: i32) -> Result<()> {
         let controllers: Vec<_> = self.nodes.range(CONTROLLER..).map(|(_, it)| it).collect();
-        let quorum = if let [only] = controllers[..] {
-            format!("bootstrap.servers={}", only.port)
+        let list = |entry: fn(&Node) -> String| {
+            controllers.iter().copied().map(entry).collect::<Vec<_>>().join(",")
+        };
+        let quorum = if self.is_dynamic {
+            format!("bootstrap.servers={}", list(|it| it.port.to_string()))
         } else {
-            let voters = controllers.iter().map(|it| format!("{}@{}", it.id, it.port));
-            format!("voters={}", voters.collect::<Vec<_>>().join(","))
+            format!("voters={}", list(|it| format!("{}@{}", it.id, it.port)))
         };
         let node = &self.nodes[&id];
         let config = node.configure(&format!("controller.quorum.{quorum}\n{}", self.properties))?;
         if node.kind != Kind::Alluvium && !node.log_dirs[0].join("meta.properties").exists() {
-            self.driver.format(&config, node.kind == Kind::Controller && controllers.len() == 1)?;
+            let voters = list(|it| format!("{0}@{1}:controller{0:011}A", it.id, it.port));
+            let flag = match controllers.len() {
+                _ if node.kind != Kind::Controller || !self.is_dynamic => "--ignore-formatted",
+                1 => "--standalone",
+                _ => &format!("--initial-controllers={voters}"),
+            };
+            if let Some(kafka) = &self.programs.servers {
+                let mut tool = kafka.java("kafka.tools.StorageTool");
+                tool.args(["format", "--cluster-id", &self.driver.run("cluster-id")?, flag]);
+                workspace::output(tool.arg("--config").arg(&config))?;
+            } else {
+                self.driver.run_words(&["format", &config.to_string_lossy(), flag])?;
+            }
         }
         let command = self.programs.command(node, &config);
         self.node(id).spawn(&command)

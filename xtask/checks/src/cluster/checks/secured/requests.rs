@@ -248,6 +248,12 @@ pub(super) const GROUP_CASES: &[Case] = &[
 
 /// The requests that only a Java coordinator serves.
 pub(super) const JAVA_COORDINATOR_CASES: &[Case] = &[
+    ("ShareGroupHeartbeat", Scope::Denials, |it| {
+        it.stranger(&json!({"memberId": "c3RyYW5nZXJzdHJhbmdlcg", "memberEpoch": 1}))
+    }),
+    ("ShareFetch", Scope::Denials, |it| {
+        it.stranger(&json!({"memberId": "c3RyYW5nZXJzdHJhbmdlcg", "shareSessionEpoch": 1}))
+    }),
     ("ConsumerGroupHeartbeat", Scope::Denials, |it| {
         let names: Vec<_> = it.topics.iter().map(|it| it.name).collect();
         it.stranger(&json!({"memberEpoch": 1, "subscribedTopicNames": names}))

@@ -1,0 +1,236 @@
+//! Every config key of Kafka, and what this broker does with it.
+//!
+//! The first column of `keys.tsv` is maintained by hand. `cargo xtask schemas` generates the others
+//! from Kafka's jars.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::LazyLock;
+
+/// A config resource type. The discriminants are Kafka's IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Resource {
+    Topic = 2,
+    Broker = 4,
+    BrokerLogger = 8,
+    ClientMetrics = 16,
+    Group = 32,
+}
+
+impl Resource {
+    pub(crate) fn from_kafka(id: i8) -> Option<Self> {
+        let all = [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group];
+        all.into_iter().find(|it| *it as i8 == id)
+    }
+
+    /// Iterates over the keys that `DescribeConfigs` always lists.
+    pub(crate) fn public_keys(self) -> impl Iterator<Item = &'static Key> {
+        KEYS.get(&self).into_iter().flat_map(BTreeMap::values).filter(|it| !it.is_internal)
+    }
+
+    pub(crate) fn key(self, name: &str) -> Option<&'static Key> {
+        KEYS.get(&self)?.get(name)
+    }
+}
+
+/// What this broker does with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Support {
+    /// Applies it at startup.
+    Apply,
+    /// Also validates a dynamic change, which takes effect without a restart.
+    Live,
+    /// Ignores it, which removes no protection.
+    Ignore,
+    /// Accepts only the default.
+    Refuse,
+}
+
+/// A value's type. The discriminants are Kafka's `ConfigType` IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Type {
+    Boolean = 1,
+    String = 2,
+    Int = 3,
+    Short = 4,
+    Long = 5,
+    Double = 6,
+    List = 7,
+    Class = 8,
+    Password = 9,
+}
+
+/// Where Kafka accepts a dynamic value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Update {
+    ReadOnly,
+    PerBroker,
+    ClusterWide,
+}
+
+/// One row of the table.
+#[derive(Debug)]
+pub(crate) struct Key {
+    pub(crate) name: &'static str,
+    pub(crate) support: Support,
+    pub(crate) kind: Type,
+    pub(crate) default: Option<&'static str>,
+    /// Words or inclusive ranges, separated by `|`. A leading `(?i)` ignores the case.
+    bounds: &'static str,
+    /// The broker key that applies while this one is unset, or nothing.
+    fallback: &'static str,
+    pub(crate) update: Update,
+    is_internal: bool,
+}
+
+static KEYS: LazyLock<BTreeMap<Resource, BTreeMap<&str, Key>>> = LazyLock::new(|| {
+    let mut keys = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for row in include_str!("keys.tsv").lines().skip(1) {
+        let (resource, key) = Key::parse(row).expect(row);
+        keys.entry(resource).or_default().insert(key.name, key);
+    }
+    keys
+});
+
+impl Key {
+    fn parse(row: &'static str) -> Option<(Resource, Self)> {
+        fn variant<T: Copy + std::fmt::Debug>(text: &str, all: &[T]) -> Option<T> {
+            let name = text.replace('-', "");
+            all.iter().copied().find(|it| format!("{it:?}").eq_ignore_ascii_case(&name))
+        }
+        use Resource::{Broker, ClientMetrics, Group, Topic};
+        use Type::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
+
+        let [support, resource, name, kind, default, bounds, fallback, update, visibility] =
+            row.split('\t').collect::<Vec<_>>().try_into().ok()?;
+        let key = Self {
+            name,
+            support: variant(
+                support,
+                &[Support::Ignore, Support::Apply, Support::Live, Support::Refuse],
+            )?,
+            kind: variant(
+                kind,
+                &[Int, Long, String, Boolean, List, Short, Double, Class, Password],
+            )?,
+            default: Some(default).filter(|it| *it != "null"),
+            bounds,
+            fallback,
+            update: variant(update, &[Update::ReadOnly, Update::PerBroker, Update::ClusterWide])?,
+            is_internal: visibility == "internal",
+        };
+        Some((variant(resource, &[Broker, Topic, Group, ClientMetrics])?, key))
+    }
+
+    /// Looks up a broker key, which may have the prefixes of a listener and of a SASL mechanism.
+    pub(crate) fn of_broker(name: &str) -> Option<&'static Self> {
+        match split_listener(name) {
+            (Some(_), short) => Resource::Broker.key(split_mechanism(short).1),
+            (None, _) => Resource::Broker.key(name),
+        }
+    }
+
+    pub(crate) fn fallback(&self) -> Option<&'static Self> {
+        Resource::Broker.key(self.fallback)
+    }
+
+    /// Returns whether a value asks for nothing but Kafka's default.
+    pub(super) fn is_default(&self, value: &str) -> bool {
+        value.is_empty() || self.default.is_some_and(|it| it.eq_ignore_ascii_case(value))
+    }
+
+    /// Checks a value's type and bounds. Source: `ConfigDef.parseType` in Kafka.
+    pub(crate) fn check(&self, value: &str) -> Result<(), String> {
+        let text = value.trim_ascii();
+        let (is_valid, expected) = match self.kind {
+            Type::Boolean => (text.to_ascii_lowercase().parse::<bool>().is_ok(), "true or false"),
+            Type::Short => (self.has_number::<i16>(text), "a 16-bit integer"),
+            Type::Int => (self.has_number::<i32>(text), "a 32-bit integer"),
+            Type::Long => (self.has_number::<i64>(text), "a 64-bit integer"),
+            Type::Double => {
+                (text.parse().is_ok_and(f64::is_finite) && self.has_number::<f64>(text), "a number")
+            }
+            Type::List => {
+                let (mut seen, mut items) = (HashSet::new(), text.split(',').map(str::trim_ascii));
+                let is_valid =
+                    items.all(|it| !it.is_empty() && self.has_word(it) && seen.insert(it));
+                (is_valid || text.is_empty(), "distinct items")
+            }
+            Type::String | Type::Class | Type::Password => (self.has_word(text), "a word"),
+        };
+        let (Self { name, bounds, .. }, among) =
+            (self, if self.bounds.is_empty() { "" } else { " in " });
+        let error = || format!("`{name}` is {text:.255}, expected {expected}{among}{bounds}");
+        is_valid.then_some(()).ok_or_else(error)
+    }
+
+    /// Formats a value as Kafka prints it after parsing.
+    pub(crate) fn normalize(&self, value: &str) -> String {
+        match self.kind {
+            Type::Boolean => value.trim().to_ascii_lowercase(),
+            Type::List => super::list(value).collect::<Vec<_>>().join(","),
+            _ => value.trim().to_owned(),
+        }
+    }
+
+    fn has_number<T: std::str::FromStr + PartialOrd>(&self, text: &str) -> bool {
+        let Ok(number) = text.parse::<T>() else { return false };
+        self.bounds.split('|').any(|range| {
+            let (min, max) = range.split_once("..").unwrap_or((range, range));
+            !min.parse().is_ok_and(|it| number < it) && !max.parse().is_ok_and(|it| number > it)
+        })
+    }
+
+    fn has_word(&self, text: &str) -> bool {
+        match self.bounds.strip_prefix("(?i)") {
+            Some(words) => words.split('|').any(|it| it.eq_ignore_ascii_case(text)),
+            None => self.bounds.is_empty() || self.bounds.split('|').any(|it| it == text),
+        }
+    }
+}
+
+/// Splits `listener.name.NAME.KEY` into the name and the key.
+pub(super) fn split_listener(key: &str) -> (Option<&str>, &str) {
+    let split = key.strip_prefix("listener.name.").and_then(|it| it.split_once('.'));
+    split.map_or((None, key), |(name, short)| (Some(name), short))
+}
+
+/// Splits the SASL mechanism off a key whose listener prefix has been removed.
+pub(super) fn split_mechanism(key: &str) -> (Option<&str>, &str) {
+    let split = key.split_once('.').filter(|it| super::security::is_sasl_key(it.1));
+    split.map_or((None, key), |(mechanism, short)| (Some(mechanism), short))
+}
+
+#[cfg(test)]
+mod tests {
+    use alluvium_log_manager::{BrokerConfig, LogConfig};
+
+    use super::*;
+
+    #[test]
+    fn the_table_has_valid_defaults_and_every_key_of_the_log_layer() {
+        for key in KEYS.values().flat_map(BTreeMap::values) {
+            assert_eq!(key.default.map_or(Ok(()), |it| key.check(it)), Ok(()));
+        }
+        let broker = BrokerConfig::KEYS.iter().chain(BrokerConfig::OTHER_KEYS);
+        let topic = LogConfig::KEYS.iter().map(|it| (Resource::Topic, it));
+        for (resource, name) in broker.map(|it| (Resource::Broker, it)).chain(topic) {
+            assert!(resource.key(name).is_some(), "{name}");
+        }
+    }
+
+    #[test]
+    fn values_are_checked_by_type_and_bounds() {
+        for (name, valid, invalid) in [
+            ("compression.gzip.level", " -1", "0"),
+            ("listener.name.a.max.connections", "0", "2147483648"),
+            ("listener.name.a.plain.connections.max.reauth.ms", "2147483648", "1.0"),
+            ("log.cleaner.min.cleanable.ratio", "1", "NaN"),
+            ("log.cleanup.policy", "compact, delete", "delete,delete"),
+            ("compression.type", "lz4", "LZ4"),
+            ("log.preallocate", "TRUE", "yes"),
+        ] {
+            let key = Key::of_broker(name).unwrap();
+            assert!(key.check(valid).is_ok() && key.check(invalid).is_err(), "{name}");
+        }
+    }
+}
