@@ -57,8 +57,8 @@ public final class ConfigKeys {
   /** Returns the allowed words and ranges, or nothing if the validator has another rule. */
   private static String bounds(Object validator) throws Exception {
     return switch (validator == null ? "" : validator.getClass().getSimpleName()) {
-      case "Range" ->
-          Objects.toString(field(validator, "min"), "") + ".." + Objects.toString(field(validator, "max"), "");
+      case "Range" -> Objects.toString(field(validator, "min"), "")
+          + ".." + Objects.toString(field(validator, "max"), "");
       case "ValidList" -> bounds(field(validator, "validString"));
       case "ValidString" -> sorted((Collection<?>) field(validator, "validStrings"), "|");
       case "CaseInsensitiveValidString" ->
