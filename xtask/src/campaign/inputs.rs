@@ -112,7 +112,8 @@ impl Sources {
         for (path, digest) in digests {
             hasher.write(format!("{digest} {}\n", path.display()).as_bytes());
         }
-        format!("{:016x}", hasher.finish())
+        // Without the `0x`, the spell checker reads parts of some hashes as words.
+        format!("{:#018x}", hasher.finish())
     }
 
     /// Returns when an input was last written, which reveals an edit that was undone.
