@@ -1,8 +1,7 @@
 //! Checks the static config against the table of keys.
 //!
 //! A setting stops startup if ignoring it would provide less protection than Kafka does. Errors
-//! omit
-//! the value, which can be a password.
+//! omit the value, which can be a password.
 
 use alluvium_log_manager::ServerProperties;
 
@@ -57,6 +56,7 @@ pub(super) fn check(
             .filter(|it| listener.is_none_or(|name| name.eq_ignore_ascii_case(&it.name)));
         let lacks_authorizer = config.get(AUTHORIZER).is_none_or(str::is_empty);
         if !users.any(|it| applies(short, it.protocol))
+            || name == "security.protocol"
             || (lacks_authorizer && [SUPER_USERS, ALLOW_EVERYONE].contains(&name))
         {
             unused.push(name);

@@ -1,8 +1,7 @@
 //! `ShareFetch`: tells a share consumer that this broker cannot serve it.
 //!
 //! Java's consumer silently retries a broker that lacks the API, and any error of the whole
-//! request.
-//! It throws an unexpected error of a partition to the application.
+//! request. It throws an unexpected error of a partition to the application.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ShareFetchResponse;
