@@ -127,6 +127,18 @@ struct Indexes {
     time: Arc<TimeHints>,
 }
 
+impl Indexes {
+    fn trim(&self) -> Result<(), SegmentError> {
+        if let Some(offset) = self.offset.mapped() {
+            offset.trim_to_valid_size().map_err(SegmentError::index)?;
+        }
+        if let Some(time) = self.time.mapped() {
+            time.trim_to_valid_size().map_err(SegmentError::index)?;
+        }
+        Ok(())
+    }
+}
+
 impl ActiveSegment {
     /// Writes the final time index entry and trims all files to their content.
     ///
@@ -207,6 +219,19 @@ impl ActiveSegment {
             && !(self.has_excess || self.needs_reindex)
     }
 
+    /// Lets [`Segment::close_files`] unmap the indexes. The next append opens them again.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Index` if an index cannot be trimmed to its entries.
+    pub fn release_indexes(&mut self) -> Result<(), SegmentError> {
+        self.indexes_have_room = false;
+        // Reopening a padded index would have to infer the number of its entries.
+        self.indexes.take().as_ref().map_or(Ok(()), Indexes::trim)?;
+        self.segment.unpin_indexes();
+        Ok(())
+    }
+
     /// Appends the final time index entry and trims both indexes.
     fn trim_indexes(&mut self) -> Result<(), SegmentError> {
         let is_new = self.indexes.is_none() && self.reopened_at == 0 && !self.needs_reindex;
@@ -220,13 +245,7 @@ impl ActiveSegment {
                 other => drop(other.map_err(SegmentError::index)?),
             }
         }
-        if let Some(offset) = indexes.offset.mapped() {
-            offset.trim_to_valid_size().map_err(SegmentError::index)?;
-        }
-        if let Some(time) = indexes.time.mapped() {
-            time.trim_to_valid_size().map_err(SegmentError::index)?;
-        }
-        Ok(())
+        indexes.trim()
     }
 
     /// Runs `operation`. If it finds an index file lost, rebuilds both indexes and runs it again.

@@ -48,6 +48,8 @@ pub const FIRST_SEGMENT: &str = "alluvium.checkpointed-start";
 pub const ONLY_COPY: &str = "alluvium.checkpointed-only-copy";
 /// Names a deleted partition that could not be renamed, and marks that partition.
 pub const REMOVAL: &str = "alluvium.checkpointed-removal";
+/// Marks a partition that is read by key. With a dash and a base offset, names a key index.
+pub const KEY_INDEX: &str = "alluvium.checkpointed-keys";
 /// The remote segments of an unreplicated partition.
 pub const REMOTE_CATALOG: &str = "alluvium-remote-segments";
 /// The prefix of the marker of a segment with known corruption.
@@ -72,6 +74,10 @@ pub const JOURNAL: [&str; 2] = ["alluvium-journal-0", "alluvium-journal-1"];
 pub const STORE_STATE_TOPIC: &str = "__alluvium_state";
 /// The disk space that a store sets aside.
 pub const RESERVE: &str = "alluvium-reserve";
+/// The logs that a store need not load while their files are unchanged.
+pub const IDLE_LOGS: &str = "alluvium-idle-logs";
+/// The log start offsets that have risen since their checkpoint was written.
+pub const RAISED_LOG_STARTS: &str = "alluvium-raised-log-starts";
 /// The identity of a store's directory bucket.
 pub const BUCKET_IDENTITY: &str = "alluvium-bucket";
 /// The extension of a deleted log's catalog, which stays until its objects are deleted.

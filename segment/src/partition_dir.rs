@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::Waker;
 
 use alluvium_record_format::Offset;
 use alluvium_sparse_index::MapPermit;
@@ -62,6 +63,7 @@ pub struct PartitionDir {
     syncing: Mutex<()>,
     /// The open directory, while [`Self::reserving_sync`] guarantees the next fsync.
     reserved: Mutex<Option<Arc<File>>>,
+    waker: Mutex<Option<Waker>>,
 }
 
 impl PartitionDir {
@@ -101,6 +103,7 @@ impl PartitionDir {
             names_unsynced: AtomicBool::new(false),
             syncing: Mutex::new(()),
             reserved: Mutex::default(),
+            waker: Mutex::default(),
         }
     }
 
@@ -242,6 +245,18 @@ impl PartitionDir {
     /// [`Self::sync_names`] could clear the flag too early.
     pub fn names_changed(&self) {
         self.names_unsynced.store(true, Ordering::Release);
+    }
+
+    /// Wakes `waker` once, before a segment next opens one of its files. Replaces an earlier waker.
+    ///
+    /// The waker runs under the segment's locks, so it must not use the segment.
+    pub fn wake_on_open(&self, waker: Waker) {
+        *self.waker.lock() = Some(waker);
+    }
+
+    pub(crate) fn wake(&self) {
+        let waker = self.waker.lock().take();
+        waker.into_iter().for_each(Waker::wake);
     }
 
     /// Returns the log directory's lock, which every modification requires.

@@ -2,7 +2,9 @@
 
 mod deferred;
 mod files;
+mod idle;
 mod indexes;
+mod key_index;
 mod locate;
 mod open_index;
 mod read;
@@ -15,8 +17,8 @@ mod views;
 
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_sparse_index::{BuiltIndexes, TimeEntry, TransactionIndexFile};
@@ -95,6 +97,7 @@ pub struct Segment {
     offset_index: Arc<IndexSlot<OffsetHints>>,
     time_index: Arc<IndexSlot<TimeHints>>,
     transaction_index: Arc<IndexSlot<TransactionIndexFile>>,
+    key_index: OnceLock<Arc<PooledFile>>,
     index_style: AtomicU8,
     /// Set when a missing index of the active segment is created empty.
     index_created: AtomicBool,
@@ -186,6 +189,7 @@ impl Segment {
             offset_index: Arc::default(),
             time_index: Arc::default(),
             transaction_index: Arc::default(),
+            key_index: OnceLock::new(),
             index_style: AtomicU8::new(0),
             index_created: AtomicBool::new(false),
             maintenance: Mutex::new(()),
@@ -258,7 +262,7 @@ impl Segment {
 
     /// Opens the log file at its current path. The caller prevents concurrent renames.
     fn open_log(&self) -> Result<File, SegmentError> {
-        self.check_alive()?;
+        self.before_open()?;
         let dir = self.dir.pin();
         let path = dir.join(self.name(FileKind::Log).to_string());
         let write = !self.dir.is_read_only();

@@ -14,6 +14,7 @@ mod gap_state;
 mod group_commit;
 mod health;
 mod host;
+mod idle;
 mod in_flight;
 mod journal_hook;
 mod journaled;

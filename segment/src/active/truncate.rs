@@ -30,6 +30,7 @@ impl ActiveSegment {
         self.write_deferred_indexes()?;
         // Locate the batch while the index entries that lead to it still exist.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
+        self.segment.remove_key_index();
         let before = self.segment.size_bytes();
         (self.trimmed, self.indexes_have_room) = (Trimmed::Nothing, false);
         self.with_index_repair(|this| this.truncate_files(offset, cut))?;

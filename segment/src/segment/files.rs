@@ -126,6 +126,7 @@ impl Segment {
         match kind {
             FileKind::Log => {
                 let _gate = self.log.hold();
+                self.remove_key_index();
                 self.rename_held(kind, suffix).map(drop)
             }
             FileKind::OffsetIndex => {
@@ -188,6 +189,7 @@ impl Segment {
             return Ok(());
         }
         self.log.close(&mut log);
+        self.remove_key_index();
         for kind in FileKind::SEGMENT {
             let path = self.path(kind);
             match self.dir.io().remove(&path) {

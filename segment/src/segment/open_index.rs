@@ -67,7 +67,7 @@ impl Segment {
     }
 
     pub(super) fn open_offset_index(&self) -> Result<OffsetHints, SegmentError> {
-        self.check_alive()?;
+        self.before_open()?;
         if let Some(built) = self.deferred_indexes.load_full() {
             let bytes = built.offset_index.clone();
             return Ok(OffsetHints::of(Hints::Foreign { base: self.base, bytes }));
@@ -97,7 +97,7 @@ impl Segment {
     }
 
     fn open_time_index(&self) -> Result<TimeHints, SegmentError> {
-        self.check_alive()?;
+        self.before_open()?;
         if let Some(built) = self.deferred_indexes.load_full() {
             return Ok(Hints::Foreign { base: self.base, bytes: built.time_index.clone() });
         }

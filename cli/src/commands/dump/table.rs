@@ -116,5 +116,6 @@ fn is_known_file(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     is_state_file(name)
         || alluvium_segment::files::PARTITION_FILES.contains(&name)
+        || name.starts_with(alluvium_segment::files::KEY_INDEX)
         || SegmentFileName::parse(name).is_some()
 }

@@ -2,7 +2,7 @@
 
 use std::slice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::Segment;
@@ -18,6 +18,8 @@ pub(crate) struct SegmentList {
     /// At least one, and none is empty.
     chunks: Vec<Chunk>,
     len: usize,
+    /// Unique in the process.
+    id: u64,
     /// Bytes of the active segment below the log end offset. The segment grows before the log end
     /// offset advances, and readers must not see the difference.
     readable: AtomicU32,
@@ -28,6 +30,23 @@ type Chunk = Arc<[Arc<Segment>]>;
 
 /// Small enough to copy on each roll, large enough for 100,000 segments to need few chunks.
 const CHUNK: usize = 256;
+
+static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+
+impl super::Log {
+    /// Returns a number that changes whenever a segment is added, deleted or replaced.
+    #[must_use]
+    pub fn segment_list_id(&self) -> u64 {
+        self.shared.segments.load().id
+    }
+
+    /// Returns the [id](Self::segment_list_id) and the segments, oldest first. Never blocks.
+    #[must_use]
+    pub fn segment_list(&self) -> (u64, Vec<Arc<Segment>>) {
+        let list = self.shared.segments.load();
+        (list.id, list.to_vec())
+    }
+}
 
 impl SegmentList {
     /// Creates a list from sorted segments. The last is the active segment and is fully readable.
@@ -40,7 +59,12 @@ impl SegmentList {
         let last = chunks.last().and_then(|chunk| chunk.last());
         let size = last.expect("a log has at least one segment").size_bytes();
         let len = chunks.iter().map(|chunk| chunk.len()).sum();
-        Self { chunks, len, readable: AtomicU32::new(size) }
+        Self {
+            chunks,
+            len,
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            readable: AtomicU32::new(size),
+        }
     }
 
     /// Returns a list with `next` appended as the active segment.
