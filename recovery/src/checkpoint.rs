@@ -1,5 +1,7 @@
 //! The four offset checkpoints of a log directory: `docs/format/checkpoints.md`.
 
+mod raised;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -7,6 +9,7 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::Offset;
 use alluvium_segment::{Io, files};
 
+pub use self::raised::RaisedStarts;
 use crate::durable::{read_file, replace_file};
 use crate::text::{MAX_TEXT_BYTES, is_space, read_entries, write_entries};
 use crate::{Damage, FileError};
@@ -137,14 +140,16 @@ impl OffsetCheckpoint {
         Self::read_file(io, &kind.path(data_dir))
     }
 
-    /// Reads the checkpoint at `path`. A missing file has no entries.
+    /// Reads the checkpoint at `path`, with any [`RaisedStarts`]. A missing file has no entries.
     ///
     /// # Errors
     ///
     /// As [`read`](Self::read).
     pub fn read_file(io: &Io, path: &Path) -> Result<Self, FileError> {
+        // First, because a concurrent writer moves them into the checkpoint.
+        let raised = raised::read(io, path)?;
         match read_file(io, path, MAX_TEXT_BYTES) {
-            Ok(bytes) => Self::parse(&bytes).map_err(|e| FileError::corrupt(path, e)),
+            Ok(bytes) => raised::merge(&bytes, &raised).map_err(|e| FileError::corrupt(path, e)),
             Err(e) if e.is_not_found() => Ok(Self::new()),
             Err(e) => Err(e),
         }

@@ -9,6 +9,7 @@
     clippy::unwrap_used
 )]
 
+pub mod checked_lines;
 mod checkpoint;
 mod clean_shutdown;
 mod damage;
@@ -41,7 +42,7 @@ pub use alluvium_segment::{
 };
 #[doc(no_inline)]
 pub use alluvium_sparse_index::{self as sparse_index, BatchInfo};
-pub use checkpoint::{CheckpointKind, OffsetCheckpoint, TopicPartition};
+pub use checkpoint::{CheckpointKind, OffsetCheckpoint, RaisedStarts, TopicPartition};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};
 pub use durable::{replace_file, stage_file, sync_directory};
