@@ -279,6 +279,13 @@ impl LogCleaner {
         cleared
     }
 
+    /// Returns whether the log needs no compaction until it changes, so that it can be
+    /// [marked idle](LogManager::mark_idle).
+    #[must_use]
+    pub fn is_settled(&self, partition: &TopicPartition) -> bool {
+        self.shared.is_settled(partition)
+    }
+
     /// Returns a snapshot of the cleaner's statistics.
     #[must_use]
     pub fn stats(&self) -> CleanerStats {

@@ -55,6 +55,7 @@ pub use alluvium_validation::{
 };
 pub use gate::{CleaningGate, NoCleaner};
 pub use manager::{
-    BrokerIdentity, DirReport, DirStop, LogManager, ManagerError, ManagerOptions, NewLog,
-    ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport, StopReport,
+    BrokerIdentity, DeferredLog, DirReport, DirStop, LogManager, ManagerError, ManagerOptions,
+    NewLog, ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport,
+    StopReport,
 };

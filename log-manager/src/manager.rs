@@ -1,10 +1,13 @@
 //! Manages a broker's logs across its log directories.
 
+mod activity;
+mod cached_checkpoint;
 mod checkpoints;
 mod cleaned;
 mod configs;
 mod create;
 mod data_dir;
+mod deferred;
 mod delete;
 mod error;
 mod host;
@@ -38,6 +41,7 @@ use crate::CleaningGate;
 use crate::gate::{Gates, OwnedCleanerPause};
 
 pub use create::NewLog;
+pub use deferred::DeferredLog;
 pub use error::ManagerError;
 pub use identity::BrokerIdentity;
 pub use options::ManagerOptions;
@@ -107,6 +111,9 @@ struct Shared {
     offline: DashMap<TopicPartition, Arc<DataDir>>,
     /// Logs on online disks that failed to load, by directory path.
     unloaded: DashMap<PathBuf, Unloaded>,
+    /// Logs that are loaded on first use, under their own lock.
+    deferred: DashMap<TopicPartition, Arc<Mutex<DeferredLog>>>,
+    activity: Arc<activity::Activity>,
     /// Topic configs passed by the caller.
     topics: RwLock<HashMap<String, LogConfig>>,
     /// The node as it was at startup.
@@ -121,6 +128,8 @@ struct Shared {
     /// Background tasks of offline logs, which hold their directory's lock until they finish.
     offline_tasks: Mutex<Vec<Arc<InFlight>>>,
     deletions: Mutex<Vec<Deletion>>,
+    /// The directories of a store's deleted logs, which stay until the checkpoints omit them.
+    emptied: Mutex<Vec<PathBuf>>,
     unmade: Mutex<Vec<Unmade>>,
     /// Serializes log creation, moves and deletion.
     changing: Mutex<()>,
@@ -161,7 +170,11 @@ impl LogManager {
     /// Returns all online partitions in arbitrary order.
     #[must_use]
     pub fn partitions(&self) -> Vec<TopicPartition> {
-        self.shared.logs.iter().map(|entry| entry.key().clone()).collect()
+        // First, because a concurrent load adds a log to `logs` before it leaves `deferred`.
+        let deferred: BTreeSet<_> =
+            self.shared.deferred.iter().map(|it| it.key().clone()).collect();
+        let loaded = self.shared.logs.iter().map(|entry| entry.key().clone());
+        loaded.filter(|it| !deferred.contains(it)).chain(deferred.iter().cloned()).collect()
     }
 
     /// Returns the online log directories in `log.dirs` order.
@@ -216,7 +229,12 @@ impl LogManager {
 
 impl Shared {
     fn hosted(&self, partition: &TopicPartition) -> Result<Hosted, ManagerError> {
-        let hosted = self.logs.get(partition).map(|hosted| hosted.clone());
+        let find = || self.logs.get(partition).map(|hosted| hosted.clone());
+        let mut hosted = find();
+        if hosted.is_none() {
+            self.load_if_deferred(partition)?;
+            hosted = find();
+        }
         match hosted {
             Some(hosted) if hosted.dir.is_live() => return Ok(hosted),
             Some(Hosted { dir, .. }) => {

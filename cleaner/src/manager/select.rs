@@ -70,7 +70,7 @@ impl Shared {
         let mut due = Vec::new();
         let failing = self.logs.tasks().status(TaskKind::Compaction).failing;
         let (mut max_ratio, mut max_overdue) = (0_f64, 0);
-        for partition in self.logs.partitions() {
+        for partition in self.logs.active_partitions() {
             if !self.gate.is_free(&partition) || !self.may_try(&partition) {
                 continue;
             }
@@ -92,6 +92,16 @@ impl Shared {
         self.stats.record_selection(max_ratio, max_overdue);
         due.sort_by(|a, b| b.0.total_cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
         due
+    }
+
+    /// Returns whether no compaction of the log is running, has failed or can become due.
+    pub(super) fn is_settled(&self, partition: &TopicPartition) -> bool {
+        // By then, every compaction lag has passed.
+        let inspected = || catch_panic(|| self.inspect(partition, Timestamp::new(i64::MAX)));
+        let has_failed = self.uncleanable.lock().contains_key(partition);
+        !has_failed
+            && self.gate.is_free(partition)
+            && inspected().is_ok_and(|it| it.is_none_or(|it| !it.is_due()))
     }
 
     /// Inspects a log that the caller has not claimed.
@@ -179,7 +189,7 @@ impl Shared {
     /// Source: `LogCleaner.cleanableLogs` and `deleteOldSegments` in Kafka.
     fn retention(&self) -> usize {
         let mut deleted = 0;
-        for partition in self.logs.partitions() {
+        for partition in self.logs.active_partitions() {
             let Ok(log) = self.logs.log(&partition) else { continue };
             if !log.config().cleanup_policy().compacts() || self.is_given_up(&partition) {
                 continue;

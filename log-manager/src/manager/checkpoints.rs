@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use alluvium_log::{Log, TaskKind};
+use alluvium_log::{Log, LogError, TaskKind};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use dashmap::DashMap;
 
 use super::data_dir::DataDir;
-use super::{LogManager, ManagerError, Shared};
+use super::{Hosted, LogManager, ManagerError, Shared};
 
 impl LogManager {
     /// Checkpoints the recovery points, log start offsets and high watermarks of all online logs.
@@ -33,6 +33,40 @@ impl LogManager {
         let write = |dir| self.shared.write_checkpoint(dir, CheckpointKind::LogStart);
         self.shared.dirs.iter().try_for_each(write)
     }
+
+    /// Durably stores the log start offset of one log. With a commit journal and more than 16
+    /// logs, appends it to the [`RaisedStarts`](alluvium_recovery::RaisedStarts).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`log`](Self::log) and
+    /// [`checkpoint_log_start_offsets`](Self::checkpoint_log_start_offsets).
+    pub fn checkpoint_log_start_offset(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<(), ManagerError> {
+        let shared = &*self.shared;
+        shared.check_running()?;
+        let Hosted { log, dir, .. } = shared.hosted(partition)?;
+        if !dir.defers_checkpoints() {
+            return shared.write_checkpoint(&dir, CheckpointKind::LogStart);
+        }
+        let raised = dir
+            .log_starts
+            .raise(shared.pool.io(), &dir, partition, || log.log_start_to_checkpoint());
+        shared
+            .written(&dir, raised)
+            .inspect_err(|_| shared.retry_checkpoint(CheckpointKind::LogStart))
+    }
+
+    /// Syncs the segments of the logs that have entries in the commit journal, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Fails like a flush.
+    pub fn checkpoint_journal(&self) -> Result<(), LogError> {
+        self.shared.journal().map_or(Ok(()), |journal| journal.checkpoint())
+    }
 }
 
 impl Shared {
@@ -53,7 +87,7 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let Some(kept) = dir.checkpoint(kind) else { return Ok(()) };
         let subject = kind.path(dir.path()).display().to_string();
-        match kept.write(self.pool.io(), dir, || self.offsets_of(dir, kind)) {
+        match kept.write(self.pool.io(), dir, |stored| self.offsets_of(dir, kind, stored)) {
             Ok(true) => {
                 self.tasks.succeeded(TaskKind::Checkpoint, &subject, 0);
                 Ok(())
@@ -67,7 +101,20 @@ impl Shared {
         }
     }
 
-    fn offsets_of(&self, dir: &Arc<DataDir>, kind: CheckpointKind) -> OffsetCheckpoint {
+    fn offsets_of(
+        &self,
+        dir: &Arc<DataDir>,
+        kind: CheckpointKind,
+        stored: &OffsetCheckpoint,
+    ) -> OffsetCheckpoint {
+        // First, because a concurrent load adds a log to `logs` before it leaves `deferred`.
+        let mut kept = self.offsets_of_unloaded(dir, kind);
+        kept.extend(
+            stored
+                .iter()
+                .filter(|it| self.deferred.contains_key(it.0))
+                .map(|it| (it.0.clone(), it.1)),
+        );
         // A future replica has the same key as its current log, but is in another directory.
         let maps = [&self.futures, &self.logs];
         let entries = maps.into_iter().flat_map(DashMap::iter);
@@ -75,7 +122,7 @@ impl Shared {
             let offset = offset_of(&entry.log, kind)?;
             Some((TopicPartition::clone(entry.key()), offset))
         });
-        self.offsets_of_unloaded(dir, kind).into_iter().chain(in_service).collect()
+        kept.into_iter().chain(in_service).collect()
     }
 }
 

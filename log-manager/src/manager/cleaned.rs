@@ -139,7 +139,11 @@ impl Shared {
     }
 
     /// Takes the directory offline if the write failed and cannot be retried.
-    fn written(&self, dir: &DataDir, result: Result<(), FileError>) -> Result<(), ManagerError> {
+    pub(super) fn written(
+        &self,
+        dir: &DataDir,
+        result: Result<(), FileError>,
+    ) -> Result<(), ManagerError> {
         let Err(source) = result else { return Ok(()) };
         // A concurrent shutdown is not a disk failure.
         self.check_running()?;
@@ -147,11 +151,12 @@ impl Shared {
     }
 
     /// Returns whether `dir` holds the partition as a current, future or unloaded log.
-    fn is_in_dir(&self, partition: &TopicPartition, dir: &Arc<DataDir>) -> bool {
+    pub(super) fn is_in_dir(&self, partition: &TopicPartition, dir: &Arc<DataDir>) -> bool {
         // Check `futures` first: a concurrent promotion moves the entry to `logs`.
-        [&self.futures, &self.logs]
-            .iter()
-            .any(|map| map.get(partition).is_some_and(|hosted| Arc::ptr_eq(&hosted.dir, dir)))
+        self.deferred.contains_key(partition)
+            || [&self.futures, &self.logs]
+                .iter()
+                .any(|map| map.get(partition).is_some_and(|hosted| Arc::ptr_eq(&hosted.dir, dir)))
             || self.is_unloaded_in(partition, dir)
     }
 }

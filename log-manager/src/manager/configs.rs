@@ -41,6 +41,7 @@ impl LogManager {
     pub fn commit_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         shared.check_running()?;
+        shared.load_deferred_topic(topic)?;
         let mut topics = shared.topics.write();
         let logs = shared.logs_of(topic);
         for (count, (_, log)) in logs.iter().enumerate() {
@@ -57,6 +58,7 @@ impl LogManager {
         for (partition, log) in &logs {
             log.unhosted().set_config(config.clone());
             shared.unknown_configs.remove(partition);
+            shared.activity.activate(partition);
         }
         topics.insert(topic.to_owned(), config);
         Ok(())
@@ -79,6 +81,7 @@ impl Shared {
         config: LogConfig,
     ) -> Result<(), ManagerError> {
         self.check_running()?;
+        self.load_deferred_topic(topic)?;
         // Held until all logs have the config, so that concurrent changes apply in one order.
         let mut topics = self.topics.write();
         topics.insert(topic.to_owned(), config);
@@ -232,6 +235,7 @@ impl Shared {
         let Some(config) = given.get(topic).cloned().or_else(inherited) else { return Ok(()) };
         log.unhosted().set_config(config);
         self.unknown_configs.remove(partition);
+        self.activity.activate(partition);
         self.store_config(log, &log.config())
     }
 

@@ -10,14 +10,17 @@ use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{
-    CheckpointKind, FileAction, FileError, OffsetCheckpoint, TopicPartition, removal,
-    sync_directory,
+    CheckpointKind, FileAction, FileError, TopicPartition, removal, sync_directory,
 };
 use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
 
 use super::ManagerError;
+use super::cached_checkpoint::CachedCheckpoint;
 use super::options::StartJournal;
+
+/// Up to this many logs, rewriting a checkpoint costs about as much as changing one entry.
+const FEW_LOGS: usize = 16;
 
 /// One log directory.
 #[derive(Debug)]
@@ -47,26 +50,6 @@ pub(super) struct DataDir {
     pub(super) high_watermarks: CachedCheckpoint,
     /// Raised by the cleaner, and lowered before a truncation.
     pub(super) cleaned: CachedCheckpoint,
-}
-
-/// The cached content of one checkpoint file.
-///
-/// The lock is held from collecting offsets until they are written. Writers share one temporary
-/// file, and a stale offset must never overwrite a newer one.
-#[derive(Debug)]
-pub(super) struct CachedCheckpoint {
-    kind: CheckpointKind,
-    /// `None` after shutdown, when writes are rejected.
-    written: Mutex<Option<Written>>,
-}
-
-/// The content last read or written.
-#[derive(Debug, Default)]
-struct Written {
-    offsets: OffsetCheckpoint,
-    /// The file was unreadable or may differ from `offsets`. It must be rewritten, because a later
-    /// startup may read stale entries.
-    is_in_doubt: bool,
 }
 
 impl DataDir {
@@ -183,7 +166,7 @@ impl DataDir {
     /// Waits for checkpoint writes and rejects new ones, ahead of releasing the lock.
     pub(super) fn seal(&self) {
         for kept in self.checkpoints() {
-            *kept.written.lock() = None;
+            kept.seal();
         }
     }
 
@@ -202,6 +185,11 @@ impl DataDir {
             tracing::warn!(error = error as &dyn std::error::Error, "ignoring checkpoint");
         }
         errors
+    }
+
+    /// Returns whether any checkpoint has an entry for the partition.
+    pub(super) fn lists(&self, partition: &TopicPartition) -> bool {
+        self.checkpoints().iter().any(|it| it.offset(partition).is_some())
     }
 
     /// Durably removes a partition from the checkpoints that list it.
@@ -262,178 +250,16 @@ impl DataDir {
         std::mem::take(&mut *self.strays.lock())
     }
 
+    /// Returns whether this is a store's directory, in which a change to one log must not rewrite
+    /// the checkpoint entries of the others.
+    pub(super) fn defers_checkpoints(&self) -> bool {
+        self.journal.get().is_some() && self.log_count() > FEW_LOGS
+    }
+
     pub(super) fn log_count(&self) -> usize {
         self.log_count.load(Ordering::Acquire)
     }
 }
-
-impl CachedCheckpoint {
-    fn new(kind: CheckpointKind) -> Self {
-        Self { kind, written: Mutex::new(Some(Written::default())) }
-    }
-
-    /// Reads and caches the checkpoint. An unreadable file is cached as empty.
-    pub(super) fn read(&self, io: &Io, dir: &Path) -> Result<OffsetCheckpoint, FileError> {
-        let read = OffsetCheckpoint::read(io, self.kind, dir);
-        let offsets = read.as_ref().map_or_else(|_| OffsetCheckpoint::new(), Clone::clone);
-        *self.written.lock() = Some(Written { offsets, is_in_doubt: read.is_err() });
-        read
-    }
-
-    /// Collects and writes the offsets under the checkpoint's lock. Returns `false` without writing
-    /// after shutdown or a disk failure.
-    pub(super) fn write(
-        &self,
-        io: &Io,
-        dir: &DataDir,
-        collect: impl FnOnce() -> OffsetCheckpoint,
-    ) -> Result<bool, FileError> {
-        let mut kept = self.written.lock();
-        let Some(written) = &mut *kept else { return Ok(false) };
-        // Keep the directory locked during the write.
-        let _lock = dir.lock();
-        let offsets = collect();
-        if !dir.is_live() {
-            // Its logs are being removed from the maps, so `offsets` may be incomplete.
-            return Ok(false);
-        }
-        written.write(io, self.kind, dir.path(), offsets)?;
-        Ok(true)
-    }
-
-    /// Returns a partition's checkpointed offset, or `None` after shutdown.
-    pub(super) fn offset(&self, partition: &TopicPartition) -> Option<Offset> {
-        let kept = self.written.lock();
-        kept.as_ref().and_then(|written| written.offsets.offset(partition))
-    }
-
-    /// Returns all checkpointed offsets.
-    pub(super) fn offsets(&self) -> OffsetCheckpoint {
-        self.written.lock().as_ref().map(|written| written.offsets.clone()).unwrap_or_default()
-    }
-
-    /// Returns whether the partition is checkpointed at `offset`.
-    pub(super) fn keeps(&self, partition: &TopicPartition, offset: Offset) -> bool {
-        self.offset(partition) == Some(offset)
-    }
-
-    /// Sets a partition's offset and prunes entries that fail `is_there`. Does nothing if the
-    /// offset is unchanged.
-    pub(super) fn note(
-        &self,
-        io: &Io,
-        dir: &DataDir,
-        (partition, offset): (&TopicPartition, Offset),
-        is_there: impl Fn(&TopicPartition) -> bool,
-    ) -> Result<(), FileError> {
-        let mut kept = self.written.lock();
-        let Some(written) = &mut *kept else { return Err(self.closed(dir.path())) };
-        if written.offsets.offset(partition) == Some(offset) && !written.is_in_doubt {
-            return Ok(());
-        }
-        let _lock = dir.lock();
-        let others = written.offsets.iter().filter(|(name, _)| is_there(name));
-        let mut offsets: OffsetCheckpoint =
-            others.map(|(name, offset)| (name.clone(), offset)).collect();
-        offsets.insert(partition.clone(), offset);
-        if !dir.is_live() {
-            return Err(self.closed(dir.path()));
-        }
-        written.write(io, self.kind, dir.path(), offsets)
-    }
-
-    /// Removes the entries for which `stays` returns `false`.
-    pub(super) fn retain(
-        &self,
-        io: &Io,
-        dir: &Path,
-        stays: impl Fn(&TopicPartition) -> bool,
-    ) -> Result<(), FileError> {
-        let mut kept = self.written.lock();
-        let Some(written) = &mut *kept else { return Err(self.closed(dir)) };
-        if written.offsets.iter().all(|(name, _)| stays(name)) {
-            return Ok(());
-        }
-        let staying = written.offsets.iter().filter(|(name, _)| stays(name));
-        let offsets = staying.map(|(name, offset)| (name.clone(), offset)).collect();
-        written.write(io, self.kind, dir, offsets)
-    }
-
-    /// Lowers a partition's entry to at most `to`, if it has one.
-    pub(super) fn lower(
-        &self,
-        io: &Io,
-        dir: &Path,
-        partition: &TopicPartition,
-        to: Offset,
-    ) -> Result<(), FileError> {
-        self.change(io, dir, partition, |stored| stored.map(|stored| stored.min(to)))
-    }
-
-    /// Removes a partition's entry, if it has one. After a failure, it is removed only in memory.
-    pub(super) fn forget(
-        &self,
-        io: &Io,
-        dir: &Path,
-        partition: &TopicPartition,
-    ) -> Result<(), FileError> {
-        self.change(io, dir, partition, |_| None).inspect_err(|_| {
-            // The entry must not be used again. The next change writes the file without it.
-            if let Some(written) = &mut *self.written.lock() {
-                written.is_in_doubt |= written.offsets.remove(partition).is_some();
-            }
-        })
-    }
-
-    /// Updates a partition's entry, and writes the file if it changed.
-    fn change(
-        &self,
-        io: &Io,
-        dir: &Path,
-        partition: &TopicPartition,
-        wanted: impl FnOnce(Option<Offset>) -> Option<Offset>,
-    ) -> Result<(), FileError> {
-        let mut kept = self.written.lock();
-        let Some(written) = &mut *kept else { return Err(self.closed(dir)) };
-        let stored = written.offsets.offset(partition);
-        let wanted = wanted(stored);
-        if stored == wanted && !written.is_in_doubt {
-            return Ok(());
-        }
-        let mut changed = written.offsets.clone();
-        match wanted {
-            Some(offset) => changed.insert(partition.clone(), offset),
-            None => changed.remove(partition),
-        };
-        written.write(io, self.kind, dir, changed)
-    }
-
-    fn closed(&self, dir: &Path) -> FileError {
-        FileError::io(&self.kind.path(dir), FileAction::Write, std::io::Error::other(Closed))
-    }
-}
-
-impl Written {
-    fn write(
-        &mut self,
-        io: &Io,
-        kind: CheckpointKind,
-        dir: &Path,
-        offsets: OffsetCheckpoint,
-    ) -> Result<(), FileError> {
-        offsets.write(io, kind, dir).inspect_err(|error| {
-            // Only a failed fsync of the directory leaves the new content in place.
-            self.is_in_doubt |= error.path() == dir;
-        })?;
-        *self = Self { offsets, is_in_doubt: false };
-        Ok(())
-    }
-}
-
-/// The logs of the directory are closed.
-#[derive(Debug, thiserror::Error)]
-#[error("the log manager is stopped")]
-struct Closed;
 
 /// Stores a managed log's recovery point and log start offset in the directory's checkpoints.
 #[derive(Debug)]
@@ -459,9 +285,7 @@ impl OffsetKeeper for ManagedKeeper {
     }
 
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
-        // A higher entry is more recent, because a truncation lowers the entry first.
-        let higher = |kept: Option<Offset>| kept.map_or(offset, |kept| kept.max(offset));
-        match self.change(&self.dir.log_starts, |kept| Some(higher(kept))) {
+        match self.dir.log_starts.raise(&self.io, &self.dir, &self.partition, || Some(offset)) {
             // Retention must be able to free space on a full disk.
             Err(error) if error.is_storage_full() => Ok(false),
             other => other.map(|()| true),

@@ -117,7 +117,10 @@ impl Shared {
         self.retire(partition, &hosted)?;
         self.logs.remove(partition);
         self.forget_config(partition);
-        self.forget_cleaned(partition);
+        self.activity.forget(partition);
+        if !hosted.dir.defers_checkpoints() {
+            self.forget_cleaned(partition);
+        }
         pause.checkpoint_moved(None);
         Ok(hosted.dir)
     }
@@ -129,13 +132,30 @@ impl Shared {
         dir: &Arc<DataDir>,
         opened: Option<&File>,
     ) -> Result<(), ManagerError> {
-        match self.write_checkpoints(dir) {
-            Err(error) if dir.health().tolerates(&error) => {
-                let synced = self.pool.io().sync_dir_with(dir.path(), opened);
-                synced.map_err(|e| dir.file_failed(FileError::io(dir.path(), FileAction::Sync, e)))
-            }
-            written => written,
+        match (!dir.defers_checkpoints()).then(|| self.write_checkpoints(dir)) {
+            Some(Err(error)) if dir.health().tolerates(&error) => {}
+            Some(written) => return written,
+            None => {}
         }
+        let synced = self.pool.io().sync_dir_with(dir.path(), opened);
+        synced.map_err(|e| dir.file_failed(FileError::io(dir.path(), FileAction::Sync, e)))
+    }
+
+    /// Removes the emptied directories of deleted logs, and their checkpoint entries first.
+    pub(super) fn remove_emptied(&self, dir: &Arc<DataDir>) -> Result<(), ManagerError> {
+        let emptied = std::mem::take(&mut *self.emptied.lock());
+        if emptied.is_empty() {
+            return Ok(());
+        }
+        let written = self.write_checkpoints(dir).and_then(|()| {
+            let is_there = |it: &TopicPartition| self.is_in_dir(it, dir);
+            self.written(dir, dir.cleaned.retain(self.pool.io(), dir.path(), is_there))
+        });
+        let remains =
+            |it: &PathBuf| written.is_err() || (fs::remove_dir_all(it).is_err() && it.exists());
+        let remaining: Vec<_> = emptied.into_iter().filter(remains).collect();
+        self.emptied.lock().extend(remaining);
+        written
     }
 
     /// Renames a log's directory, abandons it and schedules its removal. The caller unregisters it
@@ -224,6 +244,10 @@ impl Shared {
             // After a crash, the checkpoint entry alone would report the log as lost. The files go
             // first, because writing the checkpoint may need their space.
             removed(files::remove_all_in(path))?;
+            if dir.defers_checkpoints() && dir.lists(&partition) {
+                self.emptied.lock().push(path.clone());
+                return Ok(());
+            }
             dir.recovery_points.forget(self.pool.io(), dir.path(), &partition)?;
         }
         removed(fs::remove_dir_all(path))

@@ -16,6 +16,7 @@ use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartitio
 use alluvium_segment::{PartitionDirName, PartitionDirState, files, validate_topic};
 
 use super::data_dir::DataDir;
+use super::deferred::Defer;
 use super::options::OnProgress;
 use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport};
 use crate::gate::OwnedCleanerPause;
@@ -42,9 +43,10 @@ impl Shared {
         &self,
         report: &mut StartReport,
         on_progress: Option<&OnProgress>,
+        defer: Option<&Defer>,
     ) -> Result<(), ManagerError> {
         let live = self.dirs.iter().zip(&mut report.dirs).filter(|(dir, _)| dir.is_live());
-        let load = |(dir, dir_report)| self.load_dir(dir, dir_report, on_progress);
+        let load = |(dir, dir_report)| self.load_dir(dir, dir_report, on_progress, defer);
         parallel_map(live, self.dirs.len(), load).into_iter().collect::<Result<(), _>>()?;
         if let Some(journal) = self.journal() {
             // Spares each log its own syncs before its first commit, which repeats a failed one.
@@ -78,6 +80,7 @@ impl Shared {
         dir: &Arc<DataDir>,
         report: &mut DirReport,
         on_progress: Option<&OnProgress>,
+        defer: Option<&Defer>,
     ) -> Result<(), ManagerError> {
         let io = self.pool.io();
         report.bad_checkpoints = dir.read_checkpoints(io);
@@ -102,7 +105,11 @@ impl Shared {
                 return Ok((job.partition, Outcome::DirFailed));
             }
             let name = job.partition.to_string();
-            let outcome = self.load(dir, job);
+            let outcome = if defer.is_some_and(|it| self.try_defer(dir, &job, it)) {
+                Ok((job.partition, Outcome::Loaded(LoadReport::default())))
+            } else {
+                self.load(dir, job)
+            };
             crate::metrics::loaded();
             notify(StartProgress::Loaded { dir: dir.path().to_path_buf(), name });
             outcome
@@ -177,23 +184,33 @@ impl Shared {
         if !self.reports_lost_logs() {
             return Ok(());
         }
-        for (partition, end) in dir.recovery_points.offsets().iter() {
-            let start = dir.log_starts.offset(partition).unwrap_or_default();
-            let is_valid = validate_topic(partition.topic()).is_ok();
-            if is_valid && start < end && !listed.contains(partition) {
+        for (partition, _) in dir.recovery_points.offsets().iter() {
+            if !listed.contains(partition) && self.recreate_lost(dir, partition)? {
                 let path = dir.path().join(partition.to_string());
-                fs::create_dir(&path)?;
-                let io = self.pool.io();
-                let written = StartFile::write(io, &path, start, true)
-                    .and_then(|()| DurableOffset::write(io, &path, end));
-                // An empty directory would count as a new log.
-                written
-                    .inspect_err(|_| drop(fs::remove_dir_all(&path)))
-                    .map_err(io::Error::other)?;
                 jobs.push(Job { path, partition: partition.clone(), is_future: false });
             }
         }
         Ok(())
+    }
+
+    /// Recreates one such log, and returns whether its checkpoint entries show that it had records.
+    pub(super) fn recreate_lost(
+        &self,
+        dir: &DataDir,
+        partition: &TopicPartition,
+    ) -> io::Result<bool> {
+        let [start, end] = [&dir.log_starts, &dir.recovery_points]
+            .map(|it| it.offset(partition).unwrap_or_default());
+        if validate_topic(partition.topic()).is_err() || start >= end {
+            return Ok(false);
+        }
+        let (io, path) = (self.pool.io(), dir.path().join(partition.to_string()));
+        fs::create_dir(&path)?;
+        let written = StartFile::write(io, &path, start, true)
+            .and_then(|()| DurableOffset::write(io, &path, end));
+        // An empty directory would count as a new log.
+        written.inspect_err(|_| drop(fs::remove_dir_all(&path))).map_err(io::Error::other)?;
+        Ok(true)
     }
 
     /// Returns whether a checkpointed log without a directory counts as lost.
@@ -243,6 +260,14 @@ impl Shared {
         }
     }
 
+    pub(super) fn count_log(&self, partition: &TopicPartition, dir: &DataDir) {
+        dir.log_count.fetch_add(1, Ordering::AcqRel);
+        self.partitions_of
+            .entry(partition.topic().into())
+            .or_default()
+            .insert(partition.partition());
+    }
+
     /// Registers a log. A future replica pauses cleaning of its partition.
     pub(super) fn host(
         &self,
@@ -261,12 +286,9 @@ impl Shared {
             stores_configs,
         }));
         let hosted = Hosted { log, dir: Arc::clone(dir), _cleaner_pause: cleaner_pause };
-        dir.log_count.fetch_add(1, Ordering::AcqRel);
-        self.partitions_of
-            .entry(partition.topic().into())
-            .or_default()
-            .insert(partition.partition());
+        self.count_log(partition, dir);
         let other = map.insert(partition.clone(), hosted);
+        self.activity.activate(partition);
         self.forget_checkpointed(partition, dir);
         match other {
             None => Ok(()),

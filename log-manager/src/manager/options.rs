@@ -76,6 +76,7 @@ pub struct ManagerOptions {
     pub(super) on_progress: Option<OnProgress>,
     pub(super) identity: Option<BrokerIdentity>,
     pub(super) is_stray: Option<IsStray>,
+    pub(super) defer: Option<Arc<super::deferred::Defer>>,
     pub(super) when_all_offline: Option<AllOffline>,
 }
 
@@ -104,6 +105,7 @@ impl ManagerOptions {
             on_progress: None,
             identity: None,
             is_stray: None,
+            defer: None,
             when_all_offline: None,
         }
     }

@@ -171,6 +171,9 @@ impl ManagerOptions {
                 partitions_of: DashMap::new(),
                 offline: DashMap::new(),
                 unloaded: DashMap::new(),
+                deferred: DashMap::new(),
+                activity: Arc::default(),
+                emptied: Mutex::default(),
                 topics: RwLock::new(self.topics),
                 node,
                 stored_configs: DashMap::new(),
@@ -187,17 +190,8 @@ impl ManagerOptions {
             }),
         };
         let shared = &manager.shared;
-        shared.load_all(&mut report, self.on_progress.as_ref())?;
-        shared.settle_configs(&mut report);
-        shared.forget_cleaned_elsewhere();
-        for (dir, dir_report) in shared.dirs.iter().zip(&mut report.dirs) {
-            dir_report.failure = dir.failure();
-        }
-        shared.name_offline();
-        shared.retire_failed_dirs();
-        if !shared.dirs.iter().any(|dir| dir.is_live()) {
-            return Err(shared.dirs.first().map_or(ManagerError::AllOffline, |it| unusable(it)));
-        }
+        shared.load_all(&mut report, self.on_progress.as_ref(), self.defer.as_deref())?;
+        shared.finish_start(&mut report)?;
         *shared.all_offline.lock() = self.when_all_offline;
         Ok((manager, report))
     }
@@ -234,6 +228,23 @@ impl ManagerOptions {
         }
         node.open_dirs(&self.config.log_dirs())
             .map_err(|error| ManagerError::Node { source: Box::new(error) })
+    }
+}
+
+impl Shared {
+    /// Completes the report, and fails if no directory is usable.
+    fn finish_start(&self, report: &mut StartReport) -> Result<(), ManagerError> {
+        self.settle_configs(report);
+        self.forget_cleaned_elsewhere();
+        for (dir, dir_report) in self.dirs.iter().zip(&mut report.dirs) {
+            dir_report.failure = dir.failure();
+        }
+        self.name_offline();
+        self.retire_failed_dirs();
+        if !self.dirs.iter().any(|dir| dir.is_live()) {
+            return Err(self.dirs.first().map_or(ManagerError::AllOffline, |it| unusable(it)));
+        }
+        Ok(())
     }
 }
 

@@ -62,6 +62,7 @@ impl LogManager {
         // offsets. A failed disk starts no new write, and one in progress is not awaited.
         shared.dirs.iter().filter(|dir| dir.is_live()).for_each(|dir| dir.seal());
         shared.logs.clear();
+        shared.deferred.clear();
         shared.futures.clear();
         shared.dirs.iter().for_each(|dir| dir.unlock());
         drop(changing);
@@ -74,13 +75,14 @@ impl LogManager {
 
 impl Shared {
     fn stop_dir(&self, dir: &Arc<DataDir>, broker_epoch: Option<i64>) -> DirStop {
+        let is_settled = self.settle_deferred();
         let logs: Vec<(TopicPartition, Log)> = [&self.logs, &self.futures]
             .into_iter()
             .flat_map(DashMap::iter)
             .filter(|entry| Arc::ptr_eq(&entry.dir, dir))
             .map(|entry| (entry.key().clone(), entry.log.clone()))
             .collect();
-        let (mut failed, mut all_clean) = (Vec::new(), !self.has_unloaded(dir));
+        let (mut failed, mut all_clean) = (Vec::new(), is_settled && !self.has_unloaded(dir));
         let close = |(partition, log): (_, Log)| (partition, log.close());
         let threads = self.config.recovery_threads() as usize;
         let closed = if let Some(journal) = dir.journal.get() {
@@ -109,7 +111,7 @@ impl Shared {
 
     /// Writes the checkpoints, then the clean-shutdown marker that vouches for them.
     fn mark_clean(&self, dir: &Arc<DataDir>, broker_epoch: Option<i64>) -> bool {
-        if self.write_checkpoints(dir).is_err() {
+        if self.write_checkpoints(dir).and_then(|()| self.remove_emptied(dir)).is_err() {
             return false;
         }
         let marker = CleanShutdown::new(broker_epoch);

@@ -6,10 +6,9 @@ use alluvium_log::hosting::backoff_ms;
 use alluvium_log::{Background, Log, LogError, Task};
 use alluvium_node::BrokerConfig;
 use alluvium_recovery::CheckpointKind;
-use dashmap::DashMap;
 use parking_lot::ReentrantMutex;
 
-use super::{Hosted, LogManager, Shared};
+use super::{LogManager, Shared};
 
 /// The timers of the periodic tasks.
 #[derive(Debug)]
@@ -172,20 +171,18 @@ impl Shared {
                 let journal = self.journal().filter(|_| kind == CheckpointKind::RecoveryPoint);
                 let is_released = journal.is_none_or(|journal| journal.checkpoint().is_ok());
                 let live = self.dirs.iter().filter(|dir| dir.is_live());
-                live.filter(|dir| self.write_checkpoint(dir, kind).is_err()).count() == 0
-                    && is_released
+                let write =
+                    |dir| self.write_checkpoint(dir, kind).and_then(|()| self.remove_emptied(dir));
+                live.filter(|dir| write(dir).is_err()).count() == 0 && is_released
             }
         }
     }
 
-    /// Runs `work` on every online log without holding a map lock. After a shortage, schedules a
+    /// Runs `work` on every active log without holding a map lock. After a shortage, schedules a
     /// retry of `task` and returns `false`.
     fn for_each_log(&self, task: Periodic, work: impl Fn(&Log) -> Result<(), LogError>) -> bool {
-        let logs: Vec<Hosted> = [&self.logs, &self.futures]
-            .into_iter()
-            .flat_map(DashMap::iter)
-            .map(|entry| entry.value().clone())
-            .collect();
+        let mut logs = self.active_logs();
+        logs.extend(self.futures.iter().map(|entry| entry.value().clone()));
         let mut is_complete = true;
         for hosted in logs.iter().filter(|hosted| hosted.dir.is_live()) {
             if let Err(error) = work(&hosted.log) {
@@ -204,14 +201,14 @@ impl Shared {
     }
 
     fn gauge(&self) {
-        let (mut segments, mut size_bytes) = (0, 0);
-        for entry in &self.logs {
+        let (mut segments, mut size_bytes) = self.activity.idle_totals();
+        for entry in self.active_logs() {
             segments += entry.log.segment_count();
             size_bytes += entry.log.size_bytes();
         }
         let offline = self.dirs.iter().filter(|dir| !dir.is_live()).count();
         crate::metrics::read_from_disk();
-        crate::metrics::state(self.logs.len(), segments, size_bytes);
+        crate::metrics::state(self.logs.len() + self.deferred.len(), segments, size_bytes);
         crate::metrics::offline(offline, self.offline.len() + self.unloaded_count());
     }
 }

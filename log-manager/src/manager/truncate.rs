@@ -77,7 +77,7 @@ impl Shared {
         // The log usually checkpointed this before truncating.
         let is_kept = hosted.dir.recovery_points.keeps(partition, hosted.log.recovery_point());
         let written = lowered.and_then(|()| {
-            if is_kept {
+            if is_kept || hosted.dir.defers_checkpoints() {
                 return Ok(());
             }
             self.write_checkpoint(&hosted.dir, CheckpointKind::RecoveryPoint)
