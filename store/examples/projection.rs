@@ -5,17 +5,18 @@ use alluvium_store::{Config, ErrorKind, Log, Record, Result, Store, StoredRecord
 
 pub(crate) fn main() -> Result<()> {
     let store = Store::open("target/example-bank")?;
-    let events = store.log("account-7")?;
+    let events = store.log("events")?;
     let balances = store.log_with("balances", Config::compacted())?;
-    events.append([Record::unkeyed("100")])?;
-    println!("withdrawn: {}", withdraw(&events, 30)?);
+    events.append([Record::new("account-7", "100")])?;
+    println!("withdrawn: {}", withdraw(&events, "account-7", 30)?);
 
     // The new balance and the position in `events` are committed together.
     let projection = events.consumer("balances")?;
     for event in projection.records() {
         let event = event?;
-        let balance = balances.latest("account-7")?.as_ref().map_or(0, amount) + amount(&event);
-        let update = [Record::new("account-7", balance.to_string())];
+        let account = event.key_str().unwrap_or_default();
+        let balance = balances.latest(account)?.as_ref().map_or(0, amount) + amount(&event);
+        let update = [Record::new(account, balance.to_string())];
         store.atomic().append(&balances, update).ack(&projection, event.offset).commit()?;
         println!("balance: {balance}");
     }
@@ -23,15 +24,13 @@ pub(crate) fn main() -> Result<()> {
 }
 
 /// Withdraws `sum` unless that overdraws the account, even with concurrent writers.
-fn withdraw(events: &Log, sum: i64) -> Result<bool> {
-    let end = events.end_offset();
-    let balance: i64 = events.records(..end).map(|it| Ok(amount(&it?))).sum::<Result<_>>()?;
-    if balance < sum {
-        return Ok(false);
-    }
-    match events.append_at(end, [Record::unkeyed((-sum).to_string())]) {
-        Err(error) if error.kind() == ErrorKind::Conflict => withdraw(events, sum),
-        appended => appended.map(|_| true),
+fn withdraw(events: &Log, account: &str, sum: i64) -> Result<bool> {
+    let past = events.key_records(account).collect::<Result<Vec<_>>>()?;
+    let is_covered = past.iter().map(amount).sum::<i64>() >= sum;
+    let withdrawal = is_covered.then(|| Record::new(account, (-sum).to_string()));
+    match events.append_if_latest(account, past.last().map(|it| it.offset), withdrawal) {
+        Err(error) if error.kind() == ErrorKind::Conflict => withdraw(events, account, sum),
+        appended => appended.map(|_| is_covered),
     }
 }
 

@@ -21,6 +21,7 @@ use crate::commit_queue::Work;
 use crate::consumer::{Ack, Caller, Consumer};
 use crate::encode::size_bound;
 use crate::error::{Error, Result};
+use crate::keys::KeyCondition;
 use crate::log::{Log, LogState};
 use crate::record::Record;
 use crate::room::Waiter;
@@ -69,6 +70,7 @@ pub(crate) struct Write {
 struct Append {
     log: Target,
     expected: Option<u64>,
+    latest: Option<KeyCondition>,
     records: Vec<Record<'static>>,
 }
 
@@ -134,7 +136,7 @@ impl Store {
 impl AtomicWrite {
     /// Adds one batch for `log`.
     pub fn append<'a>(self, log: &Log, records: impl IntoIterator<Item = Record<'a>>) -> Self {
-        self.push(log, None, records)
+        self.push(log, None, None, records)
     }
 
     /// Adds one batch that must start at `offset`. See [`Log::append_at`].
@@ -144,7 +146,21 @@ impl AtomicWrite {
         offset: u64,
         records: impl IntoIterator<Item = Record<'a>>,
     ) -> Self {
-        self.push(log, Some(offset), records)
+        self.push(log, Some(offset), None, records)
+    }
+
+    /// Adds one batch that requires `expected` to be the offset of the latest record with `key`.
+    /// See [`Log::append_if_latest`]. Without records, it only adds the condition.
+    ///
+    /// The commit fails with `InvalidInput` if an earlier batch of this write has `key` for `log`.
+    pub fn append_if_latest<'a>(
+        self,
+        log: &Log,
+        key: impl AsRef<[u8]>,
+        expected: Option<u64>,
+        records: impl IntoIterator<Item = Record<'a>>,
+    ) -> Self {
+        self.push(log, None, Some(KeyCondition::new(key.as_ref(), expected)), records)
     }
 
     /// Adds an acknowledgement of `offset` and all earlier records.
@@ -172,7 +188,7 @@ impl AtomicWrite {
     ///
     /// # Errors
     ///
-    /// Returns `Conflict` if a log or a consumer has moved, and `InvalidInput` if one belongs to
+    /// Returns `Conflict` if a log, key or consumer has moved, and `InvalidInput` if one belongs to
     /// another store. Fails like [`Log::append`] and [`Consumer::ack`]. Nothing takes effect then,
     /// unless the store [must be reopened](Error::must_reopen), which decides the outcome. Only a
     /// `Storage` error can use up offsets, like an aborted transaction.
@@ -188,7 +204,7 @@ impl AtomicWrite {
             }
         };
         drop(waiter);
-        engine.core.commit_writes(std::slice::from_ref(&write), engine.tiering.as_deref());
+        engine.core.commit_writes(std::slice::from_ref(&write));
         drop(rooms);
         write.take_outcome()
     }
@@ -215,10 +231,11 @@ impl AtomicWrite {
         mut self,
         log: &Log,
         expected: Option<u64>,
+        latest: Option<KeyCondition>,
         records: impl IntoIterator<Item = Record<'a>>,
     ) -> Self {
         let (log, records) = (self.target(log), records.into_iter().map(Record::into_owned));
-        self.write.appends.push(Append { log, expected, records: records.collect() });
+        self.write.appends.push(Append { log, expected, latest, records: records.collect() });
         self
     }
 
@@ -265,7 +282,7 @@ mod tests {
             } else {
                 worker.ack(0).unwrap();
             }
-            store.engine.core.commit_writes(&queued, None);
+            store.engine.core.commit_writes(&queued);
             assert_eq!(queued[0].take_outcome().unwrap_err().kind(), ErrorKind::Conflict);
             assert_eq!(worker.position(), 1);
         }

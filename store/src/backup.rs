@@ -58,6 +58,7 @@ impl Store {
             engine.core.manager.log(partition)?;
         }
         let destination = resolve_destination(destination.as_ref(), &engine.path)?;
+        engine.core.load_all(&engine.core.deferred_names()).pop().map_or(Ok(()), |it| Err(it.1))?;
         let mut name = destination.file_name().unwrap_or_default().to_owned();
         name.push(".partial");
         let partial = destination.with_file_name(name);
@@ -128,9 +129,9 @@ fn resolve_destination(path: &Path, store: &Path) -> Result<PathBuf> {
 
 /// Also downloads the remote segments. Two stores that shared them would delete each other's.
 fn copy_tiers(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
-    let _paused = engine.tiering.as_ref().map(|tiering| tiering.pause());
+    let _paused = engine.core.tiering().map(|tiering| tiering.pause());
     let _no_retention = engine.core.backup_lock.write();
-    let Some(tiering) = &engine.tiering else { return copy_logs(engine, to) };
+    let Some(tiering) = engine.core.tiering() else { return copy_logs(engine, to) };
     let mut logs = copy_logs(engine, to)?;
     for log in &mut logs {
         log.segment_sizes.extend(tiering.download(&log.partition.to_string(), &log.view, to)?);
@@ -147,7 +148,7 @@ fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
     }
     let logs = snapshot(engine, to);
     for log in logs.iter().flatten() {
-        match states.get(log.partition.topic()) {
+        match states.get(log.partition.topic()).and_then(Option::as_ref) {
             Some(state) => *state.backup.lock() = Arc::downgrade(log),
             // The state log can be rewritten at any time, but is never truncated.
             None => log.preserve(Threat::DeleteBelow(u64::MAX)),

@@ -18,7 +18,6 @@ use crate::consumer::Caller;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::LogState;
 use crate::maintenance::Core;
-use crate::tiering::Tiering;
 
 /// The most bytes of appends that proceed even if their futures are dropped.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
@@ -32,6 +31,8 @@ pub(crate) enum Work {
     Append(Vec<u8>),
     /// Like `Append`, but only if the log ends at this offset.
     AppendAt(Vec<u8>, u64),
+    /// Like `Append`, but only if the condition holds.
+    AppendIfLatest(Vec<u8>, Box<crate::keys::KeyCondition>),
     /// Writes the acknowledgement, and replies once that is committed.
     Ack(crate::consumer::Ack),
     /// Commits the write, which then holds its outcome.
@@ -66,9 +67,10 @@ impl Job {
 
     fn batch(&self) -> Option<&[u8]> {
         match &self.work {
-            Work::Append(batch) | Work::AppendAt(batch, _) | Work::AppendDeferred(batch) => {
-                Some(batch)
-            }
+            Work::Append(batch)
+            | Work::AppendAt(batch, _)
+            | Work::AppendIfLatest(batch, _)
+            | Work::AppendDeferred(batch) => Some(batch),
             Work::Atomic(_) | Work::Ack(..) | Work::Sync(_) | Work::Commit => None,
         }
     }
@@ -213,12 +215,11 @@ impl Jobs {
 pub(crate) struct CommitQueue {
     queue: Arc<Queue>,
     core: Arc<Core>,
-    tiering: Option<Arc<Tiering>>,
 }
 
 impl CommitQueue {
-    pub(crate) fn new(core: Arc<Core>, tiering: Option<Arc<Tiering>>) -> Self {
-        Self { queue: Arc::clone(&core.queue), core, tiering }
+    pub(crate) fn new(core: Arc<Core>) -> Self {
+        Self { queue: Arc::clone(&core.queue), core }
     }
 
     /// Starts the thread, unless it runs.
@@ -232,7 +233,7 @@ impl CommitQueue {
         }
         if jobs.thread.is_none() {
             let (queue, core) = (Arc::clone(&self.queue), Arc::clone(&self.core));
-            let worker = Worker { queue, core, tiering: self.tiering.clone() };
+            let worker = Worker { queue, core };
             let builder = thread::Builder::new().name("store-commit".into());
             jobs.thread = Some(builder.spawn(move || worker.run())?);
         }

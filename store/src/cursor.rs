@@ -217,7 +217,7 @@ impl Cursor {
     }
 }
 
-fn truncated(offset: u64) -> Error {
+pub(crate) fn truncated(offset: u64) -> Error {
     let message = format!("the log was truncated at offset {offset} during the read");
     Error::new(ErrorKind::OutOfRange, message)
 }

@@ -137,7 +137,10 @@ impl Log {
         Box::pin(async move { log.submit(Work::Sync(u64::MAX)).await.map(drop) })
     }
 
-    fn encode<'a>(&self, records: impl IntoIterator<Item = Record<'a>>) -> Result<Vec<u8>> {
+    pub(crate) fn encode<'a>(
+        &self,
+        records: impl IntoIterator<Item = Record<'a>>,
+    ) -> Result<Vec<u8>> {
         let settings = BatchSettings::new(Offset::new(0));
         encode(&self.raw.config(), settings, records, |batch, _| Ok(batch.to_vec()))
     }

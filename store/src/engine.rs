@@ -1,14 +1,12 @@
 //! Starts and stops the log manager, the cleaner and the maintenance thread.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
 use alluvium_log_manager::{
     BrokerConfig, CleanShutdown, Copies, LogManager, ShortagePolicy, StartReport,
 };
-use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
 use crate::atomic::{self, Rounds};
@@ -16,14 +14,13 @@ use crate::commit_queue::CommitQueue;
 use crate::config::Config;
 use crate::directory;
 use crate::error::{Error, ErrorKind, Result};
+use crate::idle::IdleList;
 use crate::journal::Journal;
-use crate::log::LogState;
 use crate::maintenance::{Core, Maintenance};
 use crate::options::{Durability, Options};
 use crate::reserve::Reserve;
-use crate::state_log::{self, StateLog};
-use crate::tiering::{self, Tiering};
-use crate::trim::finish_interrupted_trim;
+use crate::state_log::StateLog;
+use crate::tiering;
 use crate::units::signed;
 
 /// The state that all handles of one store share. `maintenance` is locked before the core's locks.
@@ -33,7 +30,6 @@ pub(crate) struct Engine {
     pub(crate) report: StartReport,
     pub(crate) gate: Arc<CleanerGate>,
     pub(crate) cleaner: Arc<LogCleaner>,
-    pub(crate) tiering: Option<Arc<Tiering>>,
     pub(crate) commits: CommitQueue,
     /// `None` once the store is closed.
     maintenance: Mutex<Option<Maintenance>>,
@@ -56,11 +52,15 @@ impl Engine {
         if is_full || (reserve.is_disk_full() && !path.join(CleanShutdown::FILE_NAME).exists()) {
             reserve.release();
         }
+        let idle_list = Arc::new(IdleList::read(&path));
         drop(lock);
+        // Tiering needs every log.
+        let listed = (!options.has_bucket()).then(|| Arc::clone(&idle_list));
         let (gate, is_synced) = (CleanerGate::new(), options.durability == Durability::Synced);
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .shortage_policy(ShortagePolicy::Retry)
             .copies(Copies::Sole)
+            .defer_when(move |partition, dir| listed.as_ref()?.unchanged(partition.topic(), dir))
             .journal(move |disk, background| Journal::new(disk, background, is_synced))
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;
@@ -77,6 +77,9 @@ impl Engine {
             start_lock: RwLock::default(),
             logs: Mutex::default(),
             reserve,
+            idle_list,
+            deadlines: Mutex::default(),
+            tiering: OnceLock::new(),
             state,
         });
         // A clean stop spares the next attempt a recovery.
@@ -92,25 +95,12 @@ impl Engine {
     ) -> Result<Self> {
         let manager = &core.manager;
         // Before any append.
-        let tiering = tiering::start(&path, manager, options)?.map(Arc::new);
-        atomic::recover(&core)?;
-        let mut logs = BTreeMap::new();
-        let is_log = |it: &&TopicPartition| {
-            it.partition() == 0
-                && !(it.topic() == state_log::NAME && core.state.reserves(it.topic()))
-        };
-        for partition in manager.partitions().iter().filter(is_log) {
-            let log = manager.log(partition)?;
-            let state = LogState::recover(&core, &log, partition.topic())?;
-            // The timers retry either failure.
-            drop(finish_interrupted_trim(&log));
-            // A queue's start offset is not stored with each deletion.
-            drop(core.delete_acknowledged(&log, &state, 0));
-            logs.insert(partition.topic().to_owned(), Arc::new(state));
+        if let Some(tiering) = tiering::start(&path, manager, options)? {
+            core.tiering.get_or_init(|| Arc::new(tiering));
         }
-        core.reserve.set_log_count(logs.len());
+        atomic::recover(&core)?;
+        core.register_logs(report.dirs.iter().all(|it| it.was_clean))?;
         core.reserve.try_refill();
-        *core.logs.lock() = logs;
         let config = LogCleanerConfig::of(manager.config());
         let cleaner = Arc::new(LogCleaner::new(manager.clone(), Arc::clone(&gate), config));
         cleaner.start_threads()?;
@@ -120,13 +110,12 @@ impl Engine {
             options.maintenance_interval,
         )?;
         Ok(Self {
-            commits: CommitQueue::new(Arc::clone(&core), tiering.clone()),
+            commits: CommitQueue::new(Arc::clone(&core)),
             path,
             core,
             report,
             gate,
             cleaner,
-            tiering,
             maintenance: Some(maintenance).into(),
         })
     }
@@ -141,7 +130,7 @@ impl Engine {
 
     pub(crate) fn stop(&self) -> Result<()> {
         let stopped = self.stop_tasks_and_logs();
-        self.core.logs.lock().values().for_each(|log| log.usage.wake());
+        self.core.logs.lock().values().flatten().for_each(|log| log.usage.wake());
         stopped
     }
 
@@ -149,7 +138,7 @@ impl Engine {
         self.commits.stop();
         let mut maintenance = self.maintenance.lock();
         let Some(thread) = maintenance.take().map(Maintenance::signal) else { return Ok(()) };
-        if let Some(tiering) = &self.tiering {
+        if let Some(tiering) = self.core.tiering() {
             tiering.stop();
         }
         // The panic hook has already reported any panic.
@@ -158,16 +147,32 @@ impl Engine {
         let _no_backup = core.backup_lock.read();
         let _no_deletion = core.deletion_lock.write();
         self.cleaner.stop();
+        core.load_unclosed();
         // A log keeps the directory locked until the reserve is restored.
         let logs = core.open_logs();
+        for (log, state) in &logs {
+            state.finish_indexing(log);
+        }
+        let is_listed = core.has_many_logs();
         let _no_round = core.rounds.running.lock();
         // After a failure, the next open confirms the last atomic write.
         drop(core.write_state(|_| Ok(Vec::new())));
         if !logs.is_empty() && core.reserve.is_disk_full() {
             return core.reserve.lend(|| stop_manager(&core.manager));
         }
-        drop(logs);
-        stop_manager(&core.manager)
+        let listed = logs.into_iter().filter(|_| is_listed);
+        let listed: Vec<_> = listed
+            .map(|it| (it.0.log_end_offset(), core.due_ms(&it.0, &it.1, &self.cleaner), it))
+            .collect();
+        stop_manager(&core.manager)?;
+        if is_listed && self.path.join(CleanShutdown::FILE_NAME).exists() {
+            // A concurrent append outdates the deadline.
+            let unchanged = listed.iter().filter(|(end, _, (log, _))| *end == log.log_end_offset());
+            let entries = unchanged
+                .filter_map(|(_, due_ms, (log, state))| core.list_entry(log, state, *due_ms, true));
+            core.idle_list.add(entries.collect());
+        }
+        Ok(())
     }
 }
 

@@ -88,7 +88,8 @@ impl Error {
         self.must_reopen
     }
 
-    /// Returns the log's end offset or the consumer's position, for a `Conflict`.
+    /// Returns the log's end offset, the consumer's position or the offset of the key's last
+    /// record, for a `Conflict`.
     #[must_use]
     pub fn actual_offset(&self) -> Option<u64> {
         self.offsets.as_ref().filter(|_| self.kind == ErrorKind::Conflict).map(|it| it.end)

@@ -83,7 +83,15 @@ impl Store {
     #[must_use]
     pub fn health(&self) -> Health {
         let (engine, core) = (&self.engine, &self.engine.core);
-        let logs = core.manager.partitions().into_iter();
+        let (mut statuses, to_load) = LogStatus::of_deferred(core, &engine.path);
+        let deferred_bytes: u64 = statuses.iter().map(|it| it.size_bytes).sum();
+        let failure = engine.check_open().err();
+        let failed = if failure.is_none() { core.load_all(&to_load) } else { Vec::new() };
+        statuses
+            .extend(core.open_logs().iter().map(|(log, state)| LogStatus::new(core, log, state)));
+        statuses.sort_by(|one, other| one.name.cmp(&other.name));
+        statuses.dedup_by(|one, other| one.name == other.name);
+        let logs = core.manager.partitions().into_iter().filter(|it| !core.manager.is_deferred(it));
         let logs: Vec<_> = logs.filter_map(|it| Some((core.manager.log(&it).ok()?, it))).collect();
         let not_loaded = engine.report.dirs.iter().flat_map(|dir| &dir.not_loaded);
         let not_loaded = not_loaded.filter_map(|(partition, _)| {
@@ -91,7 +99,7 @@ impl Store {
             Some((partition.topic().to_owned(), error.to_string()))
         });
         let stuck = logs.iter().filter_map(|(log, partition)| {
-            let state = core.logs.lock().get(partition.topic()).cloned();
+            let state = core.logs.lock().get(partition.topic()).cloned().flatten();
             let lost = lost_active_segment(log, state.as_deref())
                 .map(|it| format!("{} is missing", it.display()));
             let why = log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)?;
@@ -104,7 +112,7 @@ impl Store {
             ))
         });
         let unreadable = logs.iter().flat_map(|(log, partition)| {
-            let ranges = unreadable(log, engine.tiering.as_deref());
+            let ranges = unreadable(log, engine.core.tiering());
             ranges.into_iter().map(|offsets| (partition.topic().to_owned(), offsets))
         });
         let state_loss = core.state.entries().check_complete().err();
@@ -112,20 +120,18 @@ impl Store {
         Health {
             unreadable_offsets: unreadable.collect(),
             unknown_configs: unknown.collect(),
-            failure: engine.check_open().err(),
-            unavailable_logs: not_loaded.chain(stuck).chain(state_loss).collect(),
-            tasks: core.manager.tasks().all(),
-            pending_remote_deletions: engine
-                .tiering
-                .as_deref()
-                .map_or(0, Tiering::pending_deletions),
-            logs: core
-                .open_logs()
-                .iter()
-                .map(|(log, state)| LogStatus::new(core, log, state))
+            failure,
+            unavailable_logs: not_loaded
+                .chain(failed.into_iter().map(|it| (it.0, it.1.to_string())))
+                .chain(stuck)
+                .chain(state_loss)
                 .collect(),
+            tasks: core.manager.tasks().all(),
+            pending_remote_deletions: engine.core.tiering().map_or(0, Tiering::pending_deletions),
+            logs: statuses,
             disk: DiskUse {
-                log_bytes: logs.iter().map(|(log, _)| log.size_bytes()).sum(),
+                log_bytes: deferred_bytes
+                    + logs.iter().map(|(log, _)| log.size_bytes()).sum::<u64>(),
                 used_bytes: used_bytes(&engine.path, 1).ok(),
                 reserve_bytes: core.reserve.held_bytes(),
                 free_bytes: disk_space(&engine.path).ok().map(|space| space.free_bytes),

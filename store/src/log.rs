@@ -18,6 +18,8 @@ use crate::drop_oldest::FULL_DISK_RETRIES;
 use crate::encode::encode;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
+use crate::idle::Activity;
+use crate::keys::{KeyCondition, KeyIndexes};
 use crate::limits::Limits;
 use crate::maintenance::Core;
 use crate::options::Durability;
@@ -26,7 +28,6 @@ use crate::read::committed;
 use crate::record::Record;
 use crate::room::Usage;
 use crate::state_log::key;
-use crate::tiering::Tiering;
 use crate::truncate::{History, Truncation};
 use crate::units::{from_offset, signed, to_offset, to_timestamp};
 use crate::visibility::Visibility;
@@ -56,8 +57,8 @@ pub struct Log {
 
 /// The state that the handles of one log share.
 ///
-/// Locks are taken in this order: the deletion lock, `trimming`, `gate`, `positions`, those of
-/// `visibility`, the reserve, `producers`.
+/// Locks are taken in this order: the deletion lock, `trimming`, `gate`, the key conditions,
+/// `positions`, those of `visibility`, the reserve, `producers`.
 #[derive(Debug, Default)]
 pub(crate) struct LogState {
     name: String,
@@ -68,6 +69,10 @@ pub(crate) struct LogState {
     /// it holds.
     pub(crate) gate: RwLock<Option<Truncation>>,
     pub(crate) history: History,
+    pub(crate) keys: KeyIndexes,
+    pub(crate) activity: Activity,
+    /// The end offset after recovery.
+    pub(crate) end_at_open: u64,
     /// Held while a consumer's position changes, which for an atomic write includes the sync.
     pub(crate) positions: Mutex<()>,
     /// The callers of each consumer that was opened, by its key.
@@ -88,11 +93,12 @@ pub(crate) struct LogState {
 }
 
 /// The kind of a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Condition {
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Condition<'a> {
     Anywhere,
     /// Only if the log ends at this offset.
     At(u64),
+    Latest(&'a KeyCondition),
     /// A transaction marker, which no size cap refuses.
     Marker,
 }
@@ -102,7 +108,8 @@ impl LogState {
     /// a shortage, the rest is left for the next call or the maintenance thread.
     pub(crate) fn recover(core: &Core, log: &RawLog, name: &str) -> Result<Self> {
         let usage = Arc::new(Usage::new(&core.queue));
-        let state = Self { name: name.to_owned(), usage, ..Self::default() };
+        let end_at_open = from_offset(log.log_end_offset());
+        let state = Self { name: name.to_owned(), usage, end_at_open, ..Self::default() };
         let entries = core.state.entries();
         state.usage.set_limits(Limits::read(&entries, name));
         let truncation = Truncation::recover(&entries, log, name);
@@ -126,6 +133,7 @@ impl LogState {
             // A decision that remains is below the end offset, and matches no later transaction.
             drop(core.state.write(&|entries| Ok(entries.removal(key::decision(name, "")))));
         }
+        state.resume_indexing(log);
         Ok(state)
     }
 
@@ -178,7 +186,7 @@ impl LogState {
         core: &Core,
         log: &RawLog,
         batch: &mut [u8],
-        condition: Condition,
+        condition: Condition<'_>,
     ) -> Result<Range<u64>> {
         for _ in 0..FULL_DISK_RETRIES {
             match self.write_once(core, log, batch, condition) {
@@ -196,19 +204,25 @@ impl LogState {
         core: &Core,
         log: &RawLog,
         batch: &mut [u8],
-        condition: Condition,
+        condition: Condition<'_>,
     ) -> Result<Range<u64>> {
         let expected = if let Condition::At(offset) = condition { Some(offset) } else { None };
         let _gate = loop {
             self.settle(core, log)?;
-            let gate = match expected {
-                None => (Some(self.gate.read()), None),
-                Some(_) => (None, Some(self.gate.write())),
+            let gate = match condition {
+                Condition::Anywhere | Condition::Marker => (Some(self.gate.read()), None),
+                _ => (None, Some(self.gate.write())),
             };
             if !self.history.is_truncating() {
                 break gate;
             }
         };
+        let mut no_trim = None;
+        if let Condition::Latest(condition) = condition {
+            no_trim = Some(self.keys.conditions.lock());
+            core.write_markers(log, self)?;
+            condition.check(core, log, self)?;
+        }
         let _writing = core.reserve.admit_append();
         self.end_abandoned(log)?;
         self.check_end(log, expected, from_offset(log.log_end_offset()), 0)?;
@@ -220,11 +234,14 @@ impl LogState {
         self.count_written(batch.len());
         let end = (appended.last_offset)
             .map_or_else(|| from_offset(log.log_end_offset()), |last| from_offset(last) + 1);
+        if let Some(last_write) = &mut no_trim {
+            **last_write = end;
+        }
         Ok(appended.first_offset.map_or(end, from_offset)..end)
     }
 
     /// Applies the size limit if enough has been appended since the last check.
-    pub(crate) fn enforce_size(&self, core: &Core, log: &RawLog, tiering: Option<&Tiering>) {
+    pub(crate) fn enforce_size(&self, core: &Core, log: &RawLog) {
         let unchecked = &self.unchecked_bytes;
         if unchecked.load(Ordering::Relaxed) > 0 {
             return;
@@ -233,7 +250,7 @@ impl LogState {
         let _checking = self.checking.lock();
         let before = unchecked.load(Ordering::Relaxed);
         if before <= 0 {
-            let room = core.enforce_size(log, self, tiering);
+            let room = core.enforce_size(log, self);
             let room = signed(room.min(core.roll_early(log, self)));
             // Keep what was appended concurrently.
             let add = |now: i64| (now <= before).then(|| room.saturating_add(now - before));
@@ -290,9 +307,9 @@ impl Log {
     }
 
     #[inline]
-    fn append_if<'a>(
+    pub(crate) fn append_if<'a>(
         &self,
-        condition: Condition,
+        condition: Condition<'_>,
         records: impl IntoIterator<Item = Record<'a>>,
     ) -> Result<u64> {
         let write = |batch: &mut [u8], _| self.write(batch, condition, true);
@@ -381,7 +398,7 @@ impl Log {
     pub(crate) fn write(
         &self,
         batch: &mut [u8],
-        condition: Condition,
+        condition: Condition<'_>,
         may_wait: bool,
     ) -> Result<Range<u64>> {
         let core = &self.engine.core;
@@ -395,7 +412,7 @@ impl Log {
     }
 
     pub(crate) fn enforce_size(&self) {
-        self.state.enforce_size(&self.engine.core, &self.raw, self.engine.tiering.as_deref());
+        self.state.enforce_size(&self.engine.core, &self.raw);
     }
 }
 

@@ -1,8 +1,8 @@
 //! The maintenance thread, and the work that keeps disk use bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::atomic::Rounds;
 use crate::commit_queue::Queue;
 use crate::compaction::Attempts;
 use crate::error::Result;
+use crate::idle::{Deadlines, IdleList};
 use crate::log::{LogState, publish};
 use crate::missing::lost_active_segment;
 use crate::options::Durability;
@@ -27,6 +28,9 @@ use crate::units::{from_offset, to_offset};
 const MIN_CHECK_BYTES: u64 = 16 << 10;
 const MAX_CHECK_BYTES: u64 = 16 << 20;
 
+/// The state of each log, or `None` until it is loaded.
+pub(crate) type Logs = BTreeMap<String, Option<Arc<LogState>>>;
+
 /// The state that the handles share with the maintenance thread. Locks are taken in field order.
 pub(crate) struct Core {
     pub(crate) durability: Durability,
@@ -36,7 +40,7 @@ pub(crate) struct Core {
     /// Shared by deletions. Exclusive during a backup's snapshot, a log's deletion and shutdown.
     pub(crate) deletion_lock: RwLock<()>,
     /// The lock also serializes log creation and deletion.
-    pub(crate) logs: Mutex<BTreeMap<String, Arc<LogState>>>,
+    pub(crate) logs: Mutex<Logs>,
     pub(crate) rounds: Rounds,
     /// Shared by a trim until its start offset is stored. Exclusive during the manager's retention,
     /// which would delete the segments below that offset one at a time.
@@ -44,6 +48,9 @@ pub(crate) struct Core {
     pub(crate) reserve: Reserve,
     pub(crate) state: StateLog,
     pub(crate) queue: Arc<Queue>,
+    pub(crate) idle_list: Arc<IdleList>,
+    pub(crate) deadlines: Mutex<Deadlines>,
+    pub(crate) tiering: OnceLock<Arc<Tiering>>,
 }
 
 /// The maintenance thread. Dropping the sender stops it.
@@ -60,10 +67,14 @@ impl Maintenance {
         let thread = thread::Builder::new().name("store-maintenance".into()).spawn(move || {
             let mut attempts = Attempts::default();
             while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
-                core.tick();
+                let logs = core.tick();
+                for (_, state) in logs.iter().filter(|(log, state)| state.continue_indexing(log)) {
+                    core.touch(state);
+                }
                 let Some(_no_backup) = core.backup_lock.try_read() else { continue };
                 let _no_snapshot = core.deletion_lock.read();
                 core.compact_with_reserve(&cleaner, &mut attempts);
+                core.release_idle(&logs, &cleaner, interval);
             }
         })?;
         Ok(Self(sender, thread))
@@ -77,6 +88,10 @@ impl Maintenance {
 }
 
 impl Core {
+    pub(crate) fn tiering(&self) -> Option<&Tiering> {
+        self.tiering.get().map(Arc::as_ref)
+    }
+
     /// Applies retention to one log and frees the space. The caller holds the backup lock and the
     /// deletion lock.
     pub(crate) fn retain(&self, log: &RawLog, state: &LogState) -> Result<()> {
@@ -90,12 +105,7 @@ impl Core {
 
     /// Applies `retention.bytes` as soon as it allows a deletion, so that a fast writer cannot
     /// outrun the timer. Returns how many more bytes can be appended before the next check.
-    pub(crate) fn enforce_size(
-        &self,
-        log: &RawLog,
-        state: &LogState,
-        tiering: Option<&Tiering>,
-    ) -> u64 {
+    pub(crate) fn enforce_size(&self, log: &RawLog, state: &LogState) -> u64 {
         let Some(limit) = log.config().retention_bytes() else { return MAX_CHECK_BYTES };
         // The oldest segment expires once the later ones reach the limit.
         let room = || {
@@ -108,7 +118,7 @@ impl Core {
         {
             // The append has succeeded. The log records a failure, and the timers retry.
             drop(self.note_retention_gaps(log, state));
-            drop(tiering.map(|it| it.expire(log)));
+            drop(self.tiering().map(|it| it.expire(log)));
             drop(self.retain(log, state));
         }
         room().clamp(MIN_CHECK_BYTES, MAX_CHECK_BYTES)
@@ -161,19 +171,21 @@ impl Core {
         }
     }
 
-    /// Returns the open logs.
+    /// Returns the loaded logs.
     pub(crate) fn open_logs(&self) -> Vec<(RawLog, Arc<LogState>)> {
-        let with_log = |(name, state): (&String, &Arc<LogState>)| {
-            Some((self.manager.log(&TopicPartition::new(name, 0)).ok()?, Arc::clone(state)))
+        let with_log = |(name, state): (&String, &Option<Arc<LogState>>)| {
+            let state = state.clone()?;
+            Some((self.manager.log(&TopicPartition::new(name, 0)).ok()?, state))
         };
         self.logs.lock().iter().filter_map(with_log).collect()
     }
 
-    /// Runs the work that is due. Each step records its own failure on the task board.
-    fn tick(&self) {
+    /// Runs the work that is due. Each step records its own failure on the task board. Returns the
+    /// active logs.
+    fn tick(&self) -> Vec<(RawLog, Arc<LogState>)> {
         let no_backup = self.backup_lock.try_read();
         let _no_snapshot = self.deletion_lock.read();
-        let logs = self.open_logs();
+        let logs = self.due_logs();
         if no_backup.is_some() {
             for (log, state) in &logs {
                 // Retention must run regardless.
@@ -183,31 +195,32 @@ impl Core {
             self.manager.tick();
         }
         let [flushes, retention] = [TaskKind::Flush, TaskKind::Retention].map(|it| self.full(it));
-        for (log, state) in logs {
+        for (log, state) in &logs {
             if no_backup.is_some() && retention.contains(log.name()) {
-                drop(self.retain(&log, &state));
+                drop(self.retain(log, state));
             }
-            drop(free_space(&log));
+            drop(free_space(log));
             // Appends to a deleted file would be lost too. Once it is sealed, reads report it.
-            if lost_active_segment(&log, Some(&state)).is_some() {
+            if lost_active_segment(log, Some(state)).is_some() {
                 drop(log.roll());
             }
             // A flush also writes the index entries that readers of a full disk wait for.
             if flushes.contains(log.name()) {
                 drop(self.reserve.retry_if_full(|| Ok(log.flush(false)?)));
             }
-            if let Err(error) = self.finish_interrupted(&log, &state) {
+            if let Err(error) = self.finish_interrupted(log, state) {
                 tracing::warn!(log = log.name(), %error, "cannot end a transaction; will retry");
             }
-            if let Err(error) = self.delete_acknowledged(&log, &state, 0) {
+            if let Err(error) = self.delete_acknowledged(log, state, 0) {
                 self.manager.tasks().failed(TaskKind::Retention, log.name(), error.get_ref());
             }
-            state.usage.remeasure(&log);
+            state.usage.remeasure(log);
         }
         if let Err(error) = self.shrink_state() {
             tracing::warn!(%error, "cannot rewrite the state log; will retry");
         }
         self.reserve.try_refill();
+        logs
     }
 
     /// Returns the logs on which a task is failing, if it last failed on a full disk.

@@ -24,7 +24,7 @@ impl Log {
     pub fn missing_offsets(&self) -> Result<Vec<Range<u64>>> {
         // The local segments first, so that one that is uploaded meanwhile is still searched.
         let mut found = self.raw.missing_offsets()?;
-        if let Some(tiering) = &self.engine.tiering {
+        if let Some(tiering) = self.engine.core.tiering() {
             found.extend(tiering.missing_offsets(&self.raw)?);
         }
         Ok(merged(found.iter().map(range_of).collect()))

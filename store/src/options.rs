@@ -77,6 +77,14 @@ impl Options {
         self
     }
 
+    #[cfg_attr(not(feature = "tiered"), expect(clippy::unused_self, reason = "there is no URL"))]
+    pub(crate) const fn has_bucket(&self) -> bool {
+        #[cfg(feature = "tiered")]
+        return self.bucket.is_some();
+        #[cfg(not(feature = "tiered"))]
+        false
+    }
+
     /// Sets the durability of all logs. Defaults to [`Durability::Synced`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
@@ -85,6 +93,8 @@ impl Options {
 
     /// Sets how often retention and compaction check for work. Defaults to five seconds; the
     /// minimum is one millisecond. Appends also enforce a log's size limit themselves.
+    ///
+    /// A log that is unused for this long, and at least a second, closes its files.
     pub fn maintenance_interval(mut self, interval: Duration) -> Self {
         self.maintenance_interval = interval.max(Duration::from_millis(1));
         self

@@ -151,7 +151,7 @@ impl Log {
     /// Returns `OutOfRange` if retention deleted the offset, and `Corrupt` if the record is lost.
     /// Fails if the log cannot be read.
     pub fn get(&self, offset: u64) -> Result<Option<StoredRecord>> {
-        self.records(offset..=offset).next().transpose()
+        self.point_read(offset).map(Ok).or_else(|| self.records(offset..=offset).next()).transpose()
     }
 
     /// Like [`records`](Self::records), but passes each record to `visit` without allocating.
@@ -225,22 +225,6 @@ impl Log {
         }
     }
 
-    /// Returns the latest committed record with `key`, or `None` if it is absent or a tombstone.
-    ///
-    /// There is no index by key. This reads backwards to the record, and the whole log for an
-    /// absent key. For frequent lookups, keep a map up to date from a [`tail`](Self::tail).
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`records`](Self::records).
-    pub fn latest(&self, key: impl AsRef<[u8]>) -> Result<Option<StoredRecord>> {
-        let offsets = || {
-            let (start, (end, error)) = (self.start_offset(), self.readable_below(None, None));
-            error.map_or(Ok(start..end), Err)
-        };
-        latest(|it| self.records(it), offsets, key.as_ref())
-    }
-
     /// Reads every committed record, also from the bucket, and returns the offsets that are corrupt
     /// or lost.
     ///
@@ -298,7 +282,7 @@ impl Log {
 
     /// Returns a reader that includes the remote segments, if there are any.
     pub(crate) fn open_reader(&self, options: ReadOptions) -> RecordReader {
-        match &self.engine.tiering {
+        match self.engine.core.tiering() {
             Some(tiering) => tiering.reader(&self.raw, options),
             None => self.raw.reader(options),
         }

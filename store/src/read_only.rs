@@ -243,6 +243,8 @@ impl ReadOnlyLog {
 
     /// Returns the latest committed record with `key`, or `None` if it is absent or a tombstone.
     ///
+    /// Uses no key index: it reads backwards to the record, and the whole log for an absent key.
+    ///
     /// # Errors
     ///
     /// Fails like [`records`](Self::records).

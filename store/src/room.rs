@@ -86,7 +86,8 @@ impl Core {
                 && self.role(source, caller) >= least
                 && log.usage.refuse_forward(&source.usage)
         };
-        if self.role(log, caller) >= least || self.logs.lock().values().any(closes_cycle) {
+        if self.role(log, caller) >= least || self.logs.lock().values().flatten().any(closes_cycle)
+        {
             return Purpose::Requeue;
         }
         Purpose::Produce
@@ -120,6 +121,7 @@ impl Core {
 
     /// Wakes the blocked writers of a queue whose consumers may have finished a segment.
     pub(crate) fn acknowledged(&self, log: &RawLog, state: &LogState) {
+        self.touch(state);
         if state.usage.has_cap() && state.usage.limits().is_queue {
             let slowest = slowest(&self.state.entries(), state.name());
             // The segment can end with a marker.
@@ -136,6 +138,7 @@ impl Core {
         bytes: i64,
         need: Need<'_>,
     ) -> Result<Option<Room>> {
+        self.touch(state);
         let usage = &state.usage;
         loop {
             let (seen, was_busy) = (usage.generation(), usage.is_busy());

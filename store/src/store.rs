@@ -104,17 +104,16 @@ impl Store {
         self.check_name(name)?;
         self.engine.check_open()?;
         let (core, engine) = (&self.engine.core, Arc::clone(&self.engine));
-        let logs = core.logs.lock();
+        let mut logs = core.logs.lock();
+        let state = core.load(&mut logs, name)?;
         match core.manager.log(&TopicPartition::new(name, 0)) {
             Err(ManagerError::Unknown { .. }) => Ok(None),
             Err(error) => Err(error.into()),
-            Ok(raw) => {
-                Ok(logs.get(name).map(|state| Log { raw, state: Arc::clone(state), engine }))
-            }
+            Ok(raw) => Ok(state.map(|state| Log { raw, state, engine })),
         }
     }
 
-    /// Returns the names of all loaded logs, sorted.
+    /// Returns the names of all logs, sorted, except those that failed to load.
     #[must_use]
     pub fn log_names(&self) -> Vec<String> {
         self.engine.core.logs.lock().keys().cloned().collect()
@@ -135,15 +134,21 @@ impl Store {
         let _no_deletion = core.deletion_lock.write();
         let mut logs = core.logs.lock();
         let no_round = core.rounds.running.lock();
-        let (tiering, partition) = (self.engine.tiering.as_ref(), TopicPartition::new(name, 0));
+        let (tiering, partition) = (self.engine.core.tiering(), TopicPartition::new(name, 0));
         core.reserve.retry_if_full(|| {
             let _catalog = tiering.map(|it| it.prepare_deletion(&partition)).transpose()?;
             Ok(core.manager.delete(&partition)?)
         })?;
         drop(no_round);
         // An atomic write to this log can be waiting for room in another.
-        logs.values().filter(|it| it.usage.has_cap()).for_each(|it| it.usage.wake());
-        logs.remove(name);
+        let active = core.manager.active_partitions();
+        active
+            .iter()
+            .filter_map(|it| logs.get(it.topic()))
+            .flatten()
+            .for_each(|it| it.usage.wake());
+        logs.remove(name).flatten().inspect(|it| it.usage.wake());
+        core.forget_idle(name);
         core.state.log_deleted(name);
         self.engine.cleaner.clear_uncleanable(&partition);
         // The log is deleted regardless. The task board has any failure.
@@ -165,12 +170,12 @@ impl Store {
     pub fn run_maintenance(&self) -> Result<()> {
         let (engine, core) = (&self.engine, &self.engine.core);
         engine.check_open()?;
-        let mut result = engine.tiering.as_deref().map_or(Ok(()), Tiering::run);
+        let mut result = engine.core.tiering().map_or(Ok(()), Tiering::run);
         let no_backup = (core.backup_lock.read(), core.deletion_lock.read());
         // `tick` skips a log that a background thread is compacting.
         let paused = engine.cleaner.pause_threads();
         result = result.and(core.manager.remove_deleted_logs().map_err(Error::from));
-        let logs = core.open_logs();
+        let logs = core.due_logs();
         for (log, state) in &logs {
             result = result.and(core.finish_interrupted(log, state));
             result =
@@ -201,6 +206,9 @@ impl Store {
     }
 
     /// Returns what recovery repaired, quarantined or could not load when the store was opened.
+    ///
+    /// In a store with more than 16 logs, one whose files are unchanged is loaded on first use. Its
+    /// entry here is empty.
     #[must_use]
     pub fn recovery_report(&self) -> &StartReport {
         &self.engine.report
@@ -224,8 +232,9 @@ impl Store {
         self.engine.check_open()?;
         let (core, partition) = (&self.engine.core, TopicPartition::new(name, 0));
         let mut logs = core.logs.lock();
+        let state = core.load(&mut logs, name)?;
         let (has_bucket, existing) =
-            (self.engine.tiering.is_some(), core.manager.log(&partition).ok());
+            (self.engine.core.tiering().is_some(), core.manager.log(&partition).ok());
         let configure = |(config, limits): (LogConfig, Limits)| match limits.cap {
             None => Ok((tiering::configure(config, has_bucket, existing.as_ref())?, limits)),
             Some(_) if existing.as_ref().is_some_and(|it| it.config().remote_storage()) => {
@@ -234,7 +243,7 @@ impl Store {
             Some(_) => Ok((config, limits)),
         };
         let config = config.map(configure).transpose()?;
-        if let Some(state) = logs.get(name) {
+        if let Some(state) = &state {
             let raw = core.manager.get_or_create(&partition, &NewLog::new())?;
             if let Some((config, limits)) = config {
                 let _trimming = state.trimming.lock();
@@ -246,6 +255,7 @@ impl Store {
                 self.with_limits(name, limits, set)?;
                 state.usage.set_limits(limits);
                 state.config_changed();
+                core.touch(state);
             }
             return Ok(Log { raw, state: Arc::clone(state), engine: Arc::clone(&self.engine) });
         }
@@ -262,7 +272,8 @@ impl Store {
         }
         let (raw, state) =
             self.with_limits(name, limits, || self.create_log(&partition, &config))?;
-        let state = Arc::clone(logs.entry(name.to_owned()).or_insert(Arc::new(state)));
+        let state = Arc::new(state);
+        logs.insert(name.to_owned(), Some(Arc::clone(&state)));
         core.reserve.set_log_count(logs.len());
         Ok(Log { raw, state, engine: Arc::clone(&self.engine) })
     }
@@ -293,14 +304,14 @@ impl Store {
         // Set first, so that it applies to the first segment. Creating the log stores it.
         core.manager.commit_topic_config(partition.topic(), config.clone())?;
         let raw = core.manager.get_or_create(partition, &NewLog::new())?;
-        if let Some(tiering) = &self.engine.tiering {
+        if let Some(tiering) = self.engine.core.tiering() {
             tiering.attach_new(partition, &raw);
         }
         Ok((raw.clone(), LogState::recover(core, &raw, partition.topic())?))
     }
 
     fn set_config(&self, name: &str, log: &RawLog, config: &LogConfig) -> Result<()> {
-        let tiering = self.engine.tiering.as_ref();
+        let tiering = self.engine.core.tiering();
         let _catalog = tiering.map(|it| it.prepare_config(log, config)).transpose()?;
         Ok(self.engine.core.manager.commit_topic_config(name, config.clone())?)
     }

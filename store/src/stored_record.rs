@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use alluvium_log_manager::OwnedRecord;
-use alluvium_record_format::{Headers, Timestamp};
+use alluvium_record_format::{Headers, Record, Timestamp};
 
 use crate::units::{from_millis, from_offset};
 
@@ -50,6 +50,23 @@ impl StoredRecord {
         from_millis(self.timestamp_ms?)
     }
 
+    pub(crate) fn copy_of(record: &Record<'_>) -> Self {
+        let copy = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
+        Self {
+            offset: from_offset(record.offset()),
+            timestamp_ms: record.timestamp().map(Timestamp::get),
+            key: copy(record.key()),
+            value: copy(record.value()),
+            headers: record.headers().map(|it| (it.key.to_vec(), copy(it.value))).collect(),
+        }
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let len = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.iter().map(|it| size_of_val(it) + it.0.len() + len(&it.1));
+        size_of_val(self) + len(&self.key) + len(&self.value) + headers.sum::<usize>()
+    }
+
     #[inline]
     pub(crate) fn new(record: OwnedRecord) -> Self {
         let OwnedRecord { offset, timestamp, key, value, headers, .. } = record;
@@ -73,7 +90,7 @@ impl fmt::Debug for StoredRecord {
 }
 
 /// Formats bytes as a string literal, or as a byte string literal if they are not UTF-8.
-struct Text<'a>(Option<&'a [u8]>);
+pub(crate) struct Text<'a>(pub(crate) Option<&'a [u8]>);
 
 impl fmt::Debug for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

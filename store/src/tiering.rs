@@ -25,6 +25,12 @@ pub(crate) use enabled::Tiering;
 
 const ADVICE: &str = "pass the bucket's URL to `Options::tiered_storage` (feature `tiered`)";
 
+impl std::fmt::Debug for Tiering {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Tiering").finish_non_exhaustive()
+    }
+}
+
 /// Starts tiering if `options` has a URL. Otherwise fails if a log needs one.
 #[cfg_attr(not(feature = "tiered"), expect(unused_variables, reason = "there is no URL"))]
 pub(crate) fn start(
@@ -32,7 +38,7 @@ pub(crate) fn start(
     manager: &LogManager,
     options: &Options,
 ) -> Result<Option<Tiering>> {
-    let partitions = manager.partitions();
+    let partitions = manager.active_partitions();
     let tiered = partitions.iter().find(|it| manager.log(it).is_ok_and(|log| is_tiered(&log)));
     #[cfg(feature = "tiered")]
     if let Some(url) = &options.bucket {

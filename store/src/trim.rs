@@ -1,6 +1,6 @@
 //! Deletes the oldest records: on request, and once a queue's consumers have acknowledged them.
 
-use alluvium_log_manager::Log as RawLog;
+use alluvium_log_manager::{Log as RawLog, ManagerError};
 
 use crate::backup::Threat;
 use crate::consumer::slowest;
@@ -68,7 +68,7 @@ impl Log {
         core.note_gap_in(Source::Open(self.clone()), &self.raw, &self.state, offset)?;
         // The checkpoint makes the trim atomic, because segments are deleted one at a time.
         let raising = self.begin_trim(offset)?;
-        let is_stored = match core.store_start_offsets() {
+        let is_stored = match core.store_start(&self.state) {
             // Even the reserve is gone, so only the deletion can make room.
             Err(error) if error.is_storage_full() && !error.must_reopen() => false,
             stored => stored.map(|()| true)?,
@@ -76,7 +76,7 @@ impl Log {
         drop(raising);
         let trimmed = core.trim(&self.raw, &self.state, offset, 1);
         if !is_stored {
-            core.store_start_offsets()?;
+            core.store_start(&self.state)?;
         }
         if core.state.has_unwritten() {
             core.commit_state(|_| Ok(Vec::new()))?;
@@ -86,22 +86,39 @@ impl Log {
 
     /// Raises the start offset. Readers and retention wait until the guard is dropped.
     fn begin_trim(&self, offset: u64) -> Result<impl Sized + '_> {
+        let _no_check = self.state.exclude_conditions();
         let guard =
             (self.engine.core.start_lock.read(), self.state.visibility.raising_start.lock());
         raise_start(&self.raw, offset).map(|()| guard)
     }
 }
 
+impl LogState {
+    /// Keeps a trim from deleting a key's last record between the check of a condition and its
+    /// write.
+    fn exclude_conditions(&self) -> impl Sized + '_ {
+        let last_write = self.keys.conditions.lock();
+        self.visibility.reveal(*last_write);
+        last_write
+    }
+}
+
 impl Core {
-    /// Durably stores the start offsets of all logs, if necessary with the reserve's space.
-    pub(crate) fn store_start_offsets(&self) -> Result<()> {
-        self.reserve.retry_if_full(|| Ok(self.manager.checkpoint_log_start_offsets()?))
+    /// Durably stores a log's start offset, if necessary with the reserve's space.
+    pub(crate) fn store_start(&self, state: &LogState) -> Result<()> {
+        self.reserve.retry_if_full(|| {
+            match self.manager.checkpoint_log_start_offset(&state.partition()) {
+                // The log was deleted, which the caller's next step reports.
+                Err(ManagerError::Unknown { .. }) => Ok(()),
+                stored => Ok(stored?),
+            }
+        })
     }
 
     /// Stores a queue's start offset, before its consumers stop implying it. The caller holds the
     /// log's trim lock.
     pub(crate) fn store_queue_start(&self, state: &LogState) -> Result<()> {
-        if state.usage.limits().is_queue { self.store_start_offsets() } else { Ok(()) }
+        if state.usage.limits().is_queue { self.store_start(state) } else { Ok(()) }
     }
 
     /// Deletes the segments below the start offset, also during a backup.
@@ -126,7 +143,9 @@ impl Core {
         offset: u64,
         roll_bytes: u32,
     ) -> Result<()> {
+        let no_check = state.exclude_conditions();
         raise_start(log, offset)?;
+        drop(no_check);
         self.delete_trimmed(log, state)?;
         let (start, Some(&(base, bytes))) = (log.log_start_offset(), log.segments().last()) else {
             return Ok(());
@@ -184,7 +203,7 @@ fn delete_below_start(log: &RawLog) -> Result<()> {
 }
 
 /// Returns whether the first segment is entirely below the start offset.
-fn has_dead_segment(log: &RawLog) -> bool {
+pub(crate) fn has_dead_segment(log: &RawLog) -> bool {
     log.segments().get(1).is_some_and(|(base, _)| *base <= log.log_start_offset())
 }
 

@@ -137,7 +137,7 @@ impl Log {
             // The checkpoint comes first, because a trim deletes one segment at a time.
             self.engine.core.note_gap(&self.raw, &self.state, self.end_offset())?;
             raise_start(&self.raw, self.end_offset())?;
-            self.engine.core.store_start_offsets()?;
+            self.engine.core.store_start(&self.state)?;
             self.trim_locked(self.end_offset())?;
             let restart = Truncation { cut: Some(Cut::Restart(offset)), ..Truncation::default() };
             Ok((offset != self.end_offset()).then_some((offset, restart)))
@@ -209,7 +209,7 @@ impl Core {
                 }
                 Cut::Restart(offset) => {
                     manager.truncate_fully_and_start_at(partition, to_offset(offset), None)?;
-                    Ok(manager.checkpoint_log_start_offsets()?)
+                    Ok(manager.checkpoint_log_start_offset(partition)?)
                 }
             })?;
             truncation.cut = None;

@@ -52,6 +52,7 @@ mod scale;
 mod search;
 mod stat;
 mod store_consumers;
+mod store_keys;
 mod stray;
 mod topic_configs;
 mod unreadable_evidence;

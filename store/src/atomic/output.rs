@@ -3,17 +3,20 @@
 //! No marker of that transaction may precede the sync. A marker of another producer therefore
 //! separates the writes, so that each takes the same offsets as it would alone.
 
+use std::collections::HashMap;
+
 use alluvium_log_manager::{
     AppendError, AppendOrigin, Clock, LeaderAppend, LogConfig, Prepared, SystemClock,
 };
 use alluvium_record_format::{
     BatchSettings, EndTxnMarker, LeaderEpoch, Offset, ProducerEpoch, Sequence, TxnOutcome,
 };
-use parking_lot::RwLockWriteGuard;
+use parking_lot::{MutexGuard, RwLockWriteGuard};
 
 use super::{Append, Target};
 use crate::encode::encode;
 use crate::error::{Error, Result};
+use crate::keys::{KeyCondition, Last};
 use crate::log::raise_high_watermark;
 use crate::maintenance::Core;
 use crate::options::Durability;
@@ -41,12 +44,22 @@ pub(super) struct Output<'a> {
     next: u64,
     /// The number of batches, `next` and the sequence after the last accepted write.
     accepted: (usize, u64, Sequence),
+    /// Set if a write of the round has a condition on a key.
+    keys: Option<Keys<'a>>,
     _gate: RwLockWriteGuard<'a, Option<Truncation>>,
+}
+
+/// The last record of each key that the round appends.
+struct Keys<'a> {
+    accepted: HashMap<&'a [u8], Last>,
+    /// Those of the current write.
+    current: HashMap<&'a [u8], Last>,
+    _no_trim: MutexGuard<'a, u64>,
 }
 
 impl<'a> Output<'a> {
     /// Excludes the log's other writers until the output is dropped.
-    pub(super) fn lock(core: &Core, log: &'a Target) -> Result<Self> {
+    pub(super) fn lock(core: &Core, log: &'a Target, checks_keys: bool) -> Result<Self> {
         let Target { raw, state } = log;
         raw.check_open()?;
         let mut gate = state.gate.write();
@@ -57,6 +70,11 @@ impl<'a> Output<'a> {
         }
         let (start, producer) =
             (from_offset(raw.log_end_offset()), state.producers.lock().acquire());
+        let keys = checks_keys.then(|| Keys {
+            accepted: HashMap::new(),
+            current: HashMap::new(),
+            _no_trim: state.keys.conditions.lock(),
+        });
         let epoch = raw.latest_epoch().unwrap_or_default();
         state.visibility.freeze_end(Some(start));
         Ok(Self {
@@ -71,15 +89,23 @@ impl<'a> Output<'a> {
             batch_ends: Vec::new(),
             next: start,
             accepted: (0, start, producer.sequence),
+            keys,
             _gate: gate,
         })
     }
 
     /// Checks and encodes a batch of the current write, and returns its first offset.
-    pub(super) fn add(&mut self, Append { expected, records, .. }: &Append) -> Result<u64> {
+    pub(super) fn add(&mut self, core: &Core, append: &'a Append) -> Result<u64> {
+        let Append { expected, latest, records, .. } = append;
         let end = self.accepted.1 + u64::from(self.accepted.0 > 0);
         let first = self.next.max(end);
         self.log.state.check_end(&self.log.raw, *expected, end, first - end)?;
+        latest.iter().try_for_each(|it| self.check_key(core, it))?;
+        if let Some(keys) = &mut self.keys {
+            keys.current.extend((first..).zip(records).filter_map(|(offset, it)| {
+                Some((it.key.as_deref()?, Last { offset, is_tombstone: it.value.is_none() }))
+            }));
+        }
         if records.is_empty() {
             return Ok(self.log.state.visibility.reveal(first));
         }
@@ -94,6 +120,21 @@ impl<'a> Output<'a> {
             self.producer.sequence = sequence.wrapping_add(count);
             self.push(batch, AppendOrigin::Client).map(|()| first)
         })
+    }
+
+    fn check_key(&self, core: &Core, condition: &KeyCondition) -> Result<()> {
+        let (Target { raw, state }, key) = (self.log, &*condition.key);
+        if self.keys.as_ref().is_some_and(|it| it.current.contains_key(key)) {
+            let name = state.name();
+            return Err(Error::invalid(format!(
+                "an atomic write to log `{name}` has a condition on a key that it has already \
+                 appended; put the key's records in one batch"
+            )));
+        }
+        match self.keys.as_ref().and_then(|it| it.accepted.get(key)) {
+            Some(last) => condition.compare(state, Some(*last)),
+            None => condition.check(core, raw, state),
+        }
     }
 
     fn push(&mut self, batch: &mut [u8], origin: AppendOrigin) -> Result<()> {
@@ -115,6 +156,9 @@ impl<'a> Output<'a> {
 
     /// Keeps or discards the batches of the current write.
     pub(super) fn end_write(&mut self, is_accepted: bool) {
+        if let Some(keys) = &mut self.keys {
+            keys.accepted.extend(keys.current.drain().filter(|_| is_accepted));
+        }
         if is_accepted {
             self.accepted = (self.batch_ends.len(), self.next, self.producer.sequence);
         } else {

@@ -25,6 +25,9 @@ pub(crate) enum Rooms {
 impl Write {
     /// `blocks` is whether a refusal would block the thread of `caller`.
     pub(crate) fn rooms(&self, core: &Core, caller: Caller, blocks: bool) -> Result<Rooms> {
+        for Append { log, latest, .. } in &self.appends {
+            latest.iter().try_for_each(|it| it.check_early(core, &log.raw, &log.state))?;
+        }
         let capped = distinct(self.outputs().filter(|it| it.state.usage.has_cap()));
         if !capped.is_empty() {
             self.check_early(core)?;
@@ -109,7 +112,7 @@ impl Write {
 
     /// Fails for what is already known to be wrong, so that the write neither waits nor deletes.
     fn check_early(&self, core: &Core) -> Result<()> {
-        for Append { log, expected, records } in &self.appends {
+        for Append { log, expected, records, .. } in &self.appends {
             log.raw.check_open()?;
             log.state.settle(core, &log.raw)?;
             let end = log.state.visibility.end(&log.raw);

@@ -18,7 +18,6 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::Core;
 use crate::options::Durability;
 use crate::state_log::{Change, key, set};
-use crate::tiering::Tiering;
 use crate::units::to_offset;
 
 /// The atomic writes of one store.
@@ -32,7 +31,7 @@ pub(crate) struct Rounds {
 
 impl Core {
     /// Blocks until each of `writes` has its outcome. The caller has room for them.
-    pub(crate) fn commit_writes(&self, writes: &[Arc<Write>], tiering: Option<&Tiering>) {
+    pub(crate) fn commit_writes(&self, writes: &[Arc<Write>]) {
         self.join_round(writes);
         for write in writes {
             let has_freed = |error: &Error| {
@@ -45,7 +44,7 @@ impl Core {
             for _ in (0..FULL_DISK_RETRIES).map_while(take_failure) {
                 self.join_round(slice::from_ref(write));
             }
-            write.outputs().for_each(|it| it.state.enforce_size(self, &it.raw, tiering));
+            write.outputs().for_each(|it| it.state.enforce_size(self, &it.raw));
         }
     }
 
@@ -108,7 +107,9 @@ impl<'a> Round<'a> {
     /// must be reopened.
     fn run(core: &'a Core, writes: &'a [Arc<Write>]) -> Result<Vec<Result<Vec<u64>>>> {
         let logs = distinct(writes.iter().flat_map(|it| it.outputs()));
-        let outputs = logs.iter().map(|log| Output::lock(core, log)).collect::<Result<_>>()?;
+        let checks_keys = writes.iter().flat_map(|it| &it.appends).any(|it| it.latest.is_some());
+        let outputs =
+            logs.iter().map(|log| Output::lock(core, log, checks_keys)).collect::<Result<_>>()?;
         let inputs = distinct(writes.iter().flat_map(|it| it.inputs()));
         let _positions: Vec<_> = inputs.iter().map(|it| it.state.positions.lock()).collect();
         let mut round =
@@ -134,10 +135,11 @@ impl<'a> Round<'a> {
         Ok(outcomes)
     }
 
-    /// Adds a write if its conditions hold after the earlier ones. Performs no I/O.
+    /// Adds a write if its conditions hold after the earlier ones. Writes nothing.
     fn add(&mut self, write: &'a Write) -> Result<Vec<u64>> {
+        let core = self.core;
         let offsets: Result<_> =
-            write.appends.iter().map(|it| self.output(&it.log).add(it)).collect();
+            write.appends.iter().map(|it| self.output(&it.log).add(core, it)).collect();
         let outcome = offsets.and_then(|offsets| self.add_acks(write).map(|()| offsets));
         write.outputs().for_each(|log| self.output(log).end_write(outcome.is_ok()));
         outcome

@@ -15,13 +15,11 @@ use crate::log::{Condition, LogState, publish, sync};
 use crate::maintenance::Core;
 use crate::merge::merge;
 use crate::room::{Need, Purpose, Waiter};
-use crate::tiering::Tiering;
 use crate::units::{from_offset, to_offset};
 
 pub(super) struct Worker {
     pub(super) queue: Arc<Queue>,
     pub(super) core: Arc<Core>,
-    pub(super) tiering: Option<Arc<Tiering>>,
 }
 
 /// The jobs that wait for room, in order.
@@ -137,7 +135,7 @@ impl Worker {
                 Err(error) => job.written(Err(error)),
             }
         }
-        self.core.commit_writes(&writes, self.tiering.as_deref());
+        self.core.commit_writes(&writes);
         drop(held);
     }
 
@@ -151,7 +149,7 @@ impl Worker {
             Work::Ack(..) => self.core.publish_state(),
             _ => publish(&job.log, self.core.durability, end),
         };
-        job.state.enforce_size(&self.core, &job.log, self.tiering.as_deref());
+        job.state.enforce_size(&self.core, &job.log);
         // Without a reply, the next call that waits for these records reports a failure.
         job.reply.send(|| committed.map(|()| offsets));
     }
@@ -172,7 +170,9 @@ impl Worker {
     /// Writes or parks at least the first of these jobs of one log, and returns how many.
     fn write_leading(&self, jobs: &mut [Job], builder: &mut BatchBuilder) -> usize {
         let (log, state) = (&jobs[0].log, &jobs[0].state);
-        let plain = jobs.iter().take_while(|it| !matches!(it.work, Work::AppendAt(..)));
+        let plain = jobs
+            .iter()
+            .take_while(|it| !matches!(it.work, Work::AppendAt(..) | Work::AppendIfLatest(..)));
         let counts = (jobs.len() > 1)
             .then(|| merge(&log.config(), plain.map_while(Job::batch), builder))
             .flatten();
@@ -205,28 +205,28 @@ impl Worker {
 
     fn write(&self, job: &mut Job) {
         let Job { log, state, work, caller, .. } = job;
-        let condition = match work {
-            Work::AppendAt(_, offset) => Condition::At(*offset),
-            _ => Condition::Anywhere,
+        let append = |batch: &mut [u8], condition: Condition<'_>| {
+            let room = self.core.try_room_as(log, state, batch.len(), || *caller)?;
+            room.map(|_room| state.write(&self.core, log, batch, condition)).transpose()
         };
         let written = match work {
             Work::Atomic(_) => return,
-            Work::Sync(end) => Ok(*end..*end),
-            Work::Ack(ack) => self.core.write_ack(log, state, ack).map(|()| 0..0),
+            Work::Sync(end) => Ok(Some(*end..*end)),
+            Work::Ack(ack) => self.core.write_ack(log, state, ack).map(|()| Some(0..0)),
             Work::Commit => {
                 state.is_commit_queued.swap(false, Ordering::AcqRel);
-                Ok(0..from_offset(log.log_end_offset()))
+                Ok(Some(0..from_offset(log.log_end_offset())))
             }
-            Work::Append(batch) | Work::AppendAt(batch, _) | Work::AppendDeferred(batch) => {
-                match self.core.try_room_as(log, state, batch.len(), || *caller).transpose() {
-                    Some(room) => {
-                        room.and_then(|_room| state.write(&self.core, log, batch, condition))
-                    }
-                    None => return job.is_parked = true,
-                }
-            }
+            Work::Append(batch) | Work::AppendDeferred(batch) => append(batch, Condition::Anywhere),
+            Work::AppendAt(batch, offset) => append(batch, Condition::At(*offset)),
+            Work::AppendIfLatest(batch, condition) => (condition
+                .check_early(&self.core, log, state))
+            .and_then(|()| append(batch, Condition::Latest(condition))),
         };
-        job.written(written);
+        match written.transpose() {
+            Some(written) => job.written(written),
+            None => job.is_parked = true,
+        }
     }
 }
 

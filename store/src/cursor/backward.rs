@@ -128,8 +128,5 @@ impl Backward {
 }
 
 fn size_of_item(item: &Result<StoredRecord>) -> usize {
-    let len = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-    let Ok(record) = item else { return size_of_val(item) };
-    let headers = record.headers.iter().map(|it| size_of_val(it) + it.0.len() + len(&it.1));
-    size_of_val(item) + len(&record.key) + len(&record.value) + headers.sum::<usize>()
+    item.as_ref().map_or(size_of_val(item), StoredRecord::memory_bytes)
 }

@@ -9,6 +9,7 @@ use alluvium_log_manager::{Isolation, Log as RawLog, ReadError, ReadOptions, Rec
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, start_offset};
 use crate::read::committed;
+use crate::tiering::Tiering;
 use crate::units::{from_offset, to_offset};
 
 /// A log to read.
@@ -18,6 +19,8 @@ pub(crate) enum Source {
     Open(Log),
     /// The local segments of a log that cannot be truncated meanwhile.
     Raw(RawLog),
+    /// The same, with its remote segments.
+    Tiered(RawLog, Arc<Tiering>),
     /// A partition directory that another process may be changing.
     Dir(Arc<Path>),
 }
@@ -27,6 +30,7 @@ impl Source {
         Ok(match self {
             Self::Open(log) => log.open_reader(options),
             Self::Raw(log) => log.reader(options),
+            Self::Tiered(log, tiering) => tiering.reader(log, options),
             Self::Dir(path) => RecordReader::open(path, options)?,
         })
     }
@@ -34,7 +38,7 @@ impl Source {
     pub(crate) fn raw(&self) -> Option<&RawLog> {
         match self {
             Self::Open(log) => Some(&log.raw),
-            Self::Raw(log) => Some(log),
+            Self::Raw(log) | Self::Tiered(log, _) => Some(log),
             Self::Dir(_) => None,
         }
     }

@@ -1,12 +1,14 @@
 //! The part of the health report about one log's writers and consumers.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use alluvium_log_manager::Log as RawLog;
+use alluvium_log_manager::{DeferredLog, Log as RawLog};
+use alluvium_recovery::TopicPartition;
 
-use crate::consumer::{consumers, lag};
+use crate::consumer::{consumers, lag, slowest};
 use crate::cursor::Source;
 use crate::log::{LogState, start_offset};
 use crate::maintenance::Core;
@@ -69,6 +71,31 @@ impl LogStatus {
             dropped_records: state.usage.dropped.load(Ordering::Relaxed),
             consumers: positions.into_iter().map(status).collect(),
         }
+    }
+
+    /// Returns the status of the deferred logs that need not be read, and the names of the others.
+    pub(super) fn of_deferred(core: &Core, store: &Path) -> (Vec<Self>, Vec<String>) {
+        let (mut known, mut others) = (Vec::new(), Vec::new());
+        for name in core.deferred_names() {
+            let log = core
+                .idle_list
+                .unchanged(&name, &store.join(TopicPartition::new(&name, 0).to_string()));
+            let (blocked_writers, blocked_for, dropped_records, consumers) = Default::default();
+            match log.filter(|it| {
+                it.segment_count == 1 && slowest(&core.state.entries(), &name).is_none()
+            }) {
+                Some(DeferredLog { size_bytes, .. }) => known.push(Self {
+                    name,
+                    size_bytes,
+                    blocked_writers,
+                    blocked_for,
+                    dropped_records,
+                    consumers,
+                }),
+                None => others.push(name),
+            }
+        }
+        (known, others)
     }
 
     pub(super) fn problem(&self) -> Option<String> {

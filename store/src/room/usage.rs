@@ -187,7 +187,7 @@ impl Usage {
     }
 
     /// Like [`take`](Self::take), but measures the directory before it refuses.
-    pub(super) fn grant(
+    pub(crate) fn grant(
         self: &Arc<Self>,
         log: &RawLog,
         bytes: i64,

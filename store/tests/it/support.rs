@@ -95,3 +95,20 @@ pub(crate) fn killed(store: &Store) -> TempDir {
     testkit::copy_dir(store.path(), copy.path(), |name| name != ".lock");
     copy
 }
+
+/// Returns the bytes that `work` reads (`rchar`) or writes (`wchar`) on this thread.
+pub(crate) fn io_bytes(counter: &str, work: impl FnOnce()) -> u64 {
+    let count = || -> u64 {
+        let text = fs::read_to_string("/proc/thread-self/io").unwrap();
+        text.lines().find_map(|it| it.strip_prefix(counter)).unwrap()[2..].parse().unwrap()
+    };
+    let before = count();
+    work();
+    count() - before
+}
+
+pub(crate) fn key_indexes(store: &Path) -> Vec<PathBuf> {
+    let prefix = format!("{}-", alluvium_segment::files::KEY_INDEX);
+    let names = testkit::names(store.join("log-0")).into_iter();
+    names.filter(|it| it.starts_with(&prefix)).map(|it| store.join("log-0").join(it)).collect()
+}
