@@ -166,8 +166,8 @@ xflags::xflags! {
             optional --seed seed: u64
             /// Skips the parts that need a broker, and uses the committed disk.
             optional --no-broker
-            /// Runs one part: `lock`, `written`, `rounds`, `cleaning`, `salvaged`, `layouts`,
-            /// `brokers`, `dump-log` or `disk`. `docs/reference/ci.md` describes them.
+            /// Runs one part: `lock`, `written`, `rounds`, `cleaning`, `salvaged`, `indexed`,
+            /// `layouts`, `brokers`, `dump-log` or `disk`. `docs/reference/ci.md` describes them.
             optional --only part: String
         }
         /// Measures startup time, memory and file descriptors with 10,000 partitions, and with

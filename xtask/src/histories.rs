@@ -27,7 +27,9 @@ pub(crate) fn run(flags: &flags::Histories) -> Result<()> {
     let profile = if numbers[1] > 1000 && !flags.release { "long" } else { "dev" };
     workspace::run(
         cargo
-            .args(["run", "--quiet", "--profile", profile, "--", mode])
+            .args(["run", "--quiet", "--profile", profile])
+            .args(flags.release.then_some("--no-default-features"))
+            .args(["--", mode])
             .args(numbers.map(|it| it.to_string())),
     )
 }

@@ -23,6 +23,7 @@ mod durable;
 mod growing;
 mod io_count;
 mod iterate;
+mod keys;
 mod leader;
 mod limit;
 mod log_dir;
@@ -88,6 +89,7 @@ fn run(flags: &flags::Bench) -> Result<()> {
         vs_peers::run(&bench, &mut results)?;
         durable::run(&bench, &mut results)?;
         queue::run(&bench, &mut results)?;
+        keys::run(&bench, &mut results)?;
     }
     if flags.all {
         broker::run(&bench, &mut results)?;

@@ -21,6 +21,7 @@ const BENCHES: &[(&str, RunWith<Builds>)] = &[
     ("durable-release-create", many_logs),
     ("durable-release-close", many_logs),
     ("durable-release-open", many_logs),
+    ("durable-release-idle", idle_logs),
 ];
 
 const LOGS: u32 = 10_000;
@@ -52,17 +53,22 @@ struct Builds {
 impl Builds {
     /// Runs the steps on a new store, and returns the seconds of the last.
     fn take(&self, turn: Turn, steps: &[&str], count: u32) -> Result<f64> {
+        self.take_all(turn, steps, count)?.pop().context("there is no step")
+    }
+
+    fn take_all(&self, turn: Turn, steps: &[&str], count: u32) -> Result<Vec<f64>> {
         let dir = tempfile::tempdir_in(&self.stores)?.keep();
         let count = if self.bench.is_smoke() { count / 100 } else { count };
         // No turn pays for the writes of the previous one.
         workspace::run(workspace::command("sync").arg("--file-system").arg(&dir))?;
-        let mut seconds = Vec::new();
+        let mut figures = Vec::new();
         for step in steps {
             let mut command =
                 workspace::command(if turn == Turn::Ours { &self.new } else { &self.old });
-            seconds = workspace::output(command.args([step, &*count.to_string()]).arg(&dir))?;
+            let output = workspace::output(command.args([step, &*count.to_string()]).arg(&dir))?;
+            figures.push(String::from_utf8(output)?.trim().parse()?);
         }
-        Ok(String::from_utf8(seconds)?.trim().parse()?)
+        Ok(figures)
     }
 }
 
@@ -78,6 +84,17 @@ fn many_logs(builds: &mut Builds, name: &'static str) -> Result<Outcome> {
     let steps = if step == "open" { vec!["create", step] } else { vec![step] };
     let [ours, old] = [Turn::Ours, Turn::Baseline].map(|turn| builds.take(turn, &steps, LOGS));
     Ok(Outcome::costs(name, "s", ours?, old?))
+}
+
+/// The open after a kill, and the CPU use before it, when only ten logs were recently active.
+fn idle_logs(builds: &mut Builds, name: &'static str) -> Result<Outcome> {
+    let [ours, old] =
+        [Turn::Ours, Turn::Baseline].map(|turn| builds.take_all(turn, &["idle", "reopen"], LOGS));
+    let (ours, old) = (ours?, old?);
+    let outcome = Outcome::costs(name, "s", ours[1], old[1]).target(3.0);
+    Ok(outcome
+        .at_most(("cpu", "% of a core while idle"), ours[0], 0.5)
+        .count(("peer_cpu", "for the release"), old[0]))
 }
 
 /// Builds the program against the store in `tree`.

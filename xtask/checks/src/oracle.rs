@@ -5,6 +5,7 @@ mod cleaning;
 mod corruption;
 mod dump_log;
 mod expected;
+mod indexed;
 mod layouts;
 mod lock;
 mod modes;
@@ -52,6 +53,9 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
     }
     if wanted("salvaged") && !flags.no_broker {
         salvaged::check(&kafka, &work.join("salvaged"), &mut tally)?;
+    }
+    if wanted("indexed") && !flags.no_broker {
+        tally.check("Kafka compacts an indexed log", indexed::check(&kafka, &work.join("indexed")));
     }
     if wanted("layouts") && !flags.no_broker {
         layouts::check(&kafka, &mut tally)?;

@@ -20,3 +20,7 @@ const RING: &str = "ring";
 const RAFT: &str = "raft";
 /// Has large batches. Splitting them makes the store rewrite its state log.
 const LARGE: &str = "large";
+/// The prefix of the logs that only make the store large enough to defer loads and checkpoints.
+const IDLE: &str = "idle";
+/// A record's key is its id modulo this.
+const KEYS: u64 = 5;

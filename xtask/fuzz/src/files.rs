@@ -20,6 +20,7 @@ pub fn snapshot(data: &[u8]) {
 
 /// Round-trips an offset checkpoint file.
 pub fn checkpoint(data: &[u8]) {
+    alluvium_recovery::checked_lines::parse::<3>(data).for_each(drop);
     let Ok(checkpoint) = OffsetCheckpoint::parse(data) else { return };
     let again = OffsetCheckpoint::parse(checkpoint.to_text().as_bytes()).unwrap();
     assert!(again.iter().eq(checkpoint.iter()));

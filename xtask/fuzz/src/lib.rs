@@ -4,6 +4,7 @@
 pub mod batches;
 pub mod files;
 pub mod indexes;
+pub mod keys;
 pub mod loading;
 pub mod logs;
 pub mod security;

@@ -56,6 +56,10 @@ pub(crate) fn run(dir: &Path, seed: u64) -> Result<()> {
     for name in LOGS {
         store.log_with(name, Config::new().set("internal.segment.bytes", rng.u32(600..6_000)))?;
     }
+    // With many logs, a trim appends its start offset instead of rewriting the checkpoint.
+    for index in 0..if rng.u8(..4) == 0 { 16 } else { 0 } {
+        store.log(&format!("idle{index}"))?;
+    }
     let template = Client::new(store.clone())?;
     if kind == Kind::Shortages {
         let id = unique();

@@ -9,7 +9,7 @@ use std::task::Poll;
 use alluvium_store::{Consumer, ErrorKind, Log, Record, Result, Store, StoredRecord};
 use fastrand::Rng;
 
-use crate::history::{Batch, CONSUMER, Call, Event, KEYS, LOGS, Outcome};
+use crate::history::{Batch, CONSUMER, Call, Event, KEYS, LOGS, Outcome, is_tombstone};
 
 const TURNS: usize = 8;
 
@@ -47,10 +47,14 @@ impl Client {
     /// Chooses a call, after making the reads that it depends on.
     async fn choose(&mut self) -> Option<Call> {
         let (log, count) = (self.rng.usize(..LOGS.len()), self.rng.usize(1..4));
-        let batch =
-            |log, expected| Batch { log, expected, ids: (0..count).map(|_| unique()).collect() };
+        let batch = |log, expected| Batch {
+            log,
+            expected,
+            latest: None,
+            ids: (0..count).map(|_| unique()).collect(),
+        };
         let write = |batches, is_atomic| Call::Write { batches, is_atomic, acked: None };
-        Some(match self.rng.u8(..22) {
+        Some(match self.rng.u8(..if cfg!(feature = "keys") { 32 } else { 22 }) {
             0..3 => write(vec![batch(log, None)], false),
             3..7 => write(vec![batch(log, None), batch(1 - log, None)], true),
             7..10 => {
@@ -71,11 +75,27 @@ impl Client {
                     Call::Write { batches, is_atomic: true, acked }
                 }
             }
-            15 => {
+            15 | 22 => {
                 let bound = if log == 0 && count > 1 { Call::Position } else { Call::End(log) };
                 Call::Trim { log, offset: self.offset(bound).await? }
             }
             16 => Call::Latest { log, key: self.rng.u64(..KEYS) },
+            #[cfg(feature = "keys")]
+            choice @ 23.. => {
+                let key = self.rng.u64(..KEYS);
+                let from = if choice < 26 { self.offset(Call::Start(log)).await } else { None };
+                let Outcome::Records(read) = self.call(Call::KeyRecords { log, key, from }).await
+                else {
+                    return None;
+                };
+                let guarded =
+                    Batch { latest: Some((key, read.last().map(|it| it.0))), ..batch(log, None) };
+                if self.rng.bool() {
+                    write(vec![batch(1 - log, None), guarded], true)
+                } else {
+                    write(vec![guarded], false)
+                }
+            }
             17 => Call::Position,
             18 | 19 => {
                 self.call(Call::Last { log: 1 - log, count }).await;
@@ -119,11 +139,19 @@ impl Client {
                 Ok(Outcome::Offsets(vec![self.append(&batches[0]).await?]))
             }
             Call::Write { ref batches, acked, .. } => {
-                let mut write =
-                    batches.iter().fold(self.store.atomic(), |write, it| match it.expected {
-                        Some(end) => write.append_at(&logs[it.log], end, records(it)),
-                        None => write.append(&logs[it.log], records(it)),
-                    });
+                let mut write = batches.iter().fold(self.store.atomic(), |write, it| {
+                    match (it.expected, it.latest) {
+                        #[cfg(feature = "keys")]
+                        (_, Some((key, last))) => write.append_if_latest(
+                            &logs[it.log],
+                            key.to_string(),
+                            last,
+                            records(it),
+                        ),
+                        (Some(end), _) => write.append_at(&logs[it.log], end, records(it)),
+                        _ => write.append(&logs[it.log], records(it)),
+                    }
+                });
                 if let Some((_, last)) = acked {
                     write = write.ack(consumer, last);
                 }
@@ -144,6 +172,11 @@ impl Client {
                 found(logs[log].records((Bound::Included(from), end)))
             }
             Call::Latest { log, key } => found(logs[log].latest(key.to_string()).transpose()),
+            #[cfg(feature = "keys")]
+            Call::KeyRecords { log, key, from } => found(match from {
+                Some(from) => logs[log].key_records_from(key.to_string(), from),
+                None => logs[log].key_records(key.to_string()),
+            }),
             Call::Last { log, count } => found(logs[log].last(count)?.into_iter().map(Ok)),
             Call::Poll(count) => found(consumer.records().take(count)),
             Call::Start(log) => Ok(Outcome::Offset(logs[log].start_offset())),
@@ -155,6 +188,13 @@ impl Client {
 
     async fn append(&self, batch: &Batch) -> Result<u64> {
         let (log, records) = (&self.logs[batch.log], records(batch));
+        #[cfg(feature = "keys")]
+        if let Some((key, last)) = batch.latest {
+            if self.is_task {
+                return log.append_if_latest_async(key.to_string(), last, records).await;
+            }
+            return log.append_if_latest(key.to_string(), last, records);
+        }
         match (batch.expected, self.is_task) {
             (Some(end), true) => log.append_at_async(end, records).await,
             (Some(end), false) => log.append_at(end, records),
@@ -175,11 +215,18 @@ pub(crate) async fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
 }
 
 fn records(batch: &Batch) -> Vec<Record<'static>> {
-    batch.ids.iter().map(|id| Record::new((id % KEYS).to_string(), id.to_string())).collect()
+    let record = |id: &u64| {
+        let key = (id % KEYS).to_string();
+        let record = if is_tombstone(*id) { Record::tombstone(key) } else { Record::new(key, "") };
+        record.header("id", id.to_be_bytes())
+    };
+    batch.ids.iter().map(record).collect()
 }
 
 fn found(records: impl IntoIterator<Item = Result<StoredRecord>>) -> Result<Outcome> {
-    let id = |it: &StoredRecord| it.value_str().and_then(|it| it.parse().ok()).expect("an id");
+    let id = |it: &StoredRecord| {
+        u64::from_be_bytes(*it.header("id").and_then(<[u8]>::first_chunk).expect("an id"))
+    };
     let records = records.into_iter().map(|it| it.map(|it| (it.offset, id(&it))));
     records.collect::<Result<_>>().map(Outcome::Records)
 }

@@ -8,6 +8,10 @@ pub(crate) const CONSUMER: &str = "worker";
 /// A record's key is its id modulo this.
 pub(crate) const KEYS: u64 = 3;
 
+pub(crate) const fn is_tombstone(id: u64) -> bool {
+    id.is_multiple_of(7)
+}
+
 /// The offset and the unique id of each record.
 pub(crate) type Records = Vec<(u64, u64)>;
 
@@ -15,6 +19,8 @@ pub(crate) type Records = Vec<(u64, u64)>;
 pub(crate) struct Batch {
     pub(crate) log: usize,
     pub(crate) expected: Option<u64>,
+    /// A key, and the offset that its latest record must have.
+    pub(crate) latest: Option<(u64, Option<u64>)>,
     pub(crate) ids: Vec<u64>,
 }
 
@@ -39,6 +45,12 @@ pub(crate) enum Call {
     Latest {
         log: usize,
         key: u64,
+    },
+    #[cfg(feature = "keys")]
+    KeyRecords {
+        log: usize,
+        key: u64,
+        from: Option<u64>,
     },
     Last {
         log: usize,

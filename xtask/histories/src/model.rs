@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
 
-use crate::history::{Batch, Call, KEYS, Outcome, Records, Step};
+use crate::history::{Batch, Call, KEYS, Outcome, Records, Step, is_tombstone};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Log {
@@ -74,6 +74,17 @@ impl Log {
         self.between(self.start, u64::MAX)
     }
 
+    fn last_of(&self, key: u64) -> Option<(u64, u64)> {
+        self.kept().into_iter().rfind(|it| it.1 % KEYS == key)
+    }
+
+    fn has_latest(&self, batch: &Batch) -> bool {
+        batch.latest.is_none_or(|(key, expected)| match self.last_of(key) {
+            Some((offset, id)) => expected.map_or(is_tombstone(id), |it| it == offset),
+            None => expected.is_none(),
+        })
+    }
+
     fn ends_at(&mut self, offset: u64, has_fault: bool) -> bool {
         let end = std::mem::replace(&mut self.end, offset);
         end == offset || (has_fault && end < offset)
@@ -109,13 +120,14 @@ impl State {
         acked: Option<(u64, u64)>,
         outcome: &Outcome,
     ) -> bool {
-        let is_processed = acked.is_some_and(|(first, _)| first < self.position);
+        let is_refused = acked.is_some_and(|(first, _)| first < self.position)
+            || !batches.iter().all(|it| self.logs[it.log].has_latest(it));
         let offsets = match outcome {
             Outcome::Conflict => {
                 let may_differ = |it: &Batch| {
                     it.expected.is_some_and(|end| self.has_fault || end != self.logs[it.log].end)
                 };
-                return is_processed || batches.iter().any(may_differ);
+                return is_refused || batches.iter().any(may_differ);
             }
             Outcome::Offsets(offsets) => offsets.clone(),
             Outcome::Unknown => batches.iter().map(|it| self.logs[it.log].end).collect(),
@@ -130,7 +142,7 @@ impl State {
             log.end += batch.ids.len() as u64 + u64::from(is_atomic && !self.has_fault);
             is_next && batch.expected.is_none_or(|it| it == first)
         };
-        !is_processed && batches.iter().zip(offsets).all(append)
+        !is_refused && batches.iter().zip(offsets).all(append)
     }
 
     fn allows_read(&self, call: &Call, outcome: &Outcome) -> bool {
@@ -143,7 +155,21 @@ impl State {
                 (from >= log.start || from >= to) && *found == log.between(from, to)
             }
             (&Call::Latest { log, key }, Outcome::Records(found)) => {
-                found.first() == self.logs[log].kept().iter().rfind(|it| it.1 % KEYS == key)
+                found.first().copied()
+                    == self.logs[log].last_of(key).filter(|it| !is_tombstone(it.1))
+            }
+            #[cfg(feature = "keys")]
+            (&Call::KeyRecords { log, key, from }, _) => {
+                let log = &self.logs[log];
+                let mut own = log.between(from.unwrap_or(log.start), u64::MAX);
+                own.retain(|it| it.1 % KEYS == key);
+                let live = own
+                    .rsplit(|it| from.is_none() && is_tombstone(it.1))
+                    .next()
+                    .unwrap_or_default();
+                let is_trimmed = from.is_some_and(|it| it < log.start);
+                *outcome
+                    == if is_trimmed { Outcome::OutOfRange } else { Outcome::Records(live.into()) }
             }
             (&Call::Last { log, count }, Outcome::Records(found)) => {
                 found.iter().rev().eq(self.logs[log].kept().iter().rev().take(count))

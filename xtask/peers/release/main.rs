@@ -4,11 +4,14 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use alluvium_store::{Durability, Record, Store};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+const ACTIVE_LOGS: usize = 10;
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
@@ -34,6 +37,16 @@ fn main() -> Result<()> {
             }
             std::mem::forget(store);
         }
+        "idle" => idle(dir, count)?,
+        "reopen" => {
+            let store = Store::open(dir)?;
+            for index in 0..ACTIVE_LOGS {
+                assert_eq!(store.log(&format!("log{index}"))?.records(..).count(), 2);
+            }
+            println!("{}", start.elapsed().as_secs_f64());
+            assert_eq!(store.log_names().len(), count);
+            std::mem::forget(store);
+        }
         "bulk" => append(dir, Durability::Synced, count, 1_000)?,
         "buffered" => append(dir, Durability::Buffered, count, 1)?,
         "synced" => spread(dir, 1, count, 1)?,
@@ -52,6 +65,26 @@ fn create(dir: &Path, count: usize) -> Result<Store> {
         store.log(&format!("log{index}"))?.append([Record::unkeyed([7; 256])])?;
     }
     Ok(store)
+}
+
+/// Prints the percent of a core that idle logs use. Then appends to a few, and closes nothing.
+fn idle(dir: &Path, count: usize) -> Result<()> {
+    // In hundredths of a second.
+    let cpu = || -> Result<f64> {
+        let stat = fs::read_to_string("/proc/self/stat")?;
+        stat.split(' ').skip(13).take(2).map(|it| Ok(it.parse::<f64>()?)).sum()
+    };
+    // With 10,000 logs, this is the period of the checkpoints.
+    let (store, period) = (create(dir, count)?, Duration::from_millis(6 * count as u64));
+    thread::sleep(period / 4);
+    let before = cpu()?;
+    thread::sleep(period);
+    println!("{}", (cpu()? - before) / period.as_secs_f64());
+    for index in 0..ACTIVE_LOGS {
+        store.log(&format!("log{index}"))?.append([Record::unkeyed([7; 256])])?;
+    }
+    std::mem::forget(store);
+    Ok(())
 }
 
 /// Appends `count` records of 500 bytes.

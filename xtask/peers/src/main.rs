@@ -2,12 +2,14 @@
 //!
 //! Every turn reads its output back and fails if it differs from the input.
 
+mod aggregates;
 mod atomic;
 mod batches;
 #[path = "../../bench/src/corpus.rs"]
 mod corpus;
 mod durable;
 mod engines;
+mod keys;
 mod last;
 mod limit;
 mod logs;
@@ -25,12 +27,18 @@ fn main() -> Result<()> {
     let [_, work, side, codec, scratch] = &args[..] else {
         bail!("usage: alluvium-peers WORK SIDE CODEC SCRATCH_DIR");
     };
+    if work == "write-keys" {
+        return keys::write(scratch.as_ref(), side, codec.parse()?);
+    }
     let dir = tempfile::tempdir_in(scratch)?;
     if let Some(shape) = work.strip_prefix("durable-") {
         return durable::run(shape, side, dir.path());
     }
     if let Some(shape) = work.strip_prefix("queue-") {
         return queue::run(shape, side, dir.path());
+    }
+    if work == "keys" {
+        return keys::serve(dir.path());
     }
     if work == "last" {
         return last::run(side, dir.path());

@@ -133,7 +133,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("fuzz", "fuzz --smoke --seed {n}", &[Cxx]),
         ],
         inputs: &[
-            CratesAndBelow(&["log-manager", "broker/auth"]),
+            CratesAndBelow(&["log-manager", "key-index", "broker/auth"]),
             Paths("xtask", &["fuzz", "checks/src/fuzz"]),
         ],
     },

@@ -78,7 +78,9 @@ struct Seeds<'a> {
 impl Seeds<'_> {
     /// Adds a whole segment, and its entries for the targets that take a single entry.
     fn log(&self, name: &str, bytes: &[u8]) -> Result<()> {
-        self.put("batch", name, &bytes[..bytes.len().min(MAX_BYTES)])?;
+        for target in ["batch", "key_index"] {
+            self.put(target, name, &bytes[..bytes.len().min(MAX_BYTES)])?;
+        }
         let entries = Entries::new(bytes, Position::new(0)).map_while(Result::ok);
         for (number, entry) in entries.take(ENTRIES_PER_FILE).enumerate() {
             let name = format!("{name}-{number}");

@@ -7,7 +7,7 @@ use alluvium_store::{Log, Store};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::QUEUE;
+use super::{IDLE, KEYS, QUEUE};
 
 /// The contents of each log, by name.
 pub(crate) type Contents = BTreeMap<String, Found>;
@@ -67,16 +67,25 @@ pub(crate) fn observe(store: &Store) -> Result<Contents> {
         let found = read(&store.log(&name)?).with_context(|| format!("log {name}"))?;
         Ok((name, found))
     };
-    store.log_names().into_iter().map(read).collect()
+    store.log_names().into_iter().filter(|it| !it.starts_with(IDLE)).map(read).collect()
 }
 
 fn read(log: &Log) -> Result<Found> {
-    let (start, end, mut records) = (log.start_offset(), log.end_offset(), BTreeMap::new());
+    let (start, end, mut records) =
+        (log.start_offset(), log.end_offset(), BTreeMap::<u64, u64>::new());
     for record in log.records(..) {
         let record = record?;
         let value = record.value_str().context("a value is not text")?;
         let id = value.split(' ').next().unwrap_or_default().parse()?;
         ensure!(records.insert(record.offset, id).is_none(), "offset {} repeats", record.offset);
+    }
+    for key in 0..=KEYS {
+        let found = log
+            .key_records(key.to_string())
+            .map(|it| Ok(it?.offset))
+            .collect::<Result<Vec<_>>>()?;
+        let scanned = records.iter().filter(|it| it.1 % KEYS == key).map(|it| it.0);
+        ensure!(scanned.eq(&found), "key {key} has {found:?}, but the log has {records:?}");
     }
     let stable = log.raw().last_stable_offset().get().unsigned_abs();
     ensure!(stable == end, "readers stop at {stable}, but the log ends at {end}");

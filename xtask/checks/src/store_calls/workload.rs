@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use xtask_rig::rng::Rng;
 
 use super::mark::{Batch, Call, Mark, observe};
-use super::{LARGE, QUEUE, RAFT, RING};
+use super::{IDLE, KEYS, LARGE, QUEUE, RAFT, RING};
 
 const LOGS: [&str; 3] = [QUEUE, RING, RAFT];
 const SEGMENT_BYTES: u64 = 12_000;
@@ -54,6 +54,19 @@ impl<'a> Workload<'a> {
         Ok(Self { store, rng, report })
     }
 
+    /// Creates the idle logs, or deletes one if they exist.
+    pub(crate) fn change_idle_logs(&self) -> Result<()> {
+        let names = self.store.log_names();
+        if let Some(name) = names.iter().find(|it| it.starts_with(IDLE)) {
+            self.store.delete_log(name)?;
+        }
+        for name in (0..13).map(|it| format!("{IDLE}{it}")).filter(|it| !names.contains(it)) {
+            let config = Config::new().set("segment.index.bytes", 96);
+            self.store.log_with(&name, config)?.append([Record::unkeyed("idle")])?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn close(mut self) -> Result<()> {
         let store = self.store.clone();
         let starts = self.starts()?;
@@ -92,7 +105,13 @@ impl<'a> Workload<'a> {
             20 if self.rng.one_in(6) => self.fill_ring(),
             _ => {
                 let (batch, records) = self.batch(name);
-                if self.rng.one_in(2) {
+                let is_conditional = self.rng.one_in(2);
+                if batch.1[0].is_multiple_of(3) {
+                    let (key, last) = condition(&log, &batch)?;
+                    return self
+                        .call(Call::Append(batch), || log.append_if_latest(key, last, records));
+                }
+                if is_conditional {
                     return self.call(Call::Append(batch), || log.append_at(end, records));
                 }
                 self.call(Call::Append(batch), || log.append(records))
@@ -137,7 +156,12 @@ impl<'a> Workload<'a> {
         let skipped = self.rng.index(LOGS.len() + 1);
         for (_, name) in LOGS.into_iter().enumerate().filter(|it| it.0 != skipped) {
             let (log, (batch, records)) = (self.store.log(name)?, self.batch(name));
-            write = write.append_at(&log, log.end_offset(), records);
+            let (key, last) = condition(&log, &batch)?;
+            write = write.append_if_latest(&log, key, last, []).append_at(
+                &log,
+                log.end_offset(),
+                records,
+            );
             batches.push(batch);
         }
         if let Some((name, offset)) = self.unacknowledged(source)? {
@@ -175,8 +199,9 @@ impl<'a> Workload<'a> {
 
     fn batch_of(&mut self, name: &str, sizes: &[usize]) -> (Batch, Vec<Record<'static>>) {
         let ids: Vec<_> = sizes.iter().map(|_| self.rng.below(1 << 32)).collect();
-        let record =
-            |(id, size): (_, &usize)| Record::unkeyed(format!("{id} {}", "x".repeat(*size)));
+        let record = |(id, size): (&u64, &usize)| {
+            Record::new((id % KEYS).to_string(), format!("{id} {}", "x".repeat(*size)))
+        };
         let records = ids.iter().zip(sizes).map(record).collect();
         ((name.into(), ids), records)
     }
@@ -205,4 +230,12 @@ impl<'a> Workload<'a> {
     fn returned(&mut self, starts: [(String, u64); 2]) -> Result<()> {
         (self.report)(Mark::Returned(starts.into()))
     }
+}
+
+/// Returns a key and the offset of its latest record. A queue or a size cap can delete that record
+/// at any time, so those logs get the key that no record has.
+fn condition(log: &Log, (_, ids): &Batch) -> Result<(String, Option<u64>)> {
+    let key = if log.name() == RAFT { ids[0] % KEYS } else { KEYS }.to_string();
+    let last = log.latest(&key)?.map(|it| it.offset);
+    Ok((key, last))
 }

@@ -36,6 +36,9 @@ pub(super) fn run(root: &Path, durability: Durability, seed: u64) -> Result<()> 
     for (index, steps) in STEPS.into_iter().enumerate() {
         let store = open(&root.join(STORE), durability, index == 0)?;
         let mut workload = Workload::new(store, &mut rng, &mut report)?;
+        if seed % 3 == 1 {
+            workload.change_idle_logs()?;
+        }
         (0..steps).try_for_each(|_| workload.step())?;
         workload.close()?;
     }
