@@ -1,9 +1,13 @@
 //! Reads and conditional appends by key, compared with `rusqlite` and `fjall`.
 
-use anyhow::Result;
+use std::time::Duration;
+
+use alluvium_store::Store;
+use anyhow::{Result, ensure};
 use xtask::workspace;
 use xtask_rig::process::Responder;
 
+use super::allocations::live_bytes;
 use super::contest::{Contest, Turn};
 use super::durable::Rig;
 use super::pair::{Bench, Outcome};
@@ -25,7 +29,7 @@ const BENCHES: &[(&str, RunWith<Server>)] = &[
     ("keys-absent-scale", lookup),
     ("keys-get-scale", lookup),
     ("keys-latest-scale", |server, name| {
-        let (outcome, heap) = (lookup(server, name)?, server.ask("heap", "alluvium", 10 * KEYS)?);
+        let (outcome, heap) = (lookup(server, name)?, server.heap_per_key(10 * KEYS)?);
         Ok(outcome.at_most(("heap", "bytes of heap per key"), heap, 4.0))
     }),
     // Long enough to include several passes of the background indexing.
@@ -46,7 +50,7 @@ pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
         let process = Responder::start(
             workspace::command(binary).args(["keys", "all", "none"]).arg(dir.path()),
         )?;
-        Ok(Server { bench, process, _dir: dir })
+        Ok(Server { bench, process, dir })
     };
     results.measure_with(start, BENCHES)
 }
@@ -54,12 +58,30 @@ pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
 struct Server {
     bench: Bench,
     process: Responder,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Server {
+    fn scaled(&self, count: u32) -> u32 {
+        if self.bench.is_smoke() { count / 100 } else { count }
+    }
+
+    /// Takes over a table, seals its last segment, and returns the heap that lookups add per key.
+    fn heap_per_key(&mut self, count: u32) -> Result<f64> {
+        self.ask("close", "alluvium", count)?;
+        let count = self.scaled(count);
+        let log = Store::open(self.dir.path().join(format!("alluvium-{count}")))?.log("table")?;
+        ensure!(log.end_offset() == u64::from(count), "the table is incomplete");
+        log.raw().roll()?;
+        let before = live_bytes();
+        (0..count / 100).try_for_each(|it| log.latest(it.to_be_bytes()).map(drop))?;
+        // The store builds its filter over all segments in the background.
+        std::thread::sleep(Duration::from_micros((count / 2).into()));
+        Ok(f64::from(u32::try_from(live_bytes() - before)?) / f64::from(count))
+    }
+
     fn ask(&mut self, work: &str, side: &str, count: u32) -> Result<f64> {
-        let count = if self.bench.is_smoke() { count / 100 } else { count };
+        let count = self.scaled(count);
         Ok(self.process.ask(&format!("{work} {side} {count}"))?.trim().parse()?)
     }
 }

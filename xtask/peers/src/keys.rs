@@ -31,10 +31,7 @@ pub(crate) fn serve(dir: &Path) -> Result<()> {
             "buffered" => append(dir, Durability::Buffered, side, count)?,
             "synced" => append(dir, Durability::Synced, side, count)?,
             "closed" | "killed" => first_lookup(dir, work, count)?,
-            "heap" => {
-                drop(tables.remove(&path).map_or_else(|| Table::create(&path, side, count), Ok)?);
-                heap_per_key(&path, count)?
-            }
+            "close" => tables.remove(&path).map(|_| 0.0).context("no such table")?,
             "latest" | "absent" | "get" => {
                 cached(&mut tables, path, |it| Table::create(it, side, count))?.time(
                     work,
@@ -207,23 +204,4 @@ fn first_lookup(dir: &Path, end: &str, count: u32) -> Result<f64> {
     let (log, before) = (open(dir.path(), Durability::Synced)?, bytes_read()?);
     ensure!(log.latest(key(0))?.is_some());
     Ok((bytes_read()? - before) / f64::from(log.raw().segments().last().context("no segment")?.1))
-}
-
-/// Returns the heap that lookups add to a reopened log, per key, when all segments are sealed.
-#[expect(clippy::cast_precision_loss, reason = "the sizes are small")]
-fn heap_per_key(dir: &Path, count: u32) -> Result<f64> {
-    let heap = || {
-        // SAFETY: the function has no preconditions.
-        let info = unsafe { libc::mallinfo2() };
-        (info.uordblks + info.hblkhd) as f64
-    };
-    let log = open(dir, Durability::Buffered)?;
-    log.raw().roll()?;
-    let (table, before) = (Table::Alluvium(log), heap());
-    for work in ["latest", "absent"] {
-        table.time(work, count, &mut Random(1))?;
-    }
-    // The store builds its filter over all segments in the background.
-    std::thread::sleep(std::time::Duration::from_micros((count / 2).into()));
-    Ok((heap() - before) / f64::from(count))
 }

@@ -27,6 +27,9 @@ fn main() -> Result<()> {
     let [_, work, side, codec, scratch] = &args[..] else {
         bail!("usage: alluvium-peers WORK SIDE CODEC SCRATCH_DIR");
     };
+    if work == "keys" {
+        return keys::serve(scratch.as_ref());
+    }
     if work == "write-keys" {
         return keys::write(scratch.as_ref(), side, codec.parse()?);
     }
@@ -36,9 +39,6 @@ fn main() -> Result<()> {
     }
     if let Some(shape) = work.strip_prefix("queue-") {
         return queue::run(shape, side, dir.path());
-    }
-    if work == "keys" {
-        return keys::serve(dir.path());
     }
     if work == "last" {
         return last::run(side, dir.path());
