@@ -65,7 +65,7 @@ fn any_changed_byte_or_length_fails_a_lookup_or_leaves_it_right() {
 #[test]
 fn a_changed_segment_is_indexed_again_and_a_corrupt_one_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
-    for (keys, offset) in [(&b"ab"[..], 0), (b"ba", 1), (b"bba", 2)] {
+    for (keys, offset) in [(&b"ax"[..], 0), (b"xa", 1), (b"xxa", 2)] {
         fs::write(dir.path().join(LOG), segment(keys)).unwrap();
         assert_eq!(find(dir.path(), b'a').unwrap(), [(offset, true)]);
     }
