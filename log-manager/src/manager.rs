@@ -32,7 +32,7 @@ use std::sync::{Arc, Weak};
 use alluvium_log::hosting::{CommitJournal, InFlight, Lease};
 use alluvium_log::{Clock, DirHealth, Log, TaskBoard};
 use alluvium_node::{BrokerConfig, LogConfig, Node, UnknownConfig};
-use alluvium_recovery::{ProducerStateConfig, TopicPartition};
+use alluvium_recovery::{OffsetCheckpoint, ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
@@ -114,6 +114,7 @@ struct Shared {
     /// Logs that are loaded on first use, under their own lock.
     deferred: DashMap<TopicPartition, Arc<Mutex<DeferredLog>>>,
     activity: Arc<activity::Activity>,
+    known_ends: OffsetCheckpoint,
     /// Topic configs passed by the caller.
     topics: RwLock<HashMap<String, LogConfig>>,
     /// The node as it was at startup.

@@ -60,6 +60,7 @@ impl Engine {
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .shortage_policy(ShortagePolicy::Retry)
             .copies(Copies::Sole)
+            .known_end_offsets(idle_list.end_offsets())
             .defer_when(move |partition, dir| listed.as_ref()?.unchanged(partition.topic(), dir))
             .journal(move |disk, background| Journal::new(disk, background, is_synced))
             .cleaning_gate(Arc::clone(&gate) as _)

@@ -6,11 +6,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::{fmt, fs, io};
 
-use alluvium_log_manager::{TaskKind, TaskStatus};
+use alluvium_log_manager::{Log as RawLog, TaskKind, TaskStatus};
 use alluvium_platform::file::disk_space;
 
 pub use self::log_status::{ConsumerStatus, LogStatus};
 use crate::error::Error;
+use crate::log::LogState;
 use crate::missing::{lost_active_segment, unreadable};
 use crate::reserve::allocated_bytes;
 use crate::state_log;
@@ -100,9 +101,7 @@ impl Store {
         });
         let stuck = logs.iter().filter_map(|(log, partition)| {
             let state = core.logs.lock().get(partition.topic()).cloned().flatten();
-            let lost = lost_active_segment(log, state.as_deref())
-                .map(|it| format!("{} is missing", it.display()));
-            let why = log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)?;
+            let why = reason_to_reopen(log, state.as_deref())?;
             Some((partition.topic().to_owned(), format!("{why}; reopen the store")))
         });
         let unknown = logs.iter().filter_map(|(_, partition)| {
@@ -178,6 +177,15 @@ impl fmt::Display for Health {
         let problems = self.problems();
         f.write_str(&if problems.is_empty() { "healthy".to_owned() } else { problems.join("\n") })
     }
+}
+
+fn reason_to_reopen(log: &RawLog, state: Option<&LogState>) -> Option<String> {
+    let lost = lost_active_segment(log, state).map(|it| format!("{} is missing", it.display()));
+    let lost = lost.or_else(|| {
+        let len = log.segment_list().1.pop()?.shortened_to()?;
+        Some(format!("its last segment was shortened to {len} bytes"))
+    });
+    log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)
 }
 
 /// Sums the space of the files in `dir` and `depth` levels of subdirectories.

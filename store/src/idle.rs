@@ -22,6 +22,8 @@ use crate::units::{from_offset, signed};
 /// A log that is used again within this many periods waits twice as long the next time.
 const MAX_PERIODS: u32 = 16;
 const MIN_PERIOD: Duration = Duration::from_secs(1);
+/// The checkpoints are written early once more than one log in this many is new and idle.
+const NEW_LOG_SHARE: usize = 32;
 const NEVER: i64 = i64::MAX;
 
 /// The recent use of one log.
@@ -155,6 +157,11 @@ impl Core {
                 }
                 entries.extend(entry.filter(|_| self.manager.is_idle(&partition)));
             }
+        }
+        // Only a checkpointed log is missed after a crash. A few new ones wait for the timer.
+        let new = entries.iter().filter(|it| self.idle_list.get(&it.0).is_none()).count();
+        if new * NEW_LOG_SHARE > self.logs.lock().len() {
+            self.manager.write_checkpoints();
         }
         self.idle_list.add(entries);
     }

@@ -163,6 +163,9 @@ impl Core {
             if is_too_large {
                 return Err(full(state, "the write needs more than half of that; split it"));
             }
+            if state.evict_key_indexes(log) || usage.generation() != seen {
+                continue;
+            }
             let _no_snapshot = self.deletion_lock.read_recursive();
             if before.last().is_some_and(|(_, bytes)| *bytes > log.config().roll_bytes()) {
                 // The segment predates the cap.

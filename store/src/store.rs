@@ -253,6 +253,9 @@ impl Store {
                 // A shorter retention is a way out of a full disk.
                 let set = || core.reserve.retry_if_full(|| self.set_config(name, &raw, &config));
                 self.with_limits(name, limits, set)?;
+                // A new cap may have room for the key indexes.
+                let is_same = state.usage.limits() == limits;
+                *state.keys.is_evicted.lock() &= is_same;
                 state.usage.set_limits(limits);
                 state.config_changed();
                 core.touch(state);

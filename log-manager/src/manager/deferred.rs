@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_log::hosting::{directory_error, parallel_map};
-use alluvium_recovery::TopicPartition;
+use alluvium_recovery::{OffsetCheckpoint, TopicPartition};
 use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
@@ -30,6 +30,13 @@ pub struct DeferredLog {
 }
 
 impl ManagerOptions {
+    /// Sets end offsets that logs are known to have reached. If the only copy of a checkpointed log
+    /// is lost, the loss extends to this offset, even if its recovery point is lower.
+    pub fn known_end_offsets(mut self, ends: OffsetCheckpoint) -> Self {
+        self.known_ends = ends;
+        self
+    }
+
     /// Skips the logs for which `defer` returns a value, and loads each on its first use. Only a
     /// manager with one log directory does so.
     ///
@@ -99,6 +106,7 @@ impl Shared {
             found.and_then(|it| it.then_some(()).ok_or(std::io::ErrorKind::NotFound.into()));
         let opened = found
             .map_err(|it| directory_error(path.clone(), it))
+            .and_then(|()| self.refill_emptied(dir, partition, &path))
             .and_then(|()| self.log_options(dir, partition, &path, is_clean)?.open(&path));
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;

@@ -201,16 +201,36 @@ impl Shared {
     ) -> io::Result<bool> {
         let [start, end] = [&dir.log_starts, &dir.recovery_points]
             .map(|it| it.offset(partition).unwrap_or_default());
+        let end = end.max(self.known_ends.offset(partition).unwrap_or_default());
         if validate_topic(partition.topic()).is_err() || start >= end {
             return Ok(false);
         }
         let (io, path) = (self.pool.io(), dir.path().join(partition.to_string()));
-        fs::create_dir(&path)?;
+        fs::create_dir_all(&path)?;
         let written = StartFile::write(io, &path, start, true)
             .and_then(|()| DurableOffset::write(io, &path, end));
-        // An empty directory would count as a new log.
+        // With only the first file, the log would count as empty.
         written.inspect_err(|_| drop(fs::remove_dir_all(&path))).map_err(io::Error::other)?;
         Ok(true)
+    }
+
+    /// Makes a checkpointed log report its loss if all files of its directory are gone.
+    pub(super) fn refill_emptied(
+        &self,
+        dir: &DataDir,
+        partition: &TopicPartition,
+        path: &Path,
+    ) -> Result<(), LogError> {
+        let is_suspect = self.reports_lost_logs()
+            && dir.recovery_points.offset(partition).is_some()
+            && !StartFile::exists(path)
+            && path.ends_with(partition.to_string());
+        let refill = || {
+            Ok(is_suspect
+                && fs::read_dir(path)?.next().is_none()
+                && self.recreate_lost(dir, partition)?)
+        };
+        refill().map(drop).map_err(|source| hosting::directory_error(path.into(), source))
     }
 
     /// Returns whether a checkpointed log without a directory counts as lost.
@@ -228,6 +248,7 @@ impl Shared {
         let opened = check_link(path, &self.dirs).and_then(|()| {
             let is_stray = self.is_stray(partition, path);
             let is_stray = is_stray.map_err(LogError::from)?;
+            self.refill_emptied(dir, partition, path)?;
             let options = self.log_options(dir, partition, path, dir.was_clean())?;
             let opened = options.open_with_progress(path, &mut |_| ControlFlow::Continue(()))?;
             Ok((opened, is_stray))

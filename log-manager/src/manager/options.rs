@@ -9,7 +9,7 @@ use alluvium_log::hosting::{CommitJournal, SharedSync};
 use alluvium_log::{Background, Clock, Copies, ShortagePolicy, SystemClock};
 use alluvium_node::{BrokerConfig, LogConfig};
 use alluvium_record_format::Uuid;
-use alluvium_recovery::TopicPartition;
+use alluvium_recovery::{OffsetCheckpoint, TopicPartition};
 use alluvium_segment::FilePool;
 
 use super::{BrokerIdentity, StartProgress};
@@ -76,6 +76,7 @@ pub struct ManagerOptions {
     pub(super) on_progress: Option<OnProgress>,
     pub(super) identity: Option<BrokerIdentity>,
     pub(super) is_stray: Option<IsStray>,
+    pub(super) known_ends: OffsetCheckpoint,
     pub(super) defer: Option<Arc<super::deferred::Defer>>,
     pub(super) when_all_offline: Option<AllOffline>,
 }
@@ -105,6 +106,7 @@ impl ManagerOptions {
             on_progress: None,
             identity: None,
             is_stray: None,
+            known_ends: OffsetCheckpoint::new(),
             defer: None,
             when_all_offline: None,
         }

@@ -173,6 +173,7 @@ impl ManagerOptions {
                 unloaded: DashMap::new(),
                 deferred: DashMap::new(),
                 activity: Arc::default(),
+                known_ends: self.known_ends,
                 emptied: Mutex::default(),
                 topics: RwLock::new(self.topics),
                 node,

@@ -205,6 +205,14 @@ impl Segment {
         Ok(())
     }
 
+    /// Returns the length of the log file, if another program has made it shorter than the segment.
+    #[must_use]
+    pub fn shortened_to(&self) -> Option<u32> {
+        let (_no_change, size) = (self.log.hold(), self.size_bytes());
+        let file = metadata(self.path(FileKind::Log)).ok().filter(|_| !self.is_deleted())?;
+        u32::try_from(file.len()).ok().filter(|len| *len < size)
+    }
+
     /// Returns the log file's modification time in milliseconds since the Unix epoch.
     ///
     /// # Errors

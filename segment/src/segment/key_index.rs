@@ -40,9 +40,10 @@ impl Segment {
         })
     }
 
-    pub(crate) fn remove_key_index(&self) {
+    /// Deletes the key index, if there is one and the directory is writable.
+    pub fn remove_key_index(&self) {
         // With a suffix, the segment shares the name with the one that it replaces, or vice versa.
-        if self.suffix() == Suffix::None {
+        if self.suffix() == Suffix::None && !self.dir.is_read_only() {
             // A file that remains is recognized as stale.
             drop(fs::remove_file(self.key_index_path()));
         }

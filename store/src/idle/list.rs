@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::DeferredLog;
-use alluvium_record_format::{crc32c, crc32c_append};
-use alluvium_recovery::{checked_lines, replace_file};
+use alluvium_record_format::{Offset, crc32c, crc32c_append};
+use alluvium_recovery::{OffsetCheckpoint, TopicPartition, checked_lines, replace_file};
 use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix, files};
 use parking_lot::Mutex;
 
@@ -26,6 +26,7 @@ pub(crate) struct Entry {
     /// The CRC of the log's entries in the state log.
     pub(super) state: u32,
     pub(super) due_ms: i64,
+    pub(super) end: Offset,
     pub(super) log: DeferredLog,
 }
 
@@ -59,6 +60,13 @@ impl IdleList {
     /// Returns what is known about the log in `dir`, if none of its files has changed.
     pub(crate) fn unchanged(&self, name: &str, dir: &Path) -> Option<DeferredLog> {
         self.get(name).filter(|it| stamp(dir, it.log) == Some(it.files)).map(|it| it.log)
+    }
+
+    /// Returns the end offsets of the listed logs that had records.
+    pub(crate) fn end_offsets(&self) -> OffsetCheckpoint {
+        let lines = self.lines.lock();
+        let filled = lines.entries.iter().filter(|it| it.1.log.size_bytes > 0);
+        filled.map(|(name, entry)| (TopicPartition::new(name, 0), entry.end)).collect()
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Entry> {
@@ -116,21 +124,23 @@ impl IdleList {
     }
 }
 
-fn format((name, Entry { files, state, due_ms, log }): (&String, &Entry)) -> String {
+fn format((name, Entry { files, state, due_ms, end, log }): (&String, &Entry)) -> String {
     let DeferredLog { is_closed, needs_recovery, segment_count, size_bytes, .. } = log;
     format!(
-        "{name} {files} {state} {due_ms} {is_closed} {needs_recovery} {segment_count} {size_bytes}"
+        "{name} {files} {state} {due_ms} {end} {is_closed} {needs_recovery} {segment_count} \
+         {size_bytes}"
     )
 }
 
 fn parse(
-    [name, files, state, due_ms, closed, recovery, segments, bytes]: [&str; 8],
+    [name, files, state, due_ms, end, closed, recovery, segments, bytes]: [&str; 9],
 ) -> Option<(String, Entry)> {
     let mut log = DeferredLog::default();
     (log.is_closed, log.needs_recovery) = (closed.parse().ok()?, recovery.parse().ok()?);
     (log.segment_count, log.size_bytes) = (segments.parse().ok()?, bytes.parse().ok()?);
     let (files, state, due_ms) = (files.parse().ok()?, state.parse().ok()?, due_ms.parse().ok()?);
-    Some((name.into(), Entry { files, state, due_ms, log }))
+    let end = Offset::new(end.parse().ok()?);
+    Some((name.into(), Entry { files, state, due_ms, end, log }))
 }
 
 /// Returns a digest of the name, inode, size and change time of each file in a log's directory.

@@ -108,7 +108,10 @@ impl Core {
         (log.is_closed, log.needs_recovery) = (is_closed, !is_closed);
         (log.segment_count, log.size_bytes) = (raw.segment_count(), raw.size_bytes());
         let files = is_plain.then(|| stamp(&raw.dir().path(), log))??;
-        Some((name.into(), Entry { files, state: self.state_crc(name), due_ms, log }))
+        Some((
+            name.into(),
+            Entry { files, state: self.state_crc(name), due_ms, end: raw.log_end_offset(), log },
+        ))
     }
 
     /// Returns whether the store has enough logs to list the idle ones.

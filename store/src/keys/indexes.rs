@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use alluvium_log_manager::Log as RawLog;
 use alluvium_segment::{files, ownership};
@@ -24,6 +24,11 @@ pub(crate) struct KeyIndexes {
     /// Whether the log has ever been read by key.
     is_used: AtomicBool,
     view: RwLock<Option<Arc<View>>>,
+    /// Whether the log has reached its size cap, so that it has no index files. Locked while one is
+    /// written.
+    pub(crate) is_evicted: Mutex<bool>,
+    /// The size of the index files that are in memory instead.
+    pub(super) unwritten_bytes: Arc<AtomicUsize>,
     /// Held from the check of a key until the write, and while a trim raises the start offset.
     /// Holds the end offset of the last such write, which a reader of the trim must see too.
     pub(crate) conditions: Mutex<u64>,
@@ -63,6 +68,18 @@ impl LogState {
         if !log.load_report().recovered.is_empty() {
             self.finish_indexing(log);
         }
+    }
+
+    /// Deletes the index files of a log at its size cap, so that a read never costs it records.
+    /// Returns whether this call did.
+    pub(crate) fn evict_key_indexes(&self, log: &RawLog) -> bool {
+        let mut is_evicted = self.keys.is_evicted.lock();
+        if std::mem::replace(&mut *is_evicted, true) || !self.keys.is_used.load(Ordering::Relaxed) {
+            return false;
+        }
+        log.segment_list().1.iter().for_each(|it| it.remove_key_index());
+        self.usage.freed();
+        true
     }
 
     /// Indexes the newest sealed segments, so that the first lookup after a reopen need not.

@@ -2,7 +2,7 @@
 //!
 //! No failure here is an error. It returns `None`, and the search scans the segment instead.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use alluvium_key_index::{
@@ -20,6 +20,8 @@ use crate::units::{from_offset, signed, to_offset};
 const LOOKUPS_WITHOUT_FILTER: u32 = 8;
 /// An index file is written only if the disk keeps this much free space, and as much as it takes.
 const MIN_FREE_BYTES: u64 = 1 << 20;
+/// The most bytes of index files that one log keeps in memory.
+const MAX_UNWRITTEN_BYTES: usize = 256 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
@@ -56,7 +58,19 @@ enum Index {
     Unknown,
     Growing(Box<KeyIndexBuilder>),
     /// Has the content of the file until that is written.
-    Sealed(KeyIndex, Option<Vec<u8>>),
+    Sealed(KeyIndex, Option<Unwritten>),
+    /// There is room for neither the file nor its content, so only the filter is left.
+    Dropped,
+}
+
+/// The content of an index file, which counts toward its log's total while it exists.
+#[derive(Debug)]
+struct Unwritten(Vec<u8>, Arc<AtomicUsize>);
+
+impl Drop for Unwritten {
+    fn drop(&mut self) {
+        self.1.fetch_sub(self.0.len(), Ordering::Relaxed);
+    }
 }
 
 impl Part {
@@ -94,7 +108,7 @@ impl Part {
                         index.hits(file, hash).take(count).collect::<Result<_, _>>().ok()
                     };
                     let hits = match unwritten {
-                        Some(bytes) => read(bytes),
+                        Some(Unwritten(bytes, _)) => read(bytes),
                         None => with_file(&*self.segment.upgrade()?, read).ok()?,
                     };
                     if let Some(hits) = hits {
@@ -102,6 +116,7 @@ impl Part {
                     }
                     true
                 }
+                (Index::Dropped, _) => return None,
                 _ => false,
             };
             self.update(context, extent, is_corrupt)?;
@@ -166,12 +181,22 @@ impl Part {
                 // After a truncation, the stamp would vouch for entries of the old content.
                 let bytes = (context.state.history.epoch() == context.epoch)
                     .then(|| builder.encode(stamp))?;
-                *index = Index::Sealed(KeyIndex::open(&bytes, stamp).ok()?, Some(bytes));
+                let (sealed, total) =
+                    (KeyIndex::open(&bytes, stamp).ok()?, &context.state.keys.unwritten_bytes);
+                total.fetch_add(bytes.len(), Ordering::Relaxed);
+                *index = Index::Sealed(sealed, Some(Unwritten(bytes, Arc::clone(total))));
             }
             _ => {}
         }
         if let Index::Sealed(_, unwritten) = index {
-            unwritten.take_if(|bytes| write(context, &segment, bytes).is_some());
+            unwritten.take_if(|it| write(context, &segment, &it.0).is_some());
+        }
+        if let Index::Sealed(sealed, Some(Unwritten(bytes, total))) = index
+            && total.load(Ordering::Relaxed) > MAX_UNWRITTEN_BYTES
+        {
+            self.lookups.store(LOOKUPS_WITHOUT_FILTER, Ordering::Relaxed);
+            self.load_filter(sealed, bytes, extent);
+            *index = Index::Dropped;
         }
         Some(())
     }
@@ -190,7 +215,8 @@ fn with_file<T>(
 
 /// Writes an index file, unless that would fill the disk or exceed the log's size cap.
 fn write(Context { log, state, .. }: Context<'_>, segment: &Segment, bytes: &[u8]) -> Option<()> {
-    log.check_open().ok()?;
+    let is_evicted = state.keys.is_evicted.lock();
+    log.check_open().ok().filter(|()| !*is_evicted)?;
     let (len, space) = (bytes.len() as u64, disk_space(&log.dir().path()).ok()?);
     // Some file systems, such as ramfs, report no capacity.
     if space.total_bytes > 0 && space.free_bytes < 2 * len + MIN_FREE_BYTES {

@@ -81,7 +81,7 @@ impl Log {
     /// Iterates over the committed records with `key` from `offset` on, including tombstones.
     ///
     /// Use it to bring a snapshot up to date. The iterator returns `OutOfRange` if `offset` is
-    /// below the start offset, because records may be missing then.
+    /// below the start offset or past the end offset, because the log lacks records then.
     pub fn key_records_from(&self, key: impl AsRef<[u8]>, offset: u64) -> KeyRecords {
         KeyRecords::new(self, key.as_ref(), Some(offset))
     }
@@ -95,7 +95,9 @@ impl KeyRecords {
                 is_included.then(|| found.push(record)).is_some()
             });
         let found = found.and_then(|it| {
-            let Some(from) = from.filter(|from| *from < it.start) else { return Ok(it) };
+            let is_outside =
+                |from: &u64| *from < it.start || (*from > it.end && *from > log.end_offset());
+            let Some(from) = from.filter(is_outside) else { return Ok(it) };
             let message = format!("offset {from} is out of range ({}..={})", it.start, it.end);
             Err(Error::new(ErrorKind::OutOfRange, message))
         });

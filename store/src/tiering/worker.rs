@@ -93,14 +93,16 @@ impl Worker {
     }
 
     /// Runs one pass over all logs, and returns the first failure. With `backs_off`, skips the logs
-    /// that failed recently.
+    /// that failed recently or are idle.
     pub(super) fn run(&self, backs_off: bool) -> Result<()> {
         let _pass = self.pass.lock();
         let now_ms = if backs_off { SystemClock.monotonic_ms() } else { i64::MAX };
         let is_due =
             |subject: &str| self.backoffs.lock().get(subject).is_none_or(|it| it.due_ms <= now_ms);
         let mut result = self.enable_deferred();
-        for (log, _) in self.entries() {
+        let mut entries = self.entries();
+        entries.retain(|it| !(backs_off && self.is_idle(it)));
+        for (log, _) in &entries {
             // First, because the disk must not fill during an outage. A failure recurs below.
             drop(log.expire_without_upload());
         }
@@ -114,7 +116,7 @@ impl Worker {
             }
             Ok::<_, Error>(())
         };
-        for entry in self.entries().iter().filter(|(log, _)| is_due(log.log().name())) {
+        for entry in entries.iter().filter(|(log, _)| is_due(log.log().name())) {
             check_bucket()?;
             result = result.and(self.run_log(entry));
         }
@@ -124,6 +126,18 @@ impl Worker {
             result = result.and(self.run_deletion(path, catalog));
         }
         result
+    }
+
+    /// Returns whether a log has nothing to upload or delete until it becomes active again.
+    fn is_idle(&self, (tiered, catalog): &Entry) -> bool {
+        let (log, config) = (tiered.log(), tiered.log().config());
+        let is_retried = self.backoffs.lock().contains_key(log.name());
+        !is_retried
+            && log.segment_count() == 1
+            && config.local_retention_ms() == config.retention_ms()
+            && config.local_retention_bytes().is_none_or(|it| log.size_bytes() < it)
+            && self.manager.is_idle(&TopicPartition::new(&*catalog.partition().topic, 0))
+            && catalog.segments().is_ok_and(|it| it.is_empty())
     }
 
     /// Uploads one log's segments and applies its retention.

@@ -106,10 +106,11 @@ fn a_loss_is_reported_before_the_log_is_used() {
         fs::remove_dir_all(dir.path().join("log1-0")).unwrap();
         fs::remove_file(first_segment(dir.path(), "log2")).unwrap();
         fs::write(first_segment(dir.path(), "log3"), "").unwrap();
+        files::remove_all_in(&dir.path().join("log4-0")).unwrap();
         let check = |store: Store| {
             let mut lost = store.health().unreadable_offsets;
             lost.sort_by_key(|it| it.0.clone());
-            assert_eq!(lost, ["log1", "log2", "log3"].map(|it| (it.to_owned(), 0..4)));
+            assert_eq!(lost, ["log1", "log2", "log3", "log4"].map(|it| (it.to_owned(), 0..4)));
             assert_eq!(kind(store.log("log1").unwrap().get(0)), ErrorKind::Corrupt);
         };
         check(store.unwrap_or_else(|| Store::open(&dir).unwrap()));
@@ -142,6 +143,9 @@ fn only_the_active_logs_are_recovered_after_a_kill() {
     let (dir, test) =
         (tempfile::tempdir().unwrap(), "idle::only_the_active_logs_are_recovered_after_a_kill");
     assert!(child(test, dir.path(), "child").output().unwrap().status.success());
+    let copy = tempfile::tempdir().unwrap();
+    testkit::copy_dir(dir.path(), copy.path(), |name| name != "log9-0");
+    assert_eq!(Store::open(&copy).unwrap().health().unreadable_offsets, [("log9".into(), 0..4)]);
     let store = Store::open(&dir).unwrap();
     let recovered =
         store.recovery_report().dirs[0].loaded.iter().filter(|it| !it.1.recovered.is_empty());

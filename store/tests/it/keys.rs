@@ -37,7 +37,9 @@ fn only_a_log_that_is_read_by_key_has_indexes_and_they_follow_its_segments() {
     assert_eq!(key_indexes(dir.path())[0], orphan);
     log.trim(1500).unwrap();
     assert_eq!(key_indexes(dir.path()).len(), log.raw().segment_count() - 1);
-    assert_eq!(kind(log.key_records_from("2000", 0).next().unwrap()), ErrorKind::OutOfRange);
+    for from in [1499, 3001] {
+        assert_eq!(kind(log.key_records_from("2000", from).next().unwrap()), ErrorKind::OutOfRange);
+    }
     drop(log);
     fs::write(&orphan, "Kafka has deleted the segment").unwrap();
     Store::open(&dir).unwrap();
@@ -177,19 +179,39 @@ fn concurrent_counters_lose_no_increment_during_compaction() {
 }
 
 #[test]
-fn indexes_do_not_exceed_a_size_cap() {
+fn indexes_neither_exceed_a_size_cap_nor_displace_records() {
     let (_dir, store, _) = open();
-    let log = store
-        .log_with(
-            "log",
-            Config::new()
-                .set("internal.segment.bytes", 128 << 10)
-                .max_bytes(1 << 20, WhenFull::Fail),
-        )
-        .unwrap();
-    while log.append((0..200_u8).map(|it| Record::new([it], ""))).is_ok() {}
-    assert_eq!(log.key_records([7]).map(Result::unwrap).count() as u64, log.end_offset() / 200);
-    assert!(disk_bytes(&store, "log") <= 1 << 20);
+    let [plain, indexed] = ["plain", "log"].map(|name| {
+        let config = Config::new().set("internal.segment.bytes", 128 << 10);
+        let log = store.log_with(name, config.max_bytes(1 << 20, WhenFull::Fail)).unwrap();
+        while log.append((0..200_u8).map(|it| Record::new([it], ""))).is_ok() {
+            assert!(name == "plain" || log.latest("absent").unwrap().is_none());
+        }
+        assert_eq!(offsets(log.key_records([7])).len() as u64, log.end_offset() / 200);
+        assert!(disk_bytes(&store, name) <= 1 << 20);
+        log.end_offset()
+    });
+    assert!(indexed > plain * 9 / 10, "{indexed} of {plain}");
+}
+
+#[test]
+fn a_shortened_active_segment_does_not_revive_an_older_value() {
+    for (kept_batches, was_read) in [(0, false), (0, true), (1, false), (1, true)] {
+        let (dir, store, log) = open();
+        let append = || log.append([Record::new("key", [7; 5000])]).unwrap();
+        append();
+        let bytes = log.size_bytes();
+        log.raw().roll().unwrap();
+        assert_eq!([append(), append(), append()], [1, 2, 3]);
+        assert!(!was_read || log.key_records("key").count() == log.records(..).count());
+        let file =
+            fs::File::options().write(true).open(dir.path().join(format!("log-0/{:020}.log", 1)));
+        file.unwrap().set_len(kept_batches * bytes).unwrap();
+        assert_eq!(kind(log.latest("key")), ErrorKind::Corrupt);
+        assert_eq!(kind(log.append_if_latest("key", Some(kept_batches), [])), ErrorKind::Corrupt);
+        assert_eq!(kind(log.records(..).collect::<Result<Vec<_>, _>>()), ErrorKind::Corrupt);
+        assert!(!store.health().is_healthy());
+    }
 }
 
 #[cfg(feature = "tiered")]

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_record_format::{BatchHeader, Entry, Offset, ProducerId, Timestamp};
+use alluvium_record_format::{
+    BatchHeader, CorruptKind, Entry, Offset, Position, ProducerId, Timestamp,
+};
 use alluvium_segment::{BatchWalker, FileKind, SegmentFileName, SegmentSlice, WalkStep};
 
 use super::error::ReadError;
@@ -95,7 +97,8 @@ impl Local<'_> {
         let fetched = self.read(request.offset, request.max_bytes, request.isolation)?;
         let Some(slice) = fetched.slice else {
             chunk.bytes.clear();
-            return Ok(());
+            let has_skipped = fetched.position.offset > request.offset;
+            return if has_skipped { self.check_active_length() } else { Ok(()) };
         };
         let walker = self.walk(&slice, slice.len().into());
         let mut walker = if request.uncached { walker.uncached() } else { walker };
@@ -107,6 +110,9 @@ impl Local<'_> {
             WalkStep::Corrupt(corruption) => Err(corruption),
             WalkStep::End => {
                 chunk.bytes.clear();
+                if !slice.is_empty() {
+                    self.check_active_length()?;
+                }
                 Ok(())
             }
         };
@@ -119,6 +125,15 @@ impl Local<'_> {
             chunk.aborted.insert(txn.producer_id, txn.first_offset..=Offset::MAX);
         }
         Ok(())
+    }
+
+    /// Fails if another program has shortened the active segment, which looks like the log's end.
+    #[cold]
+    fn check_active_length(&self) -> Result<(), ReadError> {
+        let Some(active) = self.0.segment_list().1.pop() else { return Ok(()) };
+        let Some(len) = active.shortened_to() else { return Ok(()) };
+        let lost = CorruptKind::truncated(active.size_bytes().saturating_sub(len) as usize, 0);
+        Err(ReadError::corrupt(&active.path(FileKind::Log))(lost.at(Position::new(len))))
     }
 
     fn fetch_visible(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
