@@ -64,8 +64,8 @@ impl KeyIndexBuilder {
 
     /// Indexes the batches since the last call that end by `size_bytes` and below `limit`.
     ///
-    /// Stops for good at corruption, at magic 0 or 1, at a disabled codec and at 2^25 entries.
-    /// That is no error: see [`end_offset`](Self::end_offset).
+    /// Stops permanently at corruption, at magic 0 or 1, at a disabled codec and at 2^25 entries.
+    /// The call still succeeds: see [`end_offset`](Self::end_offset).
     ///
     /// # Errors
     ///

@@ -42,8 +42,8 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Returns `Conflict` and writes nothing if the key's last record is another one, whose offset
-    /// is then the [`actual_offset`](crate::Error::actual_offset). Also returns it while that
+    /// Returns `Conflict` and writes nothing if the key's last record is not at `expected`. The
+    /// error has its [`actual_offset`](crate::Error::actual_offset). Also returns it while that
     /// record is in an open [`Transaction`](crate::Transaction). Fails like `latest` and `append`.
     ///
     /// # Examples
@@ -56,8 +56,8 @@ impl Log {
     /// let created = carts.append_if_latest("cart-7", None, [Record::new("cart-7", "created")])?;
     /// carts.append([Record::new("cart-8", "created")])?;
     ///
-    /// let pay = || carts.append_if_latest("cart-7", Some(created), [Record::new("cart-7",
-    /// "paid")]);
+    /// let paid = Record::new("cart-7", "paid");
+    /// let pay = || carts.append_if_latest("cart-7", Some(created), [paid.clone()]);
     /// assert_eq!(pay()?, 2);
     /// assert_eq!(pay().unwrap_err().actual_offset(), Some(2));
     /// # Ok::<(), alluvium_store::Error>(())

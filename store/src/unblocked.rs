@@ -52,6 +52,23 @@ impl Log {
         self.unblock(OnDrop::Cancel, move |log| log.latest(key)).await
     }
 
+    /// The async form of [`key_records`](Self::key_records). Holds all the records in memory.
+    pub async fn key_records_async(&self, key: impl Into<Vec<u8>>) -> Result<Vec<StoredRecord>> {
+        let key = key.into();
+        self.unblock(OnDrop::Cancel, move |log| log.key_records(key).collect()).await
+    }
+
+    /// The async form of [`key_records_from`](Self::key_records_from). Holds all the records in
+    /// memory.
+    pub async fn key_records_from_async(
+        &self,
+        key: impl Into<Vec<u8>>,
+        offset: u64,
+    ) -> Result<Vec<StoredRecord>> {
+        let key = key.into();
+        self.unblock(OnDrop::Cancel, move |log| log.key_records_from(key, offset).collect()).await
+    }
+
     /// The async form of [`verify`](Self::verify).
     pub async fn verify_async(&self) -> Result<Vec<Range<u64>>> {
         self.unblock(OnDrop::Cancel, Self::verify).await

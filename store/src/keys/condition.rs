@@ -58,11 +58,13 @@ impl KeyCondition {
         if self.expected == offset || (self.expected.is_none() && !is_live) {
             return Ok(());
         }
-        let describe =
-            |it: Option<u64>| it.map_or_else(|| "absent".into(), |it| format!("at offset {it}"));
+        let describe = |kind: &str, offset: Option<u64>| {
+            offset.map_or_else(|| "no record".into(), |it| format!("a {kind} at offset {it}"))
+        };
         let key = Text(Some(&self.key[..self.key.len().min(SHOWN_KEY_BYTES)]));
-        let (name, actual, expected) = (state.name(), describe(offset), describe(self.expected));
-        let message = format!("key {key:?} of log `{name}` is {actual}, not {expected}");
+        let (name, expected) = (state.name(), describe("record", self.expected));
+        let actual = describe(if is_live { "record" } else { "tombstone" }, offset);
+        let message = format!("key {key:?} of log `{name}`: expected {expected}, found {actual}");
         Err(match offset {
             Some(offset) => Error::conflict(message, state.visibility.reveal(offset + 1) - 1),
             None => Error::new(ErrorKind::Conflict, message),

@@ -57,7 +57,8 @@ impl Log {
     ///
     /// The last one is the [`latest`](Self::latest), whose offset is the condition for
     /// [`append_if_latest`](Self::append_if_latest). Records that a trim, retention or compaction
-    /// has deleted are omitted. Errors are those of [`records`](Self::records).
+    /// has deleted are omitted. Errors are those of [`records`](Self::records), including
+    /// `OutOfRange` if a trim overtakes the iterator of a stream of more than 4 MiB.
     ///
     /// # Examples
     ///
@@ -66,8 +67,8 @@ impl Log {
     ///
     /// let dir = tempfile::tempdir()?;
     /// let carts = Store::open(&dir)?.log("carts")?;
-    /// carts.append([Record::new("a", "created"), Record::new("b", "created"), Record::new("a",
-    /// "paid")])?;
+    /// carts.append([Record::new("a", "created"), Record::new("b", "created")])?;
+    /// carts.append([Record::new("a", "paid")])?;
     /// assert_eq!(carts.key_records("a").count(), 2);
     /// carts.append([Record::tombstone("a")])?;
     /// assert_eq!(carts.key_records("a").count(), 0);
@@ -82,6 +83,9 @@ impl Log {
     ///
     /// Use it to bring a snapshot up to date. The iterator returns `OutOfRange` if `offset` is
     /// below the start offset or past the end offset, because the log lacks records then.
+    ///
+    /// Compaction removes a tombstone after `delete.retention.ms`. In a compacted log, rebuild an
+    /// older snapshot from [`key_records`](Self::key_records).
     pub fn key_records_from(&self, key: impl AsRef<[u8]>, offset: u64) -> KeyRecords {
         KeyRecords::new(self, key.as_ref(), Some(offset))
     }
@@ -98,7 +102,9 @@ impl KeyRecords {
             let is_outside =
                 |from: &u64| *from < it.start || (*from > it.end && *from > log.end_offset());
             let Some(from) = from.filter(is_outside) else { return Ok(it) };
-            let message = format!("offset {from} is out of range ({}..={})", it.start, it.end);
+            let (name, start, end) = (log.name(), it.start, it.end);
+            let message =
+                format!("offset {from} of log `{name}` is out of range ({start}..={end})");
             Err(Error::new(ErrorKind::OutOfRange, message))
         });
         let (found, epoch, error) = match found {

@@ -214,6 +214,41 @@ fn a_shortened_active_segment_does_not_revive_an_older_value() {
     }
 }
 
+#[test]
+fn a_shortened_sealed_segment_does_not_revive_an_older_value() {
+    for (config, kept_bytes) in [Config::new(), Config::compacted()]
+        .into_iter()
+        .flat_map(|config| [0, 5, 30, 60, 61].map(|bytes| (config.clone(), bytes)))
+    {
+        let (dir, store, _) = open();
+        let log = store.log_with("table", config.set("min.compaction.lag.ms", 3_600_000)).unwrap();
+        for keys in [["key", "two"], ["one", "key"], ["one", "two"]] {
+            keys.iter().for_each(|it| _ = log.append([Record::new(*it, "value")]).unwrap());
+            log.raw().roll().unwrap();
+        }
+        let path = dir.path().join(format!("table-0/{:020}.log", 2));
+        let file = fs::File::options().write(true).open(path).unwrap();
+        file.set_len(log.size_bytes() / 6 + kept_bytes).unwrap();
+        assert_eq!(kind(log.latest("key")), ErrorKind::Corrupt, "{kept_bytes}");
+        assert_eq!(kind(log.append_if_latest("key", Some(0), [])), ErrorKind::Corrupt);
+        assert_eq!(kind(log.records(..).collect::<Result<Vec<_>, _>>()), ErrorKind::Corrupt);
+        log.accept_missing(3..4).unwrap();
+        assert_eq!(offsets(log.records(..)), [0, 1, 2, 4, 5]);
+        assert_eq!(offsets(log.key_records("key")), [0]);
+    }
+}
+
+#[cfg(feature = "tokio")]
+#[tokio::test]
+async fn a_task_loads_a_stream() {
+    let (_dir, _store, log) = open();
+    log.append(["a", "b", "a"].map(|it| Record::new(it, "value"))).unwrap();
+    let all = log.key_records_async("a").await.unwrap();
+    assert!(all.iter().map(|it| it.offset).eq([0, 2]));
+    assert_eq!(log.key_records_from_async("a", 1).await.unwrap(), all[1..]);
+    assert_eq!(kind(log.key_records_from_async("a", 4).await), ErrorKind::OutOfRange);
+}
+
 #[cfg(feature = "tiered")]
 #[test]
 fn keys_in_the_bucket_are_found() {

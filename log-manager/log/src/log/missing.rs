@@ -8,7 +8,7 @@ use std::sync::Arc;
 use alluvium_node::PartitionPath;
 use alluvium_record_format::{Offset, ProducerId};
 use alluvium_recovery::Change;
-use alluvium_segment::{FileKind, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, Segment, SegmentFileName, Suffix};
 
 use super::{CleaningView, Log, LogError, LogState, Shared};
 use crate::gaps::{
@@ -175,6 +175,14 @@ impl Log {
         let search = || shared.with_evidence(Offset::MAX, |it, scan| it.missing_at(scan, offset));
         // A concurrent truncation or compaction can outdate the segment list of one search.
         search()?.map_or(Ok(None), |_| search())
+    }
+
+    /// Returns the first segment of `offsets` that another program has shortened, and its length.
+    pub(crate) fn shortened_in(&self, offsets: Range<Offset>) -> Option<(Arc<Segment>, u32)> {
+        let segments = self.shared.segments.load_full();
+        (segments.reaching(offsets.start))
+            .take_while(|it| it.base_offset() < offsets.end)
+            .find_map(|it| it.shortened_to().map(|len| (Arc::clone(it), len)))
     }
 
     /// Returns the end of the gap that contains `offset`, if the rest of it has been accepted.

@@ -97,9 +97,9 @@ impl Local<'_> {
         let fetched = self.read(request.offset, request.max_bytes, request.isolation)?;
         let Some(slice) = fetched.slice else {
             chunk.bytes.clear();
-            let has_skipped = fetched.position.offset > request.offset;
-            return if has_skipped { self.check_active_length() } else { Ok(()) };
+            return self.check_lengths(request.offset..fetched.position.offset);
         };
+        self.check_lengths(request.offset..slice.segment_base())?;
         let walker = self.walk(&slice, slice.len().into());
         let mut walker = if request.uncached { walker.uncached() } else { walker };
         (chunk.path, chunk.position) = (walker.path().into(), slice.position());
@@ -111,7 +111,7 @@ impl Local<'_> {
             WalkStep::End => {
                 chunk.bytes.clear();
                 if !slice.is_empty() {
-                    self.check_active_length()?;
+                    self.check_lengths(request.offset..after(slice.base_offset()))?;
                 }
                 Ok(())
             }
@@ -127,13 +127,18 @@ impl Local<'_> {
         Ok(())
     }
 
-    /// Fails if another program has shortened the active segment, which looks like the log's end.
-    #[cold]
-    fn check_active_length(&self) -> Result<(), ReadError> {
-        let Some(active) = self.0.segment_list().1.pop() else { return Ok(()) };
-        let Some(len) = active.shortened_to() else { return Ok(()) };
-        let lost = CorruptKind::truncated(active.size_bytes().saturating_sub(len) as usize, 0);
-        Err(ReadError::corrupt(&active.path(FileKind::Log))(lost.at(Position::new(len))))
+    /// Fails if a fetch has `skipped` offsets because another program has shortened their segment.
+    /// The reader itself reports a gap that counts as lost.
+    fn check_lengths(&self, skipped: Range<Offset>) -> Result<(), ReadError> {
+        if skipped.is_empty() {
+            return Ok(());
+        }
+        let Some((segment, len)) = self.0.shortened_in(skipped.clone()) else { return Ok(()) };
+        if self.0.missing_at(skipped.start)?.is_some() {
+            return Ok(());
+        }
+        let lost = CorruptKind::truncated(segment.size_bytes().saturating_sub(len) as usize, 0);
+        Err(ReadError::corrupt(&segment.path(FileKind::Log))(lost.at(Position::new(len))))
     }
 
     fn fetch_visible(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
