@@ -97,6 +97,8 @@ pub struct ActiveSegment {
     preallocation: Preallocation,
     /// Whether a shortage kept the file from being truncated to the segment's size.
     has_excess: bool,
+    /// Whether the writer has been idle since its last write.
+    was_idle: bool,
     /// Whether this writer has appended only magic 0 and 1 messages, starting at position 0.
     is_legacy: bool,
     trimmed: Trimmed,
@@ -219,13 +221,14 @@ impl ActiveSegment {
             && !(self.has_excess || self.needs_reindex)
     }
 
-    /// Lets [`Segment::close_files`] unmap the indexes. The next append opens them again.
+    /// Lets [`Segment::close_files`] unmap the indexes. The next append opens them again, and
+    /// returns `Corrupt` if another program has shortened the log file meanwhile.
     ///
     /// # Errors
     ///
     /// Returns `Index` if an index cannot be trimmed to its entries.
     pub fn release_indexes(&mut self) -> Result<(), SegmentError> {
-        self.indexes_have_room = false;
+        (self.indexes_have_room, self.was_idle) = (false, true);
         // Reopening a padded index would have to infer the number of its entries.
         self.indexes.take().as_ref().map_or(Ok(()), Indexes::trim)?;
         self.segment.unpin_indexes();
@@ -302,7 +305,10 @@ impl ActiveSegment {
         let path = segment.path(FileKind::Log);
         let size = u64::from(segment.size_bytes());
         let found = file.metadata().map_err(|e| SegmentError::file(IoOp::Stat, &path, e))?;
-        if found.len() == size && !self.preallocation.may_have_blocks(&found) {
+        // Extending a file that another program has shortened would disguise the loss.
+        if found.len() < size
+            || (found.len() == size && !self.preallocation.may_have_blocks(&found))
+        {
             return Ok(());
         }
         let cut = segment.dir().io().set_len(&file, &|| path.clone(), size);

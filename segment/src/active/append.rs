@@ -69,6 +69,10 @@ impl ActiveSegment {
             return Ok(Position::new(size));
         }
         self.check_place(plan.last_offset)?;
+        if self.was_idle {
+            self.check_length(size)?;
+            self.was_idle = false;
+        }
         if self.trimmed != Trimmed::Nothing {
             (self.trimmed, self.indexes, self.indexes_have_room) = (Trimmed::Nothing, None, false);
         }
@@ -182,6 +186,14 @@ impl ActiveSegment {
             _ => None,
         };
         reason.map_or(Ok(()), |it| Err(SegmentError::refused(segment.path(FileKind::Log), it)))
+    }
+
+    /// Fails if the log file is shorter than `size`, because a write would fill the rest with zeros.
+    #[cold]
+    fn check_length(&self, size: u32) -> Result<(), SegmentError> {
+        let Some(len) = self.segment.shortened_to() else { return Ok(()) };
+        let lost = CorruptKind::truncated(to_usize(size.saturating_sub(len)), 0);
+        Err(SegmentError::corrupt(self.segment.path(FileKind::Log), lost.at(Position::new(len))))
     }
 
     /// Reserves disk space for the collected entries, so that adding them after the write succeeds.

@@ -172,6 +172,7 @@ impl ActiveSegment {
             uncached: false,
             preallocation: Preallocation::of(&config),
             has_excess: false,
+            was_idle: false,
             is_legacy: false,
             trimmed: Trimmed::Nothing,
             due: Vec::new(),

@@ -153,6 +153,7 @@ impl Worker {
         if self.find(log.name(), log.dir()).is_none() {
             let (bucket, path) = (self.bucket.clone(), catalog_path(log));
             let entry = TieredLog::standalone(log.clone(), bucket, path, None, 0)?;
+            entry.1.close_file();
             self.logs.lock().insert(log.name().into(), entry);
         }
         Ok(())

@@ -162,7 +162,8 @@ impl Worker {
         let passed = self.bucket.check_available().and(self.explain(passed));
         let passed = passed.and(log.delete_pending_files().map_err(TieredError::from));
         let passed = passed.and(self.return_catalog(log, catalog));
-        let is_attached = self.logs.lock().values().any(|(_, it)| Arc::ptr_eq(it, catalog));
+        catalog.close_file();
+        let is_attached = self.find(log.name(), log.dir()).is_some();
         if !is_attached
             || matches!(
                 passed,

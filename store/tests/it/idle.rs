@@ -119,6 +119,45 @@ fn a_loss_is_reported_before_the_log_is_used() {
 }
 
 #[test]
+fn an_append_or_a_close_does_not_disguise_a_segment_that_was_shortened_while_idle() {
+    let dir = closed_store(20);
+    let store = open_synced(&dir);
+    let logs = ["log0", "log1"].map(|name| store.log(name).unwrap());
+    for log in &logs {
+        log.append(numbered(4..5)).unwrap();
+    }
+    eventually(|| logs.iter().all(is_idle));
+    logs.iter().for_each(|it| fs::write(first_segment(dir.path(), it.name()), "").unwrap());
+    assert_eq!(kind(logs[0].append(numbered(5..6))), ErrorKind::Corrupt);
+    drop((logs, store));
+    let store = Store::open(&dir).unwrap();
+    let lost = ["log0", "log1"].map(|it| (it.to_owned(), 0..5));
+    assert_eq!(store.health().unreadable_offsets, lost);
+    assert_eq!(store.log("log0").unwrap().append(numbered(5..6)).unwrap(), 5);
+}
+
+#[cfg(feature = "tiered")]
+#[test]
+fn an_idle_tiered_log_has_no_descriptor_and_still_uploads() {
+    let [dir, bucket] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let options = Store::options().maintenance_interval(Duration::from_millis(50));
+    let store = options.tiered_storage(bucket.path().to_str().unwrap()).open(&dir).unwrap();
+    let log = store.log_with("log", Config::new().local_retention_bytes(1)).unwrap();
+    for _ in 0..2 {
+        log.append(numbered(0..4)).unwrap();
+        log.raw().roll().unwrap();
+        log.append(numbered(0..4)).unwrap();
+        eventually(|| log.raw().segment_count() == 1 && is_idle(&log));
+    }
+    assert_eq!(offsets(log.records(..)).len(), 16);
+    let objects = || testkit::files_below(bucket.path()).len();
+    let uploaded = objects();
+    store.delete_log("log").unwrap();
+    // Each of the two segments has three objects.
+    eventually(|| objects() == uploaded - 6);
+}
+
+#[test]
 fn a_log_that_is_never_opened_again_still_expires() {
     let dir = closed_store(20);
     Store::open(&dir)

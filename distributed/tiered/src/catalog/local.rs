@@ -39,6 +39,8 @@ struct Journal {
     path: PathBuf,
     /// `None` after a failed sync or rewrite. The next change rewrites the file.
     file: Option<File>,
+    /// Whether `file` is `None` only to save its descriptor.
+    is_closed: bool,
     /// The size of the valid lines.
     bytes: u64,
     lines: usize,
@@ -162,6 +164,16 @@ impl LocalCatalog {
         self.journal.lock().expired_until
     }
 
+    /// Closes the file until the next change, so that an idle log holds no descriptor.
+    ///
+    /// Call [`move_to`](Self::move_to) before the partition directory is renamed.
+    pub fn close_file(&self) {
+        let mut journal = self.journal.lock();
+        if journal.is_in_place() {
+            (journal.file, journal.is_closed) = (None, true);
+        }
+    }
+
     /// Continues under a new name, so that the catalog outlives a deleted partition directory. The
     /// old name is left to be removed with that directory.
     ///
@@ -172,6 +184,7 @@ impl LocalCatalog {
     /// Returns an error if the file cannot be written. The next change tries again.
     pub fn move_to(&self, path: impl AsRef<Path>) -> Result<()> {
         let (path, mut journal) = (path.as_ref(), self.journal.lock());
+        self.reopen_for_move(&mut journal)?;
         let is_linked = journal.is_in_place() && fs::hard_link(&journal.path, path).is_ok();
         journal.path = path.into();
         if !is_linked {
@@ -199,6 +212,7 @@ impl LocalCatalog {
             found => found.map_err(&failed)?.is_file(),
         };
         if exists && moved != original {
+            self.reopen_for_move(&mut journal)?;
             io.rename(&moved, original).map_err(&failed)?;
             // Renaming one hard link over another keeps both. The next startup prefers `moved`, so
             // the journal continues there, in a new file, until its removal is durable.
@@ -223,6 +237,27 @@ impl LocalCatalog {
         self.journal.lock().is_deleted = true;
     }
 
+    /// Like [`reopen`](Self::reopen), but lets a missing file be rewritten under its new name.
+    fn reopen_for_move(&self, journal: &mut Journal) -> Result<()> {
+        self.reopen(journal).map(|_| journal.is_closed = false)
+    }
+
+    /// Undoes [`close_file`](Self::close_file). Returns `false` if the file is no longer there.
+    fn reopen(&self, journal: &mut Journal) -> Result<bool> {
+        if journal.is_closed {
+            let path = &journal.path;
+            // The path can belong to a new partition by now.
+            if Self::read_partition(path)?.is_none_or(|it| it != self.partition) {
+                return Ok(false);
+            }
+            let file = Io::new().open(path, true).map_err(TieredError::io("open", path))?;
+            let len = file.metadata().map_err(TieredError::io("open", path))?.len();
+            // A file that has lost lines is rewritten.
+            (journal.file, journal.is_closed) = ((len >= journal.bytes).then_some(file), false);
+        }
+        Ok(true)
+    }
+
     /// Replaces the file with one line per segment.
     fn rewrite(&self, journal: &mut Journal) -> Result<()> {
         let (segments, expired_until) = (self.segments()?, journal.expired_until);
@@ -244,6 +279,9 @@ impl Catalog for LocalCatalog {
     fn record(&self, segment: &RemoteSegment) -> Result<()> {
         let mut journal = self.journal.lock();
         if !journal.is_deleted || segment.state < SegmentState::DeleteStarted {
+            if !self.reopen(&mut journal)? {
+                return Err(TieredError::io("open", &journal.path)(io::ErrorKind::NotFound.into()));
+            }
             let live = self.segments.lock().iter().len();
             if journal.file.is_none() || (journal.lines > 64 + 4 * live && journal.is_in_place()) {
                 match self.rewrite(&mut journal) {
@@ -283,8 +321,9 @@ impl Journal {
 
     fn over(path: &Path, file: File, bytes: u64, lines: usize) -> Self {
         let (path, file) = (path.into(), Some(file));
-        let (reserved, is_deleted, expired_until) = Default::default();
-        let mut journal = Self { path, file, bytes, lines, reserved, is_deleted, expired_until };
+        let (is_closed, reserved, is_deleted, expired_until) = Default::default();
+        let mut journal =
+            Self { path, file, is_closed, bytes, lines, reserved, is_deleted, expired_until };
         journal.reserve();
         journal
     }
