@@ -7,7 +7,7 @@ use crate::fixture::Host;
 #[test]
 fn an_indexed_log_is_verified_backed_up_and_restored() {
     let host = Host::new();
-    let store = Store::open(host.path("d")).unwrap();
+    let store = Store::open(host.path("store")).unwrap();
     let logs: Vec<_> = (0..20).map(|it| store.log(&format!("t{it}")).unwrap()).collect();
     for keys in [["a", "b", "c"], ["d", "c", "e"]] {
         logs[0].append(keys.map(|it| Record::new(it, "value"))).unwrap();
@@ -16,8 +16,8 @@ fn an_indexed_log_is_verified_backed_up_and_restored() {
     assert_eq!(logs[0].key_records("c").count(), 2);
     (1..=2).for_each(|it| logs[0].trim(it).unwrap());
     let check = |name| {
-        host.exits(0, "verify d");
-        host.exits(0, &format!("backup d {name}.bucket"));
+        host.exits(0, "verify store");
+        host.exits(0, &format!("backup store {name}.bucket"));
         host.exits(0, &format!("restore {name}.bucket {name}"));
         let log = Store::open(host.path(name)).unwrap().log("t0").unwrap();
         assert_eq!(["b", "c"].map(|it| log.key_records(it).map(Result::unwrap).count()), [0, 2]);

@@ -127,12 +127,15 @@ fn an_append_or_a_close_does_not_disguise_a_segment_that_was_shortened_while_idl
         log.append(numbered(4..5)).unwrap();
     }
     eventually(|| logs.iter().all(is_idle));
-    logs.iter().for_each(|it| fs::write(first_segment(dir.path(), it.name()), "").unwrap());
+    for log in &logs {
+        fs::write(first_segment(dir.path(), log.name()), "").unwrap();
+    }
     assert_eq!(kind(logs[0].append(numbered(5..6))), ErrorKind::Corrupt);
     drop((logs, store));
     let store = Store::open(&dir).unwrap();
-    let lost = ["log0", "log1"].map(|it| (it.to_owned(), 0..5));
-    assert_eq!(store.health().unreadable_offsets, lost);
+    let mut lost = store.health().unreadable_offsets;
+    lost.sort_by_key(|it| it.0.clone());
+    assert_eq!(lost, ["log0", "log1"].map(|it| (it.to_owned(), 0..5)));
     assert_eq!(store.log("log0").unwrap().append(numbered(5..6)).unwrap(), 5);
 }
 

@@ -223,7 +223,9 @@ fn a_shortened_sealed_segment_does_not_revive_an_older_value() {
         let (dir, store, _) = open();
         let log = store.log_with("table", config.set("min.compaction.lag.ms", 3_600_000)).unwrap();
         for keys in [["key", "two"], ["one", "key"], ["one", "two"]] {
-            keys.iter().for_each(|it| _ = log.append([Record::new(*it, "value")]).unwrap());
+            for key in keys {
+                log.append([Record::new(key, "value")]).unwrap();
+            }
             log.raw().roll().unwrap();
         }
         let path = dir.path().join(format!("table-0/{:020}.log", 2));
