@@ -188,7 +188,7 @@ impl ActiveSegment {
         reason.map_or(Ok(()), |it| Err(SegmentError::refused(segment.path(FileKind::Log), it)))
     }
 
-    /// Fails if the log file is shorter than `size`, because a write would fill the rest with zeros.
+    /// Fails if the log file is shorter than `size`. A write would fill the rest with zeros.
     #[cold]
     fn check_length(&self, size: u32) -> Result<(), SegmentError> {
         let Some(len) = self.segment.shortened_to() else { return Ok(()) };
