@@ -204,17 +204,22 @@ fn only_the_active_logs_are_recovered_after_a_kill() {
 
 #[test]
 fn a_trim_restart_or_deletion_writes_only_its_own_entry_and_survives_a_kill() {
-    let dir = closed_store(300);
-    let store =
-        Store::options().maintenance_interval(Duration::from_secs(3600)).open(&dir).unwrap();
-    let log = |index: usize| store.log(&format!("log{index}")).unwrap();
-    (0..300).for_each(|it| log(it).trim(1).unwrap());
-    let written = io_bytes("wchar", || {
-        log(0).trim(2).unwrap();
-        log(1).restart_at(9).unwrap();
-        store.delete_log("log2").unwrap();
+    let [(baseline, ..), (written, store, dir)] = [30, 300].map(|count| {
+        let dir = closed_store(count);
+        let store =
+            Store::options().maintenance_interval(Duration::from_secs(3600)).open(&dir).unwrap();
+        let log = |index: usize| store.log(&format!("log{index}")).unwrap();
+        (0..count).for_each(|it| log(it).trim(1).unwrap());
+        let written = io_bytes("wchar", || {
+            log(0).trim(2).unwrap();
+            log(1).restart_at(9).unwrap();
+            store.delete_log("log2").unwrap();
+        });
+        (written, store, dir)
     });
-    assert!(written < 2000, "{written}");
+    // One rewritten checkpoint would add about 3,000 bytes.
+    assert!(written < baseline + 500, "{written} and {baseline}");
+    let log = |index: usize| store.log(&format!("log{index}")).unwrap();
     assert_eq!(offsets(read_partition(dir.path().join("log0-0"), ..).unwrap()), [2, 3]);
     let starts_after_kill = || {
         let copy = killed(&store);
