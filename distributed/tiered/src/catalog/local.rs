@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
+use std::mem;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -35,12 +36,24 @@ const RESERVE_BYTES: u64 = 32 << 10;
 const BLOCK_BYTES: u64 = 4 << 10;
 
 #[derive(Debug)]
+enum Handle {
+    Open(File),
+    /// Closed to save the descriptor. The next change opens the file again.
+    Closed,
+    /// The file may lack lines, as after a failed sync or rewrite. The next change rewrites it.
+    Stale,
+}
+
+impl Handle {
+    const fn get(&self) -> Option<&File> {
+        if let Self::Open(file) = self { Some(file) } else { None }
+    }
+}
+
+#[derive(Debug)]
 struct Journal {
     path: PathBuf,
-    /// `None` after a failed sync or rewrite. The next change rewrites the file.
-    file: Option<File>,
-    /// Whether `file` is `None` only to save its descriptor.
-    is_closed: bool,
+    file: Handle,
     /// The size of the valid lines.
     bytes: u64,
     lines: usize,
@@ -66,10 +79,7 @@ impl LocalCatalog {
         let failed = TieredError::io("read", path);
         let corrupt =
             |line: usize| TieredError::corrupt(path.display(), format!("invalid line {line}"));
-        let file = match Io::new().open(path, true) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(&failed)?,
-        };
+        let Some(file) = open_existing(path, true).map_err(&failed)? else { return Ok(None) };
         // A killed process may have written a line without syncing it, or its sync has failed.
         repeat_lost_writes(&file, 0).and_then(|_| sync_data(&file)).map_err(&failed)?;
         let (mut reader, mut line) = (BufReader::new(&file), Vec::new());
@@ -123,15 +133,8 @@ impl LocalCatalog {
     ///
     /// Returns `Corrupt` if the first line is invalid, or `Io`.
     pub fn read_partition(path: &Path) -> Result<Option<PartitionId>> {
-        let (failed, mut line) = (TieredError::io("read", path), Vec::new());
-        let file = match Io::new().open(path, false) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(&failed)?,
-        };
-        let mut reader = BufReader::new(file).take(MAX_MANIFEST_BYTES);
-        reader.read_until(b'\n', &mut line).map_err(&failed)?;
-        let partition = decode_line(&line).as_ref().and_then(decode_header);
-        partition.map(Some).ok_or_else(|| TieredError::corrupt(path.display(), "invalid line 1"))
+        let file = open_existing(path, false).map_err(TieredError::io("read", path))?;
+        file.map(|file| read_header(&file, path)).transpose()
     }
 
     /// Durably creates an empty catalog.
@@ -170,7 +173,7 @@ impl LocalCatalog {
     pub fn close_file(&self) {
         let mut journal = self.journal.lock();
         if journal.is_in_place() {
-            (journal.file, journal.is_closed) = (None, true);
+            journal.file = Handle::Closed;
         }
     }
 
@@ -192,7 +195,7 @@ impl LocalCatalog {
         }
         let synced = sync_directory(&Io::new(), parent(path));
         if synced.is_err() {
-            journal.file = None;
+            journal.file = Handle::Stale;
         }
         Ok(synced?)
     }
@@ -216,7 +219,7 @@ impl LocalCatalog {
             io.rename(&moved, original).map_err(&failed)?;
             // Renaming one hard link over another keeps both. The next startup prefers `moved`, so
             // the journal continues there, in a new file, until its removal is durable.
-            let file = journal.file.take();
+            let file = mem::replace(&mut journal.file, Handle::Stale);
             sync_directory(&io, parent(original))?;
             match io.remove(&moved) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -239,21 +242,23 @@ impl LocalCatalog {
 
     /// Like [`reopen`](Self::reopen), but lets a missing file be rewritten under its new name.
     fn reopen_for_move(&self, journal: &mut Journal) -> Result<()> {
-        self.reopen(journal).map(|_| journal.is_closed = false)
+        if !self.reopen(journal)? {
+            journal.file = Handle::Stale;
+        }
+        Ok(())
     }
 
     /// Undoes [`close_file`](Self::close_file). Returns `false` if the file is no longer there.
     fn reopen(&self, journal: &mut Journal) -> Result<bool> {
-        if journal.is_closed {
-            let path = &journal.path;
+        if matches!(journal.file, Handle::Closed) {
+            let (path, failed) = (&journal.path, TieredError::io("open", &journal.path));
+            let Some(file) = open_existing(path, true).map_err(&failed)? else { return Ok(false) };
             // The path can belong to a new partition by now.
-            if Self::read_partition(path)?.is_none_or(|it| it != self.partition) {
+            if read_header(&file, path)? != self.partition {
                 return Ok(false);
             }
-            let file = Io::new().open(path, true).map_err(TieredError::io("open", path))?;
-            let len = file.metadata().map_err(TieredError::io("open", path))?.len();
-            // A file that has lost lines is rewritten.
-            (journal.file, journal.is_closed) = ((len >= journal.bytes).then_some(file), false);
+            let is_whole = file.metadata().map_err(&failed)?.len() >= journal.bytes;
+            journal.file = if is_whole { Handle::Open(file) } else { Handle::Stale };
         }
         Ok(true)
     }
@@ -264,7 +269,7 @@ impl LocalCatalog {
         let written = Journal::write(&journal.path, &self.partition, &segments, expired_until);
         // A failed rewrite may already have replaced the open file.
         if written.is_err() && !journal.is_in_place() {
-            journal.file = None;
+            journal.file = Handle::Stale;
         }
         *journal = Journal { is_deleted: journal.is_deleted, ..written? };
         Ok(())
@@ -283,10 +288,12 @@ impl Catalog for LocalCatalog {
                 return Err(TieredError::io("open", &journal.path)(io::ErrorKind::NotFound.into()));
             }
             let live = self.segments.lock().iter().len();
-            if journal.file.is_none() || (journal.lines > 64 + 4 * live && journal.is_in_place()) {
+            let is_bloated = journal.lines > 64 + 4 * live && journal.is_in_place();
+            if journal.file.get().is_none() || is_bloated {
                 match self.rewrite(&mut journal) {
                     // The old file is intact, and its reserve may still have room for the line.
-                    Err(error) if journal.file.is_some() && Shortage::of(&error).is_some() => {}
+                    Err(error)
+                        if journal.file.get().is_some() && Shortage::of(&error).is_some() => {}
                     rewritten => rewritten?,
                 }
             }
@@ -320,16 +327,15 @@ impl Journal {
     }
 
     fn over(path: &Path, file: File, bytes: u64, lines: usize) -> Self {
-        let (path, file) = (path.into(), Some(file));
-        let (is_closed, reserved, is_deleted, expired_until) = Default::default();
-        let mut journal =
-            Self { path, file, is_closed, bytes, lines, reserved, is_deleted, expired_until };
+        let (path, file) = (path.into(), Handle::Open(file));
+        let (reserved, is_deleted, expired_until) = Default::default();
+        let mut journal = Self { path, file, bytes, lines, reserved, is_deleted, expired_until };
         journal.reserve();
         journal
     }
 
     fn append(&mut self, line: &str) -> io::Result<()> {
-        let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        let file = self.file.get().ok_or(io::ErrorKind::NotFound)?;
         if file.metadata()?.len() != self.bytes {
             // Removes a torn line, and with it the reserve.
             file.set_len(self.bytes)?;
@@ -337,7 +343,7 @@ impl Journal {
         }
         file.write_all_at(line.as_bytes(), self.bytes)?;
         if let Err(error) = sync_data(file) {
-            self.file = None;
+            self.file = Handle::Stale;
             return Err(error);
         }
         self.bytes += line.len() as u64;
@@ -348,7 +354,7 @@ impl Journal {
 
     /// Extends the reserve as far as the disk allows.
     fn reserve(&mut self) {
-        let Some(file) = &self.file else { return };
+        let Some(file) = self.file.get() else { return };
         self.reserved = self.reserved.max(self.bytes.next_multiple_of(BLOCK_BYTES));
         // One block at a time: on tmpfs, a failed call releases the unwritten blocks in its range.
         while self.reserved < self.bytes + RESERVE_BYTES
@@ -360,7 +366,7 @@ impl Journal {
 
     /// Returns false once the directory is renamed. The path may then belong to a new partition.
     fn is_in_place(&self) -> bool {
-        let open = self.file.as_ref().and_then(|file| file.metadata().ok());
+        let open = self.file.get().and_then(|file| file.metadata().ok());
         open.zip(fs::metadata(&self.path).ok())
             .is_some_and(|(open, named)| open.ino() == named.ino())
     }
@@ -379,6 +385,21 @@ fn expired_by(change: &RemoteSegment, before: &SegmentSet) -> Offset {
 
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Returns `None` if the file does not exist.
+fn open_existing(path: &Path, is_writable: bool) -> io::Result<Option<File>> {
+    match Io::new().open(path, is_writable) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+fn read_header(file: &File, path: &Path) -> Result<PartitionId> {
+    let (mut reader, mut line) = (BufReader::new(file).take(MAX_MANIFEST_BYTES), Vec::new());
+    reader.read_until(b'\n', &mut line).map_err(TieredError::io("read", path))?;
+    let partition = decode_line(&line).as_ref().and_then(decode_header);
+    partition.ok_or_else(|| TieredError::corrupt(path.display(), "invalid line 1"))
 }
 
 fn decode_header(json: &Value) -> Option<PartitionId> {

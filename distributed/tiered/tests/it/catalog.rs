@@ -36,3 +36,52 @@ fn the_journal_is_compacted() {
     assert!(fs::read_to_string(it.local.path().join("catalog")).unwrap().lines().count() < 20);
     it.reopen().assert_committed(0..10);
 }
+
+/// Returns an upload that follows the first segment.
+fn next_upload(it: &Fixture) -> RemoteSegment {
+    let key = SegmentKey::random(it.catalog.partition().clone(), Offset::new(10));
+    RemoteSegment::new(key, Offset::new(19), 1)
+}
+
+#[test]
+fn a_closed_catalog_refuses_changes_until_its_file_is_back() {
+    let it = Fixture::remote(1);
+    let (path, upload) = (it.local.path().join("catalog"), next_upload(&it));
+    let text = fs::read(&path).unwrap();
+    it.catalog.close_file();
+    fs::remove_file(&path).unwrap();
+    let error = it.catalog.record(&upload).unwrap_err().to_string();
+    assert!(error.contains(path.to_str().unwrap()), "{error}");
+    assert!(!path.exists());
+    assert!(it.catalog.segments().unwrap().get(upload.key.id).is_none());
+
+    fs::write(&path, text).unwrap();
+    it.catalog.record(&upload).unwrap();
+    let stored = LocalCatalog::open(&path).unwrap().unwrap().segments().unwrap();
+    assert_eq!(stored.iter().len(), 2);
+}
+
+#[test]
+fn a_closed_catalog_leaves_the_file_of_another_partition_alone() {
+    let it = Fixture::remote(1);
+    let path = it.local.path().join("catalog");
+    it.catalog.close_file();
+    fs::remove_file(&path).unwrap();
+    let mut other = it.catalog.partition().clone();
+    other.partition += 1;
+    LocalCatalog::create(&path, other).unwrap();
+    let text = fs::read(&path).unwrap();
+    it.catalog.record(&next_upload(&it)).unwrap_err();
+    assert_eq!(fs::read(&path).unwrap(), text);
+}
+
+#[test]
+fn a_closed_catalog_that_has_lost_lines_is_rewritten() {
+    let it = Fixture::remote(1);
+    let path = it.local.path().join("catalog");
+    it.catalog.close_file();
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(&path, text.split_inclusive('\n').next().unwrap()).unwrap();
+    it.catalog.record(&next_upload(&it)).unwrap();
+    it.reopen().assert_committed(0..10);
+}
