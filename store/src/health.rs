@@ -182,7 +182,7 @@ impl fmt::Display for Health {
 fn reason_to_reopen(log: &RawLog, state: Option<&LogState>) -> Option<String> {
     let lost = lost_active_segment(log, state).map(|it| format!("{} is missing", it.display()));
     let lost = lost.or_else(|| {
-        let len = log.segment_list().1.pop()?.shortened_to()?;
+        let len = log.segment_list().1.pop()?.missing_tail()?.position().get();
         Some(format!("its last segment was shortened to {len} bytes"))
     });
     log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)

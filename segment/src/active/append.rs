@@ -70,7 +70,10 @@ impl ActiveSegment {
         }
         self.check_place(plan.last_offset)?;
         if self.was_idle {
-            self.check_length(size)?;
+            // A write would fill a missing tail with zeros.
+            if let Some(tail) = self.segment.missing_tail() {
+                return Err(SegmentError::corrupt(self.segment.path(FileKind::Log), tail));
+            }
             self.was_idle = false;
         }
         if self.trimmed != Trimmed::Nothing {
@@ -186,14 +189,6 @@ impl ActiveSegment {
             _ => None,
         };
         reason.map_or(Ok(()), |it| Err(SegmentError::refused(segment.path(FileKind::Log), it)))
-    }
-
-    /// Fails if the log file is shorter than `size`. A write would fill the rest with zeros.
-    #[cold]
-    fn check_length(&self, size: u32) -> Result<(), SegmentError> {
-        let Some(len) = self.segment.shortened_to() else { return Ok(()) };
-        let lost = CorruptKind::truncated(to_usize(size.saturating_sub(len)), 0);
-        Err(SegmentError::corrupt(self.segment.path(FileKind::Log), lost.at(Position::new(len))))
     }
 
     /// Reserves disk space for the collected entries, so that adding them after the write succeeds.

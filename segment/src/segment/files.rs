@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use alluvium_platform::Shortage;
-use alluvium_record_format::Timestamp;
+use alluvium_record_format::{CorruptKind, Corruption, Position, Timestamp};
 
 use super::{Segment, slot};
 use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, Suffix};
+use crate::walk::to_usize;
 
 impl Segment {
     /// Syncs the log file and all three indexes, making earlier appends durable.
@@ -205,12 +206,14 @@ impl Segment {
         Ok(())
     }
 
-    /// Returns the length of the log file, if another program has made it shorter than the segment.
+    /// Returns the corruption at the end of the log file, if another program has made the file
+    /// shorter than the segment. Its position is the length of the file.
     #[must_use]
-    pub fn shortened_to(&self) -> Option<u32> {
+    pub fn missing_tail(&self) -> Option<Corruption> {
         let (_no_change, size) = (self.log.hold(), self.size_bytes());
         let file = metadata(self.path(FileKind::Log)).ok().filter(|_| !self.is_deleted())?;
-        u32::try_from(file.len()).ok().filter(|len| *len < size)
+        let len = u32::try_from(file.len()).ok().filter(|len| *len < size)?;
+        Some(CorruptKind::truncated(to_usize(size - len), 0).at(Position::new(len)))
     }
 
     /// Returns the log file's modification time in milliseconds since the Unix epoch.

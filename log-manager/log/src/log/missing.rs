@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_node::PartitionPath;
-use alluvium_record_format::{Offset, ProducerId};
+use alluvium_record_format::{Corruption, Offset, ProducerId};
 use alluvium_recovery::Change;
-use alluvium_segment::{FileKind, Segment, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 
 use super::{CleaningView, Log, LogError, LogState, Shared};
 use crate::gaps::{
@@ -177,12 +177,12 @@ impl Log {
         search()?.map_or(Ok(None), |_| search())
     }
 
-    /// Returns the first segment of `offsets` that another program has shortened, and its length.
-    pub(crate) fn shortened_in(&self, offsets: Range<Offset>) -> Option<(Arc<Segment>, u32)> {
+    /// Returns the first log file of `offsets` that another program has shortened.
+    pub(crate) fn shortened_in(&self, offsets: Range<Offset>) -> Option<(PathBuf, Corruption)> {
         let segments = self.shared.segments.load_full();
         (segments.reaching(offsets.start))
             .take_while(|it| it.base_offset() < offsets.end)
-            .find_map(|it| it.shortened_to().map(|len| (Arc::clone(it), len)))
+            .find_map(|it| it.missing_tail().map(|tail| (it.path(FileKind::Log), tail)))
     }
 
     /// Returns the end of the gap that contains `offset`, if the rest of it has been accepted.

@@ -4,9 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_record_format::{
-    BatchHeader, CorruptKind, Entry, Offset, Position, ProducerId, Timestamp,
-};
+use alluvium_record_format::{BatchHeader, Entry, Offset, ProducerId, Timestamp};
 use alluvium_segment::{BatchWalker, FileKind, SegmentFileName, SegmentSlice, WalkStep};
 
 use super::error::ReadError;
@@ -128,17 +126,16 @@ impl Local<'_> {
     }
 
     /// Fails if a fetch has `skipped` offsets because another program has shortened their segment.
-    /// The reader itself reports a gap that counts as lost.
+    /// A gap that counts as lost is left to the reader, which may skip it or stop before it.
     fn check_lengths(&self, skipped: Range<Offset>) -> Result<(), ReadError> {
         if skipped.is_empty() {
             return Ok(());
         }
-        let Some((segment, len)) = self.0.shortened_in(skipped.clone()) else { return Ok(()) };
+        let Some((path, tail)) = self.0.shortened_in(skipped.clone()) else { return Ok(()) };
         if self.0.missing_at(skipped.start)?.is_some() {
             return Ok(());
         }
-        let lost = CorruptKind::truncated(segment.size_bytes().saturating_sub(len) as usize, 0);
-        Err(ReadError::corrupt(&segment.path(FileKind::Log))(lost.at(Position::new(len))))
+        Err(ReadError::corrupt(&path)(tail))
     }
 
     fn fetch_visible(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
