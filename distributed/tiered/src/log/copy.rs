@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
-use alluvium_log_manager::{CleaningView, Offset, Segment, Shortage};
+use alluvium_log_manager::{CleaningView, LogConfig, Offset, Segment, Shortage};
 use alluvium_recovery::{ProducerSnapshot, encode_epochs, encode_snapshot};
 use alluvium_segment::{FileKind, SegmentFileName};
 use bytes::Bytes;
@@ -14,6 +14,11 @@ use crate::{
 };
 
 const MAX_ATTEMPTS: usize = 100;
+
+/// Returns the age at which a segment is uploaded.
+pub(super) fn copy_lag_ms(config: &LogConfig) -> Option<u64> {
+    u64::try_from(config.tiering().copy_lag_ms).ok().or(config.local_retention_ms())
+}
 
 impl TieredLog {
     /// Uploads the oldest sealed segment below the last stable offset that is not in the bucket.
@@ -119,7 +124,7 @@ impl TieredLog {
     /// Returns whether `remote.copy.lag.ms` or `remote.copy.lag.bytes` has been reached.
     fn has_lagged(&self, view: &CleaningView, index: usize) -> Result<bool> {
         let (config, tiering) = (&view.config, view.config.tiering());
-        let ms = u64::try_from(tiering.copy_lag_ms).ok().or(config.local_retention_ms());
+        let ms = copy_lag_ms(config);
         let bytes = u64::try_from(tiering.copy_lag_bytes).ok().or(config.local_retention_bytes());
         let age = self.age(view.segments[index].largest_timestamp()?);
         let later = view.segments[index + 1..].iter().map(|it| u64::from(it.size_bytes()));

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use alluvium_log_manager::{CleaningView, Offset, Timestamp};
 
+use super::copy::copy_lag_ms;
 use crate::{
     Lineage, ObjectKind, RemoteSegment, Result, SegmentKey, SegmentSet, SegmentState, TieredError,
     TieredLog,
@@ -80,6 +81,29 @@ impl TieredLog {
             return Ok(());
         }
         self.raise_log_start(self.retained_from(&*self.lineage()?, true)?)
+    }
+
+    /// Returns the first time after `since` at which a segment exceeds `retention.ms` or
+    /// `local.retention.ms`, or reaches `remote.copy.lag.ms`.
+    ///
+    /// If [`run_leader`](Self::run_leader) was called at `since`, succeeded and changed nothing, it
+    /// has no work before that time unless the log or its config changes.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error of the log or the catalog.
+    pub fn next_deadline(&self, since: Timestamp) -> Result<Option<Timestamp>> {
+        let (view, remote) = (self.log.cleaning_view()?, self.catalog.segments()?);
+        let [total, local] = [view.config.retention_ms(), view.config.local_retention_ms()]
+            .map(|limit| limit?.checked_add(1));
+        let mut ages: Vec<_> = remote.iter().map(|it| (it.max_timestamp, total)).collect();
+        for segment in view.segments.iter().filter(|it| it.size_bytes() > 0) {
+            let newest = segment.largest_timestamp()?;
+            ages.extend([total, local, copy_lag_ms(&view.config)].map(|age| (newest, age)));
+        }
+        let times =
+            ages.into_iter().filter_map(|(from, age)| from.get().checked_add_unsigned(age?));
+        Ok(times.map(Timestamp::new).filter(|time| *time > since).min())
     }
 
     /// Moves the log start offset past segments that are already deleted. Its checkpoint can lag

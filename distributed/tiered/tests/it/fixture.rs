@@ -24,6 +24,7 @@ pub(crate) struct Fixture {
     pub(crate) store: FaultyStore,
     pub(crate) remote: Arc<TempDir>,
     pub(crate) local: TempDir,
+    pub(crate) clock: Arc<ManualClock>,
 }
 
 impl Fixture {
@@ -50,14 +51,14 @@ impl Fixture {
         let clock = Arc::new(ManualClock::new(Timestamp::new(1000)));
         let options =
             options.producers(ProducerStateConfig::default().transaction_verification(false));
-        let log = options.clock(clock).open(local.path().join("my-topic-0")).unwrap();
+        let log = options.clock(clock.clone()).open(local.path().join("my-topic-0")).unwrap();
         let store = FaultyStore::new(remote.path(), false);
         let name = remote.path().to_str().unwrap();
         let bucket = Bucket::options().with_store(name, Arc::new(store.clone())).unwrap();
         let path = local.path().join("catalog");
         let (tiered, catalog) =
             TieredLog::standalone(log.clone(), bucket.clone(), path, None, 1).unwrap();
-        Self { log, tiered, catalog, bucket, store, remote, local }
+        Self { log, tiered, catalog, bucket, store, remote, local, clock }
     }
 
     /// Reopens after an unclean shutdown, with empty caches.

@@ -37,6 +37,38 @@ fn local_retention_waits_for_the_upload_and_the_copy_lag() {
 }
 
 #[test]
+fn an_unchanged_log_has_work_only_at_its_deadlines() {
+    for lag in [0, 1000, -1] {
+        let it = Fixture::new();
+        it.seal(2);
+        it.append(1, 10);
+        it.set("local.retention.bytes", -1);
+        it.set("retention.ms", 1400);
+        it.set("local.retention.ms", 1200);
+        it.set("remote.copy.lag.ms", lag);
+        it.set("remote.copy.lag.bytes", -1);
+        let state = || (it.object_count(), it.log.segments(), it.log.log_start_offset());
+        let (mut deadline, mut due_times) = (Some(it.log.now()), 0);
+        for _ in 0..700 {
+            let (now, first) = (it.log.now(), state());
+            while {
+                let before = state();
+                it.run();
+                state() != before
+            } {}
+            if deadline == Some(now) {
+                (deadline, due_times) = (it.tiered.next_deadline(now).unwrap(), due_times + 1);
+            } else {
+                assert_eq!(state(), first, "lag {lag}, at {now:?}, deadline {deadline:?}");
+            }
+            it.clock.advance_ms(1);
+        }
+        assert_eq!((deadline, it.log.log_start_offset().get(), it.object_count()), (None, 22, 0));
+        assert!(due_times <= 10, "{due_times}");
+    }
+}
+
+#[test]
 fn disabled_copying_leaves_local_segments_to_total_retention() {
     let it = Fixture::remote(1);
     it.set("remote.log.copy.disable", true);
