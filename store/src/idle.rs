@@ -1,9 +1,10 @@
 //! Keeps the cost of a store proportional to its active logs: `docs/format/idle-logs.md`.
 
+mod deadlines;
 mod list;
 mod loading;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use alluvium_cleaner::LogCleaner;
 use alluvium_log_manager::{Clock, Log as RawLog, LogVersion, SystemClock};
 use parking_lot::Mutex;
 
+pub(crate) use self::deadlines::{Deadlines, NEVER};
 pub(crate) use self::list::IdleList;
 use crate::consumer::slowest;
 use crate::log::LogState;
@@ -24,7 +26,6 @@ const MAX_PERIODS: u32 = 16;
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The checkpoints are written early once more than one log in this many is new and idle.
 const NEW_LOG_SHARE: usize = 32;
-const NEVER: i64 = i64::MAX;
 
 /// The recent use of one log.
 #[derive(Debug, Default)]
@@ -41,25 +42,6 @@ struct Quiet {
     /// The number of periods after which the log counts as idle.
     periods: u32,
     was_idle: bool,
-}
-
-/// The times at which the retention of idle logs is due, in milliseconds since the Unix epoch.
-#[derive(Debug, Default)]
-pub(crate) struct Deadlines {
-    by_time: BTreeSet<(i64, String)>,
-    by_name: BTreeMap<String, i64>,
-}
-
-impl Deadlines {
-    fn set(&mut self, name: &str, due_ms: i64) {
-        if let Some((name, old)) = self.by_name.remove_entry(name) {
-            self.by_time.remove(&(old, name));
-        }
-        if due_ms != NEVER {
-            self.by_name.insert(name.into(), due_ms);
-            self.by_time.insert((due_ms, name.into()));
-        }
-    }
 }
 
 impl Activity {
@@ -93,9 +75,7 @@ impl Core {
 
     /// Activates the logs whose retention is due, and returns all active logs.
     pub(crate) fn due_logs(&self) -> Vec<(RawLog, Arc<LogState>)> {
-        let now = (SystemClock.now().get(), String::new());
-        let due: Vec<_> =
-            self.deadlines.lock().by_time.range(..now).map(|it| it.1.clone()).collect();
+        let due = self.deadlines.lock().due();
         self.load_all(&due);
         for name in &due {
             // The next pass repeats a load that failed.
@@ -150,6 +130,7 @@ impl Core {
                 let _ = log.close_unused_files();
             } else if self.manager.mark_idle(&partition, version) {
                 self.deadlines.lock().set(state.name(), due_ms);
+                self.tiering().inspect(|it| it.visit_once(log));
                 state.activity.quiet.lock().iter_mut().for_each(|it| it.was_idle = true);
                 let entry = is_listed.then(|| self.list_entry(log, state, due_ms, false)).flatten();
                 if state.activity.is_touched.load(Ordering::SeqCst) {

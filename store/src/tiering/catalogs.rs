@@ -155,6 +155,7 @@ impl Worker {
             let entry = TieredLog::standalone(log.clone(), bucket, path, None, 0)?;
             entry.1.close_file();
             self.logs.lock().insert(log.name().into(), entry);
+            self.deadlines.lock().set(log.name(), 0);
         }
         Ok(())
     }

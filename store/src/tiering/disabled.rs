@@ -26,6 +26,10 @@ impl Tiering {
         match *self {}
     }
 
+    pub(crate) fn visit_once(&self, _: &RawLog) {
+        match *self {}
+    }
+
     pub(crate) fn pending_deletions(&self) -> usize {
         match *self {}
     }

@@ -82,6 +82,14 @@ impl Tiering {
         self.worker.prepare_deletion(partition)
     }
 
+    /// Includes a log in the next pass, which may otherwise miss its last changes before it
+    /// became idle.
+    pub(crate) fn visit_once(&self, log: &RawLog) {
+        if self.worker.find(log.name(), log.dir()).is_some() {
+            self.worker.deadlines.lock().set(log.name(), 0);
+        }
+    }
+
     /// Returns the number of remote segments that are due for deletion.
     pub(crate) fn pending_deletions(&self) -> usize {
         self.worker.pending_deletions()

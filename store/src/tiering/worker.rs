@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use alluvium_log_manager::{Clock, LogError, LogManager, SystemClock, TaskKind};
+use alluvium_log_manager::{Clock, LogError, LogManager, SystemClock, TaskKind, Timestamp};
 use alluvium_recovery::{TopicPartition, sync_directory};
 use alluvium_segment::{Io, files};
 use alluvium_tiered::{
@@ -16,6 +16,7 @@ use alluvium_tiered::{
 use parking_lot::Mutex;
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::idle::{Deadlines, NEVER};
 use crate::units::signed;
 
 /// The longest wait before a failed pass is retried, unless the maintenance interval is longer.
@@ -39,6 +40,8 @@ pub(super) struct Worker {
     pub(super) deleted: Mutex<BTreeMap<PathBuf, Arc<LocalCatalog>>>,
     /// Keyed by the subject on the task board.
     backoffs: Mutex<BTreeMap<String, Backoff>>,
+    /// When each log needs a pass even if it is idle. Keyed by directory name.
+    pub(super) deadlines: Mutex<Deadlines>,
 }
 
 #[derive(Clone, Copy)]
@@ -66,7 +69,7 @@ impl Worker {
                 deleted.insert(path, Arc::new(catalog));
             }
         }
-        let (pass, deferred, logs, backoffs) = Default::default();
+        let (pass, deferred, logs, backoffs, deadlines) = Default::default();
         Ok(Self {
             path: path.into(),
             manager: manager.clone(),
@@ -77,6 +80,7 @@ impl Worker {
             logs,
             deleted: deleted.into(),
             backoffs,
+            deadlines,
         })
     }
 
@@ -100,8 +104,7 @@ impl Worker {
         let is_due =
             |subject: &str| self.backoffs.lock().get(subject).is_none_or(|it| it.due_ms <= now_ms);
         let mut result = self.enable_deferred();
-        let mut entries = self.entries();
-        entries.retain(|it| !(backs_off && self.is_idle(it)));
+        let entries = if backs_off { self.due_entries() } else { self.entries() };
         for (log, _) in &entries {
             // First, because the disk must not fill during an outage. A failure recurs below.
             drop(log.expire_without_upload());
@@ -118,7 +121,7 @@ impl Worker {
         };
         for entry in entries.iter().filter(|(log, _)| is_due(log.log().name())) {
             check_bucket()?;
-            result = result.and(self.run_log(entry));
+            result = result.and(self.visit(entry));
         }
         let deleted = self.deleted.lock().clone();
         for (path, catalog) in deleted.iter().filter(|(_, it)| is_due(&it.partition().dir())) {
@@ -128,20 +131,39 @@ impl Worker {
         result
     }
 
-    /// Returns whether a log has nothing to upload or delete until it becomes active again.
-    fn is_idle(&self, (tiered, catalog): &Entry) -> bool {
-        let (log, config) = (tiered.log(), tiered.log().config());
-        let is_retried = self.backoffs.lock().contains_key(log.name());
-        !is_retried
-            && log.segment_count() == 1
-            && config.local_retention_ms() == config.retention_ms()
-            && config.local_retention_bytes().is_none_or(|it| log.size_bytes() < it)
-            && self.manager.is_idle(&TopicPartition::new(&*catalog.partition().topic, 0))
-            && catalog.segments().is_ok_and(|it| it.is_empty())
+    /// Returns the active logs and the idle ones that are due. While a directory bucket is
+    /// unavailable, returns all logs, so that each reports it.
+    fn due_entries(&self) -> Vec<Entry> {
+        if self.bucket.check_available().is_err() {
+            return self.entries();
+        }
+        let active = self.manager.active_partitions();
+        let (logs, mut deadlines) = (self.logs.lock(), self.deadlines.lock());
+        let (due, deleted): (Vec<_>, _) =
+            deadlines.due().into_iter().partition(|name| logs.contains_key(name));
+        for name in deleted {
+            deadlines.set(&name, NEVER);
+        }
+        let names: BTreeSet<_> = active.iter().map(ToString::to_string).chain(due).collect();
+        names.iter().filter_map(|name| logs.get(name).cloned()).collect()
     }
 
-    /// Uploads one log's segments and applies its retention.
-    fn run_log(&self, entry: &Entry) -> Result<()> {
+    /// Runs one log's pass, and schedules the next one in case the log is idle by then.
+    fn visit(&self, entry: &Entry) -> Result<()> {
+        let (name, since) = (entry.0.log().name(), SystemClock.now());
+        // First, so that a request for a visit during this one is kept.
+        self.deadlines.lock().set(name, NEVER);
+        let passed = self.run_log(entry);
+        let is_settled = matches!(passed, Ok(false));
+        let next = is_settled.then(|| entry.0.next_deadline(since).ok()).flatten();
+        let due_ms = next.map_or(0, |time| time.map_or(NEVER, Timestamp::get));
+        self.deadlines.lock().advance(name, due_ms);
+        passed.map(drop)
+    }
+
+    /// Uploads one log's segments and applies its retention. Returns whether its catalog changed,
+    /// which can leave work for another pass.
+    fn run_log(&self, entry: &Entry) -> Result<bool> {
         let (tiered, catalog) = entry;
         let (log, before) = (tiered.log(), catalog.segments()?);
         // Runs before each deletion. A crash must not leave half of a trim that is not stored yet.
@@ -171,7 +193,7 @@ impl Worker {
             )
         {
             // The log was deleted or the store closed.
-            return Ok(());
+            return Ok(false);
         }
         let after = catalog.segments()?;
         let is_new = |id| before.get(id).is_none();
@@ -183,7 +205,8 @@ impl Worker {
         let deletion_error = error.filter(|_| expired_count(entry) > 0);
         self.report(TaskKind::RemoteDeletion, log.name(), deleted, deletion_error);
         self.back_off(log.name(), error);
-        Ok(passed?)
+        passed?;
+        Ok(before.iter().ne(after.iter()))
     }
 
     /// Deletes the objects of a deleted log, and then its catalog.
@@ -244,6 +267,7 @@ impl Worker {
         let logs = self.entries().into_iter().map(|(log, _)| log.log().name().to_owned());
         let deleted: Vec<_> = self.deleted.lock().values().map(|it| it.partition().dir()).collect();
         let deleted = deleted.into_iter().map(|subject| (TaskKind::RemoteDeletion, subject));
+        let logs = logs.inspect(|name| self.deadlines.lock().set(name, 0));
         for (kind, subject) in logs.map(|name| (TaskKind::Tiering, name)).chain(deleted) {
             self.report(kind, &subject, 0, Some(error));
             self.back_off(&subject, Some(error));

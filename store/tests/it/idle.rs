@@ -28,7 +28,7 @@ fn open_synced(dir: impl AsRef<Path>) -> Store {
     Store::options().maintenance_interval(Duration::from_millis(50)).open(dir).unwrap()
 }
 
-fn is_idle(log: &Log) -> bool {
+pub(crate) fn is_idle(log: &Log) -> bool {
     let (dir, maps) = (log.raw().dir().path(), fs::read_to_string("/proc/self/maps").unwrap());
     testkit::open_files(&dir) == 0 && !maps.contains(dir.to_str().unwrap())
 }

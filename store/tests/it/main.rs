@@ -16,6 +16,8 @@ mod footprint;
 mod full_disk;
 mod gaps;
 mod idle;
+#[cfg(feature = "tiered")]
+mod idle_tiered;
 mod indexes;
 mod journal;
 mod key_model;
