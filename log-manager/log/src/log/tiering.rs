@@ -1,11 +1,14 @@
 //! The operations that tiered storage needs from the local log.
 
+use alluvium_node::LogConfig;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{EpochEntry, ProducerSnapshot};
 
 use super::truncate::Goal;
 use super::{Log, LogError};
 use crate::{RetentionRule, TaskKind};
+
+const LOCAL_RULES: &[RetentionRule] = &[RetentionRule::Size, RetentionRule::Time];
 
 impl Log {
     /// Returns the leader epoch history, oldest first.
@@ -30,20 +33,43 @@ impl Log {
     ///
     /// Fails like [`delete_old_segments`](Self::delete_old_segments).
     pub fn delete_uploaded_segments(&self, uploaded: Offset) -> Result<usize, LogError> {
-        const RULES: &[RetentionRule] = &[RetentionRule::Size, RetentionRule::Time];
-        let (shared, config) = (&self.shared, self.config());
-        if !config.remote_storage() || config.tiering().copy_disable {
-            return Ok(0);
-        }
-        let local = config.with_local_retention();
-        let deleted = self.apply_retention(RULES, &local, Some(uploaded))?;
-        for &rule in RULES {
+        let (shared, Some(local)) = (&self.shared, self.local_retention()) else { return Ok(0) };
+        let deleted = self.apply_retention(LOCAL_RULES, &local, Some(uploaded))?;
+        for &rule in LOCAL_RULES {
             let (segments, state) = (shared.segments.load_full(), shared.retention_state(None));
             if segments.len() == 1 && shared.count_for(rule, &local, &segments, state)? == 1 {
                 self.roll()?;
             }
         }
         Ok(deleted)
+    }
+
+    /// Returns the offset below which [`delete_uploaded_segments`](Self::delete_uploaded_segments)
+    /// would delete the local segments now, so that the caller can check their remote copies first.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Segment` if timestamps cannot be read.
+    pub fn local_retention_end(&self, uploaded: Offset) -> Result<Offset, LogError> {
+        let (shared, mut kept) = (&self.shared, self.shared.segments.load_full());
+        let state = shared.retention_state(Some(uploaded));
+        let Some(local) = self.local_retention() else { return Ok(kept.first().base_offset()) };
+        for &rule in LOCAL_RULES {
+            while let count @ 1.. = shared.count_for(rule, &local, &kept, state)? {
+                if count == kept.len() {
+                    return Ok(state.high_watermark);
+                }
+                kept = kept.without_first(count).into();
+            }
+        }
+        Ok(kept.first().base_offset())
+    }
+
+    /// Returns the config whose retention is the local one, if that applies.
+    fn local_retention(&self) -> Option<LogConfig> {
+        let config = self.config();
+        (config.remote_storage() && !config.tiering().copy_disable)
+            .then(|| config.with_local_retention())
     }
 
     /// Makes a tiered log local again. The log start offset advances past the remote-only records.
