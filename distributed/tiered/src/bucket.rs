@@ -168,15 +168,20 @@ impl Bucket {
     /// Returns whether any object of the segment exists.
     pub(crate) fn contains(&self, key: &SegmentKey) -> Result<bool> {
         for kind in ObjectKind::ALL {
-            let path = self.location(key, kind);
-            let head =
-                self.spawn(|client| async move { client.call(client.store.head(&path)).await });
-            match head.wait() {
-                Err(Fault::Missing) => {}
-                found => return found.map(|_| true).map_err(self.blame(key, kind)),
+            if self.has_object(key, kind)? {
+                return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    pub(crate) fn has_object(&self, key: &SegmentKey, kind: ObjectKind) -> Result<bool> {
+        let path = self.location(key, kind);
+        let head = self.spawn(|client| async move { client.call(client.store.head(&path)).await });
+        match head.wait() {
+            Err(Fault::Missing) => Ok(false),
+            found => found.map(|_| true).map_err(self.blame(key, kind)),
+        }
     }
 
     fn location(&self, key: &SegmentKey, kind: ObjectKind) -> object_store::path::Path {

@@ -99,14 +99,19 @@ impl TieredLog {
         self.check_bucket()?;
         // A bucket that refuses deletions must not stop uploads.
         let expired = self.expire(is_leader);
-        self.apply_local_retention()?;
+        // Nor must a lost object, which only stops local retention.
+        let free = || match self.apply_local_retention() {
+            Err(error @ TieredError::Inconsistent { .. }) => Ok(Some(error)),
+            freed => freed.map(|_| None),
+        };
+        let mut lost = free()?;
         for _ in 1..self.log.segment_count() {
             if !self.copy_next(is_leader)? {
                 break;
             }
-            self.apply_local_retention()?;
+            lost = free()?;
         }
-        expired.map(drop)
+        expired.and(lost.map_or(Ok(()), Err))
     }
 
     /// Checks that the bucket has the newest remote segment whose loss is not accepted. Nothing is

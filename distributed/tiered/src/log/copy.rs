@@ -47,6 +47,14 @@ impl TieredLog {
         next: Offset,
         is_leader: &dyn Fn() -> bool,
     ) -> Result<bool> {
+        if let Some(tail) = local.missing_tail() {
+            let reason = format!(
+                "another program has shortened {} to {} bytes; reopen the log to resume uploads",
+                local.path(FileKind::Log).display(),
+                tail.position().get()
+            );
+            return Err(TieredError::inconsistent(self.log.name(), reason));
+        }
         // The bucket may have been replaced since the last check, as when a volume is unmounted.
         self.state.is_bucket_checked.store(false, Ordering::Relaxed);
         self.check_bucket()?;

@@ -13,18 +13,46 @@ use crate::{
 impl TieredLog {
     /// Deletes the uploaded local segments that exceed `local.retention.*`. Returns their number.
     ///
+    /// Asks the bucket for each segment first. During an outage, the catalog alone decides.
+    ///
     /// # Errors
     ///
-    /// Returns an error of the log, or fails like [`check_bucket`](Self::check_bucket).
+    /// Returns `Inconsistent` if the bucket has lost a segment that is due. That segment and the
+    /// later ones are kept. Returns an error of the log, or fails like
+    /// [`check_bucket`](Self::check_bucket).
     pub fn apply_local_retention(&self) -> Result<usize> {
         let uploaded = self.uploaded_until()?;
         self.check_bucket()?;
-        let deleted = self.log.delete_uploaded_segments(uploaded)?;
+        let due = self.log.local_retention_end(uploaded)?;
+        let lost = self.first_lost(due)?;
+        let end = lost.as_ref().map_or(due, |key| key.start_offset);
+        let deleted = self.log.delete_uploaded_segments(end)?;
         if deleted > 0 && self.log.config().file_delete_delay_ms() == 0 {
             // On a full disk, the next upload may need this space.
             self.log.delete_pending_files()?;
         }
-        Ok(deleted)
+        let Some(key) = lost else { return Ok(deleted) };
+        let reason = format!(
+            "object {} is missing, so local retention keeps the only copy of offset {end}; \
+             restore the object, or delete its records",
+            self.bucket.object_url(&key, ObjectKind::Log)
+        );
+        Err(TieredError::inconsistent(self.log.name(), reason))
+    }
+
+    /// Returns the first remote copy of the local offsets below `end` that is known to be missing.
+    fn first_lost(&self, end: Offset) -> Result<Option<SegmentKey>> {
+        let (lineage, start) = (self.lineage()?, self.log.local_log_start_offset());
+        let keys = lineage.spans_from(start).iter().map(|span| &span.segment.key);
+        for key in keys.take_while(|key| key.start_offset.max(start) < end) {
+            match self.bucket.has_object(key, ObjectKind::Log) {
+                Ok(true) => {}
+                Ok(false) if self.bucket.check_available().is_ok() => return Ok(Some(key.clone())),
+                // An outage is no evidence of a loss, and must not fill the disk.
+                _ => break,
+            }
+        }
+        Ok(None)
     }
 
     /// Advances the log start offset according to `retention.*`. Then deletes the remote segments

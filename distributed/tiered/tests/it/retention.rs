@@ -1,6 +1,9 @@
 //! When segments are uploaded and deleted.
 
+use std::fs;
+
 use alluvium_log_manager::Offset;
+use alluvium_tiered::ObjectKind;
 
 use crate::fixture::Fixture;
 
@@ -34,6 +37,35 @@ fn local_retention_waits_for_the_upload_and_the_copy_lag() {
     it.set("remote.copy.lag.bytes", 1);
     it.run();
     assert_eq!(it.object_count(), 9);
+}
+
+#[test]
+fn local_retention_keeps_a_segment_whose_remote_copy_is_gone() {
+    for (key, limit) in [("local.retention.bytes", 0), ("local.retention.ms", 1)] {
+        let it = Fixture::new();
+        it.set("local.retention.bytes", -1);
+        it.seal(3);
+        it.run();
+        let path = it.path(1, ObjectKind::Log);
+        let bytes = fs::read(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        it.set(key, limit);
+        it.seal(1);
+        let error = it.tiered.run_leader(&|| true).unwrap_err().to_string();
+        assert!(error.contains(path.file_name().unwrap().to_str().unwrap()), "{error}");
+        assert_eq!((it.log.local_log_start_offset().get(), it.object_count()), (10, 11));
+        it.assert_committed(0..40);
+
+        if limit == 0 {
+            fs::write(&path, bytes).unwrap();
+        } else {
+            it.log.delete_records(Some(Offset::new(20))).unwrap();
+            it.log.delete_old_segments().unwrap();
+        }
+        it.run();
+        assert_eq!(it.log.size_bytes(), 0);
+        it.assert_committed(20 * limit..40);
+    }
 }
 
 #[test]
