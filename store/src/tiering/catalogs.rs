@@ -115,14 +115,20 @@ impl Worker {
         }
     }
 
-    /// Moves a catalog back into its log, if a failed deletion could not.
+    /// Moves a catalog back into its log, if a failed deletion could not. Writes it again if
+    /// another program has deleted its file.
     pub(super) fn return_catalog(
         &self,
         log: &RawLog,
         catalog: &LocalCatalog,
     ) -> Result<(), TieredError> {
         let _exclusive = self.deferred.lock();
-        self.find(log.name(), log.dir()).map_or(Ok(()), |_| catalog.move_back(&catalog_path(log)))
+        if self.find(log.name(), log.dir()).is_none() {
+            return Ok(());
+        }
+        let path = catalog_path(log);
+        catalog.move_back(&path)?;
+        if path.try_exists().unwrap_or(true) { Ok(()) } else { catalog.move_to(&path) }
     }
 
     /// Returns the tiered log in `dir`. A deleted log's name can be reused, so that is not enough.

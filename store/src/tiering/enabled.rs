@@ -157,6 +157,11 @@ impl Tiering {
         }
         // A pass on another thread must not write to a catalog after the store is unlocked.
         let _no_pass = self.pause();
+        for (tiered, catalog) in self.worker.entries() {
+            if let Err(error) = self.worker.return_catalog(tiered.log(), &catalog) {
+                tracing::warn!(log = tiered.log().name(), %error, "cannot restore the catalog");
+            }
+        }
         self.worker.logs.lock().clear();
     }
 }

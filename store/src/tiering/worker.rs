@@ -297,7 +297,7 @@ impl Worker {
         }
     }
 
-    fn entries(&self) -> Vec<Entry> {
+    pub(super) fn entries(&self) -> Vec<Entry> {
         self.logs.lock().values().cloned().collect()
     }
 }

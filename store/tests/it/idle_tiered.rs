@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use alluvium_segment::files;
 use alluvium_store::{Config, Log, Store, TaskKind};
 use tempfile::TempDir;
 
@@ -104,4 +105,46 @@ fn health_reports_an_unmounted_bucket_while_all_logs_are_idle() {
     fs::rename(&away, &bucket).unwrap();
     eventually(|| store.health().is_healthy());
     wait_until_unvisited(&store);
+}
+
+#[test]
+fn a_deleted_catalog_is_written_again_by_the_next_pass_or_the_close() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, catalog) = (open(&dir), dir.path().join("store/log-0").join(files::REMOTE_CATALOG));
+    let log = sealed(&store, "log", Config::new().local_retention_bytes(0));
+    let delete_while_idle = || {
+        eventually(|| log.raw().segment_count() == 1 && is_idle(&log));
+        wait_until_unvisited(&store);
+        fs::remove_file(&catalog).unwrap();
+    };
+    delete_while_idle();
+    log.append(numbered(4..8)).unwrap();
+    log.raw().roll().unwrap();
+    delete_while_idle();
+    drop(log);
+    store.close().unwrap();
+    assert_eq!(offsets(open(&dir).log("log").unwrap().records(..)).len(), 8);
+}
+
+#[test]
+fn uploads_stop_at_a_shortened_segment_until_the_advised_reopen() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir);
+    let log = store.log("log").unwrap();
+    log.append(numbered(0..4)).unwrap();
+    log.append(numbered(4..8)).unwrap();
+    eventually(|| is_idle(&log));
+    let path = log.raw().dir().path().join("00000000000000000000.log");
+    let file = fs::File::options().write(true).open(path).unwrap();
+    file.set_len(log.size_bytes() - 10).unwrap();
+    log.raw().roll().unwrap();
+    log.append(numbered(8..12)).unwrap();
+    log.raw().roll().unwrap();
+    eventually(|| store.health().to_string().contains("reopen the log to resume uploads"));
+    log.accept_missing(4..8).unwrap();
+    drop(log);
+    store.close().unwrap();
+    let store = open(&dir);
+    eventually(|| remote_segments(&dir) == 2);
+    assert_eq!(offsets(store.log("log").unwrap().records(..)), [0, 1, 2, 3, 8, 9, 10, 11]);
 }
