@@ -8,7 +8,7 @@ use alluvium_store::{Config, Log, Store, TaskKind};
 use tempfile::TempDir;
 
 use crate::idle::is_idle;
-use crate::support::{eventually, numbered, offsets};
+use crate::support::{eventually, first_segment, numbered, offsets};
 
 /// Long enough for a log to become idle first.
 const AGE: Duration = Duration::from_secs(5);
@@ -21,8 +21,8 @@ fn open(dir: &TempDir) -> Store {
 }
 
 /// Creates a log with one sealed segment and an empty active one.
-fn sealed(store: &Store, name: &str, config: Config) -> Log {
-    let log = store.log_with(name, config).unwrap();
+fn sealed(store: &Store, config: Config) -> Log {
+    let log = store.log_with("log", config).unwrap();
     log.append(numbered(0..4)).unwrap();
     log.raw().roll().unwrap();
     log
@@ -69,7 +69,7 @@ fn an_idle_log_has_no_descriptor_and_is_not_visited_until_it_changes() {
 fn remote_retention_expires_each_segment_of_an_idle_log_also_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir);
-    let log = sealed(&store, "log", Config::new().local_retention_bytes(0).retention(2 * AGE));
+    let log = sealed(&store, Config::new().local_retention_bytes(0).retention(2 * AGE));
     eventually(|| log.raw().segment_count() == 1 && is_idle(&log));
     log.append(numbered(4..8)).unwrap();
     log.raw().roll().unwrap();
@@ -96,7 +96,7 @@ fn local_retention_rolls_uploads_and_frees_an_idle_log() {
 fn health_reports_an_unmounted_bucket_while_all_logs_are_idle() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir);
-    let log = sealed(&store, "log", Config::new().local_retention_bytes(0));
+    let log = sealed(&store, Config::new().local_retention_bytes(0));
     eventually(|| log.raw().segment_count() == 1 && is_idle(&log));
     wait_until_unvisited(&store);
     let [bucket, away] = ["bucket", "away"].map(|it| dir.path().join(it));
@@ -111,7 +111,7 @@ fn health_reports_an_unmounted_bucket_while_all_logs_are_idle() {
 fn a_deleted_catalog_is_written_again_by_the_next_pass_or_the_close() {
     let dir = tempfile::tempdir().unwrap();
     let (store, catalog) = (open(&dir), dir.path().join("store/log-0").join(files::REMOTE_CATALOG));
-    let log = sealed(&store, "log", Config::new().local_retention_bytes(0));
+    let log = sealed(&store, Config::new().local_retention_bytes(0));
     let delete_while_idle = || {
         eventually(|| log.raw().segment_count() == 1 && is_idle(&log));
         wait_until_unvisited(&store);
@@ -134,7 +134,7 @@ fn uploads_stop_at_a_shortened_segment_until_the_advised_reopen() {
     log.append(numbered(0..4)).unwrap();
     log.append(numbered(4..8)).unwrap();
     eventually(|| is_idle(&log));
-    let path = log.raw().dir().path().join("00000000000000000000.log");
+    let path = first_segment(&dir.path().join("store"), "log");
     let file = fs::File::options().write(true).open(path).unwrap();
     file.set_len(log.size_bytes() - 10).unwrap();
     log.raw().roll().unwrap();

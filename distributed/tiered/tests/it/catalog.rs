@@ -27,8 +27,7 @@ fn a_torn_line_is_ignored_and_a_corrupt_one_is_refused() {
 fn the_journal_is_compacted() {
     let it = Fixture::remote(1);
     for _ in 0..40 {
-        let key = SegmentKey::random(it.catalog.partition().clone(), Offset::new(10));
-        let mut segment = RemoteSegment::new(key, Offset::new(19), 1);
+        let mut segment = next_upload(&it);
         it.catalog.record(&segment).unwrap();
         segment.state = SegmentState::DeleteFinished;
         it.catalog.record(&segment).unwrap();
