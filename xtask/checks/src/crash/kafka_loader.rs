@@ -1,7 +1,7 @@
 //! Compares our recovery with Kafka's `LogLoader` on a copy of the same state.
 //!
 //! Both must keep the same batches and report the same start and end offsets. Only the deliberate
-//! differences in SHORTCOMINGS.md are accepted.
+//! differences in `docs/reference/kafka-differences.md` are accepted.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
-//! Recognizes the deliberate differences from Kafka's loader that SHORTCOMINGS.md documents.
+//! Recognizes the deliberate differences from Kafka's loader.
+//!
+//! They are documented in `docs/reference/kafka-differences.md`.
 
 use std::path::{Path, PathBuf};
 

@@ -21,7 +21,8 @@ pub(super) struct Allowed {
     pub(super) forgotten: bool,
 }
 
-/// The known difference after a restart followed by a truncation. See SHORTCOMINGS.md.
+/// The known difference after a restart followed by a truncation. See
+/// `docs/reference/kafka-differences.md`.
 pub(super) const FORGOTTEN: &str =
     "Kafka loses a segment's largest timestamp when truncation empties its time index";
 
