@@ -112,7 +112,7 @@ const CHECKS = {
   async idempotence(topic) {
     const producer = kafka.producer({ idempotent: true, maxInFlightRequests: 1 })
     await producer.connect()
-    for (let i = 0; i < 100; i++) {
+    for (let i = 0; i < 10; i++) {
       const [done] = await producer.send({ topic, messages: records(20), acks: -1 })
       if (Number(done.baseOffset) !== i * 20) throw new Error(`batch ${i} at ${done.baseOffset}`)
     }

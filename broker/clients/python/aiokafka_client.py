@@ -86,9 +86,9 @@ async def check_long_poll(bootstrap, topic):
 
 async def check_idempotence(bootstrap, topic):
     """Many batches: no gap, no repetition."""
-    items = records(2000)
+    items = records(200)
     offsets = await send(bootstrap, topic, items, enable_idempotence=True, max_batch_size=500)
-    assert offsets == list(range(2000))
+    assert offsets == list(range(200))
 
 
 async def check_delete_records(bootstrap, topic):

@@ -80,8 +80,9 @@ def check_long_poll(bootstrap, topic):
 
 
 def check_idempotence(bootstrap, topic):
-    lines = b"".join(b"%d\n" % i for i in range(2000))
-    flags = ["-X", "enable.idempotence=true", "-X", "batch.num.messages=10"]
+    """Pipelines requests. librdkafka does so only while fewer than five records are in flight."""
+    lines = b"".join(b"%d\n" % i for i in range(20))
+    flags = ["-X", "enable.idempotence=true", "-X", "batch.num.messages=1"]
     kcat(bootstrap, topic, "-P", "-p", "0", *flags, given=lines)
     assert kcat(bootstrap, topic, "-C", "-o", "beginning", "-e", "-q") == lines
 

@@ -164,9 +164,9 @@ def check_admin(bootstrap, topic):
 
 
 def check_idempotence(bootstrap, topic):
-    """Many requests in flight: no gap, no repetition."""
-    offsets = send(producer(bootstrap, **{"batch.num.messages": 10}), topic, records(2000))
-    assert offsets == list(range(offsets[0], offsets[0] + 2000)), offsets[-1]
+    """Sends more multi-record batches than the five that the broker remembers."""
+    offsets = send(producer(bootstrap, **{"batch.num.messages": 10}), topic, records(100))
+    assert offsets == list(range(offsets[0], offsets[0] + 100)), offsets[-1]
 
 
 def stream(bootstrap, count, topic):
