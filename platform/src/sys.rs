@@ -1,6 +1,8 @@
 //! Safe wrappers for the system calls and instructions that `rustix` lacks.
 
 #[cfg(target_os = "linux")]
+mod seccomp;
+#[cfg(target_os = "linux")]
 pub(crate) mod tls;
 
 use std::fs::File;
@@ -50,9 +52,9 @@ struct CacheStatRange {
 
 /// The system call number of `cachestat` (Linux 6.5) on architectures with unified numbering.
 #[cfg(target_os = "linux")]
-const CACHESTAT: Option<libc::c_long> =
+static CACHESTAT: Option<seccomp::OptionalCall> =
     if cfg!(any(target_arch = "x86_64", target_arch = "aarch64", target_arch = "riscv64")) {
-        Some(451)
+        Some(seccomp::OptionalCall::new(451))
     } else {
         None
     };
@@ -65,7 +67,7 @@ const CACHESTAT: Option<libc::c_long> =
 /// file that the caller neither owns nor may write to.
 #[cfg(target_os = "linux")]
 pub(crate) fn cachestat(file: &File, position: u64, len: u64) -> io::Result<CacheStat> {
-    let Some(number) = CACHESTAT else { return Err(io::ErrorKind::Unsupported.into()) };
+    let number = CACHESTAT.as_ref().ok_or(io::ErrorKind::Unsupported)?.permitted()?;
     let range = CacheStatRange { position, len };
     let mut stat = CacheStat::default();
     let no_flags: libc::c_uint = 0;
@@ -83,18 +85,16 @@ pub(crate) fn cachestat(file: &File, position: u64, len: u64) -> io::Result<Cach
 ///
 /// # Errors
 ///
-/// Returns the error from `mmap` or `mincore`.
+/// Returns the error from `mmap` or `mincore`, or `Unsupported` if a seccomp filter would kill the
+/// process for the call.
 pub fn mincore(file: &File, position: u64, resident: &mut [u8]) -> io::Result<()> {
     let len = resident.len().checked_mul(rustix::param::page_size());
     let len = len.filter(|len| *len > 0).ok_or(io::ErrorKind::InvalidInput)?;
-    with_mapping(file, position, len, |map| {
-        // SAFETY: `map` is a mapping of `len` bytes, and `resident` has a byte for each page of it.
-        let status = unsafe { libc::mincore(map, len, resident.as_mut_ptr().cast()) };
-        if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
-    })
+    with_mapping(file, position, len, |map| resident_pages(map, resident))
 }
 
-/// Returns whether `memory`, usually part of a file mapping, can be read without a disk wait.
+/// Returns whether `memory`, usually part of a file mapping, is known to be readable without a disk
+/// wait.
 #[must_use]
 pub fn is_memory_resident<T>(memory: &[T]) -> bool {
     let page = rustix::param::page_size();
@@ -103,9 +103,31 @@ pub fn is_memory_resident<T>(memory: &[T]) -> bool {
     let len = skipped + size_of_val(memory);
     let mut resident = vec![0_u8; len.div_ceil(page)];
     let start = start.wrapping_byte_sub(skipped);
+    let is_known = resident_pages(start, &mut resident).is_ok();
+    memory.is_empty() || (is_known && resident.iter().all(|page| page & 1 == 1))
+}
+
+/// Calls `mincore` for as many pages as `resident` has bytes.
+fn resident_pages(start: *mut libc::c_void, resident: &mut [u8]) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        static MINCORE: seccomp::OptionalCall = seccomp::OptionalCall::new(libc::SYS_mincore);
+        MINCORE.permitted()?;
+    }
+    let len = resident.len() * rustix::param::page_size();
     // SAFETY: the kernel does not access the range, and `resident` has a byte for each page of it.
     let status = unsafe { libc::mincore(start, len, resident.as_mut_ptr().cast()) };
-    memory.is_empty() || (status == 0 && resident.iter().all(|page| page & 1 == 1))
+    if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Returns the bytes that this thread has read from storage, or 0 if they are not counted.
+#[cfg(target_os = "linux")]
+pub(crate) fn thread_read_bytes() -> u64 {
+    // SAFETY: `rusage` consists of integers.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: `usage` is valid for a write.
+    unsafe { libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) };
+    u64::try_from(usage.ru_inblock).unwrap_or(0) * 512
 }
 
 /// Writes back the modified pages in the first `len` bytes. All shared mappings of a file use the

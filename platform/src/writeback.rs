@@ -4,6 +4,8 @@
 //! read correctly, in any process, and later syncs succeed without writing them. No call tells such
 //! a page from a durable one, so this module compares the page cache with the disk.
 
+mod direct;
+
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
@@ -11,12 +13,10 @@ use std::os::unix::fs::FileExt;
 
 use rustix::param::page_size;
 
+use self::direct::OnDisk;
 use crate::cache::{Advice, advise, mincore, page_bytes};
 use crate::file_system::FileSystem;
 use crate::{Shortage, sync};
-
-/// The unit of eviction. The kernel evicts only whole folios, which have at most this size.
-const CHUNK_BYTES: usize = 2 << 20;
 
 /// Ensures that the next successful sync of `file` makes its content durable, even if an earlier
 /// sync has failed. Returns whether any page had to be written again.
@@ -24,9 +24,10 @@ const CHUNK_BYTES: usize = 2 << 20;
 /// The bytes before `from` must be known to be durable. The file must be open for writing, with no
 /// other writer and no mapping. Its content and modification time stay the same.
 ///
-/// Waits for the file's dirty pages, then reads its cached pages from the disk again. Where pages
-/// cannot be evicted, as on tmpfs, FUSE and macOS, it writes them again instead. It holds 4 MiB,
-/// and one byte for each page.
+/// Waits for the file's dirty pages, then reads its cached pages from the disk again. Where the
+/// cache cannot be bypassed, as on tmpfs, FUSE and macOS, it writes them again as a precaution. A
+/// full copy-on-write disk refuses that, which is an error only if there is evidence of a lost
+/// write. With 4 KiB pages, the call holds 4 MiB and one byte for each page.
 ///
 /// # Errors
 ///
@@ -38,18 +39,18 @@ pub fn repeat_lost_writes(file: &File, from: u64) -> io::Result<bool> {
     }
     let kind = FileSystem::of(file);
     // The comparison below finds the pages that this fails to write.
-    drop(wait_for_writeback(file, kind));
-    let chunk_bytes = CHUNK_BYTES as u64;
-    let start = from - from % chunk_bytes;
+    let has_failed = wait_for_writeback(file, kind).is_err();
+    let start = from - from % chunk_bytes() as u64;
     let pages = |bytes: u64| usize::try_from(bytes).map_err(io::Error::other);
     // Queried once, because each read below can cache further pages.
     let count = pages((before.len() - start).div_ceil(page_bytes()))?;
     let mut suspects = cached_pages(file, kind, start, count);
     suspects[..pages((from - start) / page_bytes())?].fill(false);
-    let mut chunk = Chunk { file, kind, file_bytes: before.len(), buffers: Default::default() };
+    let mut chunk =
+        Chunk { file, kind, has_failed, file_bytes: before.len(), buffers: Default::default() };
     let mut was_lost = false;
-    let starts = (start..).step_by(CHUNK_BYTES);
-    for (start, suspects) in starts.zip(suspects.chunks(CHUNK_BYTES / page_size())) {
+    let starts = (start..).step_by(chunk_bytes());
+    for (start, suspects) in starts.zip(suspects.chunks(chunk_bytes() / page_size())) {
         was_lost |= chunk.repeat(start, suspects)?;
     }
     repeat_last_byte(file, before.len() - 1)?;
@@ -58,10 +59,18 @@ pub fn repeat_lost_writes(file: &File, from: u64) -> io::Result<bool> {
     Ok(was_lost)
 }
 
+/// Returns the unit of eviction. The kernel evicts only whole folios. The largest has the pages of
+/// one page table, and at most 2,048.
+fn chunk_bytes() -> usize {
+    page_size() * (page_size() / 8).min(2048)
+}
+
 /// Compares one chunk at a time.
 struct Chunk<'a> {
     file: &'a File,
     kind: FileSystem,
+    /// Whether there is evidence of a lost write.
+    has_failed: bool,
     file_bytes: u64,
     buffers: [Vec<u8>; 2],
 }
@@ -76,34 +85,58 @@ impl Chunk<'_> {
         let rest = usize::try_from(self.file_bytes - position).unwrap_or(usize::MAX);
         let len = rest.min(suspects.len() * page);
         let [cached, stored] = self.buffers.each_mut().map(|buffer| {
-            if buffer.len() < len {
-                *buffer = vec![0; len];
+            if buffer.len() < len + 2 * page {
+                *buffer = vec![0; len + 2 * page];
             }
-            &mut buffer[..len]
+            buffer
         });
-        file.read_exact_at(cached, position)?;
+        file.read_exact_at(&mut cached[..len], position)?;
+        let cached = &cached[..len];
+        let on_disk = match self.kind {
+            FileSystem::Fuse => OnDisk::Unknown,
+            _ => direct::compare(file, position, cached, stored)?,
+        };
+        if on_disk == OnDisk::Equal {
+            return Ok(false);
+        }
         // A write needs this too: ext4 would put it into an extent that still reads as zeros.
-        drop(advise(file, start, NonZeroU64::new(CHUNK_BYTES as u64), Advice::DontNeed));
+        drop(advise(file, start, NonZeroU64::new(chunk_bytes() as u64), Advice::DontNeed));
         let kept = cached_pages(file, self.kind, position, suspects.len());
-        let is_readable = !kept.contains(&false) || file.read_exact_at(stored, position).is_ok();
+        let is_readable = file.read_exact_at(&mut stored[..len], position).is_ok();
+        self.has_failed |= on_disk == OnDisk::Different || !is_readable || stored[..len] != *cached;
+        let zeros = vec![0; page];
         let is_lost = |(index, (cached, stored)): (usize, (&[u8], &[u8]))| {
             // A hole stays a hole, because filling it needs space.
-            let is_unproven = || cached.iter().any(|byte| *byte != 0);
-            suspects[index]
-                && (!is_readable || if kept[index] { is_unproven() } else { cached != stored })
+            let is_unproven = || kept[index] && !zeros.starts_with(cached);
+            suspects[index] && (!is_readable || cached != stored || is_unproven())
         };
         let lost: Vec<_> =
-            cached.chunks(page).zip(stored.chunks(page)).enumerate().map(is_lost).collect();
-        let mut done = 0;
-        for run in lost.chunk_by(bool::eq) {
-            let end = len.min(done + run.len() * page);
-            if run[0] {
-                file.write_all_at(&cached[done..end], position + done as u64)?;
-            }
-            done = end;
+            cached.chunks(page).zip(stored[..len].chunks(page)).enumerate().map(is_lost).collect();
+        let written = write_pages(file, position, cached, &lost);
+        if self.has_failed { written } else { unless_full(written) }?;
+        if on_disk == OnDisk::Different
+            && direct::compare(file, position, cached, stored)? == OnDisk::Different
+        {
+            return Err(io::Error::other(format!(
+                "the page cache still differs from the disk after byte {position}; check the \
+                 device, and stop the programs that map or send this file"
+            )));
         }
         Ok(lost.contains(&true))
     }
+}
+
+/// Writes the pages of `bytes` that `selected` marks.
+fn write_pages(file: &File, position: u64, bytes: &[u8], selected: &[bool]) -> io::Result<()> {
+    let mut done = 0;
+    for run in selected.chunk_by(bool::eq) {
+        let end = bytes.len().min(done + run.len() * page_size());
+        if run[0] {
+            file.write_all_at(&bytes[done..end], position + done as u64)?;
+        }
+        done = end;
+    }
+    Ok(())
 }
 
 /// Returns which of `count` pages may be in a cache. A FUSE server has its own, which is hidden.
@@ -122,7 +155,7 @@ fn wait_for_writeback(file: &File, kind: FileSystem) -> io::Result<()> {
         let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         // An earlier error ends the first call before it writes.
         let wait = || crate::sys::sync_file_range(file, flags);
-        return wait().or_else(|_| wait());
+        return wait().inspect_err(|_| drop(wait()));
     }
     sync::sync_data(file)
 }
@@ -131,8 +164,13 @@ fn wait_for_writeback(file: &File, kind: FileSystem) -> io::Result<()> {
 fn repeat_last_byte(file: &File, position: u64) -> io::Result<()> {
     let mut byte = [0];
     file.read_exact_at(&mut byte, position)?;
-    match file.write_all_at(&byte, position) {
-        // A full copy-on-write disk must not prevent startup.
+    unless_full(file.write_all_at(&byte, position))
+}
+
+/// Ignores a lack of space for a precautionary write. A full copy-on-write disk must not prevent
+/// startup, because only retention can free it.
+fn unless_full(written: io::Result<()>) -> io::Result<()> {
+    match written {
         Err(error) if Shortage::of(&error).is_some_and(Shortage::is_storage) => Ok(()),
         written => written,
     }
@@ -140,11 +178,11 @@ fn repeat_last_byte(file: &File, position: u64) -> io::Result<()> {
 
 #[test]
 fn the_content_and_the_modification_time_stay_the_same() {
-    let content: Vec<u8> = (0..=250).collect::<Vec<_>>().repeat(CHUNK_BYTES / 100);
+    let content: Vec<u8> = (0..=250).collect::<Vec<_>>().repeat(chunk_bytes() / 100);
     let (file, time) = (tempfile::tempfile().unwrap(), std::time::UNIX_EPOCH);
     file.write_all_at(&content, 10_000).unwrap();
     file.set_modified(time).unwrap();
-    for from in [0, 1, 4096, CHUNK_BYTES + 5000, content.len() + 9999, usize::MAX] {
+    for from in [0, 1, 4096, chunk_bytes() + 5000, content.len() + 9999, usize::MAX] {
         repeat_lost_writes(&file, from as u64).unwrap();
         let mut found = vec![1; content.len() + 10_000];
         file.read_exact_at(&mut found, 0).unwrap();

@@ -1,5 +1,6 @@
 //! Detects and loads cold file ranges, whose pages are not in the page cache.
 
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -39,12 +40,7 @@ impl Window {
             let pages = self.end().div_ceil(page_bytes()) - self.0.position() / page_bytes();
             return stat.cached >= pages && (stat.dirty >= pages || !self.is_loading());
         }
-        page_cache::is_resident(self.0.file(), self.bytes())
-            // The query needs ownership or write access. Otherwise, probe the first and last byte.
-            .unwrap_or_else(|_denied| {
-                let file = self.0.file();
-                !read_may_block(file, self.0.position()) && !read_may_block(file, self.end() - 1)
-            })
+        is_cached(self.0.file(), &self.bytes())
     }
 
     /// Returns whether read-ahead is still loading the last page. `cachestat` counts it as cached.
@@ -68,4 +64,14 @@ impl Window {
             }
         }
     }
+}
+
+/// Returns whether a byte range is cached.
+///
+/// The query needs ownership or write access, and a seccomp filter can forbid it. The first and the
+/// last byte then decide.
+pub(crate) fn is_cached(file: &File, bytes: &Range<u64>) -> bool {
+    page_cache::is_resident(file, bytes.clone()).unwrap_or_else(|_denied| {
+        !read_may_block(file, bytes.start) && !read_may_block(file, bytes.end - 1)
+    })
 }

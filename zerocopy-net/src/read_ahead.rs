@@ -8,6 +8,7 @@ use alluvium_platform::blocking;
 use alluvium_segment::page_cache;
 use tracing::debug;
 
+use crate::cold::is_cached;
 use crate::file_slice::FileSlice;
 
 /// The number of consecutive in-order slices after which a reader counts as sequential.
@@ -107,8 +108,7 @@ impl ReadAhead {
         let end = self.last.end.saturating_add(AHEAD_BYTES).min(file_end);
         let bytes = self.checked_until.max(slice.position())..end;
         self.checked_until = end.max(self.checked_until);
-        if bytes.is_empty() || page_cache::is_resident(slice.file(), bytes.clone()).unwrap_or(true)
-        {
+        if bytes.is_empty() || is_cached(slice.file(), &bytes) {
             return;
         }
         let asked = blocking::run(|| {

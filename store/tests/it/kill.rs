@@ -54,6 +54,10 @@ fn check(log: &Log, acknowledged: &HashSet<String>) {
 }
 
 fn write_until_killed(round: usize) {
+    // These rounds recover the store as a systemd service does.
+    if matches!(round, 1 | 4) {
+        testkit::seccomp::forbid_cache_queries();
+    }
     let durability = [Durability::Synced, Durability::Buffered][round % 2];
     let store = Store::options().durability(durability).open(".").unwrap();
     let log = &store.log_with("log", small_segments(Config::new())).unwrap();

@@ -175,27 +175,7 @@ fn is_file(descriptor: u64) -> bool {
 
 /// Installs a filter that reports [`CALLS`] to the returned descriptor.
 fn listen() -> io::Result<i32> {
-    let step = |code: u32, k: u32, jf: u8| libc::sock_filter {
-        code: code.try_into().unwrap(),
-        jt: 0,
-        jf,
-        k,
-    };
-    // The call's number is the first field of `seccomp_data`.
-    let mut program = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
-    for &(number, _) in CALLS {
-        program.push(step(libc::BPF_JMP | libc::BPF_JEQ, number.try_into().unwrap(), 1));
-        program.push(step(libc::BPF_RET, libc::SECCOMP_RET_USER_NOTIF, 0));
-    }
-    program.push(step(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0));
-    let filter =
-        libc::sock_fprog { len: program.len().try_into().unwrap(), filter: program.as_mut_ptr() };
-    // SAFETY: the call takes only integers. It lets an unprivileged thread install a filter.
-    unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) };
-    let (mode, flags) = (libc::SECCOMP_SET_MODE_FILTER, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER);
-    // SAFETY: `filter` points to `program`, which outlives the call.
-    match unsafe { libc::syscall(libc::SYS_seccomp, mode, flags, &raw const filter) } {
-        ..0 => Err(io::Error::last_os_error()),
-        listener => Ok(listener.try_into().unwrap()),
-    }
+    let calls: Vec<_> = CALLS.iter().map(|(number, _)| *number).collect();
+    let (action, flags) = (libc::SECCOMP_RET_USER_NOTIF, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER);
+    testkit::seccomp::install(&calls, action, flags)
 }

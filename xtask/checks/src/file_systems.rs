@@ -26,6 +26,10 @@ pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
         println!("{name}: caps, compaction, deletion, backup, a full disk and a kill pass");
         if ON_THIN_VOLUME.contains(&name) {
             thin_volume::run(name)?;
+            println!("{name}: repeating that without page cache queries");
+            #[cfg(target_os = "linux")]
+            testkit::seccomp::forbid_cache_queries();
+            thin_volume::run(name)?;
         }
         return Ok(());
     }

@@ -5,6 +5,8 @@ pub mod child;
 pub mod heap;
 mod recorder;
 mod samples;
+#[cfg(target_os = "linux")]
+pub mod seccomp;
 mod spans;
 pub mod strace;
 

@@ -3,10 +3,11 @@
 use alluvium_segment::page_cache::is_resident;
 use alluvium_zerocopy_net::{COLD_READS, Response, SendError, SocketSender};
 use testkit::Values;
+use testkit::child::delegate;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
-use crate::support::{cold_file_of, pattern, slice};
+use crate::support::{cold_file_of, file_of, pattern, slice};
 
 #[test]
 fn a_cold_slice_is_read_off_the_runtime_and_a_warm_one_is_checked_once() {
@@ -49,4 +50,19 @@ async fn a_cold_slice_that_is_short_is_an_error_after_one_read() {
     let error = SocketSender::new().send_async(&server, &mut response).await.unwrap_err();
     let short = matches!(error, SendError::Truncated { position: 10_000, .. });
     assert!(short, "{error}");
+}
+
+#[tokio::test]
+async fn a_slice_is_sent_under_a_filter_that_kills_at_cache_queries() {
+    if delegate("cold::a_slice_is_sent_under_a_filter_that_kills_at_cache_queries") {
+        return;
+    }
+    testkit::seccomp::forbid_cache_queries();
+    let bytes = pattern(3_000_000);
+    let mut response = Response::new().slice(slice(&file_of(&bytes), 0, 3_000_000));
+    let (server, mut client) = UnixStream::pair().unwrap();
+    let send = async move { SocketSender::new().send_async(&server, &mut response).await };
+    let mut received = Vec::new();
+    let (read, sent) = tokio::join!(client.read_to_end(&mut received), send);
+    assert!(read.is_ok() && sent.is_ok() && received == bytes);
 }

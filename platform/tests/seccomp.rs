@@ -1,0 +1,60 @@
+//! Page cache queries and recovery under seccomp filters.
+#![cfg(target_os = "linux")]
+
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+
+use alluvium_platform::cache::{is_memory_resident, mincore, stat};
+use alluvium_platform::is_portable;
+use alluvium_platform::writeback::repeat_lost_writes;
+use testkit::child::delegate;
+use testkit::seccomp::{forbid_cache_queries, install};
+
+fn cached_file() -> File {
+    let mut file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    file.write_all(&vec![7; 100_000]).unwrap();
+    file
+}
+
+#[test]
+fn a_fatal_query_is_an_error() {
+    if delegate("a_fatal_query_is_an_error") {
+        return;
+    }
+    let file = cached_file();
+    forbid_cache_queries();
+    assert_eq!(mincore(&file, 0, &mut [0]).unwrap_err().kind(), ErrorKind::Unsupported);
+    assert_eq!(stat(&file, 0, 1), None);
+    assert!(!is_memory_resident(&[1]));
+    repeat_lost_writes(&file, 0).unwrap();
+}
+
+#[test]
+fn a_filter_on_other_calls_keeps_the_queries() {
+    if delegate("a_filter_on_other_calls_keeps_the_queries") {
+        return;
+    }
+    install(&[libc::SYS_reboot], libc::SECCOMP_RET_KILL_PROCESS, 0).unwrap();
+    let mut pages = [0];
+    let is_cached = mincore(&cached_file(), 0, &mut pages).is_ok() && pages == [1];
+    assert_eq!(is_cached, !is_portable());
+}
+
+/// A full copy-on-write disk refuses even an overwrite.
+#[test]
+fn a_full_disk_fails_recovery_only_after_a_failed_writeback() {
+    if delegate("a_full_disk_fails_recovery_only_after_a_failed_writeback") {
+        return;
+    }
+    let fail = |calls: &[_], errno: i32| {
+        install(calls, libc::SECCOMP_RET_ERRNO | errno.unsigned_abs(), 0).unwrap();
+    };
+    let file = cached_file();
+    // Without these calls, nothing proves that the disk has a page.
+    fail(&[libc::SYS_mincore, libc::SYS_getrusage], libc::EPERM);
+    assert!(repeat_lost_writes(&file, 0).unwrap());
+    fail(&[libc::SYS_pwrite64], libc::ENOSPC);
+    repeat_lost_writes(&file, 0).unwrap();
+    fail(&[libc::SYS_fdatasync, libc::SYS_sync_file_range], libc::EIO);
+    assert_eq!(repeat_lost_writes(&file, 0).unwrap_err().kind(), ErrorKind::StorageFull);
+}
