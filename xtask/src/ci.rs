@@ -127,7 +127,7 @@ pub(crate) fn check_patches() -> Result<()> {
 }
 
 /// Returns the patch of every mutant.
-pub(crate) fn patches() -> Vec<patch::Patch> {
+fn patches() -> Vec<patch::Patch> {
     let mut patches = patch::durability::patches();
     patches.extend(schedules::mutants::patches());
     patches.extend(patch::replication::patches());

@@ -21,8 +21,6 @@ pub(super) enum Input {
     CratesAndBelow(&'static [&'static str]),
     /// Files, directories or modules within a directory. The module `a` is `a.rs` and `a/`.
     Paths(&'static str, &'static [&'static str]),
-    /// The files that a mutant patches.
-    Patched,
     /// Each product crate's `tests` directory.
     Tests,
     /// Each product crate's manifest and README, and the [`interface`] of its sources.
@@ -134,7 +132,6 @@ impl Sources {
             Input::Paths(dir, names) => {
                 names.iter().map(|name| Path::new(dir).join(name)).collect()
             }
-            Input::Patched => crate::ci::patches().iter().map(|it| it.file.into()).collect(),
             Input::Tests => product.map(|dir| dir.join("tests")).collect(),
             Input::Interfaces => {
                 product.flat_map(|dir| [dir.join("Cargo.toml"), dir.join("README.md")]).collect()
@@ -195,7 +192,10 @@ mod tests {
         for (path, line, expected) in [
             ("segment/src/names.rs", "fn f() {}", "durability kafka fuzz properties"),
             ("segment/src/new.rs", "pub fn f() {}", "durability kafka fuzz properties packaging"),
-            ("segment/src/io.rs", "fn f() {}", "durability kafka fuzz properties checkers"),
+            ("segment/src/io.rs", "fn f() {}", "durability kafka fuzz properties"),
+            ("xtask/src/patch/durability.rs", "fn f() {}", "checkers"),
+            ("xtask/histories/src/main.rs", "fn f() {}", "consistency checkers"),
+            ("cli/tests/it/prop_backup.rs", "fn f() {}", "backup properties checkers"),
             ("segment/tests/it/prop_model.rs", "fn f() {}", "properties"),
             ("segment/README.md", "text", "packaging"),
             ("segment/CHANGELOG.md", "text", ""),
@@ -223,6 +223,16 @@ mod tests {
             let path = relative(&package.dir).join("src/new.rs");
             assert_ne!(due_after(&mut sources, path, "fn f() {}"), "", "{}", package.name);
         }
+    }
+
+    #[test]
+    fn no_product_source_makes_the_checkers_due() {
+        let mut sources = Sources::read().unwrap();
+        let checkers = super::super::find("checkers").unwrap();
+        let before = sources.fingerprint(checkers);
+        let dirs: Vec<_> = sources.product().map(|dir| dir.join("src")).collect();
+        sources.files.retain(|path, _| !dirs.iter().any(|dir| path.starts_with(dir)));
+        assert_eq!(sources.fingerprint(checkers), before);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use xtask::tools::Tool::{
 };
 
 use super::Campaign;
-use super::inputs::Input::{self, Crates, CratesAndBelow, Interfaces, Patched, Paths, Tests};
+use super::inputs::Input::{self, Crates, CratesAndBelow, Interfaces, Paths, Tests};
 use crate::stage::stage;
 
 const KAFKA: &[Tool] = &[Java, Maven];
@@ -51,10 +51,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
     },
     Campaign {
         name: "consistency",
-        stages: &[
-            stage("histories", "histories --release", &[]),
-            stage("histories", "histories --seed {n}", &[]),
-        ],
+        stages: &[stage("histories", "histories --seed {n}", &[])],
         inputs: &[
             Crates(&["store", "log-manager/log"]),
             Paths("xtask", &["histories", "src/histories"]),
@@ -114,7 +111,6 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("drills", "drills", KAFKA),
             stage("doctor", "drills --doctor", KAFKA),
             stage("model", "backups --seed {n}", &[]),
-            stage("model", "backups --release", &[]),
         ],
         inputs: &[
             Crates(&["cli", "distributed/tiered", "log-manager/repair"]),
@@ -178,14 +174,16 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("mutants", "schedules --mutants", &[]),
             stage("mutants", "simulate --mutants", &[]),
             stage("mutants", "cluster --mutant", KAFKA),
+            stage("histories", "histories --release", &[]),
+            stage("model", "backups --release", &[]),
         ],
+        // These stages test the checkers, so no product source is an input. The gate's `patches`
+        // stage fails if a mutant no longer applies.
         inputs: &[
-            Crates(&["recovery"]),
-            Patched,
             Paths("", &["distributed/replication/tests", "log-manager/log/schedules"]),
-            Paths("", &["segment/src/published", "sparse-index/src/published"]),
+            Paths("", &["cli/tests/it/prop_backup", "xtask/histories"]),
             Paths(CHECKS, &["cluster/faults", "crash", "store_calls", "test_data"]),
-            Paths(RUNNER, &["patch", "schedules", "simulate"]),
+            Paths(RUNNER, &["backups", "histories", "patch", "schedules", "simulate"]),
             RIG,
         ],
     },
