@@ -14,16 +14,32 @@
 )]
 
 pub mod flags;
+mod help;
 pub mod patch;
 pub mod release;
 pub mod tools;
 pub mod workspace;
 
+use std::env;
 use std::process::ExitCode;
 
 /// Parses the command line, runs the task and prints its error.
 pub fn main(run: fn(flags::XtaskCmd) -> anyhow::Result<()>) -> ExitCode {
-    let Err(error) = run(flags::Xtask::from_env_or_exit().subcommand) else {
+    let args: Vec<String> = env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
+    let command = match flags::Xtask::from_env() {
+        Ok(parsed) => parsed.subcommand,
+        Err(error) if error.is_help() => {
+            print!("{}", help::text(&args));
+            return ExitCode::SUCCESS;
+        }
+        Err(error) => {
+            if args.is_empty() {
+                eprintln!("{}", help::text(&args));
+            }
+            error.exit()
+        }
+    };
+    let Err(error) = run(command) else {
         return ExitCode::SUCCESS;
     };
     eprintln!("error: {error:#}");
