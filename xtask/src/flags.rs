@@ -191,8 +191,11 @@ xflags::xflags! {
             /// Duration; default 20.
             optional --seconds seconds: u64
         }
-        /// Benchmarks each path against its baseline, interleaved. Release build.
+        /// Benchmarks each core crate and the store against a baseline. Release build.
         cmd bench {
+            /// Adds the variants, and the latency, tuning, scaling and CLI benchmarks. Implied by
+            /// `--all`, `--only`, `--smoke` and `--strict`.
+            optional --full
             /// Compares with Kafka's log in a warm JVM instead, using the same batches.
             optional --vs-kafka
             /// Compares with commitlog, raft-engine, okaywal, SQLite and kafka-protocol instead.

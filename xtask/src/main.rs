@@ -3,7 +3,7 @@
 //! Tasks that only run other programs are modules here. Those that use Alluvium are in `checks/`
 //! and `bench/`, which the runner builds on demand.
 #![forbid(unsafe_code)]
-#![expect(clippy::print_stdout, reason = "a command-line tool")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool")]
 
 mod alerts;
 mod backups;
@@ -53,6 +53,9 @@ fn main() -> ExitCode {
 fn run(command: Cmd, args: &[OsString]) -> Result<()> {
     check_checkout(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default().as_ref())?;
     let delegate = |package, profile| {
+        if profile != "dev" {
+            eprintln!("building {package} with optimizations; the first build takes minutes");
+        }
         let mut task =
             workspace::command(std::path::absolute(workspace::build_with(profile, package)?)?);
         // Paths in the arguments are relative to the caller's directory.

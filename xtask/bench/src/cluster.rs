@@ -83,6 +83,7 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         vs_peers: false,
         micro: false,
         all: false,
+        full: false,
         report: None,
         json: false,
         strict: false,

@@ -21,9 +21,11 @@ use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome};
 use super::units::{float, seconds};
 
-/// This module's benchmarks.
-pub(super) const BENCHES: &[(&str, Run)] =
-    &[("cold-scan", scan), ("cold-recover", recover), ("cold-random-read", random_read)];
+/// Recovery, as after a reboot.
+pub(super) const RECOVERY: &[(&str, Run)] = &[("cold-recover", recover)];
+
+/// Sequential and random reads.
+pub(super) const READS: &[(&str, Run)] = &[("cold-scan", scan), ("cold-random-read", random_read)];
 
 /// Batches in the log (128 MiB).
 const BATCHES: usize = 8_192;

@@ -12,12 +12,12 @@ use super::limit::read_payloads;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target};
 
-/// This module's benchmarks.
-pub(super) const BENCHES: &[(&str, Run)] = &[
-    ("reader-lz4", scan),
-    ("reader-snappy", scan),
-    ("reader-zstd", scan),
-    ("reader-gzip", scan),
+/// The record reader's benchmarks.
+pub(super) const SCANS: &[(&str, Run)] =
+    &[("reader-lz4", scan), ("reader-snappy", scan), ("reader-zstd", scan), ("reader-gzip", scan)];
+
+/// The benchmarks of `alluvium verify`.
+pub(super) const VERIFICATION: &[(&str, Run)] = &[
     ("verify-lz4", verify),
     ("verify-snappy", verify),
     ("verify-zstd", verify),

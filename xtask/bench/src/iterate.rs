@@ -16,8 +16,6 @@ use crate::allocations;
 pub(super) const BENCHES: &[(&str, Run)] = &[
     ("iterate-records", |bench, name| run(bench, name, &Batches::build(COUNT, BATCH_BYTES)?)),
     ("iterate-100B-records", uniform),
-    ("reader-log", |bench, name| reader::run(bench, name, false)),
-    ("reader-directory", |bench, name| reader::run(bench, name, true)),
 ];
 
 /// Batches per slice (1 MiB).

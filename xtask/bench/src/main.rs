@@ -20,6 +20,7 @@ mod corpus;
 mod crc_pass;
 mod demo;
 mod durable;
+mod groups;
 mod growing;
 mod io_count;
 mod iterate;
@@ -41,6 +42,7 @@ mod search;
 #[cfg(target_os = "linux")]
 mod serve;
 mod store;
+mod summary;
 mod tail;
 mod tuning;
 mod units;
@@ -83,55 +85,36 @@ fn run(flags: &flags::Bench) -> Result<()> {
     let bench = if flags.smoke { Bench::smoke() } else { Bench::new(flags.slices.unwrap_or(0)) };
     let mut results = Results::create(flags)?;
     if flags.all || flags.vs_kafka {
+        results.heading("compared with Kafka's log");
         vs_kafka::run(&bench, &mut results)?;
     }
     if flags.all || flags.vs_peers {
+        results.heading("compared with other crates");
         vs_peers::run(&bench, &mut results)?;
         durable::run(&bench, &mut results)?;
         queue::run(&bench, &mut results)?;
         keys::run(&bench, &mut results)?;
     }
     if flags.all {
+        results.heading("compared with a Kafka broker");
         broker::run(&bench, &mut results)?;
     }
     if flags.all || !(flags.vs_kafka || flags.vs_peers) {
-        for (name, run) in GROUPS.iter().copied().flatten() {
-            results.measure(name, || run(&bench, name))?;
+        for group in groups::GROUPS {
+            results.heading(group.title);
+            for (name, run) in group.benches(flags) {
+                results.measure(name, || run(&bench, name))?;
+            }
         }
     }
     if flags.all || flags.vs_peers {
+        results.heading("compared with an earlier release");
         vs_release::run(&bench, &mut results)?;
     }
     results.finish()
 }
 
 type Run = fn(&Bench, &'static str) -> Result<Outcome>;
-
-/// The benchmarks of each module, lowest layer first.
-const GROUPS: &[&[(&str, Run)]] = &[
-    walk::BENCHES,
-    iterate::BENCHES,
-    lookup::BENCHES,
-    append::BENCHES,
-    verify::BENCHES,
-    leader::BENCHES,
-    read::BENCHES,
-    commit::BENCHES,
-    recover::BENCHES,
-    rolls::BENCHES,
-    compact::BENCHES,
-    #[cfg(target_os = "linux")]
-    serve::BENCHES,
-    store::BENCHES,
-    compressed::BENCHES,
-    #[cfg(target_os = "linux")]
-    cold::BENCHES,
-    tail::BENCHES,
-    tuning::BENCHES,
-    search::BENCHES,
-    // Last, because deleting many files slows down inode allocation on ext4.
-    scale::BENCHES,
-];
 
 /// Builds the separate workspace `xtask/NAME` and returns its executable.
 fn build_tool(name: &str, profile: &str) -> Result<PathBuf> {

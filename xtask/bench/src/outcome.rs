@@ -16,8 +16,10 @@ pub(super) struct Outcome {
     unit: &'static str,
     ours: f64,
     baseline: f64,
-    speed: Quartiles,
-    noise: Quartiles,
+    /// `None` without a baseline, or if both sides measured zero.
+    speed: Option<Quartiles>,
+    /// `None` unless the measurement was repeated.
+    noise: Option<Quartiles>,
     target: Target,
     rounds: usize,
     counts: Vec<Count>,
@@ -52,8 +54,11 @@ pub(super) struct Quartiles {
 
 impl Outcome {
     /// The header for the rows that [`Self::line`] formats.
-    pub(super) const HEAD: &'static str = "bench                            ours   baseline  unit       \
-        speed (quartiles)      noise (quartiles)      target";
+    pub(super) const HEAD: &'static str = "bench                               ours   baseline  \
+        unit      speed (quartiles)      noise (quartiles)      target";
+
+    /// The header for the figures that [`Self::headline`] formats.
+    pub(super) const HEADLINE_HEAD: &'static str = "     ours   baseline  unit   speed  target";
 
     /// Creates an empty result.
     pub(super) const fn new(
@@ -62,14 +67,13 @@ impl Outcome {
         target: Target,
         rounds: usize,
     ) -> Self {
-        let none = Quartiles { low: 0.0, median: 0.0, high: 0.0 };
         Self {
             name,
             unit,
             ours: 0.0,
             baseline: 0.0,
-            speed: none,
-            noise: none,
+            speed: None,
+            noise: None,
             target,
             rounds,
             counts: Vec::new(),
@@ -78,8 +82,14 @@ impl Outcome {
 
     /// Creates the result of a single measurement in which lower is better. Its noise is unknown.
     pub(super) fn costs(name: &'static str, unit: &'static str, ours: f64, baseline: f64) -> Self {
-        let (speed, noise) = (Quartiles::of(vec![baseline / ours]), Quartiles::of(vec![f64::NAN]));
-        Self::new(name, unit, Target::NONE, 1).rates(ours, baseline).speed(speed, noise)
+        let ratio = baseline / ours;
+        let speed = (!ratio.is_nan()).then(|| Quartiles::of(vec![ratio]));
+        Self { speed, ..Self::new(name, unit, Target::NONE, 1).rates(ours, baseline) }
+    }
+
+    /// Returns the benchmark's name.
+    pub(super) const fn name(&self) -> &'static str {
+        self.name
     }
 
     /// Sets the minimum speed ratio.
@@ -96,7 +106,7 @@ impl Outcome {
 
     /// Sets the speed ratio to the baseline, and the baseline's ratio to itself.
     pub(super) const fn speed(mut self, speed: Quartiles, noise: Quartiles) -> Self {
-        (self.speed, self.noise) = (speed, noise);
+        (self.speed, self.noise) = (Some(speed), Some(noise));
         self
     }
 
@@ -122,24 +132,43 @@ impl Outcome {
 
     /// Returns whether the speed target and all bounds are met.
     pub(super) fn reached(&self) -> bool {
-        self.speed.median >= self.target.0 && self.counts.iter().all(Count::is_within_limit)
+        self.is_fast_enough() && self.counts.iter().all(Count::is_within_limit)
+    }
+
+    fn is_fast_enough(&self) -> bool {
+        self.speed.map_or(0.0, |it| it.median) >= self.target.0
     }
 
     /// Formats a table row, followed by one line per secondary measurement.
     pub(super) fn line(&self) -> String {
-        let Self { name, unit, ours, baseline, speed, noise, target, .. } = self;
-        let verdict = match target.0 {
-            0.0 => "-".to_owned(),
-            least => format!("{least:.2} {}", verdict(speed.median >= least)),
-        };
-        let (speed, noise) = (speed.shown(), noise.shown());
+        let Self { name, unit, ours, baseline, .. } = self;
+        let [speed, noise] = [self.speed, self.noise].map(|ratio| match ratio {
+            None => "-".to_owned(),
+            Some(single) if self.rounds == 1 => format!("{:.3}", single.median),
+            Some(sample) => sample.shown(),
+        });
+        let target = self.shown_target();
         let mut line = format!(
-            "{name:<27} {ours:>9.1}  {baseline:>9.1}  {unit:<9} {speed}   {noise}   {verdict}"
+            "{name:<30} {ours:>9.1}  {baseline:>9.1}  {unit:<9} {speed:<22} {noise:<22} {target}"
         );
         for count in &self.counts {
             line.push_str(&count.line());
         }
         line
+    }
+
+    /// Formats the figures of a summary row.
+    pub(super) fn headline(&self) -> String {
+        let Self { unit, ours, baseline, .. } = self;
+        let speed = self.speed.map_or_else(|| "-".into(), |it| format!("{:.2}", it.median));
+        format!("{ours:>9.1}  {baseline:>9.1}  {unit:<6} {speed:>5}  {}", self.shown_target())
+    }
+
+    fn shown_target(&self) -> String {
+        match self.target.0 {
+            0.0 => "-".to_owned(),
+            least => format!("{least:.2} {}", verdict(self.is_fast_enough())),
+        }
     }
 
     /// Formats a JSON line. In its stable keys, `twin` is the baseline and `bar` is the target.
@@ -151,10 +180,10 @@ impl Outcome {
             "unit": self.unit,
             "ours": self.ours,
             "twin": self.baseline,
-            "speed": self.speed.median,
-            "speed_quartiles": [self.speed.low, self.speed.high],
-            "twin_against_itself": self.noise.median,
-            "twin_quartiles": [self.noise.low, self.noise.high],
+            "speed": self.speed.map(|it| it.median),
+            "speed_quartiles": [self.speed.map(|it| it.low), self.speed.map(|it| it.high)],
+            "twin_against_itself": self.noise.map(|it| it.median),
+            "twin_quartiles": [self.noise.map(|it| it.low), self.noise.map(|it| it.high)],
             "bar": self.target.0,
             "counts": counts,
             "labels": self.counts.iter().map(|count| count.what).collect::<Vec<_>>(),
@@ -203,5 +232,21 @@ impl Quartiles {
 
     fn shown(&self) -> String {
         format!("{:.3} ({:.3}..{:.3})", self.median, self.low, self.high)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ratio_that_was_not_measured_is_a_dash_in_the_table_and_null_in_json() {
+        let cells = |it: &Outcome| it.line().split_whitespace().collect::<Vec<_>>().join(" ");
+        let single = Outcome::costs("a", "us", 4.0, 2.0);
+        assert_eq!(cells(&single), "a 4.0 2.0 us 0.500 - -");
+        assert!(single.json().contains(r#""twin_against_itself":null"#));
+        assert!(single.json().contains(r#""twin_quartiles":[null,null]"#));
+        let zeros = Outcome::costs("a", "us", 0.0, 0.0).target(1.0);
+        assert_eq!(cells(&zeros), "a 0.0 0.0 us - - 1.00 BELOW");
     }
 }

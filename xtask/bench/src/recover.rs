@@ -16,9 +16,12 @@ use super::log_dir::{LogDir, append_all};
 use super::pair::{Bench, Outcome, Target};
 use super::units::mib;
 
-/// This module's benchmarks.
-pub(super) const BENCHES: &[(&str, Run)] = &[
-    ("recover-1GiB-1-thread", |bench, name| run(bench, name, 1, our_crc)),
+/// Recovery on one thread.
+pub(super) const BENCHES: &[(&str, Run)] =
+    &[("recover-1GiB-1-thread", |bench, name| run(bench, name, 1, our_crc))];
+
+/// Recovery on two threads, and baselines that use the `crc32c` crate.
+pub(super) const VARIANTS: &[(&str, Run)] = &[
     ("recover-1GiB-2-threads", |bench, name| run(bench, name, 2, our_crc)),
     ("recover-1GiB-1-thread-crate", |bench, name| run(bench, name, 1, crc32c::crc32c)),
     ("recover-1GiB-2-threads-crate", |bench, name| run(bench, name, 2, crc32c::crc32c)),

@@ -11,13 +11,17 @@ use xtask::{flags, workspace};
 use xtask_rig::{kafka, procfs};
 
 use super::outcome::Outcome;
+use super::summary;
 
 /// The results of one run.
 pub(super) struct Results<'a> {
     flags: &'a flags::Bench,
     /// Created on the first result, so that a mistyped `--only` leaves an existing file intact.
     file: Option<File>,
-    missed: usize,
+    /// The heading to print before the next selected benchmark.
+    heading: Option<&'static str>,
+    start: Instant,
+    outcomes: Vec<Outcome>,
     failed: Vec<&'static str>,
 }
 
@@ -28,7 +32,19 @@ impl<'a> Results<'a> {
         if !flags.json {
             println!("{}", Outcome::HEAD);
         }
-        Ok(Self { flags, file: None, missed: 0, failed: Vec::new() })
+        Ok(Self {
+            flags,
+            file: None,
+            heading: None,
+            start: Instant::now(),
+            outcomes: Vec::new(),
+            failed: Vec::new(),
+        })
+    }
+
+    /// Starts a group of rows. A group without a selected benchmark prints nothing.
+    pub(super) fn heading(&mut self, title: &'static str) {
+        self.heading = (!self.flags.json).then_some(title);
     }
 
     /// Runs a benchmark if it is selected. A failure is recorded and does not stop the run.
@@ -40,13 +56,17 @@ impl<'a> Results<'a> {
         if !name.contains(self.flags.only.as_deref().unwrap_or_default()) {
             return Ok(());
         }
+        if let Some(title) = self.heading.take() {
+            println!("\n== {title}");
+        }
         let start = Instant::now();
         let result = catch_unwind(AssertUnwindSafe(run));
         let mut row: Value = match result.unwrap_or_else(|_| Err(anyhow!("panicked"))) {
             Ok(outcome) => {
-                self.missed += usize::from(!outcome.reached());
                 println!("{}", if self.flags.json { outcome.json() } else { outcome.line() });
-                serde_json::from_str(&outcome.json())?
+                let row = serde_json::from_str(&outcome.json())?;
+                self.outcomes.push(outcome);
+                row
             }
             Err(error) => {
                 eprintln!("{name} failed: {error:#}");
@@ -87,14 +107,21 @@ impl<'a> Results<'a> {
         Ok(())
     }
 
-    /// Fails if a benchmark failed or, with `--strict`, missed its target.
+    /// Prints the summary. Fails if a benchmark failed or, with `--strict`, missed its target.
     pub(super) fn finish(self) -> Result<()> {
         ensure!(
             self.file.is_some(),
             "`--only` matches no benchmark; add `--all` to include the comparisons"
         );
+        if !self.flags.json
+            && let Some(table) = summary::table(&self.outcomes, &self.failed)
+        {
+            let seconds = self.start.elapsed().as_secs();
+            print!("\n== summary, after {seconds} s; a speed above 1 beats the baseline\n{table}");
+        }
+        let missed = self.outcomes.iter().filter(|it| !it.reached()).count();
         ensure!(self.failed.is_empty(), "failed benchmarks: {}", self.failed.join(", "));
-        ensure!(self.missed == 0 || !self.flags.strict, "{} targets missed", self.missed);
+        ensure!(missed == 0 || !self.flags.strict, "{missed} targets missed");
         Ok(())
     }
 }

@@ -5,14 +5,20 @@ use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};
 use anyhow::{Result, ensure};
 use xtask::workspace;
 
-use crate::allocations;
 use crate::batches::{BATCH_BYTES, Batches};
 use crate::pair::{Bench, Outcome, Target};
+use crate::{Run, allocations};
+
+/// This module's benchmarks.
+pub(crate) const BENCHES: &[(&str, Run)] = &[
+    ("reader-log", |bench, name| run(bench, name, false)),
+    ("reader-directory", |bench, name| run(bench, name, true)),
+];
 
 /// Batches per scan: 32 MiB.
 const COUNT: usize = 2048;
 
-pub(super) fn run(bench: &Bench, name: &'static str, is_directory: bool) -> Result<Outcome> {
+fn run(bench: &Bench, name: &'static str, is_directory: bool) -> Result<Outcome> {
     let disk = workspace::scratch().join("bench").join(name);
     workspace::empty_dir(&disk)?;
     let (dir, batches) = (disk.join("scan-0"), Batches::build(bench.size(COUNT), BATCH_BYTES)?);
