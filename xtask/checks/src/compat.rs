@@ -6,6 +6,7 @@
 mod broker;
 mod cli;
 mod format3;
+mod format4;
 mod logs;
 mod names;
 mod store_workload;
@@ -26,24 +27,23 @@ use crate::golden::pack;
 /// Runs the checks, or writes a new fixture with `--write`.
 pub(crate) fn run(flags: &flags::Compat) -> Result<()> {
     if let Some(dir) = &flags.write_in {
+        if dir.ends_with(format4::workload::MANY_KILLED) {
+            return format4::workload::write_until_killed(dir);
+        }
         return format3::workload::write_until_killed(dir);
     }
     let executable = |name| match &flags.bin_dir {
         Some(dir) => Ok(path::absolute(dir.join(name))?),
         None => workspace::build_executable(name),
     };
-    let alluvium = Alluvium::at(executable("alluvium")?);
+    let cli = executable("alluvium")?;
     let work = path::absolute(workspace::scratch().join("compat"))?;
     if let Some(fixture) = &flags.write {
         // Backup runs record the path of their source, which must not name the checkout.
         let work = tempfile::tempdir()?;
-        return write(
-            &work.path().join("fixture"),
-            fixture,
-            &alluvium,
-            &executable("alluvium-broker")?,
-        );
+        return write(&work.path().join("fixture"), fixture, &cli, &executable("alluvium-broker")?);
     }
+    let alluvium = Alluvium::at(cli);
     let broker: Option<PathBuf> =
         (!flags.no_broker).then(|| executable("alluvium-broker")).transpose()?;
     let mut total = Tally::default();
@@ -67,6 +67,9 @@ fn check(
     names::check(&fixture, &mut tally)?;
     logs::check(work, release.format, alluvium, &mut tally);
     tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 4 {
+        format4::check(work, alluvium, &mut tally);
+    }
     if release.format >= 3 {
         format3::check(work, alluvium, &mut tally);
     }
@@ -83,7 +86,8 @@ fn check(
     Ok(tally)
 }
 
-fn write(work: &Path, fixture: &Path, alluvium: &Alluvium, broker: &Path) -> Result<()> {
+fn write(work: &Path, fixture: &Path, cli: &Path, broker: &Path) -> Result<()> {
+    let alluvium = &Alluvium::at(cli.into());
     // A released fixture must never be replaced by the output of newer code.
     fs::create_dir(fixture)?;
     workspace::empty_dir(work)?;
@@ -92,6 +96,8 @@ fn write(work: &Path, fixture: &Path, alluvium: &Alluvium, broker: &Path) -> Res
     stores::record_all(work, alluvium)?;
     format3::workload::write(work, alluvium)?;
     format3::record_all(work, alluvium)?;
+    format4::workload::write(work, cli)?;
+    format4::record_all(work)?;
     broker::write(work, broker, alluvium)?;
     names::write(fixture, broker)?;
     pack::pack(work, &fixture.join("data.tar.zst"))

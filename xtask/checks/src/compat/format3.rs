@@ -50,7 +50,7 @@ pub(super) fn record_all(work: &Path, alluvium: &Alluvium) -> Result<()> {
 }
 
 /// Copies a store out of the fixture, applies `change` to the copy and opens it.
-fn open_copy(work: &Path, name: &str, change: fn(&Path) -> Result<()>) -> Result<Store> {
+pub(super) fn open_copy(work: &Path, name: &str, change: fn(&Path) -> Result<()>) -> Result<Store> {
     let copy = work.with_extension("copy");
     workspace::empty_dir(&copy)?;
     copy_tree(&work.join(name), &copy)?;
@@ -59,7 +59,7 @@ fn open_copy(work: &Path, name: &str, change: fn(&Path) -> Result<()>) -> Result
 }
 
 /// Checks that the interrupted atomic write took effect in both logs and the consumer, or in none.
-fn check_atomic_write(work: &Path, name: &str, is_committed: bool) -> Result<()> {
+pub(super) fn check_atomic_write(work: &Path, name: &str, is_committed: bool) -> Result<()> {
     let store = open_copy(work, name, |_| Ok(()))?;
     compare(&work.join(name), &describe(&store)?)?;
     let found = [

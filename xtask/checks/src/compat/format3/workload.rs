@@ -2,11 +2,12 @@
 
 use std::env;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use alluvium_segment::files::{JOURNAL, STORE_STATE_TOPIC};
 use alluvium_store::{Config, Record, Store, WhenFull};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::kafka::copy_tree;
@@ -16,7 +17,7 @@ use crate::compat::store_workload::{append, open, record_at, small};
 use crate::conformance::Alluvium;
 
 /// A closed store with every lasting kind of state log entry.
-pub(super) const STATE: &str = "store-state";
+pub(in crate::compat) const STATE: &str = "store-state";
 /// Killed in an atomic write, between its two appends.
 pub(super) const UNDECIDED: &str = "store-undecided";
 /// Killed in an atomic write, after the decision and the first of two markers.
@@ -24,8 +25,8 @@ pub(super) const COMMITTED: &str = "store-committed";
 /// Like [`COMMITTED`], without the segment data that only the journal made durable.
 pub(super) const POWER_CUT: &str = "store-power-cut";
 /// The backups of [`STATE`]. One atomic write precedes each run.
-pub(super) const BUCKET: &str = "runs-bucket";
-pub(super) const RUNS: u64 = 3;
+pub(in crate::compat) const BUCKET: &str = "runs-bucket";
+pub(in crate::compat) const RUNS: u64 = 3;
 pub(super) const CAP_BYTES: u64 = 8 << 20;
 
 /// Writes the stores and the bucket into `work`.
@@ -37,13 +38,11 @@ pub(in crate::compat) fn write(work: &Path, alluvium: &Alluvium) -> Result<()> {
         store.close()?;
         cli::run(alluvium, work, &format!("backup {STATE} {BUCKET}"))?;
     }
-    kill_at_write(work, UNDECIDED, "credits", 1)?;
-    kill_at_write(work, COMMITTED, "debits", 2)?;
+    kill_at_write(work, UNDECIDED, &["credits", "debits"], 2)?;
+    kill_at_write(work, COMMITTED, &["credits", "debits"], 4)?;
     copy_tree(&work.join(COMMITTED), &work.join(POWER_CUT))?;
     for log in ["credits", "debits", STORE_STATE_TOPIC] {
-        for synced in workspace::segments(&work.join(format!("{STATE}/{log}-0")))? {
-            fs::copy(&synced, work.join(POWER_CUT).join(synced.strip_prefix(work.join(STATE))?))?;
-        }
+        revert_segments(work, POWER_CUT, log)?;
     }
     Ok(fs::remove_dir_all(work.join(POWER_CUT).join("journaled-0"))?)
 }
@@ -82,7 +81,7 @@ fn write_logs(dir: &Path) -> Result<()> {
 }
 
 /// Returns `config` with small indexes, because a killed store leaves them preallocated.
-fn one_segment(config: Config) -> Config {
+pub(in crate::compat) fn one_segment(config: Config) -> Config {
     config.set("segment.index.bytes", 1024)
 }
 
@@ -96,19 +95,52 @@ fn transfer(store: &Store) -> Result<()> {
     Ok(())
 }
 
-/// Copies [`STATE`] to `name`, and kills a writer in place of its `nth` write to `log`.
-fn kill_at_write(work: &Path, name: &str, log: &str, nth: u32) -> Result<()> {
-    let dir = work.join(name);
+/// Replaces the segments of `log` in the store `name` by those of [`STATE`].
+pub(in crate::compat) fn revert_segments(work: &Path, name: &str, log: &str) -> Result<()> {
+    for synced in workspace::segments(&work.join(format!("{STATE}/{log}-0")))? {
+        fs::copy(&synced, work.join(name).join(synced.strip_prefix(work.join(STATE))?))?;
+    }
+    Ok(())
+}
+
+/// Copies [`STATE`] to `name`, and kills a writer in place of its `nth` write to any of `logs`. An
+/// atomic write visits its logs in no fixed order.
+pub(in crate::compat) fn kill_at_write(
+    work: &Path,
+    name: &str,
+    logs: &[&str],
+    nth: u32,
+) -> Result<()> {
+    let (dir, mut segments) = (work.join(name), Vec::new());
     copy_tree(&work.join(STATE), &dir)?;
-    let segment =
-        workspace::segments(&dir.join(format!("{log}-0")))?.pop().context("no segment")?;
-    let mut strace = workspace::command("strace");
-    strace.args(["-f", "-o", "/dev/null", "-P"]).arg(segment);
-    strace.arg(format!("--inject=pwrite64:error=EIO:signal=KILL:when={nth}"));
-    let status =
-        strace.arg(env::current_exe()?).args(["compat", "--write-in"]).arg(&dir).status()?;
-    ensure!(status.signal() == Some(9), "the writer of {name} was not killed ({status})");
+    for log in logs {
+        segments.extend(workspace::segments(&dir.join(format!("{log}-0")))?);
+    }
+    let mut strace = strace_killing("pwrite64", &segments, nth);
+    expect_kill(strace.arg(env::current_exe()?).args(["compat", "--write-in"]).arg(&dir))?;
     let has_lap = |file| fs::read(dir.join(file)).is_ok_and(|it| it.starts_with(b"ALVJ"));
     ensure!(JOURNAL.into_iter().any(has_lap), "{name} has no live journal");
+    Ok(())
+}
+
+/// Returns an `strace` command that kills its program in place of the `nth` `call` on `paths`.
+pub(in crate::compat) fn strace_killing(call: &str, paths: &[PathBuf], nth: u32) -> Command {
+    let mut strace = workspace::command("strace");
+    strace.args(["-f", "-o", "/dev/null"]);
+    for path in paths {
+        strace.arg("-P").arg(path);
+    }
+    strace.arg(format!("--inject={call}:error=EIO:signal=KILL:when={nth}"));
+    strace
+}
+
+/// Runs a command, and fails unless SIGKILL ends it.
+pub(in crate::compat) fn expect_kill(command: &mut Command) -> Result<()> {
+    let status = command.status()?;
+    ensure!(
+        status.signal() == Some(9),
+        "`{}` was not killed ({status})",
+        workspace::shown(command)
+    );
     Ok(())
 }
