@@ -1,7 +1,10 @@
-//! `layers`: checks that dependencies point down and that manifests are complete.
+//! `layers`: checks that dependencies point down, that manifests are complete, and that a user's
+//! manifest for a release still resolves.
 
 use anyhow::{Result, bail};
 use serde_json::Value;
+use xtask::release::RELEASES;
+use xtask::release::manifests::Manifests;
 use xtask::workspace::{self, Package};
 
 /// Each library, lowest first, with the libraries directly below it. It may also use whatever those
@@ -54,13 +57,24 @@ pub(crate) fn run() -> Result<()> {
             check_manifest(package, &mut findings);
         }
     }
+    check_releases(&mut findings)?;
     for finding in &findings {
         println!("{finding}");
     }
     if !findings.is_empty() {
-        bail!("{} manifest violations; see ARCHITECTURE.md for the layers", findings.len());
+        bail!("{} manifest violations; see ARCHITECTURE.md and CONTRIBUTING.md", findings.len());
     }
-    println!("layers: {} crates, all dependencies point down", packages.len());
+    println!("layers: {} crates, dependencies point down, versions are compatible", packages.len());
+    Ok(())
+}
+
+/// Checks that each released crate keeps its name, path and features, and a compatible version.
+fn check_releases(findings: &mut Vec<String>) -> Result<()> {
+    let current = Manifests::of(workspace::root())?;
+    for release in RELEASES.iter().filter(|it| it.has_stable_manifests()) {
+        let changes = current.breaking_changes_since(&Manifests::read(&release.dir())?);
+        findings.extend(changes.iter().map(|it| format!("{it} (release {})", release.commit)));
+    }
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! `mixes`: builds each release against the current crates that Cargo would resolve for it.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use fs_err as fs;
+use xtask::release::manifests::is_compatible;
 use xtask::release::{RELEASES, check_out};
 use xtask::workspace::{self, Package};
 
@@ -20,11 +21,19 @@ pub(crate) fn run() -> Result<()> {
             if old.version == new.version {
                 ensure!(
                     sources(old)? == sources(new)?,
-                    "{} has changed since {}; raise its version",
+                    "{} has changed since {}; raise its patch version",
                     new.name,
                     release.commit
                 );
-            } else if series(&old.version) == series(&new.version) {
+            } else if !is_compatible(&old.version, &new.version) {
+                ensure!(
+                    !release.has_stable_manifests(),
+                    "{} {} does not match ^{}; raise only the patch version",
+                    new.name,
+                    new.version,
+                    old.version
+                );
+            } else {
                 let [from, to] = [old.dir.strip_prefix(&tree)?, &new.dir]
                     .map(|it| format!("path = \"{}\"", it.display()));
                 ensure!(
@@ -37,15 +46,15 @@ pub(crate) fn run() -> Result<()> {
             }
         }
         fs::write(tree.join("Cargo.toml"), manifest)?;
-        workspace::run(workspace::skip_host_c_libraries(&mut check)?)?;
+        workspace::run(workspace::skip_host_c_libraries(&mut check)?).with_context(|| {
+            format!(
+                "{} does not build; restore the items that it uses, even hidden ones",
+                release.commit
+            )
+        })?;
         println!("mixes: {} builds with {count} current crates", release.commit);
     }
     Ok(())
-}
-
-/// Returns the first nonzero part of a version and its index, which compatible versions share.
-fn series(version: &str) -> Option<(usize, &str)> {
-    version.split('.').enumerate().find(|it| it.1 != "0")
 }
 
 fn sources(package: &Package) -> Result<Vec<Vec<u8>>> {

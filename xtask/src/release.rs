@@ -1,5 +1,7 @@
 //! The commits that count as released.
 
+pub mod manifests;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -17,16 +19,23 @@ pub struct Release {
 }
 
 /// The releases, oldest first.
-pub const RELEASES: [Release; 3] = [
+pub const RELEASES: [Release; 4] = [
     Release { commit: "5075ebe", format: 1, fixture: "alluvium-0.1.0" },
     Release { commit: "c1e464c", format: 2, fixture: "alluvium-format-2" },
     Release { commit: "de766fc0", format: 3, fixture: "alluvium-format-3" },
+    Release { commit: "d5596a08", format: 4, fixture: "alluvium-format-4" },
 ];
 
 impl Release {
     /// Returns the directory with the release's data, names and API listing.
     pub fn dir(&self) -> PathBuf {
         workspace::root().join("xtask/golden").join(self.fixture)
+    }
+
+    /// Returns whether a manifest that was written for this release must keep working. The step to
+    /// version 0.2 excludes the releases before format 4.
+    pub fn has_stable_manifests(&self) -> bool {
+        self.format >= 4
     }
 }
 

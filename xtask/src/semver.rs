@@ -8,6 +8,7 @@ mod rustdoc;
 mod surface;
 
 use anyhow::{Context, Result, ensure};
+use xtask::release::manifests::Manifests;
 use xtask::release::{RELEASES, check_out};
 use xtask::{flags, patch, workspace};
 
@@ -15,6 +16,8 @@ use self::listing::Listing;
 use self::surface::Surface;
 
 /// Prints each breaking change, and fails if there is one.
+///
+/// With `--write`, first records the named releases, or all releases if none is named.
 pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
     let home = workspace::scratch().join("semver");
     // All commits share one target directory, so third-party crates are compiled once.
@@ -27,13 +30,22 @@ pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
     };
     let mut baselines = Vec::new();
     for commit in &flags.baselines {
-        baselines.push((commit.as_str(), listing_of(commit)?));
+        if flags.write {
+            let is_release = RELEASES.iter().any(|it| it.commit == commit);
+            ensure!(is_release, "cannot record {commit}; add it to `RELEASES` first");
+        } else {
+            baselines.push((commit.as_str(), listing_of(commit)?));
+        }
     }
     for release in &RELEASES {
-        if flags.write {
+        let is_named = flags.baselines.iter().any(|it| it == release.commit);
+        if flags.write && (is_named || flags.baselines.is_empty()) {
             listing_of(release.commit)?.write(&release.dir())?;
+            if release.has_stable_manifests() {
+                Manifests::of(&tree)?.write(&release.dir())?;
+            }
         }
-        if flags.baselines.is_empty() {
+        if flags.write || flags.baselines.is_empty() {
             baselines.push((release.commit, Listing::read(&release.dir())?));
         }
     }
