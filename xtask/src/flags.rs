@@ -127,7 +127,7 @@ xflags::xflags! {
             repeated baselines: String
             /// Checks one crate instead of all published libraries.
             optional --package name: String
-            /// Rebuilds the committed API listings from the released commits first.
+            /// First rebuilds the committed listings of the named releases, or of all.
             optional --write
         }
         /// Runs the lock-free code under the shuttle and loom model checkers.

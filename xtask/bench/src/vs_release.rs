@@ -1,4 +1,4 @@
-//! The store compared with that of the latest release, through `xtask/peers/release/main.rs`.
+//! The store compared with that of release de766fc0, through `xtask/peers/release/main.rs`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,9 @@ const LOGS: u32 = 10_000;
 pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
     let start = || {
         let home = workspace::target().join("vs-release");
-        let commit = RELEASES.last().context("there is no release")?.commit;
+        // The targets refer to the last release without idle logs.
+        let release = RELEASES.iter().find(|it| it.format == 3);
+        let commit = release.context("no release writes format 3")?.commit;
         let tree = home.join(commit);
         if !tree.join("Cargo.lock").exists() {
             fs::create_dir_all(&home)?;
