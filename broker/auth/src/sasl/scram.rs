@@ -18,7 +18,10 @@ pub(super) struct Challenge {
     /// `None` for an unknown user, who fails only at the proof.
     keys: Option<ScramKeys>,
     /// The channel binding and the nonce, with which the client's last message must start.
-    expected: String,
+    ///
+    /// The binding repeats the client's header, or the header without its authorization ID. Kafka
+    /// accepts the second form, and franz-go sends it.
+    expected: [String; 2],
     /// The first two messages, as they are signed.
     transcript: String,
 }
@@ -47,14 +50,16 @@ impl Challenge {
             keys.as_ref().map_or((&decoy[..], ITERATIONS), |it| (&it.salt, it.iterations));
         let nonce = format!("{nonce}{}", STANDARD.encode(&random()?[..24]));
         let response = format!("r={nonce},s={},i={count}", STANDARD.encode(salt));
-        let expected = format!("c={},r={nonce},", STANDARD.encode(message.strip_suffix(bare)?));
+        let header = message.strip_suffix(bare)?;
+        let expected = [header, &header.replace(acting, "")]
+            .map(|it| format!("c={},r={nonce},", STANDARD.encode(it)));
         Some((Self { user, keys, expected, transcript: format!("{bare},{response}") }, response))
     }
 
     /// Checks the client's last message. Returns the response and the user.
     pub(super) fn verify(self, mechanism: Mechanism, message: &str) -> Option<(String, String)> {
-        let (last, proof) =
-            message.rsplit_once(",p=").filter(|_| message.starts_with(&self.expected))?;
+        let is_expected = self.expected.iter().any(|it| message.starts_with(it));
+        let (last, proof) = message.rsplit_once(",p=").filter(|_| is_expected)?;
         let (signed, proof) = (format!("{},{last}", self.transcript), STANDARD.decode(proof).ok()?);
         let check = if mechanism == Mechanism::ScramSha256 {
             check_proof::<Sha256, Hmac<Sha256>>

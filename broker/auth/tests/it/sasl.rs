@@ -90,12 +90,16 @@ fn a_client_limits_the_iterations_and_verifies_the_server() {
 /// Sends `sent` after the nonce, but signs `signed`. `edit` changes the last message before
 /// signing.
 fn accepts(sent: &str, signed: &str, edit: fn(String) -> String) -> bool {
+    accepts_with_header("n,,", sent, signed, edit)
+}
+
+fn accepts_with_header(header: &str, sent: &str, signed: &str, edit: fn(String) -> String) -> bool {
     use base64::prelude::{BASE64_STANDARD, Engine};
     use hmac::{Hmac, Mac};
     use rsasl::mechanisms::scram::tools::{derive_keys, hash_password};
     use sha2::{Digest, Sha256};
 
-    let first = server(Mechanism::ScramSha256).step(format!("n,,n=app,r=x{sent}").as_bytes());
+    let first = server(Mechanism::ScramSha256).step(format!("{header}n=app,r=x{sent}").as_bytes());
     let Ok((challenge, Progress::Running(server))) = first else { return false };
     let challenge = String::from_utf8(challenge).unwrap();
     let fields: Vec<_> = challenge.split(',').collect();
@@ -117,4 +121,14 @@ fn scram_signs_its_extensions_and_checks_the_nonce_and_the_binding() {
     assert!(!accepts(",tokenauth=true", ",tokenauth=true", |it| it));
     assert!(!accepts("", "", |it| it + "x") && !accepts("", "", |it| it.replace("biws", "eSws")));
     assert!(server(Mechanism::ScramSha256).step(b"n,a=admin,n=app,r=x").is_err());
+}
+
+/// franz-go sends the binding of `n,,` even after a header with an authorization ID.
+#[test]
+fn a_scram_binding_may_omit_the_authorization_id_but_not_change_it() {
+    const APP: &str = "bixhPWFwcCw=";
+    const ADMIN: &str = "bixhPWFkbWluLA==";
+    assert!(accepts_with_header("n,a=app,", "", "", |it| it));
+    assert!(accepts_with_header("n,a=app,", "", "", |it| it.replacen("biws", APP, 1)));
+    assert!(!accepts_with_header("n,a=app,", "", "", |it| it.replacen("biws", ADMIN, 1)));
 }
