@@ -1,5 +1,6 @@
 //! Request dispatch, with one handler module per Kafka API.
 
+mod acls;
 mod alter_configs;
 mod api_versions;
 mod clustered;
@@ -84,6 +85,9 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::DeleteRecords, 0, 2),
     served(ApiKey::InitProducerId, 0, 5),
     served(ApiKey::OffsetForLeaderEpoch, 2, 4),
+    served(ApiKey::DescribeAcls, 1, 3),
+    served(ApiKey::CreateAcls, 1, 3),
+    served(ApiKey::DeleteAcls, 1, 3),
     served(ApiKey::DescribeConfigs, 1, 4),
     served(ApiKey::AlterConfigs, 0, 2),
     served(ApiKey::DescribeLogDirs, 1, 4),
@@ -180,6 +184,9 @@ fn handle_blocking(
         (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, state, access),
         (ApiKey::DescribeCluster, _) => serve!(describe_cluster, state, peer),
         (ApiKey::ListConfigResources, _) => serve!(list_config_resources, state, access, version),
+        (ApiKey::DescribeAcls, _) => typed(header, frame, |it| acls::describe(access, &it)),
+        (ApiKey::CreateAcls, Mode::Standalone(_)) => typed(header, frame, |it| acls::create(&it)),
+        (ApiKey::DeleteAcls, Mode::Standalone(_)) => typed(header, frame, |it| acls::delete(&it)),
         (ApiKey::DescribeTopicPartitions, Mode::Standalone(own)) => {
             typed(header, frame, |request| {
                 metadata::describe_page(state, access, &own.topics, &request)

@@ -1,6 +1,5 @@
 //! Dispatch in cluster mode, for the requests that the metadata image or the controller answers.
 
-mod acls;
 mod broker_configs;
 mod configs;
 mod coordinators;
@@ -32,7 +31,6 @@ const CLUSTER_APIS: &[SupportedApi] = &[
     served(ApiKey::EndTxn, 0, 5),
     served(ApiKey::WriteTxnMarkers, 1, 2),
     served(ApiKey::TxnOffsetCommit, 0, 5),
-    served(ApiKey::DescribeAcls, 1, 3),
     served(ApiKey::DescribeClientQuotas, 0, 1),
     served(ApiKey::DescribeUserScramCredentials, 0, 0),
     served(ApiKey::DescribeProducers, 0, 0),
@@ -69,9 +67,6 @@ pub(super) async fn handle(
         ApiKey::DescribeUserScramCredentials => {
             let work = || typed(header, frame, |q| scram::describe(&cluster.image(), access, &q));
             state.permits.request.run(work).await
-        }
-        ApiKey::DescribeAcls => {
-            state.permits.request.run(|| typed(header, frame, |q| acls::describe(access, &q))).await
         }
         ApiKey::DescribeClientQuotas => {
             let work = || typed(header, frame, |q| quotas::describe(&cluster.image(), access, &q));

@@ -44,6 +44,7 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::AddOffsetsToTxn => &ADD_OFFSETS_TO_TXN,
         ApiKey::EndTxn => &END_TXN,
         ApiKey::DescribeAcls => &DESCRIBE_ACLS,
+        ApiKey::CreateAcls | ApiKey::DeleteAcls => &ALTER_ACLS,
         ApiKey::DescribeClientQuotas => &DESCRIBE_CLIENT_QUOTAS,
         ApiKey::SaslHandshake => &SASL_HANDSHAKE,
         ApiKey::SaslAuthenticate => &SASL_AUTHENTICATE,
@@ -293,6 +294,10 @@ const DESCRIBE_ACLS: Shape = Shape {
         always(I8),
     ],
 };
+
+/// A creation has the same fields as a filter.
+const ALTER_ACLS: Shape =
+    Shape { flexible_from: 2, fields: &[always(Kind::Array(&Kind::Struct(DESCRIBE_ACLS.fields)))] };
 
 const SASL_HANDSHAKE: Shape = Shape { flexible_from: i16::MAX, fields: &[always(Kind::Text)] };
 

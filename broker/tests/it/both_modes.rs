@@ -3,9 +3,12 @@
 use alluvium_metadata::Message;
 use alluvium_record_format::crc32c;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::{
-    AlterConfigsRequest, DescribeTopicPartitionsRequest, FetchRequest, ListConfigResourcesRequest,
+    AlterConfigsRequest, ApiVersionsRequest, CreateAclsRequest, DeleteAclsRequest,
+    DescribeAclsRequest, DescribeTopicPartitionsRequest, FetchRequest, ListConfigResourcesRequest,
 };
 use tempfile::tempdir;
 
@@ -125,4 +128,29 @@ fn standalone_deletion_tells_a_waiting_fetch_that_the_topic_is_unknown() {
     client.create("meanwhile", 1);
     assert_eq!(client.delete(4, "t"), 0);
     assert_eq!(consumer.receive::<FetchRequest>(12).responses[0].partitions[0].error_code, 3);
+}
+
+/// `MirrorMaker` 2 skips its ACL sync on `SECURITY_DISABLED`, and logs any other error.
+#[test]
+fn describe_acls_without_an_authorizer_reports_that_security_is_disabled() {
+    in_both_modes(|client| {
+        let apis = client.call(3, &ApiVersionsRequest::default()).api_keys;
+        assert!(apis.iter().any(|it| it.api_key == 29));
+        for version in 1..=3 {
+            assert_eq!(client.call(version, &DescribeAclsRequest::default()).error_code, 54);
+        }
+    });
+}
+
+#[test]
+fn standalone_acl_changes_report_that_security_is_disabled() {
+    let (_disk, _broker, mut client) = TestBroker::empty();
+    let create = CreateAclsRequest::default().with_creations(vec![AclCreation::default(); 2]);
+    let delete = DeleteAclsRequest::default().with_filters(vec![DeleteAclsFilter::default(); 2]);
+    for version in 1..=3 {
+        let created = client.call(version, &create).results.into_iter().map(|it| it.error_code);
+        let deleted =
+            client.call(version, &delete).filter_results.into_iter().map(|it| it.error_code);
+        assert_eq!(created.chain(deleted).collect::<Vec<_>>(), [54; 4]);
+    }
 }

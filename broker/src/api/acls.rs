@@ -1,11 +1,18 @@
-//! `DescribeAcls`, from the metadata image. Source: `AclBindingFilter` in Kafka.
+//! The ACL APIs. Without an authorizer, each returns `SECURITY_DISABLED`.
+//!
+//! Source: `AclBindingFilter` in Kafka.
 
 use std::collections::BTreeMap;
 
 use alluvium_metadata::Acl;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_acls_response::AclCreationResult;
+use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
-use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use kafka_protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse,
+};
 
 use crate::access::Access;
 
@@ -13,7 +20,25 @@ use crate::access::Access;
 const ANY: i8 = 1;
 /// The pattern type that selects the patterns which cover a name.
 const MATCH: i8 = 2;
+const STANDALONE: &str = "a standalone broker has no authorizer";
 
+/// Refuses each creation in standalone mode. A cluster member forwards the request instead.
+pub(super) fn create(request: &CreateAclsRequest) -> CreateAclsResponse {
+    let result = AclCreationResult::default()
+        .with_error_code(ResponseError::SecurityDisabled.code())
+        .with_error_message(Some(STANDALONE.into()));
+    CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
+}
+
+/// Refuses each deletion in standalone mode. A cluster member forwards the request instead.
+pub(super) fn delete(request: &DeleteAclsRequest) -> DeleteAclsResponse {
+    let result = DeleteAclsFilterResult::default()
+        .with_error_code(ResponseError::SecurityDisabled.code())
+        .with_error_message(Some(STANDALONE.into()));
+    DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()])
+}
+
+/// Lists the matching ACLs of the metadata image.
 pub(super) fn describe(access: &Access<'_>, request: &DescribeAclsRequest) -> DescribeAclsResponse {
     let response = DescribeAclsResponse::default();
     let acls = match access.cluster().and(access.acls().ok_or(ResponseError::SecurityDisabled)) {
