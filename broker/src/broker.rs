@@ -1,6 +1,7 @@
 //! Broker startup and shutdown.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
@@ -90,6 +91,8 @@ enum Reason {
     Logs(ManagerError),
     #[error(transparent)]
     Topics(TopicError),
+    #[error("log directory {} failed, so recent records may be lost; check the disk", .0.display())]
+    Flush(PathBuf),
     #[error("cannot spawn a thread")]
     Threads(#[source] std::io::Error),
     #[error(transparent)]
@@ -219,8 +222,10 @@ impl Broker {
     ///
     /// # Errors
     ///
-    /// Fails if the logs are already closed.
+    /// Fails if the logs are already closed. Also fails, after completing the shutdown, if a log
+    /// cannot be flushed, a log directory goes offline during shutdown, or none is online.
     pub async fn stop(mut self) -> Result<bool, StartError> {
+        let live_dirs = self.state.manager.live_dirs();
         if let Some(membership) = &mut self.membership {
             membership.leave().await;
         }
@@ -239,23 +244,34 @@ impl Broker {
         self.tasks.shutdown().await;
         self.state.groups.stop().await;
         block_in_place(|| drop(self.metrics));
-        let stop = || {
-            self.state.cleaner.stop();
-            self.state.manager.stop(broker_epoch)
-        };
-        let stopped =
-            tokio::task::block_in_place(stop).map_err(fail("close the logs", Reason::Logs))?;
-        for dir in &stopped.dirs {
-            for (partition, error) in &dir.failed {
-                let error = error as &dyn std::error::Error;
-                tracing::error!(%partition, error, "failed to close log");
-            }
-        }
-        Ok(stopped.dirs.iter().all(|dir| dir.is_clean))
+        block_in_place(|| self.state.close_logs(&live_dirs, broker_epoch))
     }
 }
 
 impl BrokerState {
+    /// Closes the logs, and fails if any of `live_dirs` may have lost a write.
+    fn close_logs(
+        &self,
+        live_dirs: &[PathBuf],
+        broker_epoch: Option<i64>,
+    ) -> Result<bool, StartError> {
+        self.cleaner.stop();
+        let stopped =
+            self.manager.stop(broker_epoch).map_err(fail("close the logs", Reason::Logs))?;
+        for (partition, error) in stopped.dirs.iter().flat_map(|dir| &dir.failed) {
+            let error = error as &dyn std::error::Error;
+            tracing::error!(%partition, error, "failed to close log");
+        }
+        let still_live = self.manager.live_dirs();
+        // An earlier disk failure is not a failed shutdown, unless no other disk remains.
+        let mut dirs =
+            stopped.dirs.iter().filter(|it| live_dirs.is_empty() || live_dirs.contains(&it.path));
+        match dirs.find(|it| !it.failed.is_empty() || !still_live.contains(&it.path)) {
+            Some(dir) => Err(fail("close the logs", Reason::Flush)(dir.path.clone())),
+            None => Ok(stopped.dirs.iter().all(|dir| dir.is_clean)),
+        }
+    }
+
     fn load(mut settings: Settings, cluster: Option<Arc<Cluster>>) -> Result<Self, StartError> {
         let dynamic = cluster.as_ref().map(|it| it.dynamic_configs()).unwrap_or_default();
         let listeners = ListenerSecurity::load_all(&settings, &dynamic)

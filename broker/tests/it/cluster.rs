@@ -32,7 +32,7 @@ use crate::controller::{CLUSTER_ID, Quorum, feature, partition_change};
 use crate::groups::{commit, commit_request, committed};
 
 /// Returns the configs that make a broker join `quorum`.
-fn configs(quorum: &Quorum, node_id: i32, dirs: &Path) -> Vec<String> {
+pub(crate) fn configs(quorum: &Quorum, node_id: i32, dirs: &Path) -> Vec<String> {
     let [one, two] = quorum.addrs;
     vec![
         format!("node.id={node_id}"),

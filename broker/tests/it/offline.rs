@@ -4,7 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::client::{Client, batch, create_topic};
+use crate::controller::Quorum;
 use crate::disk::{logged, stderr_lines};
 
 const BROKER: &str = env!("CARGO_BIN_EXE_alluvium-broker");
@@ -47,6 +50,31 @@ fn broker_exits_with_an_error_when_its_last_disk_fails() {
     assert!(!output.iter().any(|line| line.contains("panicked")), "{output:#?}");
     let last = output.last().unwrap();
     assert!(last.contains("every log directory is offline"), "{output:#?}");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "simulates a disk failure; no fsync needed")]
+fn a_disk_failure_during_shutdown_sets_the_exit_code_in_both_modes() {
+    for (is_cluster, fails) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (folder, quorum) = (tempfile::tempdir().unwrap(), Quorum::start());
+        let data = folder.path().join("data");
+        let configs = crate::cluster::configs(&quorum, 1, &data);
+        let mut broker = Command::new(BROKER)
+            .args(configs.iter().map(|it| format!("--set={it}")))
+            .args(is_cluster.then_some("--cluster"))
+            .env_remove("RUST_LOG")
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines = stderr_lines(&mut broker);
+        logged::<String>(&mut lines, "listening=");
+        if fails {
+            fs::rename(&data, folder.path().join("gone")).unwrap();
+        }
+        kill_process(Pid::from_child(&broker), Signal::TERM).unwrap();
+        let output: Vec<_> = lines.collect();
+        assert_eq!(broker.wait().unwrap().code(), Some(fails.into()), "{output:#?}");
+    }
 }
 
 #[test]
