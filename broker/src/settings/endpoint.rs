@@ -110,6 +110,20 @@ fn address_of(host: &str, port: u16) -> Option<SocketAddr> {
 /// Source: `InetAddress.getCanonicalHostName` in the JDK.
 fn canonical_host_name() -> Option<String> {
     let name = dns_lookup::get_hostname().ok()?;
-    let canonical = dns_lookup::lookup_addr(&address_of(&name, 0)?.ip()).ok();
-    Some(canonical.filter(|it| address_of(it, 0).is_some()).unwrap_or(name))
+    let ip = address_of(&name, 0)?.ip();
+    Some(dns_lookup::lookup_addr(&ip).ok().filter(|it| resolves_to(it, ip)).unwrap_or(name))
+}
+
+/// Returns whether `ip` is an address of `host`. A stale PTR record names another machine.
+fn resolves_to(host: &str, ip: IpAddr) -> bool {
+    (host, 0).to_socket_addrs().is_ok_and(|mut all| all.any(|it| it.ip() == ip))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_reverse_name_must_resolve_to_the_same_address() {
+        assert!(super::resolves_to("localhost", [127, 0, 0, 1].into()));
+        assert!(!super::resolves_to("localhost", [127, 0, 0, 2].into()));
+    }
 }
