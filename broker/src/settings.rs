@@ -13,6 +13,7 @@ mod layers;
 mod listeners;
 mod providers;
 mod security;
+mod sockets;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ pub(crate) use self::keys::{Key, Resource, Type, Update};
 pub(crate) use self::layers::{Layers, Source, Synonym};
 use self::listeners::{Listeners, host_and_port};
 pub(crate) use self::security::{Channel, Protocol, SecuritySettings, is_security_key, unusable};
+use self::sockets::Sockets;
 pub(crate) use self::tiered::{TieredSettings, with_broker_defaults};
 
 /// The broker's settings.
@@ -179,11 +181,11 @@ impl Settings {
         settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
         settings.kernel_tls = args.kernel_tls;
         settings.security = SecuritySettings::read(&config, args)?;
-        let listeners = settings.apply_protections(&config, args.cluster)?;
+        let Sockets { listeners, outbound } = settings.apply_protections(&config, args)?;
         settings.apply_static(&config)?;
         settings.listeners = Endpoint::all(&listeners, args)?;
-        if args.cluster {
-            let cluster = ClusterSettings::read(&config, &settings, &listeners)?;
+        if let Some(outbound) = outbound {
+            let cluster = ClusterSettings::read(&config, &settings, outbound)?;
             security::check_case(&cluster, &capitalized)?;
             settings.security.inter_broker = Some(cluster.inter_broker.clone());
             for (channel, key) in cluster.outbound() {
@@ -214,7 +216,9 @@ impl Settings {
         let Endpoint { channel, bind, .. } = &self.listeners[0];
         let mut advertised = listeners.advertised(channel);
         if self.listeners.len() == 1 {
-            advertised = advertised.or(listeners.advertised.first().map(|it| it.address));
+            let protocol = self.secured(channel).protocol;
+            let other = listeners.advertised.iter().find(|it| protocol.covers(it.channel.protocol));
+            advertised = advertised.or(other.map(|it| it.address));
             let own =
                 config.get(&(channel.prefix() + connections::MAX)).and_then(|it| it.parse().ok());
             self.max_connections = self.max_connections.min(own.unwrap_or(u32::MAX));
@@ -280,7 +284,7 @@ impl Settings {
             pairs.push((key, value));
         }
         let merged = pairs.into_iter().collect();
-        let listeners = self.apply_protections(&merged, false)?;
+        let listeners = self.apply_protections(&merged, &Args::default())?.listeners;
         let mut pairs = listeners.all().zip(&self.listeners);
         let differs = pairs.any(|(new, old)| new.channel.protocol != old.channel.protocol);
         let changed = changed.or(differs.then_some("listeners"));
@@ -312,8 +316,8 @@ impl Settings {
     fn apply_protections<'a>(
         &mut self,
         config: &'a ServerProperties,
-        is_cluster: bool,
-    ) -> Result<Listeners<'a>, SettingsError> {
+        args: &Args,
+    ) -> Result<Sockets<'a>, SettingsError> {
         self.min_in_sync_replicas =
             integer(config, "min.insync.replicas", self.min_in_sync_replicas)?;
         let none = &Configs::new();
@@ -327,14 +331,7 @@ impl Settings {
         )?;
         let max = config.get(connections::MAX).and_then(|it| it.parse().ok());
         self.max_connections = max.unwrap_or(self.max_connections);
-        let listeners = Listeners::read(config)?;
-        listeners
-            .mentioned()
-            .try_for_each(|it| self.security.check(&self.secured(it), self.tls.is_some()))?;
-        let controller = is_cluster.then(|| listeners::controller(config)).transpose()?;
-        let channels = listeners.all().map(|it| self.secured(&it.channel)).chain(controller);
-        unsupported::check(config, &channels.collect::<Vec<_>>(), is_cluster)?;
-        Ok(listeners)
+        Sockets::select(config, self, args)
     }
 
     fn apply_static(&mut self, config: &ServerProperties) -> Result<(), SettingsError> {

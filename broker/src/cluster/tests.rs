@@ -175,7 +175,7 @@ fn unusable_settings_are_named() {
         ("node.id=9", "node.id"),
         ("controller.quorum.voters=", "controller.quorum.bootstrap.servers"),
         ("inter.broker.listener.name=OTHER", "inter.broker.listener.name"),
-        ("listener.security.protocol.map=CONTROLLER:SASL_SSL", "SASL"),
+        ("listener.security.protocol.map=CONTROLLER:SASL_SSL,PLAINTEXT:PLAINTEXT", "SASL"),
         ("listeners=SSL://127.0.0.1:0", "standalone"),
     ] {
         assert!(settings(&[pair]).unwrap_err().to_string().contains(named), "{pair}");

@@ -5,8 +5,9 @@ use std::time::Duration;
 use alluvium_log_manager::ServerProperties;
 use alluvium_metadata::Authorizer;
 
-use super::listeners::{self, DEFAULT_NAME, INTER_BROKER, Listeners, host_and_port};
+use super::listeners::host_and_port;
 use super::security::{CONTROLLER_MECHANISM, INTER_BROKER_MECHANISM};
+use super::sockets::Outbound;
 use super::{Channel, Endpoint, Settings, SettingsError, integer, is_enabled, list, positive};
 use crate::topic::Overrides;
 
@@ -52,9 +53,8 @@ impl ClusterSettings {
 
     pub(super) fn read(
         config: &ServerProperties,
-
         settings: &Settings,
-        configured: &Listeners<'_>,
+        Outbound { controller, inter_broker }: Outbound,
     ) -> Result<Self, SettingsError> {
         let node_id = settings
             .node_id
@@ -66,11 +66,6 @@ impl ClusterSettings {
             return Err(SettingsError::value("process.roles", roles, expected));
         }
         let listeners = settings.listeners.clone();
-        let name = configured.inter_broker.as_ref().map_or(DEFAULT_NAME, |it| &it.name);
-        let inter_broker =
-            listeners.iter().map(|it| &it.channel).find(|it| it.name == name).cloned();
-        let inter_broker = inter_broker
-            .ok_or_else(|| SettingsError::value(INTER_BROKER, name, "a name in `listeners`"))?;
         let ms =
             |key, default| integer(config, key, default).map(|ms| Duration::from_millis(ms.into()));
         let offsets = settings.groups.offsets_topic();
@@ -80,7 +75,7 @@ impl ClusterSettings {
             controllers: controllers(config, node_id)?,
             listeners,
             inter_broker,
-            controller: listeners::controller(config)?,
+            controller,
             authorizer: super::security::authorizer(config)?,
             cluster_id: settings.cluster_id.clone(),
             heartbeat_interval: ms("broker.heartbeat.interval.ms", 2000)?,

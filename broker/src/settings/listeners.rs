@@ -6,9 +6,11 @@ use alluvium_log_manager::ServerProperties;
 
 use super::{Channel, Protocol, SettingsError, list};
 
+pub(super) const LISTENERS: &str = "listeners";
+pub(super) const ADVERTISED: &str = "advertised.listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 pub(super) const INTER_BROKER: &str = "inter.broker.listener.name";
-const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+pub(super) const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 pub(super) const DEFAULT_NAME: &str = "PLAINTEXT";
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
 /// The default in Kafka, and here once the config advertises the broker to other machines.
@@ -35,12 +37,12 @@ pub(super) struct Listeners<'a> {
 
 impl<'a> Listeners<'a> {
     pub(super) fn read(config: &'a ServerProperties) -> Result<Self, SettingsError> {
-        let mut listeners = client_listeners(config, "listeners")?.into_iter();
-        let advertised = client_listeners(config, "advertised.listeners")?;
-        let served = match (listeners.next(), config.get("listeners")) {
+        let mut listeners = client_listeners(config, LISTENERS)?.into_iter();
+        let advertised = client_listeners(config, ADVERTISED)?;
+        let served = match (listeners.next(), config.get(LISTENERS)) {
             (Some(first), _) => first,
             (None, Some(text)) => {
-                return Err(SettingsError::value("listeners", text, "a non-controller listener"));
+                return Err(SettingsError::value(LISTENERS, text, "a non-controller listener"));
             }
             (None, None) => Listener {
                 channel: channel(config, PROTOCOL_MAP, DEFAULT_NAME)?,
@@ -59,6 +61,10 @@ impl<'a> Listeners<'a> {
             (Some(listener), Some(other)) if listener.protocol != other.protocol => {
                 let expected = "no value, or the protocol of `inter.broker.listener.name`";
                 return Err(SettingsError::value(INTER_BROKER_PROTOCOL, &other.name, expected));
+            }
+            (_, Some(it)) if protocol(&it.name).is_some_and(|own| !it.protocol.covers(own)) => {
+                let expected = "a protocol that `listener.security.protocol.map` does not weaken";
+                return Err(SettingsError::value(INTER_BROKER_PROTOCOL, &it.name, expected));
             }
             (listener, other) => listener.or(other),
         };
@@ -113,6 +119,29 @@ pub(super) fn controller(config: &ServerProperties) -> Result<Channel, SettingsE
     Ok(Channel { name: name.to_ascii_uppercase(), protocol })
 }
 
+/// Returns whether `listeners` includes a controller listener.
+pub(super) fn lists_controller(config: &ServerProperties) -> bool {
+    let entries = list(config.get(LISTENERS).unwrap_or_default());
+    entries.filter_map(|it| it.split_once("://")).any(|(name, _)| is_controller(config, name))
+}
+
+/// Returns whether the protocol map has a name. As in Kafka, a given map replaces the default.
+pub(super) fn is_mapped(config: &ServerProperties, name: &str) -> Result<bool, SettingsError> {
+    let is_default = config.get(PROTOCOL_MAP).is_none() && protocol(name).is_some();
+    Ok(is_default || mapped(config, name)?.is_some())
+}
+
+/// Returns whether the protocol map secures a name, other than by repeating Kafka's default map.
+pub(super) fn maps_secured_listener(config: &ServerProperties) -> bool {
+    let entries =
+        list(config.get(PROTOCOL_MAP).unwrap_or_default()).filter_map(|it| it.split_once(':'));
+    let entries: Vec<_> =
+        entries.map(|it| (protocol(it.0.trim()), protocol(it.1.trim()))).collect();
+    let has_default = Protocol::ALL.into_iter().all(|it| entries.contains(&(Some(it), Some(it))));
+    let mut secured = entries.iter().filter(|it| it.1 != Some(Protocol::Plaintext));
+    secured.any(|(name, protocol)| !has_default || name.is_none() || name != protocol)
+}
+
 fn client_listeners<'a>(
     config: &'a ServerProperties,
     key: &'static str,
@@ -151,7 +180,7 @@ fn mapped<'a>(config: &'a ServerProperties, name: &str) -> Result<Option<&'a str
     Ok(found)
 }
 
-fn protocol(text: &str) -> Option<Protocol> {
+pub(super) fn protocol(text: &str) -> Option<Protocol> {
     Protocol::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(text))
 }
 

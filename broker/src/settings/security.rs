@@ -1,6 +1,7 @@
 //! The security settings: each listener's protocol, TLS and SASL configs, and the authorizer.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use alluvium_auth::jaas::{self, LoginModule, Sections};
@@ -17,7 +18,7 @@ pub(super) const AUTHORIZER: &str = "authorizer.class.name";
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 pub(super) const SUPER_USERS: &str = "super.users";
 pub(super) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
+pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 const REAUTH: &str = "connections.max.reauth.ms";
@@ -54,6 +55,11 @@ impl Protocol {
     pub(crate) const fn has_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
+
+    /// Returns whether this protocol has every protection of `other`.
+    pub(super) const fn covers(self, other: Self) -> bool {
+        (self.has_tls() || !other.has_tls()) && (self.has_sasl() || !other.has_sasl())
+    }
 }
 
 /// A listener's name and protocol, on this broker or on the nodes that it connects to.
@@ -67,6 +73,12 @@ impl Channel {
     /// Returns the prefix of the keys that apply only to this listener.
     pub(crate) fn prefix(&self) -> String {
         format!("listener.name.{}.", self.name.to_ascii_lowercase())
+    }
+}
+
+impl fmt::Display for Channel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.name, self.protocol.name())
     }
 }
 
@@ -284,8 +296,8 @@ pub(super) fn check_case(cluster: &ClusterSettings, keys: &[String]) -> Result<(
 /// Converts an error in the configs of `channel`.
 pub(crate) fn unusable(channel: Option<&Channel>, error: ConfigError) -> SettingsError {
     let ConfigError { mut key, mut reason, .. } = error;
-    if let Some(channel @ Channel { name, protocol }) = channel {
-        reason = format!("listener {name} ({}): {reason}", protocol.name());
+    if let Some(channel) = channel {
+        reason = format!("listener {channel}: {reason}");
         // This key exists only with a prefix.
         if key.ends_with(".sasl.jaas.config") {
             key.insert_str(0, &channel.prefix());

@@ -1,5 +1,8 @@
 //! Tests of reading the settings.
 
+mod kafka_listeners;
+mod sockets;
+
 use super::*;
 
 fn read(pairs: &[&str]) -> Result<Settings, SettingsError> {
@@ -112,7 +115,7 @@ fn refused_with_tls(setting: &str) -> Option<String> {
         "node.id=1",
         "controller.quorum.voters=9@127.0.0.1:9093",
         "listeners=INNER://127.0.0.1:0",
-        "listener.security.protocol.map=INNER:SSL",
+        "listener.security.protocol.map=INNER:SSL,CONTROLLER:PLAINTEXT",
         "inter.broker.listener.name=INNER",
         "listener.name.inner.ssl.keystore.location=key.p12",
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -23,6 +23,19 @@ fn secure_listener_is_never_served_as_plaintext() {
     }
 }
 
+/// Container images derive `listeners` from `advertised.listeners`, so their configs omit it.
+#[test]
+fn a_complete_sasl_config_without_listeners_is_refused() {
+    let config = [
+        "advertised.listeners=SASL_PLAINTEXT://localhost:0",
+        "sasl.enabled.mechanisms=PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config=\
+         org.apache.kafka.common.security.plain.PlainLoginModule required user_a=b;",
+    ];
+    Disk::new().assert_refused("d", &config, "`listeners` lacks SASL_PLAINTEXT");
+    Disk::new().assert_refused("d", &config[1..], "set `listeners`");
+}
+
 #[test]
 fn unimplemented_setting_is_named_without_revealing_secrets() {
     for setting in [
@@ -52,11 +65,12 @@ fn unimplemented_setting_is_named_without_revealing_secrets() {
 fn a_setting_stops_startup_only_if_a_listener_uses_it() {
     let disk = Disk::new();
     let unused = [
+        "listeners=PLAINTEXT://127.0.0.1:0",
         "super.users=User:admin",
         "allow.everyone.if.no.acl.found=false",
         "sasl.enabled.mechanisms=GSSAPI,PLAIN",
         "sasl.jaas.config=s3cret",
-        "listener.name.plaintext.scram-sha-256.sasl.jaas.config=s3cret",
+        "listener.name.other.scram-sha-256.sasl.jaas.config=s3cret",
         "delegation.token.secret.key=s3cret",
         "ssl.keystore.password=s3cret",
         "ssl.client.auth=required",

@@ -20,13 +20,14 @@ use crate::disk::Disk;
 use crate::tls::Certificate;
 
 const USERS: &str = r#"required user_app="s3cret" user_admin="s3cret";"#;
+const PLAINTEXT_NAMES: &str = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 /// Returns the settings of a listener `CLIENT` with PLAIN and SCRAM-SHA-512.
 fn listener(protocol: &str, extra: &[&str]) -> Vec<String> {
     let own = [
-        format!("listener.security.protocol.map=CLIENT:{protocol}"),
+        format!("listener.security.protocol.map=CLIENT:{protocol},{PLAINTEXT_NAMES}"),
         "listener.name.client.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512".into(),
         format!("listener.name.client.plain.sasl.jaas.config={PLAIN} {USERS}"),
         format!("listener.name.client.scram-sha-512.sasl.jaas.config={SCRAM} {USERS}"),

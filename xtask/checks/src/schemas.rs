@@ -1,5 +1,5 @@
 //! `schemas`: generates the field tables and test vectors of `alluvium-metadata`, and the broker's
-//! table of config keys, from Kafka's jars.
+//! table of config keys and listener verdicts, from Kafka's jars.
 
 mod table;
 
@@ -52,6 +52,9 @@ pub(crate) fn run(check: bool) -> Result<()> {
         update(&format!("metadata/tests/golden/{VERSION}/{module}.txt"), &samples, check)?;
     }
     update(KEYS, &config_keys()?, check)?;
+    let verdicts = workspace::output(&mut Kafka::ready()?.java("harness.ListenerConfigs"))?;
+    let file = format!("broker/tests/golden/{VERSION}/listeners/verdicts.tsv");
+    update(&file, &String::from_utf8(verdicts)?, check)?;
     println!("schemas: {} tables match Kafka {VERSION}", schemas.len());
     Ok(())
 }

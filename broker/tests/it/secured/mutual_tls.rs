@@ -47,7 +47,7 @@ impl Fixture {
         disk.write("trusted", certificates[1..].concat());
         fs::copy(disk.path("old"), disk.path("store")).unwrap();
         let extra = [
-            "listener.security.protocol.map=CLIENT:SSL",
+            "listener.security.protocol.map=CLIENT:SSL,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "inter.broker.listener.name=CLIENT",
             "advertised.listeners=CLIENT://localhost:0,PLAINTEXT://localhost:0",
             "ssl.client.auth=required",
