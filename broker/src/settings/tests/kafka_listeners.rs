@@ -22,11 +22,10 @@ fn a_secured_config_opens_only_the_plaintext_sockets_that_kafka_opens() {
     let mut wrong = Vec::new();
     for (config, kafka) in table() {
         let with_key = format!("{config} {KEY_STORE}");
-        let mut ours = sockets(&with_key, Some(jaas.path()));
-        // The default listener refuses unused credentials, which would hide every other rule.
-        if !config.contains(" listeners=") {
-            ours = ours.or_else(|| sockets(&with_key, None)).or_else(|| sockets(&config, None));
-        }
+        // Unused credentials can stop startup, which would hide every other rule.
+        let ours = sockets(&with_key, Some(jaas.path()))
+            .or_else(|| sockets(&with_key, None))
+            .or_else(|| sockets(&config, None));
         let text = config.to_ascii_uppercase().replace(STOCK_MAP, "");
         let is_unwanted = |socket: &str| match socket {
             "controller:PLAINTEXT" => !text.contains("CONTROLLER:PLAINTEXT"),
