@@ -33,7 +33,7 @@ pub fn main(run: fn(flags::XtaskCmd) -> anyhow::Result<()>) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Err(error) => {
-            if args.is_empty() {
+            if args.len() <= 1 {
                 eprintln!("{}", help::text(&args));
             }
             error.exit()

@@ -44,6 +44,8 @@ impl<'a> Sockets<'a> {
         let open: Vec<_> = listeners.all().map(|it| settings.secured(&it.channel)).collect();
         let rules = Rules { config, listeners: &listeners, open, controller };
         rules.check_unopened()?;
+        rules.check_advertised()?;
+        rules.check_spelling()?;
         rules.check_keys()?;
         rules.check_flags(args)?;
         if rules.names_secured_listener() {
@@ -86,12 +88,48 @@ impl Rules<'_> {
         Ok(())
     }
 
+    /// Checks that no listener advertises the address of a less secure one.
+    fn check_advertised(&self) -> Result<(), SettingsError> {
+        for wanted in self.listeners.advertised.iter().filter(|it| !it.address.ends_with(":0")) {
+            let mut weaker =
+                self.open.iter().filter(|it| !it.protocol.covers(wanted.channel.protocol));
+            if let Some(open) =
+                weaker.find(|it| self.listeners.advertised(it) == Some(wanted.address))
+            {
+                let reason =
+                    format!("{} has the address of {open}; correct its port", wanted.channel);
+                return Err(refusal(ADVERTISED, &reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no security key is lost because it is spelled for a container.
+    fn check_spelling(&self) -> Result<(), SettingsError> {
+        for (key, value) in self.config.iter() {
+            let (mut meant, value) = from_environment(key, value);
+            // An image turns the underscores of a listener name into dots.
+            for prefix in self.channels().map(Channel::prefix) {
+                meant = meant.replace(&prefix.replace('_', "."), &prefix);
+            }
+            let is_secured = match &*meant {
+                LISTENERS | ADVERTISED | PROTOCOL_MAP => {
+                    ["SSL", "SASL"].iter().any(|it| value.to_ascii_uppercase().contains(it))
+                }
+                other => demand(unprefixed(other).1, value).is_some(),
+            };
+            if is_secured && self.config.get(&meant).is_none() {
+                return Err(refusal(key, &format!("it has no effect; write `{meant}=VALUE`")));
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that a listener enforces its own authentication keys. Without `listeners`, nothing
     /// asks for the default listener, so it must also satisfy every other security key.
     fn check_keys(&self) -> Result<(), SettingsError> {
         for (key, value) in self.config.iter() {
-            let (name, short) = split_listener(key);
-            let short = if name.is_some() { split_mechanism(short).1 } else { short };
+            let (name, short) = unprefixed(key);
             let Some(wanted) = demand(short, value) else { continue };
             let covers = |it: &Channel| it.protocol.covers(wanted);
             let own =
@@ -120,7 +158,13 @@ impl Rules<'_> {
     /// Checks that the flags do not put the first listener in the place of a more secure one.
     fn check_flags(&self, args: &Args) -> Result<(), SettingsError> {
         if args.jaas_config.is_some() && !self.channels().any(|it| it.protocol.has_sasl()) {
-            self.require_listeners("--jaas-config")?;
+            return Err(refusal("--jaas-config", "no listener uses SASL; add one to `listeners`"));
+        }
+        if args.advertise.as_ref().is_some_and(|it| it.contains("://")) {
+            return Err(refusal(
+                "--advertise",
+                "it takes HOST:PORT; set the protocol in `listeners`",
+            ));
         }
         let first = &self.open[0];
         for other in self.listeners.all().filter(|it| !first.protocol.covers(it.channel.protocol)) {
@@ -128,7 +172,7 @@ impl Rules<'_> {
             let advertised = self.listeners.advertised(&other.channel).unwrap_or(other.address);
             let flag = match (args.listen, &args.advertise) {
                 (Some(it), _) if port != 0 && it.port() == port => "--listen",
-                (_, Some(it)) if port != 0 && it.eq_ignore_ascii_case(advertised) => "--advertise",
+                (_, Some(it)) if port != 0 && is_same_address(it, advertised) => "--advertise",
                 _ => continue,
             };
             let reason = format!(
@@ -236,12 +280,37 @@ impl Rules<'_> {
     }
 }
 
+/// Compares two addresses. An empty host in `advertised` stands for any name of this machine.
+fn is_same_address(given: &str, advertised: &str) -> bool {
+    given.eq_ignore_ascii_case(advertised)
+        || (advertised.starts_with(':') && given.ends_with(advertised))
+}
+
+/// Returns the property that a line of an environment, YAML or JSON file stands for.
+fn from_environment<'a>(key: &'a str, value: &'a str) -> (String, &'a str) {
+    let assignment = value.split_once('=').filter(|_| matches!(key, "export" | "-"));
+    let (key, value) = assignment.unwrap_or((key, value));
+    let [key, value] = [key, value].map(|it| it.trim_matches(['"', '\'', ',', ' ']));
+    let key = key.to_ascii_lowercase();
+    let variable =
+        key.strip_prefix("kafka_").map(|it| it.trim_start_matches("cfg_").replace('_', "."));
+    (variable.unwrap_or(key), value)
+}
+
+/// Returns a key's listener name, and the key without its listener and mechanism prefixes.
+fn unprefixed(key: &str) -> (Option<&str>, &str) {
+    let (name, short) = split_listener(key);
+    (name, if name.is_some() { split_mechanism(short).1 } else { short })
+}
+
 /// Returns the weakest protocol that provides what a key without prefixes asks for.
 fn demand(short: &str, value: &str) -> Option<Protocol> {
     let wanted = match short {
         tls::CLIENT_AUTH if value.eq_ignore_ascii_case("requested") => return None,
         tls::CLIENT_AUTH | tls::KEY_STORE | tls::KEY | "ssl.keystore.filename" => Protocol::Ssl,
-        JAAS | MECHANISMS | INTER_BROKER_MECHANISM => Protocol::SaslPlaintext,
+        JAAS | MECHANISMS | INTER_BROKER_MECHANISM | "sasl.kerberos.service.name" => {
+            Protocol::SaslPlaintext
+        }
         "security.protocol" => listeners::protocol(value)?,
         _ => return None,
     };

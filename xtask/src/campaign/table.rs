@@ -66,7 +66,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         ],
         inputs: &[
             CratesAndBelow(&["cli"]),
-            Paths("", &["metadata/tests", "broker/src/settings/keys.tsv"]),
+            Paths("", &["metadata/tests", "broker/src/settings/keys.tsv", "broker/tests/golden"]),
             Paths(CHECKS, &["conformance", "golden", "live", "oracle", "schemas"]),
             RIG,
         ],

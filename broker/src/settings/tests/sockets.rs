@@ -43,6 +43,18 @@ fn a_setting_that_a_socket_would_not_enforce_is_refused() {
         (PLAINTEXT, "listener.name.plaintext.scram-sha-256.sasl.jaas.config=secret"),
         (MIXED, "--listen=127.0.0.1:2"),
         (MIXED, "--advertise=h:2 advertised.listeners=SSL://h:2"),
+        (MIXED, "--advertise=h:2"),
+        (MIXED, "advertised.listeners=PLAINTEXT://h:1,SSL://h:1"),
+        ("", "--advertise=SSL://h:1"),
+        ("", "sasl.kerberos.service.name=kafka"),
+        (PLAINTEXT, "--jaas-config=/dev/null"),
+        ("", "kafka_listeners=SSL://:1"),
+        ("", "export=KAFKA_CFG_SASL_JAAS_CONFIG=secret"),
+        ("", "\"listeners\"=\"SSL://:1\","),
+        (
+            "listeners=A_B://:1 listener.security.protocol.map=A_B:SSL ssl.keystore.location=k",
+            "listener.name.a.b.ssl.client.auth=required",
+        ),
         (CLUSTER, "ssl.keystore.location=k"),
         (CLUSTER, "listener.name.controller.plain.sasl.jaas.config=secret"),
     ] {
