@@ -349,7 +349,7 @@ impl Storage {
             options = options.metadata_log_dir(dir);
         }
         for (topic, config) in by_topic {
-            options = options.topic(topic, config);
+            options = options.topic(topic, config.complete());
         }
         // No other replica can take over from a full disk.
         options = counts.set_aside_disowned(options.shortage_policy(ShortagePolicy::Retry));

@@ -15,7 +15,7 @@ pub(crate) use offsets_topic::OffsetsTopic;
 pub(crate) use partition_counts::PartitionCounts;
 pub(crate) use preflight::{DiskError, inspect};
 pub(crate) use producer_ids::ProducerIds;
-pub(crate) use topic_configs::{TopicConfigs, config_with};
+pub(crate) use topic_configs::{TopicConfigs, apply_config, config_with};
 pub(crate) use topics::{TopicError, Topics};
 
 /// The state that the controller keeps in cluster mode.

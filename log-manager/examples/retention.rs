@@ -1,8 +1,6 @@
 //! Keeps the last hour of a log, and remembers that setting across a restart.
 
-use alluvium_log_manager::{
-    BrokerConfig, LeaderRequest, LogConfig, LogManager, NewLog, TopicPartition,
-};
+use alluvium_log_manager::{BrokerConfig, LeaderRequest, LogManager, NewLog, TopicPartition};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp,
 };
@@ -13,8 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let readings = TopicPartition::new("readings", 0);
 
     let manager = LogManager::start(broker.clone())?;
-    let config = LogConfig::builder().retention_ms(Some(3_600_000)).build()?;
-    manager.try_set_topic_config("readings", config)?;
+    manager.alter_topic_config("readings", [("retention.ms", Some("3600000"))])?;
     let log = manager.get_or_create(&readings, &NewLog::new())?;
     for age_minutes in [120, 90, 30] {
         let time = Timestamp::new(log.now().get() - age_minutes * 60_000);

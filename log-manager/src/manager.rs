@@ -20,6 +20,7 @@ mod start;
 mod stop;
 mod stray;
 mod tasks;
+mod topics;
 mod truncate;
 mod unloaded;
 mod unmade;
@@ -76,7 +77,7 @@ use unmade::Unmade;
 /// let ledger = TopicPartition::new("ledger", 0);
 ///
 /// let manager = LogManager::start(config.clone())?;
-/// manager.set_topic_config("ledger", LogConfig::builder().retention_ms(None).build()?);
+/// manager.alter_topic_config("ledger", [("retention.ms", Some("-1"))])?;
 /// manager.get_or_create(&ledger, &NewLog::new())?;
 /// manager.stop(None)?;
 ///
@@ -115,7 +116,9 @@ struct Shared {
     deferred: DashMap<TopicPartition, Arc<Mutex<DeferredLog>>>,
     activity: Arc<activity::Activity>,
     known_ends: OffsetCheckpoint,
-    /// Topic configs passed by the caller.
+    /// The topic configs of the options, which every startup applies again.
+    declared_configs: DashMap<String, LogConfig>,
+    /// The keys that the caller has named for each topic, including the declared ones.
     topics: RwLock<HashMap<String, LogConfig>>,
     /// The node as it was at startup.
     node: Node,

@@ -163,7 +163,8 @@ impl Config {
             let message = format!("`max.message.bytes` is {bytes}; use 128 bytes to 256 MiB");
             return Err(Error::invalid(message));
         }
-        self.apply_limits(config)
+        // `log_with` replaces the whole config.
+        self.apply_limits(config.complete())
     }
 
     /// Returns the segment size that the cap suggests, or that is set next to a cap.

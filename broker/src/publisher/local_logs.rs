@@ -206,6 +206,10 @@ impl LocalLogs {
             Shortage::of(&error).is_some()
         });
         for &partition in partitions {
+            // The manager forgets a topic's config with its last partition.
+            if let Some(topic) = self.image.topic(partition.topic()) {
+                self.configs.remove(&topic.id());
+            }
             if is_shortage && manager.log(partition).is_ok() {
                 self.defer(partition.clone());
             } else {
@@ -269,7 +273,7 @@ impl LocalLogs {
             if let Some(reason) = &config.invalid {
                 tracing::error!(topic, "retention and compaction are suspended: {reason}");
             }
-            self.broker.manager.set_topic_config(topic, config.log.clone());
+            crate::store::apply_config(&self.broker.manager, topic, &config.log);
             config
         });
         config.clone()

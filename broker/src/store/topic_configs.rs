@@ -218,6 +218,18 @@ impl TopicConfigs {
     }
 }
 
+/// Replaces the whole config of a topic's logs. The manager retries a failed write.
+pub(crate) fn apply_config(
+    manager: &alluvium_log_manager::LogManager,
+    topic: &str,
+    config: &LogConfig,
+) {
+    if let Err(error) = manager.try_set_topic_config(topic, config.complete()) {
+        let error = &error as &dyn std::error::Error;
+        tracing::error!(topic, error, "cannot store a topic config");
+    }
+}
+
 /// Applies `overrides` to `defaults`.
 pub(crate) fn config_with(
     defaults: &LogConfig,

@@ -265,7 +265,7 @@ impl Topics {
         let overrides = self.configs.with_implied(name, overrides);
         let config = self.check_overrides(name, &overrides)?;
         self.configs.set(name, &overrides).map_err(|source| TopicError::File { source })?;
-        self.manager.set_topic_config(name, config);
+        super::apply_config(&self.manager, name, &config);
         Ok(())
     }
 

@@ -99,9 +99,9 @@ fn a_config_without_a_retention_keeps_the_stored_one() {
     let root = tempfile::tempdir().unwrap();
     let open = || Log::options().open(root.path().join("t-0")).unwrap();
     let config = |pair| LogConfig::from_properties([pair]).unwrap();
-    open().set_config(config(("retention.ms", "-1")));
+    open().try_set_config(config(("retention.ms", "-1"))).unwrap();
     let log = open();
-    log.set_config(config(("max.message.bytes", "5000")));
+    log.try_set_config(config(("max.message.bytes", "5000"))).unwrap();
     let live = log.config();
     drop(log);
     assert_eq!((live.retention_ms(), live), (None, open().config()));

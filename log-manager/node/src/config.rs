@@ -4,7 +4,9 @@ mod broker;
 mod broker_keys;
 mod error;
 mod keys;
+mod layers;
 mod macros;
+mod named;
 mod properties;
 mod synonyms;
 mod text;
@@ -29,6 +31,9 @@ use value::{Bounds, Setting};
 settings! {
     /// The validated config of one log. Cheap to clone.
     ///
+    /// A config remembers which keys its caller has named, and changes only those keys of a log:
+    /// see [`layered_over`](Self::layered_over). The getters of the others return Kafka's defaults.
+    ///
     /// # Examples
     ///
     /// ```
@@ -47,9 +52,9 @@ settings! {
 
     also {
         /// Whether older segments are in tiered storage: Kafka's `remote.storage.enable`.
-        remote_storage: bool;
+        remote_storage: bool, [REMOTE_STORAGE];
         /// Local retention and the other settings of a tiered log.
-        tiering: TieringConfig;
+        tiering: TieringConfig, tiering::KEYS;
     }
 
     /// The maximum size of a segment in bytes, from 1 MiB to 2 GiB - 1. The log rolls before an
@@ -165,7 +170,8 @@ impl LogConfigBuilder {
     ) -> Result<Self, ConfigError> {
         let mut tiering = Ok(());
         for (key, text) in properties {
-            tiering = tiering.and(self.0.tiering.set(key, text.trim()));
+            let set = self.0.tiering.set(key, text.trim());
+            tiering = tiering.and(set.map(|()| self.0.named.record(key)));
             if key == REMOTE_STORAGE {
                 self.0.remote_storage = Setting::parse(REMOTE_STORAGE, text.trim(), &Bounds::Any)?;
             } else if !self.set(key, text.trim())? && !LogConfig::OTHER_KEYS.contains(&key) {
@@ -280,17 +286,6 @@ impl LogConfig {
     #[must_use]
     pub fn tiered(&self) -> Self {
         self.to_builder().remote_storage(true).build().unwrap_or_else(|_| self.clone())
-    }
-
-    /// Returns whether the caller set the cleanup policy or a retention limit.
-    #[must_use]
-    pub fn has_explicit_retention(&self) -> bool {
-        self.0.explicit.retention
-    }
-
-    /// Returns whether the caller set `retention.ms`.
-    pub(crate) fn has_explicit_retention_time(&self) -> bool {
-        self.0.explicit.retention_time
     }
 }
 

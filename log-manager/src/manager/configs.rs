@@ -6,33 +6,55 @@ use std::sync::atomic::Ordering;
 
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, TaskKind};
-use alluvium_node::{ConfigSource, LogConfig, PartitionPath, StoredConfig, UnknownConfig};
+use alluvium_node::{LogConfig, PartitionPath, StoredConfig, TopicConfig, UnknownConfig};
 use alluvium_platform::Shortage;
 use alluvium_recovery::TopicPartition;
 
 use super::{LogManager, ManagerError, Shared, StartReport};
 
 impl LogManager {
-    /// Sets a topic's config for its existing and future logs.
+    /// Sets and unsets single keys of a topic, like Kafka's `IncrementalAlterConfigs`.
     ///
-    /// The config is stored in each partition directory and survives a restart, so create a
-    /// partition before stopping. A failed write is logged and retried on each tick and at
-    /// shutdown; use [`try_set_topic_config`](Self::try_set_topic_config) to see the error.
-    pub fn set_topic_config(&self, topic: &str, config: LogConfig) {
-        warn_unstored(self.try_set_topic_config(topic, config));
-    }
-
-    /// Like [`set_topic_config`](Self::set_topic_config), but reports a failure to store it.
+    /// `None` returns a key to the manager's default. Every other key keeps its value. The change
+    /// applies to existing and future partitions. It is stored in each partition directory, so
+    /// create a partition before stopping.
     ///
     /// # Errors
     ///
-    /// Returns `Stopped` after shutdown, or `File` if a write fails. The config is in effect
-    /// regardless.
+    /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
+    /// `Stopped` after shutdown. After `File`, the config is in effect regardless, and each tick
+    /// and the shutdown retry the write.
+    pub fn alter_topic_config<'a>(
+        &self,
+        topic: &str,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<(), ManagerError> {
+        let config = LogConfig::from_changes(changes, &self.shared.node.topic_defaults(topic))?;
+        if config.is_empty() {
+            self.shared.check_running()
+        } else {
+            self.try_set_topic_config(topic, config)
+        }
+    }
+
+    /// Like [`alter_topic_config`](Self::alter_topic_config), for the keys that a typed config
+    /// names. A config that names no key resets the topic to the manager's defaults.
+    ///
+    /// # Errors
+    ///
+    /// See [`alter_topic_config`](Self::alter_topic_config).
     pub fn try_set_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
         self.shared.set_topic_config(topic, config)
     }
 
-    /// Stores a topic's config, and applies it only if that succeeds.
+    /// Like [`try_set_topic_config`](Self::try_set_topic_config), but only logs a failure.
+    #[deprecated(since = "0.2.1", note = "use `alter_topic_config`, or `try_set_topic_config`")]
+    pub fn set_topic_config(&self, topic: &str, config: LogConfig) {
+        warn_unstored(self.try_set_topic_config(topic, config));
+    }
+
+    /// Like [`try_set_topic_config`](Self::try_set_topic_config), but applies the config only once
+    /// it is stored.
     ///
     /// # Errors
     ///
@@ -43,35 +65,41 @@ impl LogManager {
         shared.check_running()?;
         shared.load_deferred_topic(topic)?;
         let mut topics = shared.topics.write();
-        let logs = shared.logs_of(topic);
-        for (count, (_, log)) in logs.iter().enumerate() {
-            if let Err(error) = shared.store_config(log, &log.effective_config(config.clone())) {
+        let (given, updates) = shared.plan_change(&topics, topic, config)?;
+        let known: Vec<_> = updates.iter().filter(|it| it.is_known).collect();
+        for (count, Update { log, config, .. }) in known.iter().enumerate() {
+            if let Err(error) = shared.store_config(log, config) {
                 // Only a failed fsync of the directory leaves the new file in place.
                 let is_written = matches!(&error, ManagerError::File { source }
                     if source.path() == log.dir().path());
-                for (_, log) in &logs[..count + usize::from(is_written)] {
+                for Update { log, .. } in &known[..count + usize::from(is_written)] {
                     warn_unstored(shared.store_config(log, &log.config()));
                 }
                 return Err(error);
             }
         }
-        for (partition, log) in &logs {
-            log.unhosted().set_config(config.clone());
-            shared.unknown_configs.remove(partition);
-            shared.activity.activate(partition);
-        }
-        topics.insert(topic.to_owned(), config);
-        Ok(())
+        topics.insert(topic.to_owned(), given);
+        updates.iter().try_for_each(|it| shared.put_in_effect(it))
     }
 
     /// Returns why a partition's topic config could not be determined, if that is the case.
     ///
     /// Retention and compaction skip such a log until
-    /// [`set_topic_config`](Self::set_topic_config) supplies its config.
+    /// [`alter_topic_config`](Self::alter_topic_config) sets its `cleanup.policy`. Until then, its
+    /// other keys apply but are not stored.
     #[must_use]
     pub fn unknown_config(&self, partition: &TopicPartition) -> Option<UnknownConfig> {
         self.shared.unknown_configs.get(partition).map(|reason| reason.clone())
     }
+}
+
+/// The config that a log is about to get.
+struct Update {
+    partition: TopicPartition,
+    log: Log,
+    config: LogConfig,
+    /// `false` while cleanup stays suspended. Storing the config would make that permanent.
+    is_known: bool,
 }
 
 impl Shared {
@@ -84,43 +112,111 @@ impl Shared {
         self.load_deferred_topic(topic)?;
         // Held until all logs have the config, so that concurrent changes apply in one order.
         let mut topics = self.topics.write();
-        topics.insert(topic.to_owned(), config);
-        self.apply_configs(&topics, self.logs_of(topic))
+        let (given, updates) = self.plan_change(&topics, topic, config)?;
+        topics.insert(topic.to_owned(), given);
+        first_error(updates.iter().map(|it| self.apply(it)))
     }
 
-    /// Returns the config to open the log in `path` with: the caller's, or else the node's.
+    /// Validates a change. Returns all of the topic's named keys, and the config of each log.
+    fn plan_change(
+        &self,
+        topics: &HashMap<String, LogConfig>,
+        topic: &str,
+        config: LogConfig,
+    ) -> Result<(LogConfig, Vec<Update>), ManagerError> {
+        let given = match topics.get(topic) {
+            _ if config.is_reset(&self.config.log_defaults()) => self.node.topic_defaults(topic),
+            Some(earlier) => config.layered_over(earlier)?,
+            None => config,
+        };
+        let logs = self.logs_of(topic);
+        if logs.is_empty() && !given.is_complete() {
+            given.layered_over(&self.node.topic_defaults(topic))?;
+        }
+        let updates = logs.iter().map(|(partition, log)| self.plan(partition, log, &given));
+        let updates = updates.collect::<Result<_, _>>()?;
+        Ok((given, updates))
+    }
+
+    fn plan(
+        &self,
+        partition: &TopicPartition,
+        log: &Log,
+        given: &LogConfig,
+    ) -> Result<Update, ManagerError> {
+        let (config, is_known) =
+            if self.unknown_configs.contains_key(partition) && !given.is_complete() {
+                let found = self.find_config(partition, &log.dir().path());
+                let found = found.map_err(|it| log_failed(log, it))?.with_keys(given)?;
+                (found.config().clone(), found.unknown().is_none())
+            } else {
+                (given.layered_over(&log.config())?.complete(), true)
+            };
+        let config = log.effective_config(config);
+        Ok(Update { partition: partition.clone(), log: log.clone(), config, is_known })
+    }
+
+    fn apply(&self, update: &Update) -> Result<(), ManagerError> {
+        self.put_in_effect(update)?;
+        if update.is_known { self.store_config(&update.log, &update.config) } else { Ok(()) }
+    }
+
+    fn put_in_effect(&self, update: &Update) -> Result<(), ManagerError> {
+        let Update { partition, log, config, is_known } = update;
+        log.unhosted().try_set_config(config.clone()).map_err(|it| log_failed(log, it))?;
+        self.unknown_configs.remove_if(partition, |_, _| *is_known);
+        self.activity.activate(partition);
+        Ok(())
+    }
+
+    /// Returns the config to open the log in `path` with: the node's, with the caller's keys.
     pub(super) fn resolve_config(
         &self,
         partition: &TopicPartition,
         path: &Path,
     ) -> Result<LogConfig, LogError> {
         let topic = partition.topic();
-        if let Some(given) = self.topics.read().get(topic).filter(|_| !self.detects_tiering) {
-            return Ok(given.clone());
+        let given = self.topics.read().get(topic).cloned().unwrap_or_default();
+        if given.is_complete() && !self.detects_tiering {
+            return Ok(given);
         }
+        let found = self.find_config(partition, path)?;
+        if found.unknown().is_none() && !given.is_complete() {
+            if StoredConfig::exists(path) {
+                self.stored_configs.insert(topic.to_owned(), found.config().clone());
+            }
+            if found.deletion_config() != *found.config() && !given.names("retention.ms") {
+                tracing::warn!(%partition, "Kafka's default retention is unknown; set `log.retention.ms`");
+            }
+        }
+        let found = found.with_keys(&given)?;
+        if let Some(reason) = found.unknown() {
+            self.unknown_configs.insert(partition.clone(), reason.clone());
+        }
+        let mut config = found.config().to_builder();
+        if !self.detects_tiering
+            && found.tiering().stated_by.is_none()
+            && self.topics.read().contains_key(topic)
+        {
+            config = config.remote_storage(given.remote_storage());
+        }
+        Ok(config.build()?)
+    }
+
+    fn find_config(
+        &self,
+        partition: &TopicPartition,
+        path: &Path,
+    ) -> Result<TopicConfig, LogError> {
         let found = match PartitionPath::resolve(path) {
             Ok(path) => self.node.config(&path),
             Err(error) if Shortage::of(&error).is_some() => {
                 return Err(hosting::directory_error(path.into(), std::io::Error::other(error)));
             }
-            Err(_) => self.node.topic_config(topic),
+            Err(_) => self.node.topic_config(partition.topic()),
         };
         found.check_read(path)?;
-        if let Some(given) = self.topics.read().get(topic) {
-            return Ok(found.replaced_by(given));
-        }
-        if let Some(reason) = found.unknown() {
-            self.unknown_configs.insert(partition.clone(), reason.clone());
-        } else if found.value("cleanup.policy").is_some_and(|it| it.source == ConfigSource::Stored)
-            && has_stored_config(path)
-        {
-            self.stored_configs.insert(topic.to_owned(), found.config().clone());
-        }
-        let config = found.deletion_config();
-        if found.unknown().is_none() && config.retention_ms() != found.config().retention_ms() {
-            tracing::warn!(%partition, "Kafka's default retention is unknown; set `log.retention.ms`");
-        }
-        Ok(config)
+        Ok(found)
     }
 
     /// Stores the configs of all loaded logs, and reports those that are unknown.
@@ -150,7 +246,8 @@ impl Shared {
         let topics = self.topics.write();
         // A future replica follows its current log, including any suspended retention.
         if let Some(current) = self.logs.get(partition) {
-            log.unhosted().set_config(current.log.config());
+            let followed = log.unhosted().try_set_config(current.log.config());
+            warn_unstored(followed.map_err(|it| log_failed(log, it)));
         }
         warn_unstored(self.apply_config(&topics, partition, log));
         self.warn_if_unknown(partition);
@@ -180,29 +277,31 @@ impl Shared {
             }
             indexes.is_empty()
         };
-        self.partitions_of.remove_if_mut(topic, is_last);
-        if self.logs_of(topic).is_empty() {
-            self.stored_configs.remove(topic);
+        if self.partitions_of.remove_if_mut(topic, is_last).is_some() {
+            self.forget_topic(topic);
         }
     }
 
+    /// Leaves a topic without partitions with the config that it would have after a restart.
+    pub(super) fn forget_topic(&self, topic: &str) {
+        let declared = self.declared_configs.get(topic).map(|it| it.clone());
+        match declared {
+            Some(config) => self.topics.write().insert(topic.to_owned(), config),
+            None => self.topics.write().remove(topic),
+        };
+        self.stored_configs.remove(topic);
+        // The node still has the cleaner checkpoint of the deleted topic.
+        if self.node.topic_config(topic).unknown() == Some(&UnknownConfig::LooksCompacted) {
+            self.stored_configs.insert(topic.to_owned(), self.node.topic_defaults(topic));
+        }
+    }
+
+    /// Configures all logs, and returns the first failed write.
     fn apply_all_configs(&self) -> Result<(), ManagerError> {
         let given = self.topics.write();
         let topics: Vec<_> = self.partitions_of.iter().map(|it| it.key().clone()).collect();
-        self.apply_configs(&given, topics.iter().flat_map(|topic| self.logs_of(topic)).collect())
-    }
-
-    /// Configures the logs, and returns the first failed write.
-    fn apply_configs(
-        &self,
-        given: &HashMap<String, LogConfig>,
-        logs: Vec<(TopicPartition, Log)>,
-    ) -> Result<(), ManagerError> {
-        let mut result = Ok(());
-        for (partition, log) in logs {
-            result = result.and(self.apply_config(given, &partition, &log));
-        }
-        result
+        let logs = topics.iter().flat_map(|topic| self.logs_of(topic));
+        first_error(logs.map(|(partition, log)| self.apply_config(&given, &partition, &log)))
     }
 
     /// Returns the online logs and future replicas of a topic.
@@ -219,8 +318,8 @@ impl Shared {
         logs
     }
 
-    /// Applies and stores the caller's config. Without one, a log that has no stored config
-    /// inherits that of another partition of its topic.
+    /// Applies and stores the caller's keys. A log that has no stored config first inherits that
+    /// of another partition of its topic.
     fn apply_config(
         &self,
         given: &HashMap<String, LogConfig>,
@@ -228,29 +327,50 @@ impl Shared {
         log: &Log,
     ) -> Result<(), ManagerError> {
         let (topic, dir) = (partition.topic(), log.dir().path());
-        let inherited = || {
-            let sibling = self.stored_configs.get(topic)?.clone();
-            (!has_stored_config(&dir)).then_some(sibling)
+        let sibling = self.stored_configs.get(topic).map(|it| it.clone());
+        // A standalone log can have stored its config for one partition only.
+        let inherited = sibling
+            .filter(|_| !StoredConfig::exists(&dir))
+            .map(|it| if log.size_bytes() == 0 { it } else { it.keeping(&log.config()) });
+        let config = match (given.get(topic), inherited) {
+            (Some(given), Some(inherited)) => Some(given.layered_over(&inherited)?),
+            (given, inherited) => given.cloned().or(inherited),
         };
-        let Some(config) = given.get(topic).cloned().or_else(inherited) else { return Ok(()) };
-        log.unhosted().set_config(config);
-        self.unknown_configs.remove(partition);
-        self.activity.activate(partition);
-        self.store_config(log, &log.config())
+        config.map_or(Ok(()), |it| self.apply(&self.plan(partition, log, &it)?))?;
+        self.store_defaults(log)
+    }
+
+    /// Stores the defaults that a log relies on, if Kafka's would delete more. The next program
+    /// may name none.
+    fn store_defaults(&self, log: &Log) -> Result<(), ManagerError> {
+        let path = log.dir().path();
+        let relies = self.stores_configs && log.config().inherits_retention_time();
+        let Some(dir) = path.parent().filter(|_| relies) else { return Ok(()) };
+        let (defaults, kafka) = (self.config.log_defaults(), LogConfig::default());
+        if kafka.keeping(&defaults) == kafka {
+            return Ok(());
+        }
+        // The node's defaults include those that an earlier manager has stored.
+        let stored = StoredConfig::write(self.pool.io(), dir, &self.node.topic_defaults(""));
+        self.retried(stored.map_err(|source| ManagerError::File { source }))
     }
 
     /// Writes `config` to the log's directory. After a failure, ticks store the config in effect.
     fn store_config(&self, log: &Log, config: &LogConfig) -> Result<(), ManagerError> {
         let dir = log.dir().path();
-        if !self.stores_configs && !has_stored_config(&dir) {
+        if !self.stores_configs && !StoredConfig::exists(&dir) {
             return Ok(());
         }
         let stored = match log.prepare_config_change(config) {
             Ok(false) => Ok(()),
             Ok(true) => StoredConfig::write(self.pool.io(), &dir, config)
                 .map_err(|source| ManagerError::File { source }),
-            Err(source) => Err(ManagerError::Log { partition: log.name().into(), source }),
+            Err(source) => Err(log_failed(log, source)),
         };
+        self.retried(stored)
+    }
+
+    fn retried(&self, stored: Result<(), ManagerError>) -> Result<(), ManagerError> {
         stored.inspect_err(|_| self.has_unstored_configs.store(true, Ordering::Release))
     }
 
@@ -261,8 +381,13 @@ impl Shared {
     }
 }
 
-fn has_stored_config(dir: &Path) -> bool {
-    dir.join(StoredConfig::FILE_NAME).exists()
+/// Runs every step, and returns the first error.
+fn first_error(steps: impl Iterator<Item = Result<(), ManagerError>>) -> Result<(), ManagerError> {
+    steps.reduce(Result::and).unwrap_or(Ok(()))
+}
+
+fn log_failed(log: &Log, source: LogError) -> ManagerError {
+    ManagerError::Log { partition: log.name().into(), source }
 }
 
 fn warn_unstored(stored: Result<(), ManagerError>) {

@@ -34,6 +34,9 @@ impl LogManager {
     /// The files are removed after `log.segment.delete.delay.ms`. Reads in progress continue.
     /// If the file system cannot rename the directory, as on overlayfs, they are removed at once.
     ///
+    /// A topic's config is deleted with its last partition, except for the keys that
+    /// [`ManagerOptions::topic`](super::ManagerOptions::topic) sets.
+    ///
     /// Source: `LogManager.asyncDelete` in Kafka.
     ///
     /// # Errors
@@ -72,8 +75,16 @@ impl LogManager {
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
         remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
     ) -> Result<(), ManagerError> {
+        self.remove_locked(&self.shared.changing.lock(), partitions, remove)
+    }
+
+    pub(super) fn remove_locked<'a>(
+        &self,
+        _changing: &parking_lot::MutexGuard<'_, ()>,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+        remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
+    ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
-        let _guard = shared.changing.lock();
         shared.check_running()?;
         let opened = shared.dirs.iter().map(|dir| open_for_sync(dir));
         let opened = opened.collect::<Result<Vec<_>, _>>()?;
@@ -110,7 +121,10 @@ pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError>
 
 impl Shared {
     /// Retires and forgets a log. Returns its directory, whose checkpoints the caller rewrites.
-    fn unregister(&self, partition: &TopicPartition) -> Result<Arc<DataDir>, ManagerError> {
+    pub(super) fn unregister(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Arc<DataDir>, ManagerError> {
         let hosted = self.hosted(partition)?;
         let pause = CleanerPause::new(&self.gate, partition);
         self.drop_future_first(partition)?;

@@ -179,6 +179,14 @@ pub enum ManagerError {
         /// The underlying error.
         source: Box<NodeError>,
     },
+    /// A config key is unknown, or its value is invalid.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Config {
+        /// The underlying error.
+        #[from]
+        source: alluvium_node::ConfigError,
+    },
 }
 
 impl ManagerError {
@@ -189,9 +197,9 @@ impl ManagerError {
             Self::InconsistentTopicId { .. } => ErrorCode::InconsistentTopicId,
             Self::InvalidPartition { .. } => ErrorCode::InvalidTopic,
             Self::Log { source, .. } => source.code(),
-            Self::Unknown { .. } | Self::UnknownDir { .. } | Self::SamePartition { .. } => {
-                ErrorCode::UnknownServerError
-            }
+            Self::Config { .. } => ErrorCode::InvalidConfig,
+            Self::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
+            Self::UnknownDir { .. } | Self::SamePartition { .. } => ErrorCode::UnknownServerError,
             _ => ErrorCode::KafkaStorageError,
         }
     }

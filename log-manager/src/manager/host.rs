@@ -25,12 +25,16 @@ impl LogHost for Host {
             let set = manager.set_topic_config(self.partition.topic(), config);
             return set.map_err(|error| log_error(log, error));
         }
-        log.set_config(config);
+        log.try_set_config(config)?;
         log.check_open()?;
         if self.stores_configs {
             StoredConfig::write(log.dir().io(), &log.dir().path(), &log.config())?;
         }
         Ok(())
+    }
+
+    fn defaults(&self) -> Option<LogConfig> {
+        Some(self.manager.upgrade()?.node.topic_defaults(self.partition.topic()))
     }
 
     fn truncate(
@@ -53,6 +57,7 @@ fn log_error(log: &Log, error: ManagerError) -> LogError {
     match error {
         ManagerError::Log { source, .. } => source,
         ManagerError::File { source } => source.into(),
+        ManagerError::Config { source } => source.into(),
         other => log
             .check_open()
             .err()

@@ -112,7 +112,8 @@ impl ManagerOptions {
         }
     }
 
-    /// Sets a topic's config, like [`set_topic_config`](crate::LogManager::set_topic_config).
+    /// Sets the keys that `config` names for a topic, before its logs are loaded. They apply until
+    /// they are altered, or until [`delete_topic`](crate::LogManager::delete_topic).
     pub fn topic(mut self, topic: impl Into<String>, config: LogConfig) -> Self {
         self.topics.insert(topic.into(), config);
         self

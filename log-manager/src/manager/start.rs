@@ -175,6 +175,7 @@ impl ManagerOptions {
                 activity: Arc::default(),
                 known_ends: self.known_ends,
                 emptied: Mutex::default(),
+                declared_configs: self.topics.clone().into_iter().collect(),
                 topics: RwLock::new(self.topics),
                 node,
                 stored_configs: DashMap::new(),

@@ -45,6 +45,14 @@ impl Checkpointed {
 }
 
 impl Shared {
+    /// Returns the partitions that are on an offline disk or failed to load.
+    pub(super) fn unavailable_partitions(&self) -> Vec<TopicPartition> {
+        let unloaded = self.unloaded.iter().filter(|it| !it.is_future);
+        let mut partitions: Vec<_> = unloaded.map(|it| it.partition.clone()).collect();
+        partitions.extend(self.offline.iter().map(|it| it.key().clone()));
+        partitions
+    }
+
     /// Records a load failure. Returns the reason if only this log is affected, or `None` after
     /// taking the whole directory offline.
     pub(super) fn load_failed(
@@ -143,7 +151,7 @@ fn is_log_error(error: &LogError) -> bool {
         | LogError::File { source, .. } => is_file_error(source),
         LogError::Load { source: LoadError::Segment { source, .. }, .. }
         | LogError::Segment { source, .. } => is_segment_error(source),
-        LogError::Load { source: LoadError::Changed { .. }, .. } => true,
+        LogError::Load { source: LoadError::Changed { .. }, .. } | LogError::Config { .. } => true,
         LogError::Directory { path, source, .. } => is_path_error(path, source),
         _ => false,
     }

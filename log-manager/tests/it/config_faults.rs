@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, t};
 fn creation_fails_until_the_config_is_stored() {
     let config = LogConfig::builder().retention_ms(Some(1 << 40)).build().unwrap();
     let cluster = Cluster::new(1);
-    let (manager, _) = cluster.options().topic("t", config.clone()).start().unwrap();
+    let (manager, _) = cluster.options().topic("t", config.complete()).start().unwrap();
     cluster.faults.fail_once(ErrorKind::StorageFull, |call| {
         let IoCall::Write { path, .. } = call else { return false };
         path.to_string_lossy().contains(StoredConfig::FILE_NAME)

@@ -16,6 +16,7 @@ mod log_deletion;
 mod log_metrics;
 mod log_moves;
 mod manager;
+mod named_keys;
 mod not_loaded;
 mod one_bad_disk;
 mod recreated_partitions;

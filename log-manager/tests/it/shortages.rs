@@ -41,7 +41,10 @@ const REPEATABLE: [(&str, Operation); 8] = [
     }),
     ("restart", |log| log.truncate_fully_and_start_at(Offset::new(2), None)),
     ("retention", |log| {
-        log.set_config(log.config().to_builder().retention_bytes(Some(0)).build().unwrap());
+        // The config is in effect even if a shortage delays its write.
+        drop(
+            log.try_set_config(log.config().to_builder().retention_bytes(Some(0)).build().unwrap()),
+        );
         log.delete_old_segments().map(drop)
     }),
 ];

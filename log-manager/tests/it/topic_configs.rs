@@ -22,7 +22,7 @@ fn compacted() -> LogConfig {
 }
 
 fn delete_all() -> LogConfig {
-    LogConfig::builder().retention_bytes(Some(0)).build().unwrap()
+    LogConfig::from_properties([("cleanup.policy", "delete"), ("retention.bytes", "0")]).unwrap()
 }
 
 /// A broker config whose default retention deletes every record.
@@ -34,7 +34,7 @@ fn stopped_with(partition: &TopicPartition, config: Option<LogConfig>) -> Cluste
     let (cluster, manager) = Cluster::started(2);
     fill(&manager.get_or_create(partition, &NewLog::new()).unwrap());
     if let Some(config) = config {
-        manager.set_topic_config(partition.topic(), config);
+        manager.try_set_topic_config(partition.topic(), config).unwrap();
     }
     manager.stop(None).unwrap();
     cluster
@@ -57,7 +57,7 @@ fn write_metadata(cluster: &Cluster, dir: &str, key: &str, value: &str) {
 
 #[test]
 fn a_topic_config_survives_restarts_moves_and_new_partitions() {
-    let cluster = stopped_with(&t(0), Some(compacted()));
+    let cluster = stopped_with(&t(0), Some(compacted().complete()));
     let manager = LogManager::start(deleting(&cluster)).unwrap();
     assert_eq!(retain(&manager, &t(0)), 0);
     fill(&manager.create_future(&t(0), cluster.path("d2")).unwrap());
@@ -71,7 +71,9 @@ fn a_topic_config_survives_restarts_moves_and_new_partitions() {
         );
     }
     (0..2).for_each(|number| manager.delete(&t(number)).unwrap());
-    assert_eq!(manager.get_or_create(&t(0), &NewLog::new()).unwrap().config(), delete_all());
+    // Only the first manager has named a default retention time.
+    let defaults = delete_all().to_builder().retention_ms(None).build().unwrap();
+    assert_eq!(manager.get_or_create(&t(0), &NewLog::new()).unwrap().config(), defaults);
 }
 
 #[test]
@@ -130,7 +132,7 @@ fn an_unknown_config_suspends_retention_until_the_caller_sets_one() {
         let (manager, report) = LogManager::options(deleting(&cluster)).start().unwrap();
         assert_eq!(report.dirs[0].unknown_configs.len(), 1, "{file}");
         assert_eq!(retain(&manager, &t(0)), 0, "{file}");
-        manager.set_topic_config("t", delete_all());
+        manager.try_set_topic_config("t", delete_all()).unwrap();
         assert_eq!((manager.unknown_config(&t(0)), retain(&manager, &t(0))), (None, 3));
     }
 }
@@ -220,8 +222,8 @@ fn a_standalone_logs_default_retention_deletes_nothing_that_the_topic_keeps() {
         };
         let config = LogConfig::builder().segment_bytes(64 << 20);
         assert_eq!(retain(config.clone().build().unwrap()), deleted, "case {case}");
-        let explicit = config.retention_ms(Some(WEEK_MS)).build().unwrap();
-        assert_eq!(retain(explicit), 3 - deleted, "case {case}");
+        let explicit = config.cleanup_policy(CleanupPolicy::DELETE).retention_ms(Some(WEEK_MS));
+        assert_eq!(retain(explicit.build().unwrap()), 3 - deleted, "case {case}");
     }
 }
 

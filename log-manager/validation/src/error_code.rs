@@ -48,6 +48,10 @@ pub enum ErrorCode {
     InconsistentTopicId,
     /// 17: the topic name or partition number is invalid.
     InvalidTopic,
+    /// 3: the topic or partition does not exist.
+    UnknownTopicOrPartition,
+    /// 40: a config key or value is invalid.
+    InvalidConfig,
 }
 
 impl ErrorCode {
@@ -71,6 +75,8 @@ impl ErrorCode {
             Self::InvalidRecord => 87,
             Self::InconsistentTopicId => 103,
             Self::InvalidTopic => 17,
+            Self::UnknownTopicOrPartition => 3,
+            Self::InvalidConfig => 40,
         }
     }
 
@@ -94,6 +100,8 @@ impl ErrorCode {
             Self::InvalidRecord => "INVALID_RECORD",
             Self::InconsistentTopicId => "INCONSISTENT_TOPIC_ID",
             Self::InvalidTopic => "INVALID_TOPIC_EXCEPTION",
+            Self::UnknownTopicOrPartition => "UNKNOWN_TOPIC_OR_PARTITION",
+            Self::InvalidConfig => "INVALID_CONFIG",
         }
     }
 }

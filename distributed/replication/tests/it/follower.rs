@@ -80,7 +80,7 @@ fn a_log_without_epochs_is_truncated_to_its_high_watermark() {
 fn a_response_larger_than_a_segment_is_appended() {
     let replica = Replica::following();
     let log = replica.partition.storage();
-    log.set_config(LogConfig::builder().segment_bytes(1 << 20).build().unwrap());
+    log.try_set_config(LogConfig::builder().segment_bytes(1 << 20).build().unwrap()).unwrap();
     let batches =
         [(0, 3), (1, 4), (2, 6)].map(|(at, epoch)| batch(at, epoch, 1, &vec![0; 600_000]));
     replica.receive(records(&batches.concat(), 0, 3)).unwrap();

@@ -69,7 +69,7 @@ impl Fixture {
 
     pub(crate) fn set(&self, key: &str, value: impl std::fmt::Display) {
         let config = self.log.config().to_builder().properties([(key, &*format!("{value}"))]);
-        self.log.set_config(config.unwrap().build().unwrap());
+        self.log.try_set_config(config.unwrap().build().unwrap()).unwrap();
     }
 
     pub(crate) fn run(&self) {

@@ -1,58 +1,87 @@
-//! Reconciles the caller's config for a standalone log with what is on disk.
+//! Applies the caller's keys to the config of a standalone log, and stores the result.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig};
-use alluvium_platform::Shortage;
+use alluvium_node::{
+    CleanupPolicy, DirKind, LogConfig, Node, PartitionPath, StoredConfig, TopicConfig,
+};
 use alluvium_segment::files::{META_PROPERTIES, is_managed};
 
 use super::{Log, LogError, LogOptions, Shared, effects};
 use crate::{TaskKind, trace};
 
 impl Log {
-    /// Replaces the config, and stores it so that no restart deletes records by an earlier one.
+    /// Sets and unsets single keys, like Kafka's `IncrementalAlterConfigs`, and stores the result.
     ///
-    /// Rolling, retention and validation use it immediately. Index settings apply from the next
-    /// segment. A tiered log stays tiered while it is open.
+    /// `None` returns a key to its default: the manager's, or else Kafka's. Every other key keeps
+    /// its value. Rolling, retention and validation use the config immediately, and index settings
+    /// apply from the next segment. A tiered log stays tiered while it is open.
     ///
-    /// For a log of a `LogManager`, this equals `set_topic_config`: it changes **all partitions of
-    /// the topic**. In a Kafka broker's directory, the metadata log keeps the config instead.
-    ///
-    /// A failure to store the config is logged; see [`try_set_config`](Self::try_set_config).
-    pub fn set_config(&self, config: LogConfig) {
-        if let Err(error) = self.try_set_config(config) {
-            let error: &dyn std::error::Error = &error;
-            trace::warn!(log = self.name(), error, "cannot store the config");
-        }
-    }
-
-    /// Like [`set_config`](Self::set_config), but reports a failure to store the config.
+    /// For a log of a `LogManager`, this changes **all partitions of the topic**. In a Kafka
+    /// broker's directory, the metadata log keeps the config instead.
     ///
     /// # Errors
     ///
-    /// Returns `Closed` or `Offline`, or the failure of the write. The config is then in effect
-    /// regardless, and a write that hit a shortage is retried. If the stored config cannot be read,
-    /// nothing changes.
+    /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
+    /// `Closed` or `Offline`, or the failure of the write. The config is then in effect regardless,
+    /// so that retention can free a full disk. A write that hit a shortage is retried.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let disk = tempfile::tempdir()?;
+    /// let log = alluvium_log::Log::options().open(disk.path().join("orders-0"))?;
+    /// log.alter_config([("retention.ms", Some("-1")), ("retention.bytes", Some("1000000"))])?;
+    /// log.alter_config([("retention.bytes", None)])?;
+    /// assert_eq!((log.config().retention_ms(), log.config().retention_bytes()), (None, None));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn alter_config<'a>(
+        &self,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<(), LogError> {
+        let defaults = if let Some(defaults) = self.host().and_then(super::LogHost::defaults) {
+            defaults
+        } else {
+            let partition = PartitionPath::listed(self.shared.dir.path());
+            node_of(&partition)?.topic_defaults(partition.name().map_or("", |it| &it.topic))
+        };
+        let config = LogConfig::from_changes(changes, &defaults)?;
+        if config.is_empty() { self.check_open() } else { self.try_set_config(config) }
+    }
+
+    /// Like [`alter_config`](Self::alter_config), for the keys that a typed config names.
+    ///
+    /// A config that names no key resets the log to its manager's defaults. A standalone log
+    /// returns to Kafka's, except where they would delete more.
+    ///
+    /// # Errors
+    ///
+    /// See [`alter_config`](Self::alter_config).
     pub fn try_set_config(&self, config: LogConfig) -> Result<(), LogError> {
         if let Some(host) = self.host() {
             return host.set_config(&self.unhosted(), config);
         }
-        let (shared, config) =
-            (&self.shared, self.effective_config(self.with_stored_retention(config)?));
-        if config.flush_ms() < shared.config.swap(Arc::new(config)).flush_ms() {
-            // A pending timer would fire too late.
-            shared.is_flush_scheduled.store(false, Ordering::Release);
-            effects::schedule_flush(shared);
-        }
+        let given = if config.is_empty() { config.as_defaults() } else { config };
         if self.is_unhosted {
-            return Ok(());
+            return self.put_in_effect(&given, None);
         }
-        let dir = shared.dir.path();
-        let is_standalone = shared.owns_state && !dir.with_file_name(META_PROPERTIES).exists();
-        if is_standalone || dir.join(StoredConfig::FILE_NAME).exists() {
-            shared.stores_config.store(true, Ordering::Release);
+        let (shared, dir) = (&self.shared, self.shared.dir.path());
+        let mut is_stored = may_store(&dir, shared.owns_state);
+        // An unknown config has suspended cleanup, until the caller's keys settle it.
+        let mut policy = None;
+        if self.config().cleanup_policy() == CleanupPolicy::NONE {
+            let found = find(&PartitionPath::listed(dir))?;
+            if found.unknown().is_some() {
+                let found = found.with_keys(&given)?;
+                policy = Some(found.config().cleanup_policy());
+                is_stored &= found.unknown().is_none();
+            }
         }
+        self.put_in_effect(&given, policy)?;
+        shared.stores_config.fetch_or(is_stored, Ordering::AcqRel);
         shared.check_open()?;
         shared.store_config().inspect_err(|error| {
             shared.record_failure(TaskKind::Checkpoint, error);
@@ -62,83 +91,108 @@ impl Log {
         })
     }
 
-    /// Keeps a stored retention that `config` does not override, as opening the log with it would.
-    fn with_stored_retention(&self, config: LogConfig) -> Result<LogConfig, LogError> {
-        let dir = self.shared.dir.path();
-        if self.is_unhosted
-            || config.has_explicit_retention()
-            || !dir.join(StoredConfig::FILE_NAME).exists()
-        {
-            return Ok(config);
+    /// Like [`try_set_config`](Self::try_set_config), but only logs a failure.
+    #[deprecated(since = "0.2.1", note = "use `alter_config`, or `try_set_config`")]
+    pub fn set_config(&self, config: LogConfig) {
+        if let Err(error) = self.try_set_config(config) {
+            let error: &dyn std::error::Error = &error;
+            trace::warn!(log = self.name(), error, "cannot store the config");
         }
-        let merged = Self::options().config(config).resolve_config(&PartitionPath::listed(dir))?;
-        // Only an explicit retention is stored. The values are unchanged, so they are still valid.
-        Ok(merged.to_builder().retention_ms(merged.retention_ms()).build().unwrap_or(merged))
+    }
+
+    fn put_in_effect(
+        &self,
+        given: &LogConfig,
+        policy: Option<CleanupPolicy>,
+    ) -> Result<(), LogError> {
+        let shared = &self.shared;
+        // Concurrent changes of different keys must all apply. A host orders its own calls.
+        let one_at_a_time = (!self.is_unhosted).then(|| shared.writer.lock());
+        let before = self.config();
+        let mut config = self.effective_config(given.layered_over(&before)?.complete());
+        if let Some(policy) = policy {
+            config = config.to_builder().cleanup_policy(policy).build()?;
+        }
+        let flushes_sooner = config.flush_ms() < before.flush_ms();
+        shared.config.store(Arc::new(config));
+        drop(one_at_a_time);
+        if flushes_sooner {
+            // A pending timer would fire too late.
+            shared.is_flush_scheduled.store(false, Ordering::Release);
+            effects::schedule_flush(shared);
+        }
+        Ok(())
     }
 }
 
 impl LogOptions {
-    /// Returns the caller's config, or else the partition's config according to its node.
-    pub(super) fn resolve_config(&self, partition: &PartitionPath) -> Result<LogConfig, LogError> {
+    /// Returns the partition's config with the caller's keys, and whether the log must store it.
+    pub(super) fn resolve_config(
+        &self,
+        partition: &PartitionPath,
+    ) -> Result<(LogConfig, bool), LogError> {
         let path = partition.path();
         DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
-        if let Some(given) = &self.config
-            && (self.keeper.is_some()
-                || (given.has_explicit_retention() && !is_managed(partition.log_dir())))
-        {
+        let (given, has_keeper) = (self.config.clone().unwrap_or_default(), self.keeper.is_some());
+        let config = if given.is_complete() && (has_keeper || !is_managed(partition.log_dir())) {
             // The caller has consulted the node, or the node has nothing to add.
-            return Ok(if partition.has_catalog()? { given.tiered() } else { given.clone() });
+            if partition.has_catalog()? { given.tiered() } else { given.clone() }
+        } else {
+            let found = find(partition)?.with_keys(&given)?;
+            if let Some(reason) = found.unknown() {
+                trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
+                return Ok((found.config().clone(), false));
+            }
+            found.config().clone()
+        };
+        // An empty config resets a standalone log's retention, but never to a shorter one.
+        if self.config.is_some()
+            && given.is_empty()
+            && !is_managed(partition.log_dir())
+            && config.cleanup_policy().deletes()
+        {
+            let reset = config.to_builder().retention_ms(given.keeping(&config).retention_ms());
+            let reset = reset.retention_bytes(None).build()?;
+            if reset != config {
+                return Ok((reset, self.owns_state()));
+            }
         }
-        let node = Node::options().open_dirs(&[partition.log_dir().to_path_buf()]);
-        let found =
-            node.map_err(|it| LogError::directory(partition.log_dir(), it))?.config(partition);
-        found.check_read(path)?;
-        if let Some(given) = &self.config {
-            return Ok(found.merged_with(given));
-        }
-        if let Some(reason) = found.unknown() {
-            trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
-        }
-        Ok(found.deletion_config())
+        let is_stored = !given.is_empty()
+            && self.owns_state()
+            && may_store(path, true)
+            && (StoredConfig::is_needed_for(&given) || StoredConfig::exists(path));
+        Ok((config, is_stored))
     }
 }
 
 impl Shared {
-    /// Stores a standalone log's config, so that a manager or tool does not apply default
-    /// retention. A config that leaves cleanup at its defaults expresses no choice and is skipped,
-    /// unless the stored one would delete records sooner.
+    /// Stores a standalone log's config, so that a manager or tool does not apply its defaults.
     ///
     /// A failure does not undo the change, because retention must remain configurable on a full
     /// disk.
     pub(super) fn store_config(&self) -> Result<(), LogError> {
-        if !self.stores_config.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let _flushing = self.flushing.lock();
-        let config = self.config.load();
-        let cleanup =
-            |it: &LogConfig| (it.cleanup_policy(), it.retention_ms(), it.retention_bytes());
-        let is_chosen = config.remote_storage()
-            || (config.has_explicit_retention()
-                && cleanup(&config) != cleanup(&LogConfig::default()));
-        let deletes_sooner = |stored: LogConfig| {
-            let is_shorter =
-                stored.retention_ms().is_some_and(|ms| Some(ms) < config.retention_ms());
-            (stored.cleanup_policy().deletes()
-                && (is_shorter || stored.retention_bytes().is_some()))
-                || (stored.cleanup_policy().compacts() && config.has_explicit_retention())
-        };
-        let (io, dir) = (self.dir.io(), self.dir.path());
-        let is_needed = is_chosen
-            || match StoredConfig::read(io, &dir) {
-                Err(error) if Shortage::of(&error).is_some() => {
-                    return Err(LogError::directory(&dir, error));
-                }
-                stored => stored.ok().flatten().is_some_and(deletes_sooner),
-            };
-        if is_needed && self.check_open().is_ok() {
-            StoredConfig::write(io, &dir, &config)?;
+        if self.stores_config.load(Ordering::Acquire) {
+            let _flushing = self.flushing.lock();
+            if self.check_open().is_ok() {
+                StoredConfig::write(self.dir.io(), &self.dir.path(), &self.config.load())?;
+            }
         }
         Ok(())
     }
+}
+
+/// Returns whether the partition directory is the place for the log's config.
+fn may_store(dir: &Path, owns_state: bool) -> bool {
+    (owns_state && !dir.with_file_name(META_PROPERTIES).exists()) || StoredConfig::exists(dir)
+}
+
+fn find(partition: &PartitionPath) -> Result<TopicConfig, LogError> {
+    let found = node_of(partition)?.config(partition);
+    found.check_read(partition.path())?;
+    Ok(found)
+}
+
+fn node_of(partition: &PartitionPath) -> Result<Node, LogError> {
+    let node = Node::options().open_dirs(&[partition.log_dir().to_path_buf()]);
+    node.map_err(|error| LogError::directory(partition.log_dir(), error))
 }

@@ -119,6 +119,14 @@ pub enum LogError {
         /// The first lost range.
         source: Box<crate::MissingOffsets>,
     },
+    /// A config key is unknown, or its value is invalid.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Config {
+        /// The underlying error.
+        #[from]
+        source: alluvium_node::ConfigError,
+    },
 }
 
 /// An error from an append.
@@ -200,6 +208,7 @@ impl LogError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+            Self::Config { .. } => ErrorCode::InvalidConfig,
             Self::NotDeletable => ErrorCode::PolicyViolation,
             Self::Segment { source: SegmentError::Corrupt { .. } } => ErrorCode::CorruptMessage,
             Self::Segment {

@@ -11,12 +11,17 @@ use super::{Log, LogError};
 ///
 /// Each method gets an [`unhosted`](Log::unhosted) handle, and is called without a lock of the log.
 pub trait LogHost: fmt::Debug + Send + Sync {
-    /// Stores a config and puts it in effect.
+    /// Puts the keys that `config` names in effect, and stores the result.
     ///
     /// # Errors
     ///
     /// Returns the failure to store it.
     fn set_config(&self, log: &Log, config: LogConfig) -> Result<(), LogError>;
+
+    /// Returns the values to which an unset key returns, or `None` for those of the directory.
+    fn defaults(&self) -> Option<LogConfig> {
+        None
+    }
 
     /// Calls `truncate`, which deletes the records from `offset` on, and returns its result.
     ///

@@ -141,7 +141,7 @@ impl LogOptions {
         }
         let partition = open_partition(path.path(), &lock, &pool)?;
         self.resolve_copies(pool.io(), &path)?;
-        let config = self.resolve_config(&path)?;
+        let (config, stores_config) = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
         let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
         let loaded =
@@ -159,8 +159,6 @@ impl LogOptions {
             health.fail(&Arc::new(LogError::File { source }));
             health.check()?;
         }
-        let stores_config =
-            self.config.is_some() && self.owns_state() && !is_managed(path.log_dir());
         let opening = Opening { partition, config, health, state, store, stores_config, gaps };
         let log = self.start(opening, loaded)?;
         log.shared.find_missing_at_open(state, evidence)?;

@@ -145,7 +145,8 @@ impl LogOptions {
         self.copies.unwrap_or_default()
     }
 
-    /// Sets the log's config. Defaults to the one that the [`Node`](alluvium_node::Node) resolves.
+    /// Sets the keys that `config` names. The others keep the values that the
+    /// [`Node`](alluvium_node::Node) resolves. A choice about deletion is stored.
     pub fn config(mut self, config: LogConfig) -> Self {
         self.config = Some(config);
         self

@@ -129,6 +129,6 @@ fn flush_ms_flushes_without_polling() {
         assert!(disk.tasks.is_empty(), "an idle log has no timer");
     }
     append(&log, &batch(&[(None, NOW.get())]));
-    log.set_config(log.config().to_builder().flush_ms(1).build().unwrap());
+    log.try_set_config(log.config().to_builder().flush_ms(1).build().unwrap()).unwrap();
     assert_eq!(durable_after(1), 5, "a shorter interval applies to pending records");
 }

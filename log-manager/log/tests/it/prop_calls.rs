@@ -55,7 +55,7 @@ fn check(calls: Vec<(u8, i64, u8)>) {
     let config =
         |expires: bool| LogConfig::builder().retention_ms(expires.then_some(1)).build().unwrap();
     let (mut log, mut records, mut expires) = (open(), Vec::<(i64, u8)>::new(), false);
-    log.set_config(config(false));
+    log.try_set_config(config(false)).unwrap();
     for (call, step, value) in calls {
         let (end, visible) = (log.log_end_offset().get(), log.high_watermark().get());
         let offset = end + step;

@@ -225,7 +225,7 @@ fn a_retention_plan_explains_each_deleted_and_kept_segment() {
     log.update_high_watermark(Offset::new(3)).unwrap();
     let config = LogConfig::builder().retention_ms(Some(1000));
     let keep = log.size_bytes() * 3 / 4;
-    log.set_config(config.retention_bytes(Some(keep)).build().unwrap());
+    log.try_set_config(config.retention_bytes(Some(keep)).build().unwrap()).unwrap();
     let plan = log.retention_plan().unwrap();
     let by: Vec<_> = plan.segments.iter().map(SegmentFate::dropped_by).collect();
     assert_eq!(
@@ -261,7 +261,7 @@ fn records_are_deleted_up_to_the_high_watermark_and_not_on_compacted_topics() {
     }
     assert_eq!(log.delete_records(None).unwrap(), Offset::new(6));
     let compacted = LogConfig::builder().cleanup_policy(CleanupPolicy::COMPACT).build().unwrap();
-    log.set_config(compacted);
+    log.try_set_config(compacted).unwrap();
     assert_eq!(log.delete_records(None).unwrap_err().code(), ErrorCode::PolicyViolation);
 }
 

@@ -27,8 +27,8 @@ settings! {
     BrokerConfig(BrokerSettings), BrokerConfigBuilder;
 
     also {
-        /// The config of a log whose topic has none of its own.
-        log_defaults: LogConfig;
+        /// The values of the keys that a topic does not set.
+        log_defaults: LogConfig, std::iter::empty();
     }
 
     /// The log directories, one for each disk.
@@ -124,8 +124,9 @@ impl BrokerConfigBuilder {
     /// # Errors
     ///
     /// Returns [`ConfigError::Value`] for an out-of-range value.
-    pub fn build(self) -> Result<BrokerConfig, ConfigError> {
+    pub fn build(mut self) -> Result<BrokerConfig, ConfigError> {
         self.check()?;
+        self.0.log_defaults = self.0.log_defaults.as_defaults();
         // Kafka checks this even when the cleaner is disabled.
         let least = u64::from(self.0.cleaner_threads) * LEAST_DEDUPE_BYTES;
         let bounds = Bounds::Int(i64::try_from(least).unwrap_or(i64::MAX), i64::MAX);

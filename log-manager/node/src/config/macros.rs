@@ -5,7 +5,7 @@ macro_rules! settings {
     (
         $(#[$struct_doc:meta])*
         $config:ident($settings:ident), $builder:ident;
-        also { $($(#[$also_doc:meta])* $also:ident: $also_type:ty;)* }
+        also { $($(#[$also_doc:meta])* $also:ident: $also_type:ty, $also_keys:expr;)* }
         $($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, $key:literal, $bounds:expr;)*
     ) => {
         $(#[$struct_doc])*
@@ -16,13 +16,13 @@ macro_rules! settings {
         struct $settings {
             $($also: $also_type,)*
             $($name: $type,)*
-            explicit: $crate::config::macros::Explicit,
+            named: $crate::config::named::Named,
         }
 
         impl Default for $settings {
             fn default() -> Self {
-                let explicit = $crate::config::macros::Explicit::default();
-                Self { $($also: Default::default(),)* $($name: $default,)* explicit }
+                let named = $crate::config::named::Named::default();
+                Self { $($also: Default::default(),)* $($name: $default,)* named }
             }
         }
 
@@ -72,6 +72,9 @@ macro_rules! settings {
                 $(#[$also_doc])*
                 pub fn $also(mut self, value: $also_type) -> Self {
                     self.0.$also = value;
+                    for key in $also_keys {
+                        self.0.named.record(key);
+                    }
                     self
                 }
             )*
@@ -81,7 +84,7 @@ macro_rules! settings {
                 #[doc = concat!("\n\nKafka's `", $key, "`, by default `", stringify!($default), "`.")]
                 pub fn $name(mut self, value: $type) -> Self {
                     self.0.$name = value;
-                    self.0.explicit.record($key);
+                    self.0.named.record($key);
                     self
                 }
             )*
@@ -92,7 +95,7 @@ macro_rules! settings {
                     $($key => self.0.$name = Setting::parse($key, text, &$bounds)?,)*
                     _ => return Ok(false),
                 }
-                self.0.explicit.record(key);
+                self.0.named.record(key);
                 Ok(true)
             }
 
@@ -105,23 +108,3 @@ macro_rules! settings {
 }
 
 pub(super) use settings;
-
-/// Distinguishes a value that the caller set from an equal default. Ignored in comparisons.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Explicit {
-    pub(super) retention: bool,
-    pub(super) retention_time: bool,
-}
-
-impl Explicit {
-    pub(super) fn record(&mut self, key: &str) {
-        self.retention |= matches!(key, "cleanup.policy" | "retention.ms" | "retention.bytes");
-        self.retention_time |= key == "retention.ms";
-    }
-}
-
-impl PartialEq for Explicit {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::named::topic_keys;
 use super::synonyms::{SYNONYMS, Target};
 use super::{BrokerConfig, LogConfig};
 
@@ -60,16 +61,12 @@ impl<'de> Deserialize<'de> for BrokerConfig {
 /// Returns the values that the caller has chosen. A default retention that is written out would
 /// count as a choice, and allow deletions.
 fn chosen(config: &LogConfig) -> BTreeMap<&'static str, String> {
-    let (mut values, defaults) = (config.to_properties(), LogConfig::default().to_properties());
-    let explicit = match (config.has_explicit_retention_time(), config.has_explicit_retention()) {
-        (true, _) => Some("retention.ms"),
-        (false, is_explicit) => is_explicit.then_some("cleanup.policy"),
-    };
-    values.retain(|key, value| defaults.get(key) != Some(value) || Some(*key) == explicit);
-    values
+    let defaults = LogConfig::default();
+    let is_chosen = |key: &&str| config.names(key) || config.text_of(key) != defaults.text_of(key);
+    topic_keys().filter(is_chosen).filter_map(|key| Some((key, config.text_of(key)?))).collect()
 }
 
-/// Omits the keys that have their defaults.
+/// Omits the keys that the caller has not named.
 impl Serialize for LogConfig {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         chosen(self).serialize(serializer)
@@ -86,6 +83,9 @@ impl Serialize for BrokerConfig {
         for (key, value) in chosen(&self.log_defaults()) {
             let row =
                 SYNONYMS.iter().find(|it| matches!(it.1, Target::Log(target) if target == key));
+            if row.is_none() && LogConfig::default().text_of(key).as_ref() == Some(&value) {
+                continue;
+            }
             let missing = || serde::ser::Error::custom(format!("`{key}` has no broker key"));
             values.insert(row.and_then(|it| it.0.first()).ok_or_else(missing)?.0, value);
         }

@@ -40,6 +40,7 @@ const LAG_MS: &str = "remote.copy.lag.ms";
 const LAG_BYTES: &str = "remote.copy.lag.bytes";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 const DELETE: &str = "remote.log.delete.on.disable";
+pub(super) const KEYS: [&str; 6] = [LOCAL_MS, LOCAL_BYTES, LAG_MS, LAG_BYTES, COPY_DISABLE, DELETE];
 
 impl TieringConfig {
     /// Sets a value from text. Ignores the keys of other settings.
@@ -67,7 +68,7 @@ impl TieringConfig {
         self.values().into_iter().filter(move |value| !defaults.contains(value))
     }
 
-    fn values(self) -> [(&'static str, String); 6] {
+    pub(super) fn values(self) -> [(&'static str, String); 6] {
         [
             (LOCAL_MS, self.local_retention_ms.to_string()),
             (LOCAL_BYTES, self.local_retention_bytes.to_string()),

@@ -115,7 +115,8 @@ impl NodeOptions {
         let is_kraft = metadata.is_some() || marker.is_some();
 
         let kind = if is_kraft { NodeKind::Kraft } else { kind(&probe, &server, &log_dirs) };
-        let mut defaults = TopicDefaults::new(&self.defaults.clone().unwrap_or_default());
+        let mut defaults =
+            TopicDefaults::read(&self.defaults.clone().unwrap_or_default(), &log_dirs, &probe);
         let misspelled = defaults.apply_server(&server, kind != NodeKind::Standalone);
         if let Some(log) = &metadata {
             defaults = defaults.dynamic(log.image(), node_id);
@@ -137,7 +138,7 @@ impl NodeOptions {
             has_own_defaults: self.defaults.is_some() && !self.formats_dirs,
             has_static_config: self.server.is_some() || self.defaults.is_some(),
             has_retention_time: self.server.is_some()
-                || self.defaults.as_ref().is_some_and(LogConfig::has_explicit_retention_time),
+                || self.defaults.as_ref().is_some_and(|it| it.names("retention.ms")),
             id: node_id,
             log_dirs,
             missing_log_dirs: server.missing_log_dirs(),

@@ -10,10 +10,12 @@ use super::log_dir::CHECKPOINT_HEADER_BYTES;
 use super::probe::Probe;
 use super::values::{DELETION_KEYS, Values};
 use super::{
-    BrokerTopics, ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig,
-    TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
+    BrokerTopics, ConfigSource, ConfigValue, Node, NodeError, NodeKind, PartitionPath,
+    StoredConfig, TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
 };
+use crate::LogConfig;
 
+const RETENTION_MS: &str = "retention.ms";
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 impl Node {
@@ -30,6 +32,15 @@ impl Node {
     #[must_use]
     pub fn topic_config(&self, topic: &str) -> TopicConfig {
         self.resolve(topic, None)
+    }
+
+    /// Returns the config that a topic has once its stored keys are unset.
+    #[must_use]
+    pub fn topic_defaults(&self, topic: &str) -> LogConfig {
+        let found = self.topic_config(topic);
+        // Earlier compaction says nothing about the defaults.
+        let is_known = found.is_standalone && found.unknown == Some(UnknownConfig::LooksCompacted);
+        if is_known { found.config } else { found.deletion_config() }
     }
 
     fn resolve(&self, topic: &str, partition: Option<&PartitionPath>) -> TopicConfig {
@@ -73,8 +84,12 @@ impl Node {
         };
         let mut config = self.defaults.conclude(values, errors, facts);
         config.is_standalone = self.kind == NodeKind::Standalone;
+        if config.is_standalone && config.values.source(RETENTION_MS) > ConfigSource::InternalTopic
+        {
+            config.config = config.config.inheriting_retention_time(true);
+        }
         config.guesses_retention_time = self.lacks_retention_time()
-            && config.values.source("retention.ms") == ConfigSource::Default;
+            && config.values.source(RETENTION_MS) == ConfigSource::Default;
         if config.assumed_from.is_none() && !self.has_static_config {
             config.assumed_from = Some(ConfigSource::Default);
         }
@@ -152,13 +167,30 @@ impl Node {
         errors.extend(values.apply(ConfigSource::Stored, of_broker.clone().flatten()));
         match partition.map(|partition| StoredConfig::read(&Io::new(), partition.path())) {
             Some(Ok(Some(config))) => {
+                let default = values.0.remove(RETENTION_MS);
                 values.apply_config(ConfigSource::Stored, &config);
+                if config.inherits_retention_time() && self.kind == NodeKind::Standalone {
+                    values.0.extend(default.map(|it| (RETENTION_MS, self.extended(&config, it))));
+                }
                 return true;
             }
             Some(Err(error)) => errors.push(error),
             _ => {}
         }
         of_broker.count() > 0
+    }
+
+    /// Returns the longer of an inherited retention time and a `default` that a caller has chosen.
+    fn extended(&self, stored: &LogConfig, default: ConfigValue) -> ConfigValue {
+        let ms = default.value.parse().ok();
+        let is_chosen = self.has_retention_time || ms != LogConfig::default().retention_ms();
+        if is_chosen && ms.unwrap_or(u64::MAX) >= stored.retention_ms().unwrap_or(u64::MAX) {
+            return default;
+        }
+        ConfigValue {
+            value: stored.value(RETENTION_MS).unwrap_or_default(),
+            source: ConfigSource::Default,
+        }
     }
 
     /// Returns whether the checkpointed log start offset suggests segments in remote storage.

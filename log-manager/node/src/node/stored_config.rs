@@ -11,8 +11,8 @@ use crate::LogConfig;
 
 /// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
 ///
-/// The file lists every topic key, so a later change of defaults does not affect the log. Kafka
-/// ignores it.
+/// The file lists every topic key, so no later default makes the log delete more. In a log
+/// directory, it holds a manager's defaults. Kafka ignores it.
 ///
 /// # Examples
 ///
@@ -34,6 +34,27 @@ impl StoredConfig {
     /// The name of the file in a partition directory.
     pub const FILE_NAME: &'static str = files::STORED_CONFIG;
 
+    /// Returns whether a directory has the file.
+    #[must_use]
+    pub fn exists(dir: &Path) -> bool {
+        dir.join(Self::FILE_NAME).exists()
+    }
+
+    /// Returns whether `given` makes a choice about deletion or tiering, which must outlast its
+    /// caller. A complete copy of Kafka's defaults makes none.
+    #[must_use]
+    pub fn is_needed_for(given: &LogConfig) -> bool {
+        let defaults = LogConfig::default();
+        let is_chosen = |key: &str| {
+            if given.is_complete() {
+                given.value(key) != defaults.value(key)
+            } else {
+                given.names(key)
+            }
+        };
+        given.remote_storage() || DELETION_KEYS.into_iter().any(is_chosen)
+    }
+
     /// Reads the config of a partition, or returns `None` if it has no such file.
     ///
     /// Keys added by later releases are ignored.
@@ -51,7 +72,9 @@ impl StoredConfig {
             return Err(NodeError::IncompleteConfig { path });
         }
         LogConfig::from_properties(stored.iter().filter(|(key, _)| LogConfig::is_topic_key(key)))
-            .map(Some)
+            .map(|it| {
+                Some(it.complete().inheriting_retention_time(stored.value(INHERITED).is_some()))
+            })
             .map_err(|source| NodeError::Config { origin: ConfigSource::Stored, source })
     }
 
@@ -62,7 +85,7 @@ impl StoredConfig {
     /// Returns [`FileError::Io`] if the file cannot be written.
     pub fn write(io: &Io, partition_dir: &Path, config: &LogConfig) -> Result<(), FileError> {
         match Self::read(io, partition_dir) {
-            Ok(Some(stored)) if stored == *config => return Ok(()),
+            Ok(Some(stored)) if Self::text(&stored) == Self::text(config) => return Ok(()),
             Err(NodeError::File { source }) if source.damage().is_none() => return Err(source),
             _ => {}
         }
@@ -76,10 +99,15 @@ impl StoredConfig {
         for (key, value) in config.to_properties() {
             properties.set(key, value);
         }
+        if config.inherits_retention_time() {
+            properties.set(INHERITED, "true");
+        }
         properties.set(LAST_KEY, "1");
         properties.to_text()
     }
 }
 
+/// Marks a `retention.ms` that is a copy of a default.
+const INHERITED: &str = "retention.ms.inherited";
 /// Written last, so that a truncated file is detected.
 const LAST_KEY: &str = "version";

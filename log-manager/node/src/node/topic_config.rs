@@ -8,7 +8,7 @@ use alluvium_recovery::{FileAction, FileError};
 
 use super::values::{DELETION_KEYS, Values};
 use super::{ConfigSource, ConfigValue, NodeError, TieringEvidence};
-use crate::{CleanupPolicy, LogConfig};
+use crate::{CleanupPolicy, ConfigError, LogConfig};
 
 /// The effective config of a topic, with the source of each value. See [`Node`](crate::Node).
 #[derive(Debug)]
@@ -87,21 +87,33 @@ impl TopicConfig {
         }
     }
 
-    /// Like [`replaced_by`](Self::replaced_by), but a `retention.ms` that `given` leaves at its
-    /// default is extended, so that it deletes nothing that the topic keeps.
-    #[must_use]
-    pub fn merged_with(&self, given: &LogConfig) -> LogConfig {
-        if given.has_explicit_retention() {
-            return self.replaced_by(given);
+    /// Applies the keys that `given` names as overrides. The result's [`config`](Self::config) is
+    /// the one to open the log with: it deletes nothing on a guess.
+    ///
+    /// An unknown config becomes known if the keys decide its cleanup policy.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`LogConfig::layered_over`].
+    pub fn with_keys(mut self, given: &LogConfig) -> Result<Self, ConfigError> {
+        for (key, value) in given.to_properties().into_iter().filter(|it| given.names(it.0)) {
+            self.values.set(ConfigSource::Override, key, value);
         }
+        self.config = self.replaced_by(&given.layered_over(&self.deletion_config())?.complete());
+        self.guesses_retention_time = false;
+        let has_policy =
+            given.names("cleanup.policy") || self.config.cleanup_policy() != CleanupPolicy::NONE;
+        self.unknown.take_if(|_| given.has_explicit_retention() && has_policy);
+        Ok(self)
+    }
+
+    /// Returns the config of [`with_keys`](Self::with_keys). If the two configs conflict, returns
+    /// `given`, changed to delete nothing that the topic keeps.
+    #[must_use]
+    #[deprecated(since = "0.2.1", note = "use `with_keys`, which reports a conflict")]
+    pub fn merged_with(&self, given: &LogConfig) -> LogConfig {
         let topic = self.deletion_config();
-        let limit = topic.retention_ms().filter(|_| topic.cleanup_policy().deletes());
-        let longer = limit.zip(given.retention_ms()).map(|(topic, given)| topic.max(given));
-        self.replaced_by(&given.with_deletion(
-            given.cleanup_policy(),
-            longer,
-            given.retention_bytes(),
-        ))
+        self.replaced_by(&given.layered_over(&topic).unwrap_or_else(|_| given.keeping(&topic)))
     }
 
     /// Fails if a shortage kept a source from being read. Another attempt may find the config.

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use alluvium_metadata::{Configs, MetadataImage};
+use alluvium_segment::Io;
 
+use super::probe::Probe;
 use super::resolve::Facts;
 use super::values::Values;
-use super::{ConfigSource, NodeError, ServerProperties, TopicConfig};
+use super::{ConfigSource, LogDir, NodeError, ServerProperties, StoredConfig, TopicConfig};
 use crate::config::is_static_only;
 use crate::{BrokerConfig, LogConfig, UnknownKey};
 
@@ -41,6 +43,27 @@ impl TopicDefaults {
         let mut values = Values::default();
         values.apply_config(ConfigSource::Default, defaults);
         Self { values, errors: Vec::new() }
+    }
+
+    /// Like [`new`](Self::new), but an unnamed default deletes no more than the defaults that a
+    /// manager has stored in `dirs`.
+    pub(super) fn read(given: &LogConfig, dirs: &[LogDir], probe: &Probe) -> Self {
+        let (mut defaults, mut errors) = (given.as_defaults(), Vec::new());
+        let invalid = |source| NodeError::Config { origin: ConfigSource::Stored, source };
+        // The logs of an unreadable directory are offline, and must not affect the others.
+        for dir in dirs.iter().map(LogDir::path) {
+            match StoredConfig::read(&Io::new(), dir) {
+                Ok(None) => {}
+                Ok(Some(stored)) => match defaults.layered_over(&stored) {
+                    Ok(layered) => defaults = layered,
+                    Err(source) => errors.push(invalid(source)),
+                },
+                Err(error) => {
+                    errors.extend(probe.failure(error).filter(|_| StoredConfig::exists(dir)))
+                }
+            }
+        }
+        Self { errors, ..Self::new(&defaults) }
     }
 
     /// Applies the cluster's dynamic configs, and then those of the broker `node_id`.

@@ -110,7 +110,7 @@ impl Values {
         loop {
             let pairs = self.0.iter().map(|(key, value)| (*key, value.value.as_str()));
             let source = match LogConfig::from_properties(pairs) {
-                Ok(config) => return config,
+                Ok(config) => return config.complete(),
                 Err(source) => source,
             };
             let blamed = self.0.iter().filter(|(key, _)| source.is_about(key));

@@ -330,7 +330,8 @@ impl Workload {
         self.mark(&format!("delete {} {}", log.name(), log.log_end_offset()))?;
         log.update_high_watermark(log.log_end_offset())?;
         self.mark(&format!("limit {} {keep}", log.name()))?;
-        log.set_config(topic_config(Some(keep))?);
+        // The config is in effect even if an injected fault prevents storing it.
+        drop(log.try_set_config(topic_config(Some(keep))?));
         let start = log.log_start_offset();
         log.delete_old_segments()?;
         // After an injected fault, the limit may still be stored.

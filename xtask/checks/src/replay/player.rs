@@ -180,7 +180,7 @@ impl Player {
                 let settings = config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
                 let config = trace_config(settings)?;
                 self.config = config.clone();
-                self.log()?.set_config(config);
+                self.log()?.try_set_config(config)?;
                 Ok(json!(true))
             }
             other => perform_simple(log, other),
@@ -301,7 +301,7 @@ fn open(
 
 /// Builds a trace's config without `flush.ms`, because the recorded log had no flush scheduler.
 fn trace_config<'a>(settings: impl Iterator<Item = (&'a str, &'a str)>) -> Result<LogConfig> {
-    Ok(LogConfig::from_properties(settings.filter(|(key, _)| *key != "flush.ms"))?)
+    Ok(LogConfig::from_properties(settings.filter(|(key, _)| *key != "flush.ms"))?.complete())
 }
 
 fn perform_simple(log: &Log, operation: &Operation) -> Result<Value, Failure> {

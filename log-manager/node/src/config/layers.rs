@@ -1,0 +1,173 @@
+//! Layers the keys that a caller has named over the config that a log already has:
+//! `docs/reference/node.md#changing-a-config`.
+
+use std::sync::Arc;
+
+use super::named::{RETENTION_MS, topic_keys};
+use super::{CleanupPolicy, ConfigError, LogConfig, LogConfigBuilder, REMOTE_STORAGE, Settings};
+
+const POLICY: &str = "cleanup.policy";
+
+impl LogConfig {
+    /// Returns `base` with the keys that this config names.
+    ///
+    /// Every call that takes a config applies it this way. A config that is built on
+    /// [defaults](Self::as_defaults) also resets the other keys, unless that would delete more.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::Conflict`] if a named value contradicts one of `base`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_node::{ConfigError, LogConfig};
+    /// let for_ever = LogConfig::from_properties([("retention.ms", "-1")])?;
+    /// let cap = LogConfig::from_properties([("retention.bytes", "1000000")])?;
+    /// let both = cap.layered_over(&for_ever)?;
+    /// assert_eq!((both.retention_ms(), both.retention_bytes()), (None, Some(1_000_000)));
+    /// # Ok::<(), ConfigError>(())
+    /// ```
+    pub fn layered_over(&self, base: &Self) -> Result<Self, ConfigError> {
+        if self.is_complete() {
+            return Ok(self.clone());
+        }
+        let others = if !self.0.named.resets_others {
+            base.to_builder()
+        } else if self.has_limit() && !base.cleanup_policy().deletes() {
+            // The default policy would put the named limit in effect.
+            self.keeping(base).to_builder().cleanup_policy(base.cleanup_policy())
+        } else {
+            self.keeping(base).to_builder()
+        };
+        let mut named = topic_keys().filter(|key| self.names(key));
+        named.try_fold(others, |config, key| config.copy(key, self))?.build()
+    }
+
+    /// Builds the config that sets and unsets single keys, as Kafka's `IncrementalAlterConfigs`
+    /// does. `None` gives a key its value in `defaults`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`from_properties`](Self::from_properties), except that an invalid value of a
+    /// tiering key is always an error.
+    pub fn from_changes<'a>(
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+        defaults: &Self,
+    ) -> Result<Self, ConfigError> {
+        let change = |mut config: LogConfigBuilder, (key, text): (_, Option<&str>)| {
+            let Some(text) = text else { return config.copy(key, defaults) };
+            config.0.tiering.set(key, text.trim())?;
+            config.properties([(key, text)])
+        };
+        changes.into_iter().try_fold(Self::builder(), change)?.build()
+    }
+
+    /// Returns whether the caller has set `key`, even to its default.
+    #[must_use]
+    pub fn names(&self, key: &str) -> bool {
+        self.0.named.has(key)
+    }
+
+    /// Returns whether the caller has set no key.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.named.is_empty()
+    }
+
+    /// Returns whether the config asks for nothing but `defaults`: it names no key, or is a clone
+    /// of them.
+    #[must_use]
+    pub fn is_reset(&self, defaults: &Self) -> bool {
+        self.is_empty() || Arc::ptr_eq(&self.0, &defaults.0)
+    }
+
+    /// Returns a copy that names every key, and therefore replaces a log's whole config.
+    #[must_use]
+    pub fn complete(&self) -> Self {
+        if self.is_complete() { self.clone() } else { self.edited(|it| it.named.record_all()) }
+    }
+
+    /// Returns whether the config is [complete](Self::complete), as that of an open log is.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.0.named.has_all()
+    }
+
+    /// Returns a copy whose unnamed keys reset those of a log, unless that would delete more.
+    ///
+    /// [`BrokerConfig::log_defaults`](super::BrokerConfig::log_defaults) returns such a config.
+    #[must_use]
+    pub fn as_defaults(&self) -> Self {
+        self.edited(|it| it.named.resets_others = true)
+    }
+
+    /// Returns a copy that deletes no record that `other` keeps.
+    #[must_use]
+    pub fn keeping(&self, other: &Self) -> Self {
+        let longer = |limit: fn(&Self) -> Option<u64>| {
+            let [own, other] =
+                [self, other].map(|it| limit(it).filter(|_| it.cleanup_policy().deletes()));
+            Some(own?.max(other?))
+        };
+        self.edited(|it| {
+            if it.cleanup_policy.compacts() && !other.cleanup_policy().compacts() {
+                it.cleanup_policy = CleanupPolicy::DELETE;
+            }
+            it.retention_ms = longer(Self::retention_ms);
+            it.retention_bytes = longer(Self::retention_bytes);
+            it.delete_retention_ms = it.delete_retention_ms.max(other.delete_retention_ms());
+            it.min_compaction_lag_ms = it.min_compaction_lag_ms.max(other.min_compaction_lag_ms());
+            it.max_compaction_lag_ms = it.max_compaction_lag_ms.max(it.min_compaction_lag_ms);
+        })
+    }
+
+    /// Returns whether the caller set the cleanup policy or a retention limit.
+    #[must_use]
+    pub fn has_explicit_retention(&self) -> bool {
+        [POLICY, RETENTION_MS, "retention.bytes"].iter().any(|key| self.names(key))
+    }
+
+    fn has_limit(&self) -> bool {
+        self.retention_bytes().is_some()
+            || (self.names(RETENTION_MS) && self.retention_ms().is_some())
+    }
+
+    /// Returns whether `retention.ms` is a copy of a default. A longer default then extends it.
+    #[must_use]
+    pub fn inherits_retention_time(&self) -> bool {
+        self.0.named.inherits_retention_time
+    }
+
+    pub(crate) fn inheriting_retention_time(&self, inherits: bool) -> Self {
+        self.edited(|it| it.named.inherits_retention_time = inherits)
+    }
+
+    /// Returns the value of any key that has an effect, in text form.
+    pub(super) fn text_of(&self, key: &str) -> Option<String> {
+        let remote = || (key == REMOTE_STORAGE).then(|| self.remote_storage().to_string());
+        let tiering = || Some(self.tiering().values().into_iter().find(|it| it.0 == key)?.1);
+        self.value(key).or_else(remote).or_else(tiering)
+    }
+
+    fn edited(&self, edit: impl FnOnce(&mut Settings)) -> Self {
+        let mut settings = Settings::clone(&self.0);
+        edit(&mut settings);
+        Self(Arc::new(settings))
+    }
+}
+
+impl LogConfigBuilder {
+    /// Names `key` with its value in `from`.
+    fn copy(self, key: &str, from: &LogConfig) -> Result<Self, ConfigError> {
+        // Its absence has no text form.
+        if key == "internal.segment.bytes" {
+            return Ok(self.internal_segment_bytes(from.internal_segment_bytes()));
+        }
+        let mut copied = self.properties([(key, &*from.text_of(key).unwrap_or_default())])?;
+        if key == RETENTION_MS {
+            copied.0.named.inherits_retention_time = from.inherits_retention_time();
+        }
+        Ok(copied)
+    }
+}

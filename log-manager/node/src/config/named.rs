@@ -1,0 +1,56 @@
+//! Tracks which keys of a config its caller has named.
+
+use super::LogConfig;
+
+pub(super) const RETENTION_MS: &str = "retention.ms";
+
+/// Distinguishes a value that the caller set from an equal default. Ignored in comparisons.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Named {
+    /// One bit for each of [`topic_keys`].
+    keys: u64,
+    /// Whether the other keys return to their defaults instead of keeping a log's values.
+    pub(super) resets_others: bool,
+    /// Whether `retention.ms` is a copy of a default, which no caller has named for the topic.
+    pub(super) inherits_retention_time: bool,
+}
+
+const _: () = assert!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len() < 64);
+
+impl Named {
+    /// Names a topic key, and ignores any other key.
+    pub(super) fn record(&mut self, key: &str) {
+        self.keys |= bit(key);
+        self.inherits_retention_time &= key != RETENTION_MS;
+    }
+
+    pub(super) const fn record_all(&mut self) {
+        self.keys = u64::MAX;
+    }
+
+    pub(super) fn has(self, key: &str) -> bool {
+        self.keys & bit(key) != 0
+    }
+
+    pub(super) const fn has_all(self) -> bool {
+        self.keys == u64::MAX
+    }
+
+    pub(super) const fn is_empty(self) -> bool {
+        self.keys == 0
+    }
+}
+
+impl PartialEq for Named {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+pub(super) fn topic_keys() -> impl Iterator<Item = &'static str> {
+    LogConfig::KEYS.iter().chain(LogConfig::OTHER_KEYS).copied()
+}
+
+fn bit(key: &str) -> u64 {
+    topic_keys().position(|it| it == key).map_or(0, |index| 1 << index)
+}

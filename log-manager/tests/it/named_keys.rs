@@ -1,0 +1,116 @@
+//! A config changes only the keys that its caller has named.
+
+use std::path::Path;
+
+use alluvium_log_manager::{BrokerConfig, ErrorCode, Log, LogConfig, LogManager, NewLog};
+
+use crate::cluster::t;
+use crate::standalone::fill;
+
+const WEEK_MS: u64 = 7 * 86_400_000;
+const TIME: &str = "retention.ms";
+
+fn broker(dir: &Path, default_ms: Option<&str>) -> BrokerConfig {
+    let keys = default_ms.map(|it| ("log.retention.ms", it)).into_iter();
+    BrokerConfig::from_properties(keys.chain([("log.dirs", dir.to_str().unwrap())])).unwrap().0
+}
+
+fn start(dir: &Path, default_ms: Option<&str>) -> (LogManager, Log) {
+    let manager = LogManager::start(broker(dir, default_ms)).unwrap();
+    let log = create(&manager, 0);
+    (manager, log)
+}
+
+fn create(manager: &LogManager, partition: i32) -> Log {
+    manager.get_or_create(&t(partition), &NewLog::new()).unwrap()
+}
+
+fn one(key: &str, value: &str) -> LogConfig {
+    LogConfig::from_properties([(key, value)]).unwrap()
+}
+
+fn limits(log: &Log) -> (Option<u64>, Option<u64>) {
+    (log.config().retention_ms(), log.config().retention_bytes())
+}
+
+#[test]
+fn keys_accumulate_until_they_are_unset_or_reset() {
+    let dir = tempfile::tempdir().unwrap();
+    let (manager, log) = start(dir.path(), Some("-1"));
+    manager.try_set_topic_config("t", one("retention.bytes", "5")).unwrap();
+    assert_eq!(limits(&log), (None, Some(5)));
+    log.alter_config([(TIME, Some("604800000"))]).unwrap();
+    log.alter_config([]).unwrap();
+    assert_eq!(limits(&create(&manager, 1)), (Some(WEEK_MS), Some(5)));
+    log.alter_config([(TIME, None)]).unwrap();
+    assert_eq!(limits(&log), (None, Some(5)));
+    for reset in [LogConfig::default(), manager.config().log_defaults()] {
+        log.alter_config([(TIME, Some("1")), ("cleanup.policy", Some("compact"))]).unwrap();
+        manager.try_set_topic_config("t", reset).unwrap();
+        assert_eq!(log.config(), one(TIME, "-1"));
+    }
+}
+
+#[test]
+fn an_invalid_change_changes_nothing() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (_manager, managed) = start(dir.path(), None);
+    for log in [managed, Log::options().open(other.path().join("t-0")).unwrap()] {
+        log.alter_config([("min.compaction.lag.ms", Some("9"))]).unwrap();
+        for change in [
+            ("max.compaction.lag.ms", Some("8")),
+            ("retention.m", None),
+            ("local.retention.ms", Some("soon")),
+        ] {
+            let error = log.alter_config([(TIME, Some("1")), change]).unwrap_err();
+            assert!(error.to_string().contains(change.0), "{error}");
+            assert_eq!(error.code(), ErrorCode::InvalidConfig);
+        }
+        assert_eq!(log.config(), one("min.compaction.lag.ms", "9"));
+    }
+}
+
+#[test]
+fn a_program_that_names_no_default_deletes_no_more_than_the_last_manager() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(start(dir.path(), Some("-1")));
+    assert_eq!(limits(&Log::options().open(dir.path().join("t-0")).unwrap()).0, None);
+    assert_eq!(limits(&start(dir.path(), None).1).0, None);
+    assert_eq!(limits(&start(dir.path(), Some("5")).1).0, Some(5));
+}
+
+#[test]
+fn a_longer_default_extends_only_a_retention_time_that_the_topic_never_named() {
+    for (key, expected) in [("max.message.bytes", None), (TIME, Some(WEEK_MS))] {
+        let dir = tempfile::tempdir().unwrap();
+        start(dir.path(), None).0.alter_topic_config("t", [(key, Some("604800000"))]).unwrap();
+        assert_eq!(limits(&start(dir.path(), Some("5")).1).0, Some(WEEK_MS));
+        for default in [Some("-1"), None] {
+            assert_eq!(limits(&start(dir.path(), default).1).0, expected);
+        }
+    }
+}
+
+#[test]
+fn a_limit_for_one_partition_deletes_nothing_in_another() {
+    let dir = tempfile::tempdir().unwrap();
+    fill(&create(&start(dir.path(), Some("-1")).0, 1));
+    drop(Log::open(dir.path().join("t-0"), one("retention.bytes", "0")).unwrap());
+    let (manager, log) = start(dir.path(), Some("-1"));
+    assert_eq!([log, create(&manager, 1)].map(|it| limits(&it)), [(None, Some(0)), (None, None)]);
+}
+
+#[test]
+fn a_deleted_topic_leaves_no_config() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = LogManager::options(broker(dir.path(), Some("-1"))).topic("t", one(TIME, "5"));
+    let (manager, _) = options.start().unwrap();
+    create(&manager, 0).alter_config([("retention.bytes", Some("0"))]).unwrap();
+    manager.delete(&t(0)).unwrap();
+    assert_eq!([2, 0].map(|it| limits(&create(&manager, it))), [(Some(5), None); 2]);
+    assert_eq!(manager.topics(), [("t".into(), vec![0, 2])].into());
+    manager.delete_topic("t").unwrap();
+    assert_eq!(manager.delete_topic("t").unwrap_err().code().code(), 3);
+    assert_eq!(manager.log(&t(2)).unwrap_err().code(), ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(limits(&create(&manager, 0)), (None, None));
+}
