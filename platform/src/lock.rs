@@ -138,6 +138,23 @@ pub fn directory_holder(dir: &File) -> Option<Holder> {
     is_held.then_some(UNKNOWN)
 }
 
+/// Returns whether another process holds [`Lock::directory`] on `path`, or an exclusive lock on
+/// the file `path`. Returns `false` if that is unknown.
+///
+/// The fallback always does, because closing the file would release this process's own lock.
+#[must_use]
+pub fn is_locked_by_other_process(path: &std::path::Path) -> bool {
+    return_on_linux!({
+        let is_dir = path.is_dir();
+        let file = (is_dir || path.is_file()).then(|| File::open(path).ok()).flatten();
+        let lock = file.and_then(|it| sys::conflicting_lock(&it, libc::F_OFD_GETLK).ok()?);
+        lock.filter(|it| is_dir || i32::from(it.l_type) == libc::F_WRLCK)
+            .is_some_and(|it| holder_of(&it).pid != Some(std::process::id()))
+    });
+    let _ = path;
+    false
+}
+
 /// Returns whether a lock on this directory excludes every process that can open it.
 /// A network file system keeps such a lock on one host.
 #[must_use]

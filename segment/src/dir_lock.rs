@@ -326,6 +326,7 @@ fn map_permit(held: &Arc<Held>) -> MapPermit {
     // partition to one `PartitionDir`, which gives each segment to one `Segment`. That maps a file
     // at most once at a time (`IndexSlot`) and otherwise changes it only while it is unmapped.
     // A process that shares `.lock` is excluded by the lock that the `Claim` holds.
+    // An index without a permit is excluded by the `Claim` and by the `flock` of each mapping.
     unsafe { MapPermit::new(Arc::clone(held)) }
 }
 

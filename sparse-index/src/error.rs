@@ -132,13 +132,17 @@ pub enum Refusal {
     #[error("the index is sealed and read-only")]
     Sealed,
 
-    /// Another index object, in any process, has opened the file with `open_or_create`.
+    /// Another index object, in any process, writes the file, or its log is open.
     #[error("the index is open in another writer")]
     Locked,
 
     /// The file cannot hold the entry, because Kafka's format takes it for padding.
     #[error("this entry at the base offset would be read as padding; skip it, lookups imply it")]
     Padding,
+
+    /// Another writer has changed the file since this index read it.
+    #[error("another writer has changed the index; open it again")]
+    Outdated,
 }
 
 impl IndexError {

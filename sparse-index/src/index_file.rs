@@ -96,6 +96,7 @@ impl IndexFile {
     ) -> Result<Self, IndexError> {
         let (len, max_len) = (usize_of(len), usize_of(max_len));
         let identity = identity_of(path, file)?;
+        locked::lock_for_mapping(path, file)?;
         let map = Map::new(file, len, max_len, permit.clone())
             .map_err(|source| IndexError::io("map", path, 0, source))?;
         let writer = Writer { path: path.to_path_buf(), identity, reserved: 0..0 };
@@ -308,7 +309,7 @@ impl IndexFile {
         if len == self.file_bytes() {
             return Ok(false);
         }
-        let file = self.reopen(writer)?;
+        let file = self.reopen_to_resize(writer)?;
         self.map.resize(&file, usize_of(len)).map_err(|source| writer.io("resize", len, source))?;
         writer.reserved.end = writer.reserved.end.min(len);
         Ok(true)
@@ -355,7 +356,7 @@ impl IndexFile {
         let step = from.min(MAX_RESERVED_BYTES).max(page_bytes());
         let end = from.saturating_add(step).max(until).next_multiple_of(page_bytes());
         let end = self.whole(end.min(u64_of(self.capacity_bytes())));
-        let (file, old) = (self.reopen(writer)?, self.map.file_bytes());
+        let (file, old) = (self.reopen_to_resize(writer)?, self.map.file_bytes());
         let resize = |len| if usize_of(end) > old { self.map.resize(&file, len) } else { Ok(()) };
         resize(usize_of(end)).map_err(|source| writer.io("extend", from, source))?;
         if let Err(source) = reserve(&file, from, end.saturating_sub(from)) {

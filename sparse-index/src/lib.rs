@@ -11,6 +11,7 @@
 
 mod block_keys;
 mod builder;
+mod claim;
 mod entry;
 mod error;
 mod index_file;
@@ -38,6 +39,7 @@ pub use alluvium_record_format::{
 };
 
 pub use builder::{BuiltIndexes, IndexBuilder};
+pub use claim::DirClaim;
 pub use entry::{AbortedTxn, OffsetEntry, TimeEntry};
 pub use error::{IndexError, Refusal};
 pub use lazy::LazyIndex;

@@ -154,6 +154,11 @@ impl Map {
         matches!(self.memory, Memory::Private(_))
     }
 
+    /// Returns whether anonymous pages have replaced part of the file's mapping.
+    pub(crate) fn has_anonymous_pages(&self) -> bool {
+        !self.is_private() && self.anonymous_from.load(Ordering::Relaxed) != usize::MAX
+    }
+
     /// Returns whether this is a read-only copy of the file.
     pub(crate) const fn is_in_memory(&self) -> bool {
         self.permit.is_none()

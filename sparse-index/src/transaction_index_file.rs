@@ -4,21 +4,27 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::Offset;
 use zerocopy::IntoBytes;
 
+use crate::claim::check_unclaimed;
 use crate::entry::{StoredTxn, TXN_ENTRY_LEN};
-use crate::index_file::{checked_len, open_to_read};
-use crate::{AbortedTxn, CollectedTxns, IndexError, Refusal, TransactionIndex};
+use crate::index_file::{LockedFile, checked_len, open_to_read};
+use crate::{AbortedTxn, CollectedTxns, IndexError, MapPermit, Refusal, TransactionIndex};
 
 /// A segment's `.txnindex` file: the transactions whose ABORT marker is in the segment.
 ///
 /// The first append creates the file, so most segments have none. Entries are cached in memory at
 /// 32 bytes each, and no file descriptor stays open. Writers are serialized. Readers wait only for
 /// updates to the cache, never for disk I/O.
+///
+/// Unless the index is [exclusive](Self::exclusive), a change fails with [`Refusal::Locked`] while
+/// the file's log is open. An append or truncation fails with [`Refusal::Outdated`] if the file no
+/// longer ends with this index's last entry.
 ///
 /// # Examples
 ///
@@ -43,6 +49,9 @@ pub struct TransactionIndexFile {
     /// Also the writer lock. A writer updates the file first, then `txns`.
     path: Mutex<PathBuf>,
     txns: RwLock<Vec<AbortedTxn>>,
+    is_exclusive: bool,
+    /// Whether the file is expected to hold `txns`.
+    is_written: AtomicBool,
 }
 
 impl TransactionIndexFile {
@@ -60,7 +69,7 @@ impl TransactionIndexFile {
         index.sanity_check().map_err(|source| IndexError::corrupt(path, source))?;
         let txns = index.iter().collect::<Result<_, _>>();
         let txns = txns.map_err(|source| IndexError::corrupt(path, source))?;
-        Ok(Self { base, path: Mutex::new(path.to_path_buf()), txns: RwLock::new(txns) })
+        Ok(Self { is_written: true.into(), ..Self::unwritten(path, base, txns) })
     }
 
     /// Opens the index at `path` and discards its contents, so that recovery can rebuild it.
@@ -69,8 +78,8 @@ impl TransactionIndexFile {
     ///
     /// Fails if the file cannot be truncated.
     pub fn open_reset(path: &Path, base: Offset) -> Result<Self, IndexError> {
-        truncate_file(path, 0)?;
-        Ok(Self { base, path: Mutex::new(path.to_path_buf()), txns: RwLock::default() })
+        let index = Self::unwritten(path, base, Vec::new());
+        index.reset().map(|()| index)
     }
 
     /// Creates an index that holds `txns` without touching `path`, for use on a full disk.
@@ -78,7 +87,15 @@ impl TransactionIndexFile {
     /// Call [`rewrite`](Self::rewrite) before relying on the file.
     #[must_use]
     pub fn unwritten(path: &Path, base: Offset, txns: Vec<AbortedTxn>) -> Self {
-        Self { base, path: Mutex::new(path.to_path_buf()), txns: RwLock::new(txns) }
+        let (path, txns) = (Mutex::new(path.to_path_buf()), RwLock::new(txns));
+        Self { base, path, txns, is_exclusive: false, is_written: false.into() }
+    }
+
+    /// Declares this index the file's only writer, which skips the checks for another one.
+    #[must_use]
+    pub const fn exclusive(mut self, _permit: &MapPermit) -> Self {
+        self.is_exclusive = true;
+        self
     }
 
     /// Overwrites the file with the entries in memory, creating it if necessary.
@@ -88,11 +105,14 @@ impl TransactionIndexFile {
     /// Fails if the file cannot be written. It may then be incomplete.
     pub fn rewrite(&self) -> Result<(), IndexError> {
         let path = self.lock();
+        let _only_writer = self.lock_file(&path)?;
         let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
         let io = |source| IndexError::io("write", &path, 0, source);
         let file = crate::ownership::open_or_create(&path).map_err(io)?;
         file.write_all_at(stored.as_bytes(), 0).map_err(io)?;
-        file.set_len(byte_of(stored.len())).map_err(io)
+        file.set_len(byte_of(stored.len())).map_err(io)?;
+        self.is_written.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Appends an aborted transaction, creating the file if necessary.
@@ -114,7 +134,11 @@ impl TransactionIndexFile {
         }
         let at = byte_of(self.len());
         let io = |source| IndexError::io("write", &path, at, source);
+        let locked = self.lock_current(&path)?;
         let file = crate::ownership::open_or_create(&path).map_err(io)?;
+        // A new file can be locked only now.
+        let _only_writer =
+            if locked.is_none() && at == 0 { self.lock_current(&path)? } else { locked };
         if file.metadata().map_err(io)?.len() < at {
             // The file was deleted or truncated externally. Restore the entries from memory.
             let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
@@ -132,6 +156,7 @@ impl TransactionIndexFile {
     /// Fails if the file cannot be truncated. The entries are then unchanged.
     pub fn truncate_to(&self, offset: Offset) -> Result<(), IndexError> {
         let path = self.lock();
+        let _only_writer = self.lock_current(&path)?;
         let kept = self.read().iter().position(|txn| txn.last_offset >= offset);
         let Some(kept) = kept else { return Ok(()) };
         truncate_file(&path, byte_of(kept))?;
@@ -146,7 +171,9 @@ impl TransactionIndexFile {
     /// Fails if the file cannot be truncated. The entries are then unchanged.
     pub fn reset(&self) -> Result<(), IndexError> {
         let path = self.lock();
+        let _only_writer = self.lock_file(&path)?;
         truncate_file(&path, 0)?;
+        self.is_written.store(true, Ordering::Relaxed);
         self.write().clear();
         Ok(())
     }
@@ -211,6 +238,33 @@ impl TransactionIndexFile {
         self.base
     }
 
+    /// Locks the file, and checks that it still ends with this index's last entry.
+    fn lock_current(&self, path: &Path) -> Result<Option<LockedFile>, IndexError> {
+        let Some(locked) = self.lock_file(path)? else { return Ok(None) };
+        let (count, mut stored) = (self.len(), [0; TXN_ENTRY_LEN]);
+        let len = checked_len(path, locked.file(), TXN_ENTRY_LEN)?;
+        let mut is_current = (byte_of(count)..byte_of(count.saturating_add(1))).contains(&len);
+        if let Some(last) = self.last_entry().filter(|_| is_current) {
+            let at = byte_of(count.saturating_sub(1));
+            let read = locked.file().read_exact_at(&mut stored, at);
+            read.map_err(|source| IndexError::io("read", path, at, source))?;
+            is_current = stored == StoredTxn::from(last).as_bytes();
+        }
+        if !is_current && self.is_written.load(Ordering::Relaxed) {
+            return Err(IndexError::refused(path, Refusal::Outdated));
+        }
+        Ok(Some(locked))
+    }
+
+    /// Excludes other writers for one change. Returns `None` if there is nothing to lock.
+    fn lock_file(&self, path: &Path) -> Result<Option<LockedFile>, IndexError> {
+        if self.is_exclusive {
+            return Ok(None);
+        }
+        check_unclaimed(path)?;
+        open_if_exists(path)?.map(|file| LockedFile::new(path, file)).transpose()
+    }
+
     fn lock(&self) -> MutexGuard<'_, PathBuf> {
         self.path.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -231,7 +285,7 @@ fn truncate_file(path: &Path, at: u64) -> Result<(), IndexError> {
 }
 
 fn open_if_exists(path: &Path) -> Result<Option<File>, IndexError> {
-    match OpenOptions::new().write(true).open(path) {
+    match OpenOptions::new().read(true).write(true).open(path) {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(IndexError::io("open", path, 0, source)),

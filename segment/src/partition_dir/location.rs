@@ -1,11 +1,10 @@
 //! Resolves which log directory a partition belongs to, and admits one writer per partition.
 
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::{env, fs, io};
 
 use alluvium_platform::lock::Lock;
+use alluvium_sparse_index::DirClaim;
 use parking_lot::Mutex;
 
 use super::PartitionDir;
@@ -51,10 +50,10 @@ impl PartitionDir {
 /// The exclusive right to write to a partition directory.
 #[derive(Debug)]
 pub(super) struct Claim {
-    /// The canonical path, so that two symlinks to one directory conflict.
-    target: Mutex<PathBuf>,
-    /// Excludes the other processes that share the log directory.
+    /// Excludes the other processes that share the log directory. Released first.
     lock: Option<Lock>,
+    /// Holds the canonical path, so that two symlinks to one directory conflict.
+    target: Mutex<DirClaim>,
 }
 
 impl Claim {
@@ -74,9 +73,7 @@ impl Claim {
         {
             return Err(SegmentError::Busy { path: target });
         }
-        if !CLAIMED.lock().insert(target.clone()) {
-            return Err(SegmentError::Busy { path: path.into() });
-        }
+        let target = DirClaim::acquire(target).ok_or_else(|| SegmentError::busy(path))?;
         let mut claim = Self { target: Mutex::new(target), lock: None };
         if lock.is_by_partition() {
             let locked = fs::File::open(&listed).and_then(Lock::directory);
@@ -88,20 +85,7 @@ impl Claim {
 
     /// Follows a rename of the directory. Renaming a symlink leaves its target claimed.
     pub(super) fn renamed(&self, from: &Path, to: &Path) {
-        let mut target = self.target.lock();
-        if *target == from {
-            let mut claimed = CLAIMED.lock();
-            claimed.remove(from);
-            claimed.insert(to.into());
-            *target = to.into();
-        }
-    }
-}
-
-impl Drop for Claim {
-    fn drop(&mut self) {
-        self.lock = None;
-        CLAIMED.lock().remove(self.target.get_mut());
+        self.target.lock().renamed(from, to);
     }
 }
 
@@ -129,6 +113,3 @@ fn resolve_parent(path: &Path) -> io::Result<PathBuf> {
 
 /// Linux's limit on the length of a symlink chain.
 const MAX_SYMLINKS: usize = 40;
-
-/// The canonical paths of the partitions that this process has open for writing.
-static CLAIMED: LazyLock<Mutex<HashSet<PathBuf>>> = LazyLock::new(Mutex::default);

@@ -20,7 +20,7 @@ impl Segment {
         let mut gate = self.transaction_index.hold();
         let path = self.path(FileKind::TransactionIndex);
         self.transaction_index.pin();
-        let index = TransactionIndexFile::unwritten(&path, self.base, txns);
+        let index = self.as_writer(TransactionIndexFile::unwritten(&path, self.base, txns));
         self.transaction_index.put_held(&mut gate, index);
         self.has_deferred_aborts.store(true, Ordering::Release);
     }

@@ -266,8 +266,8 @@ impl Segment {
         let _maintenance = self.maintenance.lock();
         let mut gate = self.transaction_index.hold();
         let path = self.path(FileKind::TransactionIndex);
-        let index = TransactionIndexFile::open_reset(&path, self.base);
-        let index = index.map_err(SegmentError::index)?;
+        let index = self.as_writer(TransactionIndexFile::unwritten(&path, self.base, Vec::new()));
+        index.reset().map_err(SegmentError::index)?;
         self.transaction_index.put_held(&mut gate, index);
         self.transaction_index.mark_unsynced();
         Ok(())
@@ -321,8 +321,17 @@ impl Segment {
             self.check_alive()?;
             let dir = self.dir.pin();
             let path = dir.join(self.name(FileKind::TransactionIndex).to_string());
-            TransactionIndexFile::open(&path, self.base).map_err(SegmentError::index)
+            let index = TransactionIndexFile::open(&path, self.base);
+            Ok(self.as_writer(index.map_err(SegmentError::index)?))
         })
+    }
+
+    /// Gives `index` the right to write in the claimed directory.
+    pub(super) fn as_writer(&self, index: TransactionIndexFile) -> TransactionIndexFile {
+        match self.dir.permit() {
+            Some(permit) => index.exclusive(permit),
+            None => index,
+        }
     }
 
     /// Returns whether `entry` is consistent with `batch`, the batch at its position.

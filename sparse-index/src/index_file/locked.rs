@@ -7,6 +7,7 @@ use alluvium_platform::file::MappedWrites;
 use alluvium_platform::sync::sync_all;
 
 use super::{IndexFile, Writer, checked_len, identity_of, initial_capacity, usize_of};
+use crate::claim::check_unclaimed;
 use crate::map::Map;
 use crate::{IndexError, Refusal, ownership};
 
@@ -14,6 +15,14 @@ use crate::{IndexError, Refusal, ownership};
 pub(crate) struct LockedFile(File);
 
 impl LockedFile {
+    pub(crate) fn new(path: &Path, file: File) -> Result<Self, IndexError> {
+        match file.try_lock() {
+            Ok(()) => Ok(Self(file)),
+            Err(TryLockError::WouldBlock) => Err(IndexError::refused(path, Refusal::Locked)),
+            Err(TryLockError::Error(source)) => Err(IndexError::io("open", path, 0, source)),
+        }
+    }
+
     pub(crate) const fn file(&self) -> &File {
         &self.0
     }
@@ -26,7 +35,26 @@ impl Drop for LockedFile {
     }
 }
 
+/// Excludes a [`LockedFile`] from a file that is about to be mapped, if the file system has locks.
+///
+/// On Linux, a mapping keeps the lock of its descriptor after that is closed.
+pub(super) fn lock_for_mapping(path: &Path, file: &File) -> Result<(), IndexError> {
+    match file.try_lock_shared() {
+        Err(TryLockError::WouldBlock) => Err(IndexError::refused(path, Refusal::Locked)),
+        _ => Ok(()),
+    }
+}
+
 impl IndexFile {
+    /// Reopens the file for a resize, which can replace the mapping that holds the lock.
+    pub(super) fn reopen_to_resize(&self, writer: &Writer) -> Result<File, IndexError> {
+        let file = self.reopen(writer)?;
+        if self.map.has_anonymous_pages() {
+            lock_for_mapping(&writer.path, &file)?;
+        }
+        Ok(file)
+    }
+
     /// Opens or durably creates the file, with room for `max_bytes`. Publishes no entry.
     pub(crate) fn open_locked(
         path: &Path,
@@ -35,12 +63,8 @@ impl IndexFile {
     ) -> Result<Self, IndexError> {
         let capacity = initial_capacity(path, entry_len, max_bytes)?;
         let failed = |action| move |source| IndexError::io(action, path, 0, source);
-        let file = ownership::open_or_create(path).map_err(failed("open"))?;
-        file.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => IndexError::refused(path, Refusal::Locked),
-            TryLockError::Error(source) => failed("open")(source),
-        })?;
-        let file = LockedFile(file);
+        check_unclaimed(path)?;
+        let file = LockedFile::new(path, ownership::open_or_create(path).map_err(failed("open"))?)?;
         let (len, identity) = (checked_len(path, &file.0, entry_len)?, identity_of(path, &file.0)?);
         let absolute = path.canonicalize().map_err(failed("open"))?;
         if let Some(dir) = absolute.parent().filter(|_| len == 0) {

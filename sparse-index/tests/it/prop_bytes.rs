@@ -77,6 +77,7 @@ proptest! {
         index.truncate_to(target_offset).unwrap();
         index.trim_to_valid_size().unwrap();
         prop_assert_eq!(index.size_bytes() % 12, 0);
+        drop(index);
 
         if let Ok(index) = TransactionIndexFile::open(&path, base) {
             index.truncate_to(target_offset).unwrap();
