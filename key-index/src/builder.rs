@@ -11,7 +11,7 @@ use alluvium_record_format::{
 
 use crate::file::{MAX_ENTRIES, encode};
 use crate::hit::{Entry, UNDECIDED};
-use crate::reader::{MAX_BATCH_BYTES, visit_records};
+use crate::reader::{MAX_BATCH_BYTES, invalid, visit_records};
 use crate::{Hit, KeyFilter, KeyHash, ReadAt, SegmentStamp};
 
 const CHUNK_BYTES: u32 = 256 << 10;
@@ -27,6 +27,8 @@ pub struct KeyIndexBuilder {
     end: Offset,
     indexed_bytes: u32,
     is_stopped: bool,
+    /// The position and header of the last indexed batch, which a truncation removes first.
+    last: Option<(u32, BatchHeader)>,
     /// In the order of their batches. An aborted entry has size 0.
     nodes: Vec<Node>,
     /// The newest node of each hash.
@@ -47,7 +49,16 @@ impl KeyIndexBuilder {
     #[must_use]
     pub fn new(base: Offset) -> Self {
         let (nodes, heads, undecided) = Default::default();
-        Self { base, end: base, indexed_bytes: 0, is_stopped: false, nodes, heads, undecided }
+        Self {
+            base,
+            end: base,
+            indexed_bytes: 0,
+            is_stopped: false,
+            last: None,
+            nodes,
+            heads,
+            undecided,
+        }
     }
 
     /// Returns the offset below which every record is indexed. Scan the segment from there on.
@@ -70,12 +81,14 @@ impl KeyIndexBuilder {
     /// # Errors
     ///
     /// Fails if the segment cannot be read. The call can be repeated.
+    /// Returns `InvalidData` if the last indexed batch was truncated or replaced.
     pub fn extend(
         &mut self,
         segment: &dyn ReadAt,
         size_bytes: u32,
         limit: Offset,
     ) -> io::Result<()> {
+        self.check_current(segment)?;
         let (mut chunk, mut decompressor) = (Vec::new(), Decompressor::new());
         let mut needed = BatchHeader::LEN as u64;
         while !self.is_stopped && self.end < limit {
@@ -117,6 +130,18 @@ impl KeyIndexBuilder {
             &entries,
             &KeyFilter::new(self.heads.keys().copied()),
         )
+    }
+
+    fn check_current(&self, segment: &dyn ReadAt) -> io::Result<()> {
+        let Some((at, header)) = &self.last else { return Ok(()) };
+        let mut stored = [0; BatchHeader::LEN];
+        match segment.fill_at(&mut stored, (*at).into()) {
+            Ok(()) if stored[..] == header.as_bytes()[..] => Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+            _ => Err(invalid(format!(
+                "the indexed batch at position {at} has changed; use a new builder"
+            ))),
+        }
     }
 
     /// Excludes aborted batches, and the part of a batch before its corruption.
@@ -182,6 +207,7 @@ impl KeyIndexBuilder {
             _ => {}
         }
         self.end = header.last_offset().checked_add(1)?;
+        self.last = Some((self.indexed_bytes, *header));
         self.indexed_bytes += size;
         Some(size)
     }

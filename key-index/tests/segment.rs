@@ -111,3 +111,14 @@ fn a_builder_follows_a_segment_that_grows_by_single_bytes() {
         assert_eq!(builder.hits(KeyHash::of(b"a")).count(), (size * 4 / bytes.len()).min(3));
     }
 }
+
+#[test]
+fn a_builder_refuses_a_segment_that_was_truncated() {
+    for refilled in [&b"a"[..], b"axy", b"axyz"] {
+        let mut builder = KeyIndexBuilder::new(BASE);
+        let mut extend =
+            |it: Vec<u8>| builder.extend(&it, it.len().try_into().unwrap(), Offset::MAX);
+        extend(segment(b"abc")).unwrap();
+        assert_eq!(extend(segment(refilled)).unwrap_err().kind(), std::io::ErrorKind::InvalidData);
+    }
+}
