@@ -1,13 +1,15 @@
 //! Finds entry boundaries. Rules: `docs/format/record-batch.md#walking`.
 
 use super::Prefix;
-use crate::{CorruptKind, Corruption, Position};
+use crate::{CorruptKind, Corruption, LegacyEntry, Position};
 
 /// A cursor that finds entry boundaries from the first 17 bytes of each entry.
 ///
 /// The caller supplies the bytes, so the same rules apply to files and buffers. The magic must be
-/// 0, 1 or 2. A magic below 2 after a magic 2 batch is treated as corruption. Kafka's file reader,
-/// unlike its in-memory reader, accepts any magic.
+/// 0, 1 or 2. Kafka's file reader, unlike its in-memory reader, accepts any magic.
+///
+/// A magic 0 or 1 message directly after a magic 2 batch must have a valid CRC. Otherwise it is a
+/// batch with a corrupt magic, which the batch's own CRC does not cover.
 ///
 /// # Examples
 ///
@@ -51,21 +53,20 @@ impl Walker {
     /// entry. Returns `None` at the end of the range.
     ///
     /// `head` must start at that position and contain at least 17 bytes, or all remaining bytes.
+    /// For a message directly after a batch, it must contain the whole message. After a `Magic`
+    /// error, a file reader repeats the call with [`Prefix::size_bytes`] bytes.
     ///
     /// # Errors
     ///
     /// Returns [`CorruptKind::Truncated`] if the entry extends past the range,
-    /// [`CorruptKind::Magic`] if a legacy entry follows a magic 2 batch, and any error from
-    /// [`Prefix::parse`]. The walker does not advance on error.
+    /// [`CorruptKind::Magic`] if `head` does not show such a message to be valid, and any error
+    /// from [`Prefix::parse`]. The walker does not advance on error.
     pub fn step<'h>(&mut self, head: &'h [u8]) -> Result<Option<&'h Prefix>, Corruption> {
         let have = self.end.get().saturating_sub(self.position.get());
         if have == 0 {
             return Ok(None);
         }
         let prefix = Prefix::parse(head, self.position)?;
-        if self.seen_batch && prefix.magic() != 2 {
-            return Err(prefix.magic_error(self.position));
-        }
         // The size is computed in 64 bits, so a length field near 2^31 cannot wrap.
         let next = u32::try_from(prefix.size_bytes())
             .ok()
@@ -76,8 +77,16 @@ impl Walker {
             let have = usize::try_from(have).unwrap_or(usize::MAX);
             return Err(CorruptKind::Truncated { need, have }.at(self.position));
         };
+        if self.seen_batch && prefix.magic() != 2 && !is_valid_message(head) {
+            return Err(prefix.magic_error(self.position));
+        }
         self.position = next;
         self.seen_batch = prefix.magic() == 2;
         Ok(Some(prefix))
     }
+}
+
+#[cold]
+fn is_valid_message(bytes: &[u8]) -> bool {
+    LegacyEntry::parse(bytes, Position::new(0)).is_ok_and(|it| it.verify_crc().is_ok())
 }

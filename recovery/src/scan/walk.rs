@@ -76,8 +76,11 @@ impl<'f> Walk<'f> {
     pub(super) fn skip(&mut self, batch: &FoundBatch) {
         debug_assert!(batch.position.get() == self.position(), "the batch begins here");
         // The walker needs each prefix to validate the magic of later batches.
-        if let FoundEntry::Batch { header, .. } = &batch.entry {
-            self.walker.skip(header);
+        match &batch.entry {
+            FoundEntry::Batch { header, .. } => self.walker.skip(header),
+            FoundEntry::Legacy { .. } => {
+                self.jump(self.position().saturating_add(batch.size_bytes))
+            }
         }
     }
 
