@@ -147,6 +147,14 @@ pub enum SegmentError {
         /// The name.
         name: String,
     },
+
+    /// The segment was truncated after a slice or walker was created. Read it again.
+    #[error("{} was truncated during the read; read it again", path.display())]
+    #[non_exhaustive]
+    Truncated {
+        /// The file.
+        path: PathBuf,
+    },
 }
 
 /// The file operation that failed.

@@ -10,7 +10,7 @@ use alluvium_record_format::{
 
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
-use crate::walk::{EntryHead, to_usize};
+use crate::walk::{EntryHead, admit_message, to_usize};
 
 /// The position and header fields of a log entry.
 #[derive(Clone, Copy, Debug)]
@@ -174,7 +174,12 @@ impl<'a> HeaderScan<'a> {
             let prefix = match self.walker.step(head) {
                 Ok(Some(prefix)) => prefix,
                 Ok(None) => return Ok(Step::End),
-                Err(damage) => return Ok(Step::Damage(damage)),
+                Err(damage) => {
+                    if self.admit_message(damage)? {
+                        continue;
+                    }
+                    return Ok(Step::Damage(damage));
+                }
             };
             // A large batch is usually followed by another, so read only the next header.
             let large = prefix.size_bytes() > LARGE_BATCH;
@@ -188,6 +193,13 @@ impl<'a> HeaderScan<'a> {
                 });
             }
         }
+    }
+
+    fn admit_message(&mut self, error: Corruption) -> Result<bool, SegmentError> {
+        admit_message(&mut self.walker, self.end, error, |buffer, at| {
+            let read = self.io.read_full(self.file, self.path, buffer, at.into());
+            read.map_err(|source| SegmentError::io(IoOp::Read, (self.path)(), at, source))
+        })
     }
 
     /// Buffers at least `need` bytes of the next entry, unless the file ends first.

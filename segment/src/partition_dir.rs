@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
@@ -57,6 +57,8 @@ pub struct PartitionDir {
     /// Empty until the directory is listed. Then has all base offsets, and some deleted ones.
     bases: Mutex<BTreeSet<Offset>>,
     has_owner: AtomicBool,
+    /// The number of truncations of the log, which outdate the replacements in preparation.
+    pub(crate) truncations: AtomicU32,
     /// Whether a directory entry has changed since the last fsync.
     names_unsynced: AtomicBool,
     /// Held during the fsync, so that a caller with nothing to sync waits for one in progress.
@@ -100,6 +102,7 @@ impl PartitionDir {
             segments: Mutex::default(),
             bases: Mutex::default(),
             has_owner: AtomicBool::new(false),
+            truncations: AtomicU32::new(0),
             names_unsynced: AtomicBool::new(false),
             syncing: Mutex::new(()),
             reserved: Mutex::default(),

@@ -181,6 +181,11 @@ mod sync_state {
 }
 
 impl PooledFile {
+    /// Creates the closed handle of a log file.
+    pub(crate) fn of_log(file: &std::fs::Metadata) -> Self {
+        Self { truncations: Truncations::of(file), ..Self::default() }
+    }
+
     /// Returns the file. If it is closed, calls `open` while renames are blocked.
     pub(crate) fn get(
         self: &Arc<Self>,
@@ -264,7 +269,7 @@ impl PooledFile {
         self.file.store(None);
     }
 
-    pub(crate) fn truncations(&self) -> &Truncations {
+    pub(crate) const fn truncations(&self) -> &Arc<Truncations> {
         &self.truncations
     }
 

@@ -71,6 +71,8 @@ pub struct Replacement {
     done: usize,
     /// The size and the truncation count of each old segment when this was prepared.
     versions: Vec<(u32, u32)>,
+    /// The directory's truncation count when the first new segment was begun.
+    truncations: u32,
     is_authorized: bool,
 }
 
@@ -106,7 +108,17 @@ impl Replacement {
     ) -> Result<Self, SegmentError> {
         dir.lock()?;
         let versions = check::versions(&old);
-        Ok(Self { dir: Arc::clone(dir), new, old, done: 0, versions, is_authorized: false })
+        let now = dir.truncations.load(Ordering::Acquire);
+        let truncations = new.iter().map(|it| it.dir_truncations).fold(now, u32::min);
+        Ok(Self {
+            dir: Arc::clone(dir),
+            new,
+            old,
+            done: 0,
+            versions,
+            truncations,
+            is_authorized: false,
+        })
     }
 
     /// Allows the replacement in the directory of `owner`.

@@ -82,6 +82,8 @@ pub struct Segment {
     /// The suffix of each file, in the order of [`FileKind::SEGMENT`].
     suffixes: [AtomicU8; 4],
     log: Arc<PooledFile>,
+    /// The directory's truncation count when the segment was opened.
+    pub(crate) dir_truncations: u32,
     /// The size visible to readers. The file is longer if it is preallocated or being written.
     published: Published,
     /// Whether the segment has a writer.
@@ -159,7 +161,7 @@ impl Segment {
         }
         let size = file_size(&path, metadata.len())?;
         dir.segment(base, suffix, || {
-            let opened = Self::new(dir, base, suffix, config, size);
+            let opened = Self::new(dir, base, suffix, config, size, &metadata);
             // A killed process may have written the indexes without syncing them.
             opened.mark_indexes_unsynced();
             opened.mark_transactions_unsynced();
@@ -173,13 +175,15 @@ impl Segment {
         suffix: Suffix,
         config: SegmentConfig,
         size: u32,
+        file: &std::fs::Metadata,
     ) -> Self {
         Self {
             dir: Arc::clone(dir),
             base,
             config: Mutex::new(config),
             suffixes: std::array::from_fn(|_| AtomicU8::new(suffix.to_u8())),
-            log: Arc::default(),
+            log: Arc::new(PooledFile::of_log(file)),
+            dir_truncations: dir.truncations.load(Ordering::Acquire),
             published: Published::new(size),
             active: AtomicBool::new(false),
             birth: Mutex::new(None),
@@ -237,8 +241,10 @@ impl Segment {
     pub fn walk(&self, from: Position) -> Result<BatchWalker, SegmentError> {
         let file = self.log_file()?;
         let io = self.dir.io().clone();
+        let seen = self.log.truncations().count();
         let range = (from.get(), self.size_bytes());
-        Ok(BatchWalker::new(io, file, self.path(FileKind::Log), range))
+        let walker = BatchWalker::new(io, file, self.path(FileKind::Log), range);
+        Ok(walker.watching(self.log.truncations(), seen))
     }
 
     /// Returns the open log file, which remains readable after the segment is closed or deleted.

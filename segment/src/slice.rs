@@ -9,6 +9,7 @@ use alluvium_record_format::{Offset, Position};
 use crate::error::SegmentError;
 use crate::headers::{HeaderScan, Step};
 use crate::io::Io;
+use crate::names::{FileKind, SegmentFileName};
 use crate::shared_file::FileShare;
 
 /// A byte range of a log file, returned by [`Segment::read`](crate::Segment::read).
@@ -106,8 +107,8 @@ impl SegmentSlice {
 
     /// Returns whether a truncation may have removed part of the slice since it was created.
     ///
-    /// Later appends reuse the positions, so check this after reading the bytes. One truncation at
-    /// or after the slice's end does not count. After two or more, the result is always `true`.
+    /// Later appends reuse the positions, so check this after reading the bytes. A truncation at
+    /// or after the slice's end does not count. One by another process is not detected.
     #[must_use]
     pub fn is_truncated(&self) -> bool {
         let end = self.position.get().saturating_add(self.len);
@@ -118,7 +119,7 @@ impl SegmentSlice {
     ///
     /// # Errors
     ///
-    /// Returns `Io` if a batch header cannot be read. The slice is then unchanged.
+    /// Returns `Io` if a batch header cannot be read, or `Truncated`. The slice is then unchanged.
     pub fn trim_incomplete_batch(&mut self) -> Result<(), SegmentError> {
         let (io, start) = (Io::new(), self.position.get());
         let path = &std::path::PathBuf::new;
@@ -127,6 +128,7 @@ impl SegmentSlice {
         while let Step::Batch(batch) = scan.step()? {
             end = batch.end().get();
         }
+        self.check_current()?;
         self.len = end - start;
         Ok(())
     }
@@ -144,12 +146,21 @@ impl SegmentSlice {
         let path = &std::path::PathBuf::new;
         let position = u64::from(self.position.get());
         let read = Io::new().read_full(&self.file, path, &mut out[before..], position);
-        match read {
+        let outdated = |error| io::Error::new(io::ErrorKind::UnexpectedEof, error);
+        match self.check_current().map_err(outdated).and(read) {
             Ok(count) if count == len => Ok(()),
             failed => {
                 out.truncate(before);
                 Err(failed.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into()))
             }
         }
+    }
+
+    fn check_current(&self) -> Result<(), SegmentError> {
+        if !self.is_truncated() {
+            return Ok(());
+        }
+        let name = SegmentFileName::new(self.segment_base, FileKind::Log);
+        Err(SegmentError::Truncated { path: name.to_string().into() })
     }
 }

@@ -1,6 +1,7 @@
 //! Buffered sequential reading of the entries in a log file.
 
 mod head;
+mod lowered;
 mod resync;
 mod skipping;
 mod window;
@@ -17,8 +18,10 @@ use alluvium_record_format::{
 
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
+use crate::truncations::Truncations;
 
 pub use head::{EntryHead, WalkStep};
+pub(crate) use lowered::admit_message;
 pub use resync::Resync;
 pub use skipping::{CorruptRange, RawHeader, SkippingWalker, Span};
 use window::{BLOCK_BYTES, Source, Window};
@@ -100,7 +103,7 @@ impl BatchWalker {
     pub(crate) fn new(io: Io, file: Arc<File>, path: PathBuf, range: (u32, u32)) -> Self {
         let (start, end) = range;
         Self {
-            source: Source { io, file, path, origin: 0, end, uncached: false },
+            source: Source { io, file, path, origin: 0, end, uncached: false, truncations: None },
             walker: Walker::new(Position::new(start), Position::new(end)),
             window: Window::default(),
             block: BLOCK_BYTES,
@@ -108,6 +111,12 @@ impl BatchWalker {
             tail: None,
             failed: false,
         }
+    }
+
+    /// Fails the reads that a truncation after the first `seen` has affected.
+    pub(crate) fn watching(mut self, truncations: &Arc<Truncations>, seen: u32) -> Self {
+        self.source.truncations = Some((Arc::clone(truncations), seen));
+        self
     }
 
     /// Verifies each entry's checksum before returning it.
@@ -135,7 +144,7 @@ impl BatchWalker {
     ///
     /// # Errors
     ///
-    /// Returns `Corrupt` for an invalid length, an unknown magic, magic 0 or 1 after magic 2, or a
+    /// Returns `Corrupt` for an invalid length, a magic that the [`Walker`] rejects, or a
     /// checksum mismatch when verifying. The walk then ends with [`BatchWalker::position`] at that
     /// entry. After an `Io` error, the call can be retried.
     pub fn next_entry(&mut self) -> Result<Option<Entry<'_>>, SegmentError> {
@@ -153,6 +162,7 @@ impl BatchWalker {
         };
         let size = match size {
             Ok(size) if size > LARGE_BYTES => self.check_large(at)?.map(|()| size),
+            Err(error) if self.admit_message(error)? => return self.next_entry(),
             size => size,
         };
         let entry = match size {
@@ -190,6 +200,7 @@ impl BatchWalker {
         let Some(prefix) = after.step(bytes).transpose() else { return Ok(WalkStep::End) };
         let head = match prefix.and_then(|prefix| EntryHead::parse(*prefix, bytes, at)) {
             Ok(head) => head,
+            Err(error) if self.admit_message(error)? => return self.step(),
             Err(corruption) => return Ok(WalkStep::Corrupt(corruption)),
         };
         self.walker = after;
@@ -332,6 +343,10 @@ impl BatchWalker {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.source.path
+    }
+
+    fn admit_message(&mut self, error: Corruption) -> Result<bool, SegmentError> {
+        admit_message(&mut self.walker, self.source.end, error, |to, at| self.source.read(to, at))
     }
 
     /// Checks a large entry before it is buffered: a batch by checksum, a message by size.

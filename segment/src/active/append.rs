@@ -25,7 +25,7 @@ struct Plan {
 
 impl ActiveSegment {
     /// Appends one or more complete batches and returns the position of the first. Magic 0 and 1
-    /// messages are accepted only while the segment [takes them](Self::takes_legacy).
+    /// messages are accepted too; see [`takes_legacy`](Self::takes_legacy).
     ///
     /// The caller assigns offsets. This verifies each header and CRC, and issues one `pwrite`.
     /// If the write fails, the partial data is truncated and the append can be retried.
@@ -98,8 +98,8 @@ impl ActiveSegment {
         Ok(Position::new(size))
     }
 
-    /// Returns whether the segment is known to have no v2 batch. Readers treat a magic 0 or 1
-    /// message after one as corruption.
+    /// Returns whether the segment is known to have no v2 batch. Versions up to 0.1.2 take a
+    /// magic 0 or 1 message after one for corruption, so roll first if they must read the file.
     #[must_use]
     pub fn takes_legacy(&self) -> bool {
         self.is_legacy || self.segment.size_bytes() == 0
@@ -126,9 +126,9 @@ impl ActiveSegment {
         while done < bytes.len() {
             let at = Position::new(size).saturating_add_len(done);
             let corrupt = |damage| SegmentError::corrupt(self.segment.path(FileKind::Log), damage);
-            is_legacy =
-                is_legacy && Prefix::parse(&bytes[done..], at).is_ok_and(|it| it.magic() < 2);
-            let (first_offset, batch) = if is_legacy {
+            let is_message = Prefix::parse(&bytes[done..], at).is_ok_and(|it| it.magic() < 2);
+            is_legacy &= is_message;
+            let (first_offset, batch) = if is_message {
                 whole_message(&bytes[done..], at).map_err(corrupt)?
             } else {
                 let header = whole_batch(&bytes[done..], at).map_err(corrupt)?;

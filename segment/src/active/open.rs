@@ -74,8 +74,8 @@ impl ActiveSegment {
             return Err(fail(IoOp::Create)(ErrorKind::AlreadyExists.into()));
         }
         let file = io.open_or_create(&path).map_err(fail(IoOp::Create))?;
-        let found = file.metadata().map_err(fail(IoOp::Stat))?.len();
-        if found > 0 {
+        let found = file.metadata().map_err(fail(IoOp::Stat))?;
+        if found.len() > 0 {
             return Err(fail(IoOp::Create)(ErrorKind::AlreadyExists.into()));
         }
         remove_indexes(dir, name)?;
@@ -84,7 +84,7 @@ impl ActiveSegment {
         }
         dir.names_changed();
         dir.note_base(base);
-        let make = || Ok(Segment::new(dir, base, suffix, config, 0));
+        let make = || Ok(Segment::new(dir, base, suffix, config, 0, &found));
         let segment = dir.segment(base, suffix, make)?;
         segment.log().adopt(dir.pool(), file);
         segment.set_largest(None);

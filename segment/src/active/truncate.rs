@@ -1,6 +1,7 @@
 //! Truncation of the active segment.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Position, Timestamp};
@@ -8,7 +9,7 @@ use alluvium_sparse_index::TimeEntry;
 
 use super::{ActiveSegment, FirstTimestamp, Preallocation, Trimmed, has_room};
 use crate::error::{IoOp, SegmentError};
-use crate::names::FileKind;
+use crate::names::{FileKind, Suffix};
 
 impl ActiveSegment {
     /// Deletes all records at or after `offset` and returns the number of bytes removed.
@@ -31,6 +32,9 @@ impl ActiveSegment {
         // Locate the batch while the index entries that lead to it still exist.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
         self.segment.remove_key_index();
+        if self.segment.suffix() == Suffix::None {
+            self.segment.dir().truncations.fetch_add(1, Ordering::AcqRel);
+        }
         let before = self.segment.size_bytes();
         (self.trimmed, self.indexes_have_room) = (Trimmed::Nothing, false);
         self.with_index_repair(|this| this.truncate_files(offset, cut))?;

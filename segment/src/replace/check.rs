@@ -1,6 +1,7 @@
 //! The conditions under which a replacement hides no record and keeps every writer's file.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Replacement;
 use crate::{FileKind, Segment, SegmentError, Suffix};
@@ -13,6 +14,7 @@ impl Replacement {
     /// Returns `Refused` if the directory has an [`Owner`](crate::Owner) that has not authorized
     /// it, or a segment has a writer. Also does so unless the old segments are consecutive and
     /// unchanged, and the new ones are in order and within their offset range.
+    /// A truncation anywhere in the log counts as a change: it can delete a superseding record.
     pub fn check(&self) -> Result<(), SegmentError> {
         let refuse = |reason| Err(SegmentError::refused(self.dir.path(), reason));
         if self.dir.has_owner() && !self.is_authorized {
@@ -26,6 +28,9 @@ impl Replacement {
         }
         if self.versions != versions(&self.old) {
             return refuse("an old segment has changed since the replacement was prepared");
+        }
+        if self.truncations != self.dir.truncations.load(Ordering::Acquire) {
+            return refuse("the log was truncated while the replacement was prepared");
         }
         // An owner compares the offsets with its own list.
         if self.is_authorized || self.fits()? {
@@ -47,6 +52,8 @@ impl Replacement {
             "it is in another directory"
         } else if segment.has_writer() {
             "it has a writer; seal it first"
+        } else if segment.is_replaced.load(Ordering::Acquire) {
+            "another replacement of it has started"
         } else if segment.suffix() != suffix {
             "a new segment needs the suffix `.cleaned`, and an old one no suffix"
         } else {

@@ -22,9 +22,16 @@ impl FileStep {
     /// # Errors
     ///
     /// Fails if the directory is read-only, the file is missing, or the system call fails.
+    /// Returns `Busy` for a step that would change the segments of an open log.
     pub fn run(self, dir: &PartitionDir) -> Result<(), SegmentError> {
         dir.lock()?;
         let (Self::Remove(name) | Self::Restore(name)) = self;
+        let is_unused = matches!(self, Self::Remove(_))
+            && (name.kind == FileKind::Snapshot
+                || matches!(name.suffix, Suffix::Cleaned | Suffix::Deleted));
+        if dir.has_owner() && !is_unused {
+            return Err(SegmentError::busy(dir.file_path(name)));
+        }
         if matches!(self, Self::Restore(_)) && dir.file_path(name).exists() {
             dir.invalidate(name.with_suffix(Suffix::None));
         }

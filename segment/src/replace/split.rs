@@ -23,6 +23,7 @@ use crate::segment::Segment;
 /// # Errors
 ///
 /// Fails if a batch is incomplete or out of order, the directory is read-only, or I/O fails.
+/// Returns `Refused` if the segment has a writer, whose next batches the copy would lack.
 pub fn split_overflowed(
     segment: &Segment,
     config: SegmentConfig,
@@ -89,6 +90,10 @@ impl<'a> Split<'a> {
     }
 
     fn copy(&mut self) -> Result<(), SegmentError> {
+        if self.source.has_writer() {
+            let path = self.source.path(FileKind::Log);
+            return Err(SegmentError::refused(path, "it has a writer; seal it first"));
+        }
         let mut walker = self.source.walk(Position::new(0))?;
         while let Some(entry) = walker.next_entry()? {
             self.take(&entry)?;

@@ -79,7 +79,7 @@ impl Segment {
         let file = self.log_share()?;
         let first = file.truncations().retrying(|| self.batch_from(&file, 0, |_| true));
         if first.as_ref().is_err_and(SegmentError::is_corruption) && self.skips_corruption() {
-            return self.first_valid_batch();
+            return file.truncations().retrying(|| self.first_valid_batch());
         }
         first
     }

@@ -2,6 +2,7 @@
 
 mod search;
 
+use std::cell::Cell;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -97,6 +98,46 @@ impl Segment {
             wanted: |_, timestamp| timestamp == entry.timestamp,
         }
         .run(entry.offset, false)
+    }
+
+    /// Like [`find_largest_timestamp`](Self::find_largest_timestamp), but ignores the records
+    /// below `start`. Scans the batch headers if the segment's newest record is deleted.
+    ///
+    /// # Errors
+    ///
+    /// See [`Segment::find_by_timestamp`].
+    pub fn find_largest_timestamp_from(
+        &self,
+        start: Offset,
+        max_record_bytes: usize,
+    ) -> Result<Option<FoundRecord>, SegmentError> {
+        let find = |time: Timestamp| {
+            self.find_by_timestamp(time.max(Timestamp::new(0)), start, max_record_bytes)
+        };
+        let newest = self.find_largest_timestamp(max_record_bytes)?;
+        if newest.is_some_and(|it| it.offset >= start) {
+            return Ok(newest);
+        }
+        let Some(first) = self.batch_of(start)? else { return Ok(None) };
+        // A header can state the time of a deleted record. The newest of the later batches gives
+        // a lower bound, so that only the batches above it are decoded.
+        let none = TimeEntry::new(Timestamp::new(-1), first.next_offset());
+        let later = find(self.largest_from(Some(none))?.unwrap_or(none).timestamp)?;
+        let best = Cell::new(later.map_or(none.timestamp, |it| it.timestamp));
+        Search {
+            segment: self,
+            max_record_bytes,
+            target: best.get(),
+            may_match: |largest| largest > best.get(),
+            wanted: |offset, timestamp| {
+                if offset >= start {
+                    best.set(best.get().max(timestamp));
+                }
+                false
+            },
+        }
+        .run(start, false)?;
+        find(best.get())
     }
 
     /// Returns the largest timestamp and the last offset of the first batch that has it.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::to_usize;
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
+use crate::truncations::Truncations;
 
 /// The read size. A block stays in the CPU cache between the read and the CRC.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
@@ -23,6 +24,8 @@ pub(super) struct Source {
     pub(super) origin: u64,
     pub(super) end: u32,
     pub(super) uncached: bool,
+    /// The segment's truncations, and their number when the walk started.
+    pub(super) truncations: Option<(Arc<Truncations>, u32)>,
 }
 
 impl Source {
@@ -35,6 +38,10 @@ impl Source {
         } else {
             self.io.read_full(&self.file, &path, buffer, from)
         };
+        let end = position.saturating_add(u32::try_from(buffer.len()).unwrap_or(u32::MAX));
+        if self.truncations.as_ref().is_some_and(|(all, seen)| all.affect(*seen, end)) {
+            return Err(SegmentError::Truncated { path: path() });
+        }
         read.map_err(|source| SegmentError::io(IoOp::Read, &*self.path, position, source))
     }
 

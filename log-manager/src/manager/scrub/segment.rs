@@ -50,8 +50,8 @@ impl SegmentScrub {
         let cached = self.cached_pages(budget);
         let is_done = match self.walk(budget, notify) {
             Ok(is_done) => is_done,
-            // Deleted concurrently by retention or compaction.
-            Err(SegmentError::Gone { .. }) => true,
+            // Deleted concurrently by retention, compaction or truncation.
+            Err(SegmentError::Gone { .. } | SegmentError::Truncated { .. }) => true,
             Err(SegmentError::Corrupt { path, source, .. }) => {
                 notify(&self.partition, path, ScrubDamageKind::Batch(source));
                 true
