@@ -95,7 +95,7 @@ fn truncate(
         };
         let restart_at = match is_truncated {
             // Restarting clears the leader epochs, by which Kafka finds remote segments.
-            true if log.size_bytes() == 0 && !config.remote_storage() => Some(target),
+            true if log.size_bytes() == 0 && !config.remote_storage() => Some(log.log_end_offset()),
             true if is_below_start()? => Some(log.log_start_offset()),
             _ => None,
         };
@@ -186,6 +186,9 @@ fn preview(
     console: &mut Console,
 ) -> Result<Offset, CliError> {
     let (start, end) = (load.log_start_offset(), load.log_end_offset());
+    let is_sole = partition.location.copies()?.unwrap_or_default().is_sole();
+    let target =
+        if is_sole { batch_start(partition, target)?.max(start).min(target) } else { target };
     let name = partition.path.display();
     let mut changes = Changes::of_load(partition, load);
     let mut bounds = Bounds::new(config, start, end);
@@ -226,6 +229,20 @@ fn preview(
     changes.state_file(partition);
     changes.print(true, console);
     Ok(bounds.end)
+}
+
+/// Returns the first offset of the batch at or after `target`. An only copy is truncated there.
+fn batch_start(partition: &Partition, target: Offset) -> Result<Offset, CliError> {
+    let segment = partition.logs().take_while(|(files, _)| files.base <= target).last();
+    let Some((_, log)) = segment else { return Ok(target) };
+    let file = LogFile::open(&log.path)?;
+    let mut walk = Scanner::new(&file, 0);
+    while let Some(head) = walk.next_head()? {
+        if head.last_offset >= target {
+            return Ok(walk.entry(&head)?.and_then(|it| it.first_offset()).unwrap_or(target));
+        }
+    }
+    Ok(target)
 }
 
 /// Lists the segment files to delete or shorten. Returns the end of the remaining batches, if any.

@@ -108,7 +108,8 @@ impl Finder {
     ) -> Result<Option<Found>, CliError> {
         self.stopped_at = None;
         let segments = self.segments.clone();
-        for (index, (segment, log)) in segments.iter().enumerate() {
+        let first = segments.partition_point(|(segment, _)| segment.base <= self.log_start);
+        for (index, (segment, log)) in segments.iter().enumerate().skip(first.saturating_sub(1)) {
             let file = LogFile::open(log)?;
             let times = read_index(segment.time_index.as_ref())?;
             let times = TimeIndex::new(segment.base, &times).without_padding();
@@ -132,7 +133,10 @@ impl Finder {
             let wanted = |record: &RecordRef<'_>| {
                 record.timestamp >= Some(target) && record.offset >= log_start
             };
-            return self.scan(&file, way, may_hold, wanted, console);
+            // The segment's matching records can all be deleted.
+            if let Some(found) = self.scan(&file, way, may_hold, wanted, console)? {
+                return Ok(Some(found));
+            }
         }
         Ok(None)
     }

@@ -1,7 +1,10 @@
 //! Offset lookup by timestamp.
 
+use std::cmp::Reverse;
+use std::sync::Arc;
+
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
-use alluvium_segment::FoundRecord;
+use alluvium_segment::{FoundRecord, Segment};
 
 use super::{Log, LogError, SegmentList};
 
@@ -65,6 +68,8 @@ impl FoundOffset {
 impl Log {
     /// Looks up an offset without taking a log lock. Returns `None` if no record matches.
     ///
+    /// Unlike in Kafka, a time lookup considers only the records from the log start offset on.
+    ///
     /// Source: `UnifiedLog.fetchOffsetByTimestamp` in Kafka.
     ///
     /// # Errors
@@ -108,16 +113,23 @@ impl Log {
         &self,
         segments: &SegmentList,
     ) -> Result<Option<FoundOffset>, LogError> {
-        let mut best = None;
-        for segment in segments.all() {
-            let largest = segment.max_timestamp()?.map(|entry| entry.timestamp);
-            // The earliest segment wins a tie.
-            if largest > best.map(|(timestamp, _)| timestamp) {
-                best = largest.map(|timestamp| (timestamp, segment));
-            }
+        let (start, mut candidates) = (self.log_start_offset(), Vec::new());
+        for segment in remaining(segments, start) {
+            candidates.extend(segment.max_timestamp()?.map(|it| (it.timestamp, segment)));
         }
-        let Some((_, segment)) = best else { return Ok(None) };
-        Ok(segment.find_largest_timestamp(self.max_record_bytes())?.map(FoundOffset::from))
+        // A segment's largest timestamp is only an upper bound, because its record can be deleted.
+        candidates.sort_by_key(|(largest, _)| Reverse(*largest));
+        // The earliest record wins a tie.
+        let rank = |it: &FoundRecord| (it.timestamp, Reverse(it.offset));
+        let mut best = None;
+        for (largest, segment) in candidates {
+            if best.as_ref().map(rank) > Some((largest, Reverse(segment.base_offset()))) {
+                break;
+            }
+            let found = segment.find_largest_timestamp_from(start, self.max_record_bytes())?;
+            best = best.into_iter().chain(found).max_by_key(rank);
+        }
+        Ok(best.map(FoundOffset::from))
     }
 
     fn offset_at_or_after(
@@ -126,10 +138,15 @@ impl Log {
         target: Timestamp,
     ) -> Result<Option<FoundOffset>, LogError> {
         let start = self.log_start_offset();
-        for segment in segments.all() {
+        for segment in remaining(segments, start) {
             if segment.largest_timestamp()? >= target {
                 let found = segment.find_by_timestamp(target, start, self.max_record_bytes())?;
-                return Ok(found.map(FoundOffset::from));
+                // As in Kafka, a segment without timestamps ends the search.
+                if found.is_some()
+                    || (segment.size_bytes() > 0 && segment.max_timestamp()?.is_none())
+                {
+                    return Ok(found.map(FoundOffset::from));
+                }
             }
         }
         Ok(None)
@@ -139,6 +156,11 @@ impl Log {
         let limit = self.shared.config.load().max_decompressed_message_bytes();
         usize::try_from(limit).unwrap_or(usize::MAX)
     }
+}
+
+/// Returns the segments that can hold records at or after `start`.
+fn remaining(segments: &SegmentList, start: Offset) -> impl Iterator<Item = &Arc<Segment>> {
+    segments.reaching(start.max(segments.first().base_offset()))
 }
 
 impl From<FoundRecord> for FoundOffset {

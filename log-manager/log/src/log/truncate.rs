@@ -1,5 +1,7 @@
 //! Truncating the tail of a log, or the whole log.
 
+mod boundary;
+
 use std::mem::take;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -52,9 +54,13 @@ impl Truncation {
 impl Log {
     /// Deletes all records at or after `offset`, and returns whether there were any.
     ///
-    /// A batch that contains `offset` is deleted whole, but the log end offset still becomes
-    /// `offset`. At or past the log end, only leader epochs that start there are removed; elections
-    /// without appends leave such epochs.
+    /// A batch that contains `offset` is deleted whole. In a replicated log, the log end offset
+    /// still becomes `offset`, as in Kafka. An [only copy](crate::Copies::Sole) gets no such gap:
+    /// it ends at the batch's first offset, or at the log start offset if that is higher. Continue
+    /// from [`log_end_offset`](Self::log_end_offset), and append the missing records again.
+    ///
+    /// At or past the log end, only leader epochs that start there are removed; elections without
+    /// appends leave such epochs.
     ///
     /// The truncation is durable on return. Segments are deleted newest first with one directory
     /// fsync each, so a crash leaves no gap. The stored recovery point and log start offset are
@@ -175,17 +181,20 @@ impl Shared {
     ) -> Result<bool, LogError> {
         let _unjournaled = self.leave_journal()?;
         let _flushing = self.flushing.lock();
-        let Range { start, end: offset } = truncation.offsets;
-        self.lower_durable_offset(offset)?;
-        self.lower_state(offset, start)?;
-        self.raise_start(offset);
+        self.align_truncation(truncation)?;
         loop {
+            let Range { start, end: offset } = truncation.offsets;
+            self.lower_durable_offset(offset)?;
+            self.lower_state(offset, start)?;
+            self.raise_start(offset);
             let limit = self.lower_log_start(start)?;
             self.lower_recovery_point(offset)?;
             let mut writer = self.writer.lock();
             // Retry if the log start offset advanced concurrently and raised the recovery point.
+            // A concurrent append can also have written a batch that contains the offset.
             if self.is_recovered_above(offset)
                 || (limit.is_none() && self.is_below_log_start(start))
+                || self.align_truncation(truncation)?
             {
                 continue;
             }

@@ -114,6 +114,10 @@ impl Local<'_> {
                 Ok(())
             }
         };
+        if slice.is_truncated() {
+            // Later appends can have reused the positions, also above the isolation level's bound.
+            return self.try_fetch(request, chunk);
+        }
         read.map_err(ReadError::corrupt(&chunk.path))?;
         let end = u64::from(slice.position().get()) + u64::from(slice.len());
         if let Some(next) = self.0.base_after(slice.segment_base(), end) {
@@ -201,7 +205,7 @@ impl RecordSource for LogSource {
         if let Some(found) = self.log.offset_for(OffsetQuery::AtOrAfter(time))? {
             return Ok(found.offset);
         }
-        // As in Kafka, the lookup searches one segment, whose matches may all have been deleted.
+        // As in Kafka, the lookup ends at a segment without timestamps.
         let newest = self.log.offset_for(OffsetQuery::MaxTimestamp)?;
         Ok(if newest.is_some_and(|newest| newest.timestamp < Some(time)) { end } else { start })
     }

@@ -3,13 +3,16 @@
 mod append_checks;
 mod batches;
 mod copies;
+mod deleted_records;
 mod disk;
 mod edges;
 mod full_disk;
 mod group_commit;
 mod index_lookups;
 mod io_errors;
+mod lowered_format;
 mod old_formats;
+mod outdated;
 mod producers;
 mod prop_calls;
 mod prop_log;

@@ -1,0 +1,65 @@
+//! Magic 0 and 1 messages that follow a magic 2 batch in one segment.
+
+use std::ops::ControlFlow;
+
+use alluvium_log::{Isolation, Log, ReadOptions};
+use alluvium_record_format::{CorruptClass, Entries, Offset, Position, crc32_append};
+use alluvium_segment::{ActiveSegment, Birth, SegmentConfig, Suffix};
+use testkit::at_offset;
+
+use crate::batches::{NOW, batch};
+use crate::disk::{Disk, bases};
+
+const LOG: &str = "00000000000000000000.log";
+
+fn message(offset: i64, magic: u8, len: u32) -> Vec<u8> {
+    let time = &NOW.get().to_be_bytes()[..usize::from(magic) * 8];
+    let body = [&[magic, 0], time, &[0xff; 4], &len.to_be_bytes(), &vec![7; len as usize]].concat();
+    let fields = [u32::try_from(body.len()).unwrap() + 4, crc32_append(0, &body)];
+    [&offset.to_be_bytes(), fields.map(u32::to_be_bytes).as_flattened(), &body].concat()
+}
+
+/// Returns eight entries. Each message follows a batch, and some exceed the read buffers.
+fn mixed() -> Vec<u8> {
+    let pairs = [(0, 1, 1), (2, 0, 100), (4, 1, 300_000), (6, 0, 9000)].map(|(at, magic, len)| {
+        [at_offset(batch(&[(None, NOW.get())]), at), message(at + 1, magic, len)].concat()
+    });
+    pairs.concat()
+}
+
+fn assert_complete(log: &Log) {
+    assert_eq!((bases(log), log.log_end_offset().get()), (vec![0], 8));
+    log.update_high_watermark(Offset::new(8)).unwrap();
+    assert_eq!(log.reader(ReadOptions::new()).into_iter().map(Result::unwrap).count(), 8);
+    for offset in (0..8).map(Offset::new) {
+        let slice = log.read(offset, 1, Isolation::LogEnd, true).unwrap().slice.unwrap();
+        assert_eq!(slice.base_offset(), offset);
+    }
+    let scan = log.cleaning_view().unwrap().segments[0].scan(&mut |_| ControlFlow::Continue(()));
+    assert_eq!(scan.unwrap().batch_count, 8);
+}
+
+#[test]
+fn recovery_keeps_messages_after_a_batch() {
+    let disk = Disk::new();
+    disk.put(&[(LOG, &mixed())]);
+    let log = disk.open_unclean();
+    assert_complete(&log);
+    assert_complete(&disk.reopen(log));
+}
+
+#[test]
+fn a_segment_accepts_messages_after_a_batch() {
+    let (_disk, log) = Disk::with_log();
+    let (base, config) = (Offset::new(0), SegmentConfig::new());
+    let active =
+        ActiveSegment::create_suffixed(log.dir(), base, Suffix::Cleaned, config, Birth::at(NOW));
+    active.unwrap().append(&mixed()).unwrap();
+}
+
+#[test]
+fn a_buffer_that_ends_inside_a_message_after_a_batch_is_incomplete() {
+    let bytes = mixed();
+    let mut entries = Entries::new(&bytes[..bytes.len() - 1], Position::new(0));
+    assert_eq!(entries.nth(7).unwrap().unwrap_err().class(), CorruptClass::Incomplete);
+}
