@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log::{AppendError, Log, MissingOffsets};
 use alluvium_node::LogConfig;
 use alluvium_record_format::{
-    Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Offset, Position,
+    Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, LegacyEntry, Offset, Position,
 };
 use alluvium_recovery::evidence::Evidence;
 use alluvium_recovery::{CheckpointKind, Copies, FileError, PartitionMetadata, read_epochs};
@@ -29,7 +29,7 @@ use crate::{FileInfo, LogFile, Partition, PayloadReader, RepairError};
 ///
 /// Offsets are preserved, so lost batches leave gaps. Leader epochs that contradict the adjacent
 /// batches are corrected, and indexes and producer state are rebuilt. Messages of magic 0 and 1 are
-/// reported as lost. The caller must keep writers away from the source.
+/// copied unchanged. The caller must keep writers away from the source.
 ///
 /// # Examples
 ///
@@ -240,8 +240,8 @@ impl Copier<'_> {
                 (Ok(Entry::Batch(batch)), Some(place)) if place.is_in_order => {
                     self.batch(&batch, (file, &head), place.epoch)?
                 }
-                (Ok(Entry::Legacy(_)), _) => {
-                    Some("messages of magic 0 and 1 cannot be copied".to_owned())
+                (Ok(Entry::Legacy(message)), Some(place)) if place.is_in_order => {
+                    self.message(&message)?
                 }
                 (Ok(_), _) if near.holds(&head) => {
                     Some(format!("offsets {base} to {last} conflict with adjacent batches"))
@@ -293,6 +293,21 @@ impl Copier<'_> {
             }
             Err(AppendError::Log { source, .. }) => Err(RepairError::Log(source)),
             Err(refused) => Ok(Some(refused.to_string())),
+        }
+    }
+
+    /// Appends a magic 0 or 1 entry, or returns the reason for rejecting it.
+    fn message(&mut self, message: &LegacyEntry<'_>) -> Result<Option<String>, RepairError> {
+        let first = self.payloads.legacy_records(message).and_then(|mut records| {
+            records.try_fold(message.offset(), |first, it| Ok(first.min(it?.offset())))
+        });
+        match first {
+            Ok(first) => self.rebuild_aborts(first)?,
+            Err(corruption) => return Ok(Some(corruption.kind().to_string())),
+        }
+        match self.append(message.bytes(), None) {
+            Err(AppendError::Log { source, .. }) => Err(RepairError::Log(source)),
+            appended => Ok(appended.err().map(|refused| refused.to_string())),
         }
     }
 

@@ -66,7 +66,6 @@ impl SegmentBounds {
         let mut scan = Scan::new(file);
         while let Some(piece) = scan.step()? {
             if let Piece::Valid(head) = piece
-                && head.header.is_some()
                 && self.holds(&head)
             {
                 let (position, epoch) = (u64::from(head.position.get()), epoch_of(&head));
