@@ -7,7 +7,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Offset;
-use alluvium_segment::{Io, files};
+use alluvium_segment::{Io, PartitionDirName, PartitionDirState, files};
+use parking_lot::Mutex;
 
 pub use self::raised::RaisedStarts;
 use crate::durable::{read_file, replace_file};
@@ -27,6 +28,16 @@ impl TopicPartition {
     #[must_use]
     pub fn new(topic: impl Into<String>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
+    }
+
+    /// Returns the checkpoint key of a partition directory.
+    ///
+    /// Returns `None` for a `-delete` or `-stray` directory, because the checkpoint entries under
+    /// its name describe the partition that replaced it.
+    #[must_use]
+    pub fn of_dir(name: &PartitionDirName) -> Option<Self> {
+        matches!(name.state, PartitionDirState::Current | PartitionDirState::Future(_))
+            .then(|| Self::new(&*name.topic, name.partition))
     }
 
     /// Returns the topic name.
@@ -162,6 +173,14 @@ impl OffsetCheckpoint {
     /// [`FileError::Io`].
     pub fn write(&self, io: &Io, kind: CheckpointKind, data_dir: &Path) -> Result<(), FileError> {
         replace_file(io, &kind.path(data_dir), self.to_text().as_bytes())
+    }
+
+    /// Serializes this process's read-modify-write cycles, so that no other log's update is lost.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lock_updates() -> impl Sized {
+        static UPDATES: Mutex<()> = Mutex::new(());
+        UPDATES.lock()
     }
 
     /// Encodes the file, sorted by topic and partition.

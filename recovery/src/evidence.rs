@@ -1,6 +1,8 @@
 //! Reads a log's side files, and answers where it starts, how far it is synced and which gaps are
 //! valid. `docs/format/side-files.md` lists the files.
 //!
+//! [`Recorded`] combines them with the files of the log directory.
+//!
 //! Recovery, readers and the repair tools all ask [`Evidence`]. Each answer errs in one direction:
 //!
 //! - The synced offset is a lower bound. Every source is written after the sync that it records,
@@ -27,6 +29,8 @@ mod corrupt_marker;
 mod durable_offset;
 mod fingerprint;
 mod ledger;
+mod offsets;
+mod recorded;
 mod start_file;
 mod state_file;
 
@@ -41,6 +45,8 @@ pub(crate) use corrupt_marker::{marker_name, parse_marker};
 pub use durable_offset::DurableOffset;
 pub use fingerprint::infer_recovery_point;
 pub use ledger::Ledger;
+pub use offsets::StoredOffsets;
+pub use recorded::Recorded;
 pub use start_file::StartFile;
 pub use state_file::StateFile;
 

@@ -1,8 +1,9 @@
 //! Reads and replays a store's commit journal: `docs/format/journal.md`.
 //!
 //! After a power failure, the journal can hold acknowledged batches that the segments lack. A
-//! writer must call [`replay`] after it has locked a log directory and before it
-//! [`load`](crate::load)s a log. A reader calls [`check_replayed`] or [`pending`].
+//! host must call [`replay`] after it has locked a log directory and before it
+//! [`load`](crate::load)s a log. For any other caller, `load` does so.
+//! A reader calls [`check_replayed`] or [`pending`].
 //!
 //! # Examples
 //!
@@ -95,7 +96,17 @@ pub fn replay(io: &Io, log_dir: &Path) -> Result<JournalReport, FileError> {
 ///
 /// See [`replay`].
 pub fn pending(io: &Io, log_dir: &Path, only: Option<&str>) -> Result<JournalReport, FileError> {
-    let is_live = || DirLock::holder(log_dir).is_ok_and(|holder| holder.is_some());
+    find_pending(io, log_dir, only, false)
+}
+
+/// Implements [`pending`]. With `is_idle`, the caller holds the lock, so no store is running.
+fn find_pending(
+    io: &Io,
+    log_dir: &Path,
+    only: Option<&str>,
+    is_idle: bool,
+) -> Result<JournalReport, FileError> {
+    let is_live = || !is_idle && DirLock::holder(log_dir).is_ok_and(|holder| holder.is_some());
     let [first, second] = files::JOURNAL.map(|name| exists(&log_dir.join(name)));
     if !(first? || second?) || is_live() {
         return Ok(JournalReport::default());
@@ -113,6 +124,11 @@ pub fn pending(io: &Io, log_dir: &Path, only: Option<&str>) -> Result<JournalRep
 ///
 /// Returns [`FileError::Unreplayed`] if they may not, and otherwise fails like [`pending`].
 pub fn check_replayed(io: &Io, dir: &Path) -> Result<(), FileError> {
+    check_partition(io, dir, false)
+}
+
+/// Implements [`check_replayed`]. See [`find_pending`] for `is_idle`.
+pub(crate) fn check_partition(io: &Io, dir: &Path, is_idle: bool) -> Result<(), FileError> {
     let listed = match PartitionDir::listed_path(dir) {
         // A power failure can also lose a new log's directory.
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => std::path::absolute(dir),
@@ -120,7 +136,7 @@ pub fn check_replayed(io: &Io, dir: &Path) -> Result<(), FileError> {
     };
     let dir = listed.map_err(|e| FileError::io(dir, FileAction::Open, e))?;
     let Some((log_dir, name)) = dir.parent().zip(dir.file_name()) else { return Ok(()) };
-    let report = pending(io, log_dir, Some(&name.to_string_lossy()))?;
+    let report = find_pending(io, log_dir, Some(&name.to_string_lossy()), is_idle)?;
     let corrupt = report.corrupt_files.iter().map(|it| format!("{} is corrupt", it.display()));
     let problem = report.findings.iter().map(ToString::to_string).chain(corrupt).next();
     problem.map_or(Ok(()), |problem| Err(FileError::Unreplayed { path: log_dir.into(), problem }))

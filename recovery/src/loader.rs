@@ -25,6 +25,7 @@ mod split;
 mod state_files;
 mod swap;
 mod tail;
+mod unhosted;
 
 pub use change::{Change, Reason, Step};
 pub use config::LoadConfig;

@@ -13,7 +13,9 @@ pub use found::{FoundBatch, FoundEntry};
 pub(crate) use skipping::{Part, SkippingWalk, lost_markers};
 pub(crate) use source::LogFile;
 pub(crate) use stitch::{ScanEnd, scan};
-pub(crate) use torn::{SECTOR_BYTES, can_be_torn, end_of_corrupt_tail, end_of_data, is_zero_from};
+pub(crate) use torn::{
+    SECTOR_BYTES, can_be_torn, end_of_corrupt_tail, end_of_data, has_flipped_bit, is_zero_from,
+};
 pub(crate) use walk::{Step, Walk, has_valid_batch};
 
 /// The parallelism of a segment scan. Multiple threads speed up large segments.
@@ -22,9 +24,10 @@ pub(crate) use walk::{Step, Walk, has_valid_batch};
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct ScanConfig {
-    /// The number of worker threads. The default, 1, scans on the calling thread.
+    /// The number of worker threads. The default, 1, scans on the calling thread. At most 256 run.
     pub threads: usize,
     /// The size of a worker's chunk. Smaller files are scanned sequentially. Defaults to 8 MiB.
+    /// With 0, every file is scanned sequentially.
     pub chunk_bytes: u32,
 }
 

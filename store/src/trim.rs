@@ -215,7 +215,7 @@ pub(crate) fn raise_start(log: &RawLog, offset: u64) -> Result<()> {
     if let Some(lost) = log.missing_start().filter(|it| it.offsets.start < offset) {
         log.accept_missing(lost.offsets.start..offset.min(lost.offsets.end))?;
     }
-    log.increment_log_start_offset(offset)?;
+    log.unhosted().increment_log_start_offset(offset)?;
     Ok(())
 }
 

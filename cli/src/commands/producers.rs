@@ -49,6 +49,8 @@ pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), Cli
         let flushed = active.map_or(Offset::MAX, |(files, _)| files.base);
         let config = LoadConfig::new(SystemClock.now())
             .clean_shutdown(!partition.is_live)
+            .keep_corruption(false)
+            .tiered(false)
             .log_start_offset(log_start)
             .recovery_point(flushed);
         let loaded = plan_load(partition, &config)?;

@@ -110,7 +110,8 @@ macro_rules! delegate_to_log {
         }
 
         fn increment_log_start_offset(&self, offset: Offset) -> Result<()> {
-            Ok(Log::increment_log_start_offset(self.borrow(), offset).map(drop)?)
+            // After a crash, the next fetch response has the offset again.
+            Ok(Log::unhosted(self.borrow()).increment_log_start_offset(offset).map(drop)?)
         }
 
         fn append_as_follower(&self, batches: &[u8], epoch: LeaderEpoch) -> Result<()> {

@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, FileError, TopicPartition};
+use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
-use parking_lot::Mutex;
 
 use crate::{LogDir, OffsetKeeper};
 
@@ -66,7 +65,7 @@ impl CheckpointKeeper {
         if !fits_checkpoint(&self.partition) {
             return Ok(false);
         }
-        let _writing = WRITING.lock();
+        let _writing = OffsetCheckpoint::lock_updates();
         let checkpoint = match LogDir::new(&self.dir).checkpoint(io, kind) {
             Err(error) if error.damage().is_some() => return Ok(false),
             read => read?,
@@ -129,9 +128,6 @@ impl OffsetKeeper for CheckpointKeeper {
 fn fits_checkpoint(partition: &TopicPartition) -> bool {
     !partition.topic().is_empty() && !partition.topic().contains(char::is_whitespace)
 }
-
-/// Serializes checkpoint read-modify-write cycles, so that no other log's update is lost.
-static WRITING: Mutex<()> = Mutex::new(());
 
 #[cfg(test)]
 mod tests {

@@ -38,7 +38,7 @@ pub trait OffsetKeeper: fmt::Debug + Send + Sync {
     /// Retention calls this before deleting many segments. Segments below a durable log start
     /// offset may safely reappear after a power failure, so one directory fsync covers them all.
     /// Otherwise retention fsyncs after each deletion. The stored offset may be discarded only once
-    /// `Log::segments` starts there.
+    /// `Log::segments` starts there. A managed log also calls this when its caller deletes records.
     ///
     /// Called without the writer lock. A call may overlap `Log::close` or
     /// `Log::abandon`. It can come after they return only if the log
@@ -62,6 +62,19 @@ pub trait OffsetKeeper: fmt::Debug + Send + Sync {
     /// A [`Shortage`](alluvium_platform::Shortage) is retried. Any other error takes the log
     /// directory offline.
     fn save_log_start(&self, offset: Offset) -> Result<(), FileError> {
+        let _ = offset;
+        Ok(())
+    }
+
+    /// Durably stores the high watermark of a managed log. The default does nothing.
+    ///
+    /// Called by `Log::checkpoint`, in the same context as [`lower`](Self::lower).
+    ///
+    /// # Errors
+    ///
+    /// A [`Shortage`](alluvium_platform::Shortage) is returned to the caller. Any other error takes
+    /// the log directory offline.
+    fn save_high_watermark(&self, offset: Offset) -> Result<(), FileError> {
         let _ = offset;
         Ok(())
     }

@@ -292,6 +292,10 @@ impl OffsetKeeper for ManagedKeeper {
         }
     }
 
+    fn save_high_watermark(&self, offset: Offset) -> Result<(), FileError> {
+        self.change(&self.dir.high_watermarks, |_| Some(offset))
+    }
+
     fn lower_log_start(&self, offset: Offset) -> Result<(), FileError> {
         self.change(&self.dir.log_starts, |kept| kept.map(|kept| kept.min(offset)))
     }

@@ -161,11 +161,12 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let failed = |source| ManagerError::Log { partition: partition.to_string(), source };
         // Records that were durable on the old disk must be durable on the new one.
-        future.log.flush(true).map_err(failed)?;
+        future.log.unhosted().flush(true).map_err(failed)?;
         if let Some(old) = old {
             future.log.update_high_watermark(old.log.high_watermark()).map_err(failed)?;
             future
                 .log
+                .unhosted()
                 .increment_log_start_offset(
                     old.log.log_start_offset().min(future.log.high_watermark()),
                 )

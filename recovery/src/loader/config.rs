@@ -3,10 +3,17 @@
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::SegmentConfig;
 
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, Recorded};
 use crate::{Copies, ProducerStateConfig, ScanConfig};
 
 /// The inputs of a load. These and the directory's content fully determine the result.
+///
+/// What the directory has [`Recorded`] replaces the defaults of `clean_shutdown`, `recovery_point`,
+/// `log_start_offset`, `tiered` and `keep_corruption`. To override a recorded value, call its
+/// setter, or assign the field a value other than its default.
+///
+/// A caller that calls all five setters is the log's host, as `Log` is. It also supplies the
+/// [`evidence`](Self::evidence), replays the journal, and maintains the checkpoints and markers.
 ///
 /// # Examples
 ///
@@ -22,6 +29,7 @@ use crate::{Copies, ProducerStateConfig, ScanConfig};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::partial_pub_fields, reason = "only a setter names an option")]
 #[expect(clippy::struct_excessive_bools, reason = "independent options")]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LoadConfig {
@@ -64,10 +72,32 @@ pub struct LoadConfig {
     /// that ends there or later, but before the next segment, then ends the log. Requires
     /// `keep_corruption`. Defaults to `None`.
     pub gapless_from: Option<Offset>,
+    /// Whether the last writer may have synced records without storing how far, as a writer that
+    /// uses only segments does. Unless a side file shows otherwise, corruption in a sealed segment
+    /// and a single flipped bit are then not torn writes. Requires `keep_corruption`. Defaults to
+    /// `false` for a host, and is always set for any other caller.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub untracked_syncs: bool,
+    /// One bit for each option whose setter was called.
+    #[cfg_attr(feature = "serde", serde(default))]
+    named: u8,
+    /// The recovery point that proves a sync, if it can differ from the start of the scan.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    synced_point: Option<Offset>,
 }
 
+const CLEAN: u8 = 1;
+const POINT: u8 = 1 << 1;
+const START: u8 = 1 << 2;
+const TIERED: u8 = 1 << 3;
+const KEEP: u8 = 1 << 4;
+const COPIES: u8 = 1 << 5;
+const EMPTY_START: u8 = 1 << 6;
+const GAPLESS: u8 = 1 << 7;
+
 impl LoadConfig {
-    /// Creates a config that assumes an unclean shutdown and scans the whole log.
+    /// Creates a config that follows what the directory records. If it records nothing, the load
+    /// assumes an unclean shutdown and scans the whole log.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
         Self {
@@ -85,6 +115,9 @@ impl LoadConfig {
             defer_empty_snapshot: false,
             start_if_empty: Offset::new(0),
             gapless_from: None,
+            untracked_syncs: false,
+            named: 0,
+            synced_point: None,
         }
     }
 
@@ -109,13 +142,13 @@ impl LoadConfig {
     /// Sets whether the last shutdown was clean.
     #[must_use]
     pub const fn clean_shutdown(self, clean: bool) -> Self {
-        Self { clean_shutdown: clean, ..self }
+        Self { clean_shutdown: clean, ..self.naming(CLEAN) }
     }
 
     /// Sets whether older segments may be in remote storage.
     #[must_use]
     pub const fn tiered(self, tiered: bool) -> Self {
-        Self { tiered, ..self }
+        Self { tiered, ..self.naming(TIERED) }
     }
 
     /// Sets whether the indexes of all segments are checked against the log and rebuilt.
@@ -124,10 +157,11 @@ impl LoadConfig {
         Self { rebuild_indexes, ..self }
     }
 
-    /// Sets whether the log has replicas. [`Copies::Sole`] sets `keep_corruption`.
+    /// Sets whether the log has replicas. [`Copies::Sole`] sets `keep_corruption`, and the load
+    /// marks the directory as the only copy.
     #[must_use]
     pub const fn copies(self, copies: Copies) -> Self {
-        self.keep_corruption(copies.is_sole())
+        self.naming(COPIES).keep_corruption(copies.is_sole())
     }
 
     pub(super) const fn is_sole(&self) -> bool {
@@ -137,7 +171,7 @@ impl LoadConfig {
     /// Sets whether corruption in synced data stays in place instead of truncating the log.
     #[must_use]
     pub const fn keep_corruption(self, keep_corruption: bool) -> Self {
-        Self { keep_corruption, ..self }
+        Self { keep_corruption, ..self.naming(KEEP) }
     }
 
     /// Sets whether a full disk postpones writing indexes and producer snapshots.
@@ -155,19 +189,19 @@ impl LoadConfig {
     /// Sets the recovery point.
     #[must_use]
     pub const fn recovery_point(self, offset: Offset) -> Self {
-        Self { recovery_point: offset, ..self }
+        Self { recovery_point: offset, ..self.naming(POINT) }
     }
 
     /// Sets the offset at which a log without segments starts.
     #[must_use]
     pub const fn start_if_empty(self, offset: Offset) -> Self {
-        Self { start_if_empty: offset, ..self }
+        Self { start_if_empty: offset, ..self.naming(EMPTY_START) }
     }
 
     /// Sets the offset from which the log has no deliberate gap.
     #[must_use]
     pub const fn gapless_from(self, offset: Option<Offset>) -> Self {
-        Self { gapless_from: offset, ..self }
+        Self { gapless_from: offset, ..self.naming(GAPLESS) }
     }
 
     /// Sets `start_if_empty` and `gapless_from` from the log's side files.
@@ -180,6 +214,71 @@ impl LoadConfig {
     /// Sets the log start offset.
     #[must_use]
     pub const fn log_start_offset(self, offset: Offset) -> Self {
-        Self { log_start_offset: offset, ..self }
+        Self { log_start_offset: offset, ..self.naming(START) }
+    }
+
+    /// Sets whether the last writer may have synced records without storing how far.
+    #[must_use]
+    pub const fn untracked_syncs(self, untracked_syncs: bool) -> Self {
+        Self { untracked_syncs, ..self }
+    }
+
+    /// Replaces each default with the recorded value.
+    pub(super) fn over(self, recorded: &Recorded) -> Self {
+        let (offsets, evidence) = (recorded.offsets, &recorded.evidence);
+        let point = self.given(POINT, self.recovery_point);
+        // Only a caller that asks to keep corruption vouches for its recovery point.
+        let vouched = if self.is_sole() { self.synced_point() } else { Offset::new(0) };
+        Self {
+            // An explicit recovery point is a request to recover from there.
+            clean_shutdown: self
+                .given(CLEAN, self.clean_shutdown)
+                .unwrap_or_else(|| offsets.clean && point.is_none()),
+            recovery_point: point.unwrap_or(offsets.recovery_point),
+            synced_point: Some(vouched.max(offsets.recovery_point)),
+            log_start_offset: self
+                .given(START, self.log_start_offset)
+                .unwrap_or(offsets.log_start_offset),
+            tiered: self.given(TIERED, self.tiered).unwrap_or(recorded.may_be_tiered),
+            keep_corruption: self
+                .given(KEEP, self.keep_corruption)
+                .unwrap_or_else(|| recorded.copies == Some(Copies::Sole)),
+            start_if_empty: self
+                .given(EMPTY_START, self.start_if_empty)
+                .or_else(|| evidence.recorded_start())
+                .unwrap_or_default(),
+            gapless_from: self
+                .given(GAPLESS, self.gapless_from)
+                .unwrap_or_else(|| evidence.gapless_from()),
+            untracked_syncs: true,
+            ..self
+        }
+    }
+
+    /// Returns the recovery point as evidence of a sync. The maximum offset only skips the scan.
+    pub(super) fn synced_point(&self) -> Offset {
+        let point = self.synced_point.unwrap_or(self.recovery_point);
+        if point == Offset::MAX { Offset::new(0) } else { point }
+    }
+
+    pub(super) const fn is_for_host(&self) -> bool {
+        self.names(CLEAN | POINT | START | TIERED | KEEP)
+    }
+
+    pub(super) const fn declares_sole(&self) -> bool {
+        self.names(COPIES) && self.is_sole()
+    }
+
+    /// Returns `value` if the caller has set it.
+    fn given<T: Default + PartialEq>(&self, option: u8, value: T) -> Option<T> {
+        (self.names(option) || value != T::default()).then_some(value)
+    }
+
+    const fn names(&self, options: u8) -> bool {
+        self.named & options == options
+    }
+
+    const fn naming(self, option: u8) -> Self {
+        Self { named: self.named | option, ..self }
     }
 }

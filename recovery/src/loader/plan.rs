@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{FileKind, PartitionDir, Segment, SegmentFileName, Suffix};
@@ -12,6 +13,7 @@ use tracing::field::Empty;
 use super::apply::{self, PlannedStep};
 use super::directory::{Directory, Listing};
 use super::engine::Outcome;
+use super::unhosted::{Resolved, recover_log_dir};
 use super::{Change, LoadConfig, LoadError, LoadReport, Loader, Progress, Step};
 use crate::producers::{is_snapshot, snapshot_name};
 use crate::{LeaderEpochCache, ProducerState, SnapshotDir, SnapshotStore};
@@ -47,9 +49,10 @@ pub struct LoadedLog {
 /// The changes that a load would make. Created by [`plan`].
 #[derive(Debug)]
 pub struct LoadPlan {
-    config: LoadConfig,
+    given: LoadConfig,
+    resolved: Resolved,
     steps: Vec<PlannedStep>,
-    listed: Listing,
+    listed: Stamps,
     log_start_offset: Offset,
     recovery_point: Offset,
     log_end_offset: Offset,
@@ -66,7 +69,8 @@ pub struct LoadPlan {
 ///
 /// # Errors
 ///
-/// Returns [`LoadError`] if a file cannot be read or `progress` cancels the scan.
+/// Returns [`LoadError`] if a file cannot be read or `progress` cancels the scan. Also fails if
+/// acknowledged batches are only in the journal, which [`load`] would replay.
 ///
 /// # Examples
 ///
@@ -93,11 +97,13 @@ pub fn plan(
 ) -> Result<LoadPlan, LoadError> {
     let mut directory = open(dir, true)?;
     let listed = listing(&mut directory)?;
-    let outcome = Loader::new(directory, *config, progress).run()?;
+    let resolved = Resolved::for_plan(dir, config).map_err(|e| LoadError::file(&dir.path(), e))?;
+    let outcome = Loader::new(directory, resolved.config, progress).run()?;
     let (steps, mut report) = (outcome.directory.into_steps(), outcome.report);
     report.steps = public_steps(&steps);
     Ok(LoadPlan {
-        config: *config,
+        given: *config,
+        resolved,
         steps,
         listed,
         log_start_offset: outcome.log_start_offset,
@@ -115,6 +121,9 @@ pub fn plan(
 /// Corruption is repaired or reported in [`LoadedLog::report`]. Valid batches that have to leave
 /// the log are [quarantined](crate::list_quarantine). A load that is cancelled or crashes can be
 /// run again and produces the same log.
+///
+/// The load follows what the directory records, unless [`LoadConfig`] overrides it. Like opening a
+/// `Log`, it replays a store's journal and removes the log directory's clean-shutdown marker.
 ///
 /// Source: `LogLoader.load`, `UnifiedLog.create` in Kafka; `docs/internals/recovery.md`.
 ///
@@ -150,10 +159,15 @@ pub fn load(
     config: &LoadConfig,
     progress: &mut dyn FnMut(Progress) -> ControlFlow<()>,
 ) -> Result<LoadedLog, LoadError> {
+    let failed = |source| LoadError::file(&dir.path(), source);
+    dir.check_idle().map_err(|e| LoadError::segment(&dir.path(), e))?;
+    let resolved = Resolved::for_load(dir, config).map_err(failed)?;
+    let config = &resolved.config;
     let (shown, clean) = (dir.path(), config.clean_shutdown);
     let (dir_shown, end, cut_bytes) = (shown.display(), Empty, Empty);
     let span = tracing::info_span!("load_log", dir = %dir_shown, clean, end, cut_bytes).entered();
-    let outcome = Loader::new(open_to_change(dir, config)?, *config, progress).run()?;
+    let outcome = Loader::new(open_to_change(dir, &resolved)?, *config, progress).run()?;
+    resolved.finish(dir, outcome.log_end_offset).map_err(failed)?;
     span.record("end", outcome.log_end_offset.get());
     span.record("cut_bytes", outcome.report.cut_bytes());
     let Outcome { directory, mut report, epochs, producers, .. } = outcome;
@@ -190,26 +204,32 @@ impl LoadPlan {
     ///
     /// # Errors
     ///
-    /// Returns [`LoadError::Changed`] if a file name or size has changed since planning. Otherwise
-    /// fails like [`load`].
+    /// Returns [`LoadError::Changed`] if a file name or size, a log file's modification time or the
+    /// recorded state has changed since planning. Otherwise fails like [`load`].
     pub fn apply(self, dir: &Arc<PartitionDir>) -> Result<LoadedLog, LoadError> {
-        if listing(&mut open(dir, true)?)? != self.listed {
+        let (config, failed) = (self.resolved.config, |e| LoadError::file(&dir.path(), e));
+        if listing(&mut open(dir, true)?)? != self.listed
+            || Resolved::for_plan(dir, &self.given).map_err(failed)? != self.resolved
+        {
             return Err(LoadError::Changed { dir: dir.path() });
         }
-        open_to_change(dir, &self.config)?;
+        dir.check_idle().map_err(|e| LoadError::segment(&dir.path(), e))?;
+        recover_log_dir(dir, &self.given).map_err(failed)?;
+        open_to_change(dir, &self.resolved)?;
         for step in &self.steps {
             if let Change::Split { base, .. } = &step.step.change {
-                apply::split(dir, *base, self.config.segment)
+                apply::split(dir, *base, config.segment)
                     .map_err(|e| LoadError::segment(&dir.path(), e))?;
             }
-            step.apply(dir).map_err(|e| LoadError::file(&dir.path(), e))?;
+            step.apply(dir).map_err(failed)?;
         }
+        self.resolved.finish(dir, self.log_end_offset).map_err(failed)?;
         let directory = open(dir, false)?;
-        if !self.config.clean_shutdown {
+        if !config.clean_shutdown {
             dir.names_changed();
         }
         Ok(LoadedLog {
-            segments: open_segments(dir, &directory.bases(), &self.config, self.corrupt)?,
+            segments: open_segments(dir, &directory.bases(), &config, self.corrupt)?,
             log_start_offset: self.log_start_offset,
             recovery_point: self.recovery_point,
             log_end_offset: self.log_end_offset,
@@ -217,7 +237,7 @@ impl LoadPlan {
             snapshots: SnapshotDir::with_offsets(dir, directory.offsets().clone()),
             epochs: self.epochs,
             deleted: deleted(&self.steps),
-            unsynced: unsynced(&self.steps, &self.config, directory.offsets()),
+            unsynced: unsynced(&self.steps, &config, directory.offsets()),
             report: self.report,
         })
     }
@@ -270,15 +290,21 @@ fn open(dir: &Arc<PartitionDir>, is_plan: bool) -> Result<Directory, LoadError> 
 }
 
 /// Deletes the temporary files of an interrupted load, and repeats the writes of a failed sync.
-fn open_to_change(dir: &Arc<PartitionDir>, config: &LoadConfig) -> Result<Directory, LoadError> {
-    dir.check_idle().map_err(|e| LoadError::segment(&dir.path(), e))?;
+fn open_to_change(dir: &Arc<PartitionDir>, resolved: &Resolved) -> Result<Directory, LoadError> {
+    resolved.begin(dir).map_err(|e| LoadError::file(&dir.path(), e))?;
     let mut directory = open(dir, false)?;
-    directory.distrust_cache(config).map_err(|e| LoadError::file(&dir.path(), e))?;
+    directory.distrust_cache(&resolved.config).map_err(|e| LoadError::file(&dir.path(), e))?;
     Ok(directory)
 }
 
-fn listing(directory: &mut Directory) -> Result<Listing, LoadError> {
-    directory.listing().map_err(|e| LoadError::file(directory.path(), e))
+/// A listing with the modification times of the log files, which reveal a rewrite of equal size.
+type Stamps = (Listing, Vec<Option<SystemTime>>);
+
+fn listing(directory: &mut Directory) -> Result<Stamps, LoadError> {
+    let listing = directory.listing().map_err(|e| LoadError::file(directory.path(), e))?;
+    let logs = directory.names().into_iter().filter(|name| name.kind == FileKind::Log);
+    let modified = |name| directory.dir().file_path(name).metadata().ok()?.modified().ok();
+    Ok((listing, logs.map(modified).collect()))
 }
 
 fn open_segments(

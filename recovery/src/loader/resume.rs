@@ -37,7 +37,7 @@ impl Loader<'_> {
             return Ok(());
         }
         evidence.final_snapshot = self.final_snapshot()?;
-        self.synced = evidence.synced_offset(self.config.recovery_point);
+        self.synced = evidence.synced_offset(self.config.synced_point());
         if self.directory.last_base().is_none() && self.synced > self.log_start_offset {
             // An empty first segment keeps the log start offset, so that readers notice the loss.
             let first = names.iter().find(|name| name.kind != FileKind::Snapshot);

@@ -12,6 +12,9 @@ use super::chunks::find_batches;
 use super::{FoundBatch, LogFile, ScanConfig, Step, Walk};
 use crate::FileError;
 
+/// The maximum number of workers in one scan.
+const MAX_THREADS: usize = 256;
+
 /// How a scan ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanEnd {
@@ -34,9 +37,10 @@ pub(crate) fn scan(
     config: ScanConfig,
     visit: &mut Visit<'_>,
 ) -> Result<ScanEnd, FileError> {
-    if config.threads <= 1 || file.len() <= config.chunk_bytes {
+    if config.threads <= 1 || config.chunk_bytes == 0 || file.len() <= config.chunk_bytes {
         return Stitcher::new(file).run(&mut |_| Vec::new(), file.len(), visit);
     }
+    let config = config.threads(config.threads.min(MAX_THREADS));
     let ahead = LookAhead::new(file, segment_base, config);
     thread::scope(|scope| {
         // The scope joins the workers, so they must be stopped even after a panic.

@@ -43,6 +43,35 @@ pub(crate) fn can_be_torn(file: &LogFile, range: &CorruptRange) -> Result<bool, 
     })
 }
 
+/// Returns whether one flipped bit explains the CRC mismatch of the first batch in `range`, and a
+/// torn write cannot have cleared that bit.
+///
+/// The CRC is linear, so running it backwards from the mismatch arrives at the flipped bit.
+pub(crate) fn has_flipped_bit(file: &LogFile, range: &CorruptRange) -> Result<bool, FileError> {
+    /// The reflected CRC-32C polynomial, shifted back by one bit.
+    const REVERSE_POLYNOMIAL: u32 = 0x05ec_76f1;
+    let end = range.header.and_then(|it| it.end).filter(|end| *end <= range.end);
+    let Some(end) = end.map(Position::get) else { return Ok(false) };
+    let from = range.start.get().saturating_add(CRC_START);
+    let stored = read(file, from.saturating_sub(4), 4)?.first_chunk().copied();
+    let crc = file.walker().crc32c(Position::new(from), to_usize(end.saturating_sub(from)));
+    let Some((crc, stored)) = crc.map_err(|e| file.error(e))?.zip(stored) else { return Ok(false) };
+    let mut mismatch = crc ^ u32::from_be_bytes(stored);
+    if mismatch.is_power_of_two() {
+        // The bit is in the stored CRC.
+        return Ok(true);
+    }
+    let step_back = |it: u32, _| (it << 1) ^ if it >> 31 == 0 { 0 } else { REVERSE_POLYNOMIAL };
+    for at in (from..end).rev() {
+        mismatch = (0..8).fold(mismatch, step_back);
+        if mismatch < 1 << 8 && mismatch.is_power_of_two() {
+            let rest = to_usize(sector_end(at).min(end).saturating_sub(at));
+            return Ok(!is_zero(&read(file, at, rest)?));
+        }
+    }
+    Ok(false)
+}
+
 /// Returns whether the part of the batch in its first sector is zeros, and should not be.
 fn has_zero_prefix(file: &LogFile, range: &CorruptRange) -> Result<bool, FileError> {
     let start = range.start.get();

@@ -102,11 +102,11 @@ fn a_stale_synced_offset_does_not_discredit_the_last_batch_of_a_compacted_segmen
 }
 
 #[test]
-fn a_default_load_that_truncates_deletes_the_durable_offset() {
+fn a_replica_load_that_truncates_deletes_the_durable_offset() {
     let disk = Disk::new();
     DurableOffset::write(&Io::new(), &disk.path(), Offset::new(9)).unwrap();
     disk.segment(0, &flip(three_batches(), 200, 1));
-    assert_eq!(disk.load(&unclean()).log_end_offset.get(), 3);
+    assert_eq!(disk.load(&unclean().keep_corruption(false)).log_end_offset.get(), 3);
     assert_eq!(disk.load(&keeping()).log_end_offset.get(), 3);
 }
 

@@ -25,6 +25,9 @@ impl Log {
     /// concurrently; flushes are serialized. After a failed transaction index write, the recovery
     /// point stops advancing so that recovery rebuilds the entry.
     ///
+    /// An inclusive flush of a replicated log also runs [`checkpoint`](Self::checkpoint), so that
+    /// its high watermark survives a crash. That of an only copy restarts at its durable offset.
+    ///
     /// Source: `UnifiedLog.flush` in Kafka.
     ///
     /// # Errors
@@ -36,7 +39,11 @@ impl Log {
         self.shared.check_open()?;
         let end = self.log_end_offset();
         self.shared.flush(if inclusive { offset_after(end, 1) } else { end }, end)?;
-        self.shared.defer(TaskKind::Checkpoint, self.shared.save_state_if_due())
+        let mut saved = self.shared.save_state_if_due();
+        if inclusive && !self.shared.copies.is_sole() {
+            saved = saved.and_then(|()| self.save_offsets());
+        }
+        self.shared.defer(TaskKind::Checkpoint, saved)
     }
 
     /// Flushes if `flush.ms` has elapsed since the last flush, and returns whether it had.

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use alluvium_node::{LogConfig, PartitionPath};
 use alluvium_platform::Shortage;
 use alluvium_recovery::{
-    LoadConfig, LoadReport, LoadedLog, Progress, journal, load, removal, sync_directory,
+    Copies, LoadConfig, LoadReport, LoadedLog, Progress, journal, load, removal, sync_directory,
 };
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{
@@ -140,13 +140,14 @@ impl LogOptions {
             sync_directory(pool.io(), path.log_dir())?;
         }
         let partition = open_partition(path.path(), &lock, &pool)?;
+        let is_untracked = self.is_first_host(&path)?;
         self.resolve_copies(pool.io(), &path)?;
         let (config, stores_config) = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
         let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
-        let loaded =
-            load(&partition, &self.load_config(&config, state).evidence(&evidence), progress)
-                .map_err(|source| LogError::Load { source })?;
+        let load_config = self.load_config(&config, state).evidence(&evidence);
+        let loaded = load(&partition, &load_config.untracked_syncs(is_untracked), progress)
+            .map_err(|source| LogError::Load { source })?;
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
         // New appends must not land below the stored recovery point.
         if loaded.recovery_point < state.recovery_point
@@ -179,6 +180,18 @@ impl LogOptions {
             (None, None) => DirLock::acquire_by_partition(dir, io),
         };
         locked.map_err(|source| LogError::Lock { source })
+    }
+
+    /// Returns whether only the lower crates have written the log, which do not store their syncs.
+    fn is_first_host(&self, partition: &PartitionPath) -> Result<bool, LogError> {
+        let dir = partition.path();
+        if self.is_managed {
+            // A manager marks its log directory, whereas `load` marks the partition.
+            return Ok(self.high_watermark.is_none() && Copies::is_marked_sole(dir)?);
+        }
+        Ok(self.owns_state()
+            && !is_managed(partition.log_dir())
+            && !dir.join(LogState::FILE_NAME).exists())
     }
 
     fn resolve_copies(&mut self, io: &Io, partition: &PartitionPath) -> Result<(), LogError> {

@@ -112,7 +112,11 @@ impl Log {
     /// Advances the log start offset to `offset`, and returns whether it moved.
     ///
     /// The next [`delete_old_segments`](Self::delete_old_segments) deletes segments entirely below
-    /// it. If a shortage prevents storing the new offset, that is retried in the background.
+    /// it. The new offset is durable on return. If a shortage prevents storing it, that is retried
+    /// in the background.
+    ///
+    /// A managed log rewrites its directory's checkpoint for this. An [`unhosted`](Self::unhosted)
+    /// handle leaves that to the manager's next checkpoint, which suits a follower.
     ///
     /// Source: `UnifiedLog.maybeIncrementLogStartOffset` in Kafka.
     ///
@@ -131,7 +135,8 @@ impl Log {
             shared.notifier.notify();
             shared.save_state_or_defer()?;
         }
-        moved
+        // Also if it did not move, because a concurrent call may not have stored it yet.
+        moved.and_then(|moved| self.save_hosted_start().map(|()| moved))
     }
 
     /// Deletes the records below `offset`, or below the high watermark if it is `None`. Returns the

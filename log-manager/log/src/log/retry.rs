@@ -88,6 +88,7 @@ impl Shared {
         let flushed = self.flush_or_commit(self.log_end()).and_then(|()| self.write_epochs());
         self.report(TaskKind::Flush, finished.and(flushed));
         let saved = self.save_state().and_then(|()| self.check_state_saved());
+        let saved = saved.and_then(|()| self.keep_hosted_start());
         self.report(TaskKind::Checkpoint, saved.and(self.store_config()));
         if !self.retry.is_scheduled.load(Ordering::Acquire) {
             self.retry.failures.store(0, Ordering::Release);

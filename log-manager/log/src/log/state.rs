@@ -1,12 +1,13 @@
 //! Determines the offsets that a log is opened with: `docs/format/log-state.md`.
 
+mod hosted;
 mod store;
 
 use std::path::Path;
 
 use alluvium_node::{Checkpoints, PartitionPath};
 use alluvium_record_format::Offset;
-use alluvium_recovery::evidence::StateFile;
+use alluvium_recovery::evidence::{StateFile, StoredOffsets};
 use alluvium_recovery::{CheckpointKind, FileError};
 use alluvium_segment::{Io, files};
 
@@ -60,7 +61,7 @@ impl LogState {
         partition: &PartitionPath,
         checkpoints: &Checkpoints,
     ) -> Result<Self, FileError> {
-        let key = store::checkpoint_key(partition);
+        let key = StoredOffsets::checkpoint_key(partition.path());
         let entry = |kind| checkpoints.offset(kind, key.as_ref()?);
         let has_marker = key.is_some() && checkpoints.clean_shutdown().is_some();
         Self::resolve(io, partition.path(), entry, has_marker)
@@ -77,30 +78,12 @@ impl LogState {
         entry: impl Fn(CheckpointKind) -> Option<Offset>,
         has_marker: bool,
     ) -> Result<Self, FileError> {
-        let recovery_point = entry(CheckpointKind::RecoveryPoint);
-        let listed = Self {
-            recovery_point: recovery_point.unwrap_or_default(),
-            log_start_offset: entry(CheckpointKind::LogStart).unwrap_or_default(),
-            high_watermark: entry(CheckpointKind::HighWatermark),
-            clean: has_marker,
-        };
-        let Some(own) = StateFile::read(io, dir)?.map(Self::of_file) else { return Ok(listed) };
-        let log_start_offset = own.log_start_offset.max(listed.log_start_offset);
-        let high_watermark = listed.high_watermark.or(own.high_watermark);
-        // A standalone log keeps existing checkpoints current, so an entry that differs means
-        // that a broker has used the log since. A marker does not cover an unlisted log.
-        let is_current =
-            recovery_point.is_none_or(|offset| own.clean && offset == own.recovery_point);
-        Ok(if is_current { Self { log_start_offset, high_watermark, ..own } } else { listed })
+        StoredOffsets::resolve(io, dir, entry, has_marker).map(Self::of)
     }
 
-    const fn of_file(file: StateFile) -> Self {
-        Self {
-            recovery_point: file.recovery_point,
-            log_start_offset: file.log_start_offset,
-            high_watermark: Some(file.high_watermark),
-            clean: file.is_clean(),
-        }
+    const fn of(stored: StoredOffsets) -> Self {
+        let StoredOffsets { recovery_point, log_start_offset, high_watermark, clean, .. } = stored;
+        Self { recovery_point, log_start_offset, high_watermark, clean }
     }
 
     /// Returns the offset that belongs in a checkpoint.

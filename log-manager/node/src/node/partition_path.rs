@@ -4,8 +4,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use alluvium_recovery::evidence::Recorded;
 use alluvium_recovery::{FileAction, FileError, TopicPartition};
-use alluvium_segment::{PartitionDir, PartitionDirName, PartitionDirState, files};
+use alluvium_segment::{PartitionDir, PartitionDirName};
 
 use super::NodeError;
 
@@ -76,9 +77,7 @@ impl PartitionPath {
     /// its name describe the partition that replaced it.
     #[must_use]
     pub fn topic_partition(&self) -> Option<TopicPartition> {
-        let name = self.name.as_ref()?;
-        matches!(name.state, PartitionDirState::Current | PartitionDirState::Future(_))
-            .then(|| TopicPartition::new(&*name.topic, name.partition))
+        TopicPartition::of_dir(self.name.as_ref()?)
     }
 
     /// Returns whether the partition has a catalog, which makes it tiered whatever its config says.
@@ -88,7 +87,7 @@ impl PartitionPath {
     ///
     /// Returns [`FileError::Io`] if that cannot be determined.
     pub fn has_catalog(&self) -> Result<bool, FileError> {
-        super::copies::has_any(self.path(), &[files::REMOTE_CATALOG])
+        Recorded::has_catalog(self.path())
     }
 }
 

@@ -9,7 +9,7 @@ use crate::loader::Warning;
 use crate::loader::recover::OnCorruption;
 use crate::scan::{
     LogFile, Part, ScanEnd, SkippingWalk, can_be_torn, end_of_corrupt_tail, end_of_data,
-    lost_markers,
+    has_flipped_bit, lost_markers,
 };
 
 /// The number of corrupt ranges that are reported for one segment.
@@ -65,10 +65,18 @@ impl Scanner<'_, '_> {
         // A marked segment was synced before it was sealed.
         let is_marked =
             next_base.is_some() && loader.directory.marked.contains(&self.recovery.base);
+        // A host that tracks its syncs has a durable offset file or a start file.
+        let is_untracked = loader.config.untracked_syncs
+            && !loader.directory.has_durable_offset
+            && loader.config.gapless_from.is_none();
+        let is_complete =
+            !is_tail || range.header.and_then(|it| it.end).is_some_and(|end| end <= range.end);
         Ok(range.first_offset < loader.synced
             || is_marked
             || (loader.config.clean_shutdown && !is_tail)
-            || !can_be_torn(file, range)?)
+            || (is_untracked && next_base.is_some() && is_complete)
+            || !can_be_torn(file, range)?
+            || (is_untracked && has_flipped_bit(file, range)?))
     }
 
     /// Records a range that stays in the file. Returns the file's size without preallocated space.

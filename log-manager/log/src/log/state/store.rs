@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_node::{Checkpoints, LogDir, MetadataLog, PartitionPath};
+use alluvium_node::{Checkpoints, LogDir, PartitionPath};
 use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::infer_recovery_point;
-use alluvium_recovery::{CheckpointKind, CleanShutdown, FileError, TopicPartition};
+use alluvium_recovery::{CheckpointKind, CleanShutdown, FileError};
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{DirLock, Io};
 
-use super::{LogState, StateFile};
+use super::{LogState, StateFile, StoredOffsets};
 use crate::log::{Log, LogError, LogOptions, Shared};
 use crate::{CheckpointKeeper, OffsetKeeper, TaskKind, trace};
 
@@ -46,8 +46,8 @@ impl StateStore {
     ) -> Result<(LogState, Option<Self>), FileError> {
         let (dir, log_dir) = (partition.path(), partition.log_dir());
         // A caller with a keeper maintains the checkpoints and the marker itself.
-        let key =
-            checkpoint_key(partition).filter(|_| options.keeper.is_none() && is_managed(log_dir));
+        let key = StoredOffsets::checkpoint_key(dir)
+            .filter(|_| options.keeper.is_none() && is_managed(log_dir));
         let checkpoints = key.map(|key| CheckpointKeeper::new(log_dir, key));
         let mut listed = Checkpoints::default();
         if let Some(keeper) = &checkpoints {
@@ -111,7 +111,7 @@ impl StateStore {
                 let is_needed = kind != CheckpointKind::LogStart
                     || log.needs_log_start_entry(next.log_start_offset);
                 keeper.update(io, kind, |_| {
-                    LogState::of_file(next).entry(kind).filter(|_| is_needed)
+                    LogState::of(next.into()).entry(kind).filter(|_| is_needed)
                 })?;
                 Ok(())
             });
@@ -134,7 +134,8 @@ impl Log {
     /// close and drop, and on [`flush`](Self::flush) at most every five seconds. Call this if the
     /// current high watermark must survive a crash. It does not flush records.
     ///
-    /// Does nothing if a `LogManager` or the caller keeps the offsets.
+    /// A log of a `LogManager` saves its log start offset and high watermark in the checkpoints.
+    /// Does nothing if the caller keeps the offsets.
     ///
     /// # Errors
     ///
@@ -143,11 +144,16 @@ impl Log {
     /// other [`Shortage`](alluvium_platform::Shortage) is returned.
     pub fn checkpoint(&self) -> Result<(), LogError> {
         self.shared.check_open()?;
+        self.save_offsets()
+    }
+
+    /// Saves the offsets, unless the log was closed concurrently.
+    pub(in crate::log) fn save_offsets(&self) -> Result<(), LogError> {
         let saved = self.shared.save_state();
         if self.shared.is_state_dirty() {
             self.shared.schedule_retry();
         }
-        saved
+        saved.and_then(|()| self.save_hosted_offsets())
     }
 }
 
@@ -234,11 +240,6 @@ impl Shared {
         let recovery_point = Offset::new(self.recovery_point.load(Ordering::Acquire));
         StateFile::new(recovery_point, self.log_start(), self.high_watermark.load().offset)
     }
-}
-
-/// Returns a partition's checkpoint key. Kafka does not checkpoint the metadata log.
-pub(super) fn checkpoint_key(partition: &PartitionPath) -> Option<TopicPartition> {
-    partition.topic_partition().filter(|_| !partition.path().ends_with(MetadataLog::DIR_NAME))
 }
 
 /// Turns a full disk into `Ok(false)` if the write may be skipped.
