@@ -22,7 +22,7 @@ pub(crate) fn check(segments: &[Arc<Segment>], options: &CleanOptions) -> Result
     if options.dry_run || dir.has_owner() {
         return Ok(());
     }
-    if !options.compacts {
+    if options.compacts == Some(false) {
         return Err(not_compacted(dir));
     }
     if let Some(stale) = segments.iter().find(|it| !is_current(it)).map(|it| it.base_offset()) {
@@ -41,15 +41,21 @@ pub(crate) fn check(segments: &[Arc<Segment>], options: &CleanOptions) -> Result
     }
 }
 
-/// Ends the dirty range at a segment boundary, below the high watermark and the first writer.
+/// Ends the dirty range at a segment boundary, below the high watermark, the first writer and the
+/// minimum compaction lag.
 pub(crate) fn narrow(
     segments: &[Arc<Segment>],
     options: &mut CleanOptions,
 ) -> Result<(), SegmentError> {
     let Some(last) = segments.last().filter(|_| !options.is_for_open_log) else { return Ok(()) };
     let active = segments.iter().find(|it| it.has_writer()).map(|it| it.base_offset());
-    let bound =
-        active.into_iter().chain(options.high_watermark).fold(options.first_uncleanable, Ord::min);
+    let dirty = crate::group::overlapping(segments, options.first_dirty, options.first_uncleanable);
+    let young = crate::lags::first_young(dirty, options.min_lag_ms, options.now)?;
+    let bound = active
+        .into_iter()
+        .chain(young)
+        .chain(options.high_watermark)
+        .fold(options.first_uncleanable, Ord::min);
     let end = (bound > last.base_offset()).then(|| last.tail()).transpose()?;
     // The first pass reports a corrupt end.
     let end = end.map(|it| if it.damage.is_some() { bound } else { it.next_offset });

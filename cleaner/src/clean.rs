@@ -13,6 +13,7 @@ use crate::host::{CleanHost, Offline};
 use crate::offset_map::{MapSize, OffsetMap};
 use crate::options::{CleanOptions, CleanerConfig};
 use crate::plan::Plan;
+use crate::recorded;
 use crate::report::{CleanReport, Counts};
 use crate::rewrite::{Rewrite, Scratch};
 use crate::rules::Rules;
@@ -120,7 +121,8 @@ impl Cleaner {
     ///
     /// - [`CleanError::Corrupt`] or [`CleanError::Rebuild`] if a batch is corrupt. Its segment and
     ///   all later segments are left unchanged.
-    /// - [`CleanError::Refused`] if `segments` are outdated, out of order or incomplete.
+    /// - [`CleanError::Refused`] if `segments` are outdated, out of order or incomplete. Also if
+    ///   the directory's `cleanup.policy` lacks `compact` or is unknown, and `options` name none.
     /// - [`CleanError::Segment`] if a segment cannot be read, written or replaced.
     /// - [`CleanError::MapTooSmall`] or [`CleanError::OutOfMemory`] if the offset map is unusable.
     /// - [`CleanError::NoRoom`] if the output does not fit in [`CleanHost::disk_space`].
@@ -159,8 +161,8 @@ impl Cleaner {
         options: &CleanOptions,
         host: &mut dyn CleanHost,
     ) -> Result<CleanReport, CleanError> {
+        let options = &mut recorded::resolve(segments, options)?;
         bounds::check(segments, options)?;
-        let options = &mut options.clone();
         bounds::narrow(segments, options).map_err(CleanError::segment)?;
         let (offsets, bytes) = dirty_size(segments, options);
         let mut status =
@@ -192,6 +194,7 @@ impl Cleaner {
         let mut report = self.report(options, summary);
         let Some(latest) = summary.latest else { return Ok(report) };
         bounds::flush(segments, options).map_err(CleanError::segment)?;
+        recorded::prepare_rewrite(segments, options)?;
         let rewrite = Rewrite {
             rules: Rules {
                 map: &self.map,

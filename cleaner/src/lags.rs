@@ -47,7 +47,7 @@ impl CompactionLags {
 }
 
 /// Returns the base offset of the first segment with a record less than `lag_ms` old.
-fn first_young(
+pub(crate) fn first_young(
     dirty: &[Arc<Segment>],
     lag_ms: u64,
     now: Timestamp,

@@ -20,6 +20,7 @@ mod options;
 mod output;
 mod pipeline;
 mod plan;
+mod recorded;
 mod report;
 mod rewrite;
 mod room;

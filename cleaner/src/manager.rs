@@ -222,7 +222,7 @@ impl LogCleaner {
     /// # Errors
     ///
     /// Returns an error if a thread cannot be spawned. Threads already started keep running, and
-    /// another call starts the missing ones.
+    /// another call starts the missing ones. Returns `InvalidInput` for more than 4,096 threads.
     pub fn start_threads(&self) -> std::io::Result<()> {
         self.pool.resize(self.config().threads)
     }
@@ -238,6 +238,7 @@ impl LogCleaner {
     ///
     /// See [`start_threads`](Self::start_threads).
     pub fn reconfigure(&self, config: LogCleanerConfig) -> std::io::Result<()> {
+        threads::check_count(config.threads)?;
         *self.shared.config.write() = config;
         self.shared.throttle.set(config.max_bytes_per_second);
         if self.pool.is_started() { self.pool.resize(config.threads) } else { Ok(()) }

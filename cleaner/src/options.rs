@@ -93,18 +93,29 @@ pub struct CleanOptions {
     pub(crate) producers: ActiveProducers,
     pub(crate) aborted: Option<Vec<AbortedTxn>>,
     pub(crate) dry_run: bool,
-    /// Whether the topic, if one is given, is compacted.
-    pub(crate) compacts: bool,
+    pub(crate) min_lag_ms: u64,
+    /// Whether the topic is compacted, if the caller has said so.
+    pub(crate) compacts: Option<bool>,
+    /// One bit for each topic setting that the caller has set.
+    pub(crate) named: u8,
     /// Whether an open log chose the segments and the range, which then ends at or below the last
     /// stable offset.
     pub(crate) is_for_open_log: bool,
 }
 
+const RETENTION: u8 = 1;
+const SEGMENT_BYTES: u8 = 1 << 1;
+const RECORD_BYTES: u8 = 1 << 2;
+const INDEXES: u8 = 1 << 3;
+const MIN_LAG: u8 = 1 << 4;
+const TOPIC: u8 = RETENTION | SEGMENT_BYTES | RECORD_BYTES | INDEXES | MIN_LAG;
+
 impl CleanOptions {
     /// Creates options for the dirty range `first_dirty..first_uncleanable`.
     ///
     /// `now` determines which tombstones and transaction markers have expired. The other settings
-    /// start at Kafka's defaults, with no active producers.
+    /// come from the topic config and the high watermark that the directory records. A log that
+    /// never had a host, such as a `Log` or a broker, gets Kafka's defaults. No producer is active.
     ///
     /// A run stops earlier, at the segment that has a writer, the high watermark or an open
     /// transaction. That segment and all later ones are left unchanged.
@@ -125,23 +136,70 @@ impl CleanOptions {
             producers: ActiveProducers::default(),
             aborted: None,
             dry_run: false,
-            compacts: true,
+            min_lag_ms: 0,
+            compacts: None,
+            named: 0,
             is_for_open_log: false,
         }
     }
 
-    /// Sets [`delete_retention_ms`](Self::delete_retention_ms),
-    /// [`segment_bytes`](Self::segment_bytes), [`max_record_bytes`](Self::max_record_bytes) and
-    /// [`segment`](Self::segment) from a topic's configuration. A run refuses a topic that is not
-    /// compacted.
+    /// Sets the cleanup policy, `delete.retention.ms`, `min.compaction.lag.ms`, and the size and
+    /// index settings from a topic config. A run refuses a config that is not compacted.
+    ///
+    /// For the other keys that `config` does not name, the directory's values take precedence.
     #[must_use]
-    pub fn topic(mut self, config: &LogConfig) -> Self {
-        self.compacts = config.cleanup_policy().compacts();
-        let record_bytes = config.max_decompressed_message_bytes();
-        self.delete_retention_ms(i64::try_from(config.delete_retention_ms()).unwrap_or(i64::MAX))
-            .segment_bytes(config.segment_bytes())
-            .max_record_bytes(usize::try_from(record_bytes).unwrap_or(usize::MAX))
-            .segment(config.segment())
+    pub fn topic(self, config: &LogConfig) -> Self {
+        let keys = [
+            ("delete.retention.ms", RETENTION),
+            ("segment.bytes", SEGMENT_BYTES),
+            ("internal.segment.bytes", SEGMENT_BYTES),
+            ("max.decompressed.message.bytes", RECORD_BYTES),
+            ("index.interval.bytes", INDEXES),
+            ("segment.index.bytes", INDEXES),
+            ("min.compaction.lag.ms", MIN_LAG),
+        ];
+        let named = keys.iter().filter(|it| config.names(it.0)).fold(0, |all, it| all | it.1);
+        Self { named, ..Self { compacts: None, named: 0, ..self }.over(config) }
+    }
+
+    /// Takes each topic setting that the caller has not set from `config`.
+    pub(crate) fn over(mut self, config: &LogConfig) -> Self {
+        let named = std::mem::replace(&mut self.named, TOPIC);
+        self.compacts.get_or_insert_with(|| config.cleanup_policy().compacts());
+        if named & RETENTION == 0 {
+            self.delete_retention_ms = config.delete_retention_ms().try_into().unwrap_or(i64::MAX);
+        }
+        if named & SEGMENT_BYTES == 0 {
+            self.segment_bytes = config.segment_bytes();
+        }
+        if named & RECORD_BYTES == 0 {
+            let bytes = config.max_decompressed_message_bytes();
+            self.max_record_bytes = bytes.try_into().unwrap_or(usize::MAX);
+        }
+        if named & MIN_LAG == 0 {
+            self.min_lag_ms = config.min_compaction_lag_ms();
+        }
+        if named & INDEXES == 0 { self.segment(config.segment()) } else { self }
+    }
+
+    /// Returns whether the caller has set every topic setting.
+    pub(crate) const fn has_topic(&self) -> bool {
+        self.named == TOPIC && self.compacts.is_some()
+    }
+
+    /// Sets whether the log may be compacted, regardless of the directory's `cleanup.policy`.
+    #[must_use]
+    pub const fn compacted(mut self, yes: bool) -> Self {
+        self.compacts = Some(yes);
+        self
+    }
+
+    /// Sets the age below which records are not compacted (`min.compaction.lag.ms`).
+    #[must_use]
+    pub const fn min_compaction_lag_ms(mut self, ms: u64) -> Self {
+        self.min_lag_ms = ms;
+        self.named |= MIN_LAG;
+        self
     }
 
     /// Sets how long tombstones and transaction markers are retained (`delete.retention.ms`).
@@ -152,6 +210,7 @@ impl CleanOptions {
     #[must_use]
     pub const fn delete_retention_ms(mut self, ms: i64) -> Self {
         self.delete_retention_ms = ms;
+        self.named |= RETENTION;
         self
     }
 
@@ -161,6 +220,7 @@ impl CleanOptions {
     #[must_use]
     pub const fn segment_bytes(mut self, bytes: u32) -> Self {
         self.segment_bytes = bytes;
+        self.named |= SEGMENT_BYTES;
         self
     }
 
@@ -168,6 +228,7 @@ impl CleanOptions {
     #[must_use]
     pub const fn max_record_bytes(mut self, bytes: usize) -> Self {
         self.max_record_bytes = bytes;
+        self.named |= RECORD_BYTES;
         self
     }
 
@@ -176,6 +237,7 @@ impl CleanOptions {
     #[must_use]
     pub const fn segment(mut self, config: SegmentConfig) -> Self {
         self.segment = config.preallocate_bytes(None);
+        self.named |= INDEXES;
         self
     }
 

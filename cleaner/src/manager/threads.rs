@@ -52,6 +52,16 @@ impl Drop for PausedThreads<'_> {
     }
 }
 
+/// Rejects a thread count that would exhaust the process's memory or threads.
+pub(super) fn check_count(threads: usize) -> io::Result<()> {
+    const MAX_THREADS: usize = 4096;
+    if threads <= MAX_THREADS {
+        return Ok(());
+    }
+    let message = format!("cannot start {threads} cleaner threads; the maximum is {MAX_THREADS}");
+    Err(io::Error::new(io::ErrorKind::InvalidInput, message))
+}
+
 impl fmt::Debug for ThreadPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ThreadPool")
@@ -71,6 +81,7 @@ impl ThreadPool {
 
     /// Sets the thread count. Surplus threads exit after their current log.
     pub(super) fn resize(&self, wanted: usize) -> io::Result<()> {
+        check_count(wanted)?;
         let mut threads = self.threads.lock();
         let missing: Vec<usize> = {
             let mut state = self.control.state.lock();

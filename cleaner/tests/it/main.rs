@@ -18,6 +18,7 @@ mod observability;
 mod page_cache;
 mod prop_calls;
 mod prop_model;
+mod recorded;
 mod shortages;
 mod stale_handles;
 mod support;

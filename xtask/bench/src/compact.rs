@@ -115,6 +115,7 @@ pub(super) fn clean(dir: &LogDir, partition: &str, cleaner: &mut Cleaner) -> Res
     let segments = open(&dir.partition(partition)?)?;
     let end = segments.last().context("no segment")?.base_offset();
     let options = CleanOptions::new(Offset::new(0), end, Timestamp::new(1_800_000_000_000))
+        .compacted(true)
         .segment_bytes(SEGMENT_BYTES)
         .high_watermark(end);
     Ok(cleaner.clean(&segments, &options, &mut LeaveOld)?)

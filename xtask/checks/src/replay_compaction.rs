@@ -101,6 +101,7 @@ fn clean_segments(
         Offset::new(pass.first_uncleanable_offset),
         Timestamp::new(pass.now_ms),
     )
+    .compacted(true)
     .delete_retention_ms(params.number("delete.retention.ms")?)
     .segment_bytes(params.number("internal.segment.bytes")?)
     .segment(config)
