@@ -193,8 +193,6 @@ impl LogState {
                 Err(error) if core.free_disk(log, self, &error, batch.len()) => {}
                 written => return written,
             }
-            // The attempt has set the base offset.
-            batch.iter_mut().take(size_of::<i64>()).for_each(|byte| *byte = 0);
         }
         self.write_once(core, log, batch, condition)
     }

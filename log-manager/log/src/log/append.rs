@@ -104,7 +104,11 @@ impl Log {
     /// writer lock. A retry of one of the producer's last five batches returns the original offsets
     /// and writes nothing.
     ///
-    /// The append is atomic for readers. A failed append changes no records, but as in Kafka it may
+    /// After an error or a duplicate, `batches` is unchanged, so the caller can pass it again. If
+    /// the append fails after its write, such as in a sync, the records may be in the log. Only an
+    /// idempotent producer's retry is then recognized as a duplicate.
+    ///
+    /// The append is atomic for readers. A refused one changes no records, but as in Kafka it may
     /// record the epoch and roll a segment. Bytes that are not a complete batch are refused. For an
     /// empty buffer, `first_offset` is `None`.
     ///
@@ -132,6 +136,23 @@ impl Log {
         let Some(mut prepared) = Prepared::check(batches, &config, append)? else {
             return Ok(Appended::nothing(shared));
         };
+        let appended = self.append_prepared(&mut prepared, size_bytes, &config, now, request);
+        if !matches!(appended, Ok(Appended { is_duplicate: false, .. })) {
+            prepared.restore();
+        }
+        appended
+    }
+
+    #[inline]
+    fn append_prepared(
+        &self,
+        prepared: &mut Prepared<'_>,
+        size_bytes: usize,
+        config: &LogConfig,
+        now: Timestamp,
+        request: LeaderRequest,
+    ) -> Result<Appended, AppendError> {
+        let shared = &*self.shared;
         let (max_timestamp, log_append_time) = (prepared.max_timestamp(), prepared.append_time());
         let mut effects = Effects::default();
         let mut writer = self.lock_for_append(size_bytes)?;
@@ -148,7 +169,7 @@ impl Log {
             now,
             producers: request.producers(),
         };
-        let written = writer.append(shared, &config, &incoming, &mut effects);
+        let written = writer.append(shared, config, &incoming, &mut effects);
         drop(writer);
         self.after_append(
             written,

@@ -1,6 +1,7 @@
 //! Integration tests for one log.
 
 mod append_checks;
+mod append_retries;
 mod batches;
 mod copies;
 mod deleted_records;

@@ -54,8 +54,8 @@ pub struct Prepared<'a> {
 
 #[derive(Debug)]
 enum Bytes<'a> {
-    /// The caller's buffer, edited in place.
-    Sent(&'a mut [u8]),
+    /// The caller's buffer, edited in place, and its original header. No other byte is edited.
+    Sent(&'a mut [u8], [u8; BatchHeader::LEN]),
     /// A new batch: recompressed, or converted from an old format.
     Built(Vec<u8>),
 }
@@ -75,7 +75,7 @@ impl<'a> Prepared<'a> {
     ///
     /// # Errors
     ///
-    /// Returns the first violation found. The contents of `buffer` are then unspecified.
+    /// Returns the first violation found. `buffer` is then unchanged.
     ///
     /// # Examples
     ///
@@ -130,7 +130,7 @@ impl<'a> Prepared<'a> {
     pub fn assign(&mut self, next_offset: Offset) -> Result<Batch<'_>, ValidationError> {
         let last = next_offset.get().wrapping_add(i64::from(self.offset_count)).wrapping_sub(1);
         let bytes = match &mut self.bytes {
-            Bytes::Sent(bytes) => bytes,
+            Bytes::Sent(bytes, _) => bytes,
             Bytes::Built(bytes) => bytes.as_mut_slice(),
         };
         let corrupt = |source| ValidationError::Corrupt { source };
@@ -138,6 +138,13 @@ impl<'a> Prepared<'a> {
             .map_err(corrupt)?
             .set_last_offset(Offset::new(last));
         Batch::parse(bytes, Position::default()).map_err(corrupt)
+    }
+
+    /// Undoes the edits to the caller's buffer, so that a failed append can be retried with it.
+    pub fn restore(self) {
+        if let Bytes::Sent(bytes, header) = self.bytes {
+            bytes.split_at_mut(BatchHeader::LEN).0.copy_from_slice(&header);
+        }
     }
 
     /// Returns the number of offsets that the batch occupies.
@@ -169,11 +176,13 @@ impl<'a> Prepared<'a> {
         let checked = check_records(&batch, config, append)?;
         let (kind, max, append_time) = stored_time(config, append, checked);
         let max_time = (max != -1).then_some(Timestamp::new(max));
+        let mut header = [0; BatchHeader::LEN];
+        header.copy_from_slice(bytes.split_at(BatchHeader::LEN).0);
         let mut batch =
             BatchMut::parse(bytes, position).map_err(ValidationError::from_corruption)?;
         batch.set_leader_epoch(Some(append.leader_epoch));
         batch.set_max_timestamp(kind, max_time);
-        let bytes = Bytes::Sent(bytes);
+        let bytes = Bytes::Sent(bytes, header);
         Ok(Self { bytes, offset_count: checked.count, max_timestamp: max, append_time })
     }
 
