@@ -22,9 +22,9 @@ pub use alluvium_tasks::{
 };
 pub use gaps::MissingOffsets;
 pub use log::{
-    AbortedTransaction, AppendError, Appended, CleaningView, Closed, DirHealth, Durability,
-    Fetched, FoundOffset, Isolation, LeaderRequest, Log, LogError, LogOptions, LogPosition,
-    LogState, OffsetQuery, Place, ShortagePolicy,
+    AbortedTransaction, AppendError, Appended, CleaningView, Closed, Committed, DirHealth,
+    Durability, Fetched, FetchedBytes, FoundOffset, Isolation, LeaderRequest, Log, LogError,
+    LogOptions, LogPosition, LogState, OffsetQuery, Place, ShortagePolicy,
 };
 pub use notify::{Changed, LogVersion};
 pub use reader::{

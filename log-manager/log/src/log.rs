@@ -2,6 +2,8 @@
 
 mod aborts;
 mod append;
+mod async_commit;
+mod buffers;
 mod close;
 mod commit;
 mod configure;
@@ -36,13 +38,13 @@ mod shared_sync;
 mod state;
 mod tiering;
 mod truncate;
+mod wait;
 mod watermark;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Instant;
 
 use alluvium_node::LogConfig;
 use alluvium_record_format::{LeaderEpoch, Offset};
@@ -53,9 +55,11 @@ use alluvium_sparse_index::AbortedTxn;
 use crate::hosting::Lease;
 use crate::notify::Notifier;
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{Changed, Clock, Copies, LogVersion, OffsetKeeper};
+use crate::{Clock, Copies, OffsetKeeper};
 
 pub use append::{Appended, LeaderRequest};
+pub use async_commit::Committed;
+pub use buffers::FetchedBytes;
 pub use close::Closed;
 pub use commit::Durability;
 pub use error::{AppendError, LogError};
@@ -340,27 +344,6 @@ impl Log {
         self.shared.epochs.load().latest().map(|entry| entry.epoch)
     }
 
-    /// Returns a counter that advances on append, truncation and close, and when the high watermark
-    /// or log start offset moves.
-    ///
-    /// To long-poll, take the version before reading and wait on it if the read is empty.
-    #[must_use]
-    pub fn version(&self) -> LogVersion {
-        self.shared.notifier.version()
-    }
-
-    /// Blocks until the log changes after `seen` or the deadline passes. Returns whether it
-    /// changed.
-    #[must_use]
-    pub fn wait_for_change(&self, seen: LogVersion, deadline: Option<Instant>) -> bool {
-        self.shared.notifier.wait(seen, deadline)
-    }
-
-    /// Returns a runtime-independent future that resolves once the log changes after `seen`.
-    pub fn changed(&self, seen: LogVersion) -> Changed {
-        Changed::new(Arc::clone(&self.shared.notifier), seen)
-    }
-
     /// Renames a future replica on promotion. [`name`](Self::name) follows only the first rename.
     ///
     /// # Errors
@@ -409,8 +392,12 @@ impl Shared {
     }
 
     fn closed(&self) -> LogError {
-        // A deleted log's directory has an internal name.
-        LogError::Closed { path: self.dir.path().with_file_name(self.name()) }
+        LogError::Closed { path: self.public_path() }
+    }
+
+    /// Returns the path for errors. A deleted log's directory has an internal name.
+    fn public_path(&self) -> PathBuf {
+        self.dir.path().with_file_name(self.name())
     }
 
     /// Takes the log directory offline after a disk failure or a partially applied change, and

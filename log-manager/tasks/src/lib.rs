@@ -3,6 +3,7 @@
 
 mod background;
 mod clock;
+mod elastic_pool;
 mod parallel;
 mod task_board;
 
@@ -10,5 +11,6 @@ pub use background::{
     Background, Inline, Lease, Scheduler, Task, TaskQueue, backoff_ms, process_default,
 };
 pub use clock::{Clock, ManualClock, SystemClock};
+pub use elastic_pool::ElasticPool;
 pub use parallel::parallel_map;
 pub use task_board::{TaskBoard, TaskFailure, TaskKind, TaskStatus};

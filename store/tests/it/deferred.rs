@@ -5,26 +5,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
+use alluvium_log_manager::LeaderRequest;
+use alluvium_record_format::LeaderEpoch;
 use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Store};
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
-}
-
-fn block_on<T>(future: impl IntoFuture<Output = T>) -> T {
-    let (mut future, waker) =
-        (pin!(future.into_future()), Arc::new(Unpark(thread::current())).into());
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => thread::park(),
-        }
-    }
-}
+use testkit::block_on;
 
 /// Polls a future once, and returns one with the same output.
 fn start<T>(mut future: impl Future<Output = T> + Unpin) -> impl Future<Output = T> {
@@ -161,4 +145,18 @@ fn a_deferred_append_becomes_readable_without_a_wait() {
     drop(log.append_deferred([Record::new("0", "")]).unwrap());
     assert_eq!(log.tail(0).next().unwrap().unwrap().offset, 0);
     assert_eq!(log.raw().durable_offset().get(), 1);
+}
+
+#[test]
+fn the_commit_futures_of_many_journaled_logs_resolve() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir).unwrap();
+    let logs: Vec<_> = (0..40).map(|it| store.log(&format!("log{it}")).unwrap()).collect();
+    let commit = |log: &Log| {
+        let request = LeaderRequest::new(LeaderEpoch::new(0));
+        let appended = log.raw().append_as_leader(&mut testkit::three_batches()[..118], request);
+        log.raw().commit_through_async(appended.unwrap().last_offset.unwrap())
+    };
+    let commits: Vec<_> = logs.iter().map(commit).collect();
+    assert!(commits.into_iter().all(|it| block_on(it).unwrap().get() == 3));
 }

@@ -2,6 +2,7 @@
 #![expect(clippy::missing_panics_doc, clippy::must_use_candidate, reason = "only tests use these")]
 
 pub mod child;
+mod executor;
 pub mod heap;
 mod recorder;
 mod samples;
@@ -15,6 +16,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub use executor::block_on;
 pub use recorder::Values;
 pub use samples::{at_offset, one_record, three_batches};
 pub use spans::traced;

@@ -67,6 +67,7 @@ impl Log {
         };
         shared.settle_layout();
         shared.pending_deletions.release();
+        shared.resolve_commits();
         shared.in_flight.refuse_and_wait();
         shared.notifier.notify();
         shared.background.release();
@@ -146,6 +147,7 @@ impl Log {
         shared.needs_recovery.store(true, Ordering::Release);
         drop(shared.writer.lock().active.take());
         shared.pending_deletions.release();
+        shared.resolve_commits();
         shared.in_flight.refuse();
         shared.notifier.notify();
     }

@@ -1,15 +1,17 @@
 //! Durability modes and the durable offset.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use alluvium_record_format::Offset;
 
 use super::append::offset_after;
+use super::async_commit::Waiters;
 use super::group_commit::GroupCommit;
 use super::journaled::Member;
 use super::{Log, LogError, Shared};
-use crate::sync::{AtomicBool, AtomicI64};
+use crate::sync::{AtomicBool, AtomicI64, Mutex};
 use crate::trace;
 
 /// Controls when an append becomes durable.
@@ -34,15 +36,16 @@ pub(super) struct Commits {
     /// The offset below which all batches are durable in their segments, and need no journal.
     synced: AtomicI64,
     group: GroupCommit,
+    pub(super) waiters: Arc<Mutex<Waiters>>,
     /// Whether [`Log::prepare_commit`] has succeeded.
     is_prepared: AtomicBool,
 }
 
 impl Commits {
     pub(super) fn new(durable: Offset) -> Self {
-        let (group, is_prepared) = Default::default();
+        let (group, waiters, is_prepared) = Default::default();
         let [durable, synced] = [durable.get(); 2].map(AtomicI64::new);
-        Self { durable, synced, group, is_prepared }
+        Self { durable, synced, group, waiters, is_prepared }
     }
 
     /// Returns whether a new segment must reserve the descriptor for its directory fsync.
@@ -77,6 +80,7 @@ impl Commits {
 
     /// Records a truncation at `offset`.
     pub(super) fn lower(&self, offset: Offset) {
+        self.waiters.lock().truncated(offset);
         self.group.lower(|| {
             self.synced.fetch_min(offset.get(), Ordering::AcqRel);
             self.durable.fetch_min(offset.get(), Ordering::AcqRel);

@@ -39,6 +39,9 @@ pub struct Fetched {
     /// producer's records from `first_offset` to its abort marker. May include transactions outside
     /// the slice.
     pub aborted: Option<Vec<AbortedTransaction>>,
+    /// Whether the read found data, and the isolation bound is in a later segment. Waiting cannot
+    /// enlarge such a result, so Kafka responds regardless of `min_bytes`.
+    pub is_on_older_segment: bool,
 }
 
 /// A transaction that was aborted.
@@ -67,7 +70,13 @@ impl Fetched {
 
     fn nothing(position: LogPosition, isolation: Isolation) -> Self {
         let aborted = (isolation == Isolation::TxnCommitted).then(Vec::new);
-        Self { position, slice: None, first_entry_incomplete: false, aborted }
+        Self {
+            position,
+            slice: None,
+            first_entry_incomplete: false,
+            aborted,
+            is_on_older_segment: false,
+        }
     }
 }
 
@@ -100,12 +109,46 @@ impl Log {
         let limits = Limits { max_bytes, min_one_message, isolation };
         shared.with_segments(|segments| {
             shared.check_log_start(start)?;
-            let bound = match isolation {
-                Isolation::LogEnd => shared.log_end_position(segments),
-                Isolation::HighWatermark => shared.high_watermark_position()?,
-                Isolation::TxnCommitted => shared.last_stable_position()?,
-            };
-            shared.read_below(segments, start, bound, limits)
+            shared.read_below(segments, start, shared.bound(segments, isolation)?, limits)
+        })
+    }
+
+    /// Returns the offset below which a read with `isolation` sees records.
+    #[must_use]
+    pub fn visible_end_offset(&self, isolation: Isolation) -> Offset {
+        match isolation {
+            Isolation::LogEnd => self.log_end_offset(),
+            Isolation::HighWatermark => self.high_watermark(),
+            Isolation::TxnCommitted => self.last_stable_offset(),
+        }
+    }
+
+    /// Returns the number of bytes from the batch that contains `start` to the `isolation` bound,
+    /// in all segments. Costs the same lookup as a [`read`](Self::read).
+    ///
+    /// # Errors
+    ///
+    /// Fails like `read`.
+    pub fn readable_bytes(&self, start: Offset, isolation: Isolation) -> Result<u64, LogError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        shared.with_segments(|segments| {
+            shared.check_log_start(start)?;
+            let bound = shared.bound(segments, isolation)?;
+            let rest = shared.reachable(segments, start)?;
+            let Some(end) = bound.place.filter(|_| start < bound.offset) else { return Ok(0) };
+            let mut bytes = 0;
+            for segment in rest.take_while(|it| it.base_offset() <= end.segment_base) {
+                let is_last = segment.base_offset() == end.segment_base;
+                let to = if is_last { end.position.get() } else { segment.size_bytes() };
+                let from = if segment.base_offset() < start {
+                    segment.read(start, 0, None, false)?.map_or(to, |it| it.position().get())
+                } else {
+                    0
+                };
+                bytes += u64::from(to.saturating_sub(from));
+            }
+            Ok(bytes)
         })
     }
 }
@@ -132,6 +175,14 @@ impl Shared {
             if !is_gone || Arc::ptr_eq(&segments, &self.segments.load()) {
                 return found;
             }
+        }
+    }
+
+    fn bound(&self, segments: &SegmentList, isolation: Isolation) -> Result<LogPosition, LogError> {
+        match isolation {
+            Isolation::LogEnd => Ok(self.log_end_position(segments)),
+            Isolation::HighWatermark => self.high_watermark_position(),
+            Isolation::TxnCommitted => self.last_stable_position(),
         }
     }
 
@@ -214,11 +265,11 @@ impl Shared {
             };
             let found = segment.read(start, limits.max_bytes, end, limits.min_one_message)?;
             if let Some(slice) = found {
-                return self.fetched(start, slice, from_here, limits);
+                return self.fetched(start, slice, from_here, bound, limits);
             }
         }
         let position = self.log_end_position(segments);
-        Ok(Fetched { position, slice: None, first_entry_incomplete: false, aborted: None })
+        Ok(Fetched { aborted: None, ..Fetched::nothing(position, limits.isolation) })
     }
 
     fn fetched(
@@ -226,6 +277,7 @@ impl Shared {
         start: Offset,
         slice: SegmentSlice,
         from_here: Segments<'_>,
+        bound: LogPosition,
         limits: Limits,
     ) -> Result<Fetched, LogError> {
         let aborted = match limits.isolation {
@@ -235,7 +287,15 @@ impl Shared {
         let position = LogPosition::at(slice.base_offset(), slice.segment_base(), slice.position());
         crate::metrics::bytes_read(slice.len());
         let first_entry_incomplete = slice.first_entry_incomplete();
-        Ok(Fetched { position, slice: Some(slice), first_entry_incomplete, aborted })
+        let is_on_older_segment = !slice.is_empty()
+            && bound.place.is_some_and(|it| slice.segment_base() < it.segment_base);
+        Ok(Fetched {
+            position,
+            slice: Some(slice),
+            first_entry_incomplete,
+            aborted,
+            is_on_older_segment,
+        })
     }
 
     /// Returns the aborted transactions that may overlap `slice`.

@@ -22,6 +22,7 @@ mod record_reader;
 mod retention;
 mod segment_replacement;
 mod segment_roll;
+mod serving;
 mod slow_disk;
 mod spans;
 mod under_load;
