@@ -37,7 +37,6 @@ pub(crate) use self::limits::Share;
 pub(crate) use self::partition::{Hosted, Partition, Watch};
 pub(crate) use self::read::{
     Client, FetchPartition, Found, Read, Remote, Throttled, diverging, next_session_epoch,
-    visible_end,
 };
 use self::registry::Registry;
 pub(crate) use self::registry::TopicRef;

@@ -7,7 +7,7 @@ pub(super) mod session;
 
 use std::time::Duration;
 
-use alluvium_log_manager::{Fetched, Isolation, Log};
+use alluvium_log_manager::Isolation;
 use kafka_protocol::ResponseError;
 use tokio::time::sleep_until;
 
@@ -17,7 +17,7 @@ use self::session::Session;
 use super::lookup::admit_wait;
 use super::replicated::deadline_after;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply, Reservation};
-use crate::replicas::{Replicas, visible_end};
+use crate::replicas::Replicas;
 use crate::state::BrokerState;
 
 /// Reads the partitions that changed, waiting up to `max_wait_ms` for `min_bytes` of data.
@@ -104,15 +104,6 @@ pub(super) const fn isolation(replica_id: i32, isolation_level: i8) -> Isolation
         (-1, _) => Isolation::HighWatermark,
         _ => Isolation::LogEnd,
     }
-}
-
-/// Returns whether the visible end of the log is in a later segment than the fetched data.
-///
-/// Source: `DelayedFetch.tryComplete` in Kafka.
-fn is_on_older_segment(log: &Log, isolation: Isolation, fetched: &Fetched) -> bool {
-    let Some(place) = fetched.position.place.filter(|_| !fetched.is_empty()) else { return false };
-    let end = visible_end(log, isolation);
-    log.segments().iter().any(|&(base, _)| place.segment_base < base && base <= end)
 }
 
 fn at_least_0(number: i32) -> u32 {

@@ -23,7 +23,7 @@ use super::{codes, decode, encode, schema_version};
 use crate::access::Access;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::replicas::{TopicRef, visible_end};
+use crate::replicas::TopicRef;
 use crate::state::{BrokerState, Mode};
 use crate::tiered::Tiering;
 use crate::topic::leader_epoch;
@@ -135,7 +135,7 @@ fn look_up(
         return Err(ResponseError::UnsupportedVersion.into());
     }
     let query = OffsetQuery::from_kafka(partition.timestamp);
-    let end = visible_end(log, isolation);
+    let end = log.visible_end_offset(isolation);
     // Just after an election, the end may be below one that the previous leader reported.
     let check_end = || match version {
         _ if is_settled || isolation == Isolation::LogEnd => Ok(()),

@@ -197,7 +197,7 @@ impl Partition {
     ) -> Result<Found, LogError> {
         let (log, isolation) = (&self.log, read.client.isolation());
         let start = Offset::new(at.fetch_offset);
-        let is_behind = start < visible_end(log, isolation);
+        let is_behind = start < log.visible_end_offset(isolation);
         let mut fetched = None;
         if diverging.is_none() && (read.max_bytes > 0 || read.is_first || !is_behind) {
             let found = log.read(start, read.max_bytes, isolation, read.is_first)?;
@@ -274,15 +274,6 @@ pub(crate) fn diverging(
     let (epoch, end) = log.end_offset_for_epoch(last).ok_or(ResponseError::OffsetOutOfRange)?;
     let diverges = epoch < last || end.get() < requested.fetch_offset;
     Ok(diverges.then(|| (epoch.get(), end.get())))
-}
-
-/// Returns the offset at which reads with this isolation stop.
-pub(crate) fn visible_end(log: &Log, isolation: Isolation) -> Offset {
-    match isolation {
-        Isolation::TxnCommitted => log.last_stable_offset(),
-        Isolation::HighWatermark => log.high_watermark(),
-        _ => log.log_end_offset(),
-    }
 }
 
 /// Returns the epoch of a fetch session's next request. It wraps to 1, because 0 opens a session.

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::{Entry, Key, Mode, Tiering, metrics};
 use crate::error::{ApiError, chain};
-use crate::replicas::{Client, FetchPartition, Found, Remote, diverging, visible_end};
+use crate::replicas::{Client, FetchPartition, Found, Remote, diverging};
 
 /// The limits for one read and for a response with remote records, which are held in memory.
 const MAX_READ_BYTES: u32 = 4 << 20;
@@ -88,7 +88,7 @@ impl RemoteReads {
             found.remote = Some(Remote::Moved);
             return Ok(found);
         }
-        found.is_behind = offset < visible_end(log, isolation);
+        found.is_behind = offset < log.visible_end_offset(isolation);
         if !found.is_behind {
             return Ok(found);
         }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::request::{Request, TopicKey};
 use super::session::{Session, Slot};
-use super::{at_least_0, is_on_older_segment, isolation, response};
+use super::{at_least_0, isolation, response};
 use crate::api::epoch;
 use crate::api::leader_hints::LeaderHints;
 use crate::api::lookup::Local;
@@ -129,7 +129,7 @@ impl Job<'_> {
         };
         let limit = at_least_0(self.request.max_bytes).min(self.state.settings.max_fetch_bytes);
         let max_bytes = at_least_0(slot.position.max_bytes).min(limit.saturating_sub(pass.bytes));
-        let (log, is_first, mut visible) = (local.log(), pass.bytes == 0, client.isolation());
+        let (log, is_first) = (local.log(), pass.bytes == 0);
         let found =
             if let (Local::Replica(partition), Some(replicas)) = (local, self.state.replicas()) {
                 slot.watch.get_or_insert_with(|| Arc::clone(partition).watch(changes, at, client));
@@ -147,7 +147,7 @@ impl Job<'_> {
                 partition.fetch(&slot.position, read)
             } else {
                 slot.changed = Some(log.changed(log.version()));
-                visible = isolation(self.request.replica_id, self.request.isolation_level);
+                let visible = isolation(self.request.replica_id, self.request.isolation_level);
                 read_sole(log, &slot.position, visible, max_bytes, is_first)
             };
         let found = found.or_else(|error| {
@@ -168,8 +168,8 @@ impl Job<'_> {
         }
         pass.bytes = pass.bytes.saturating_add(found.size());
         if let Some(fetched) = &found.fetched {
-            pass.is_final |= pass.bytes < at_least_0(self.request.min_bytes)
-                && is_on_older_segment(log, visible, fetched);
+            pass.is_final |=
+                pass.bytes < at_least_0(self.request.min_bytes) && fetched.is_on_older_segment;
         }
         Ok(found)
     }
