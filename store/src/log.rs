@@ -435,7 +435,7 @@ pub(crate) fn start_offset(log: &RawLog) -> u64 {
 pub(crate) fn publish(log: &RawLog, durability: Durability, end: Offset) -> Result<()> {
     let visible = match durability {
         // The records are written, so a failure leaves their outcome unknown.
-        Durability::Synced => log.commit(end).map_err(|it| Error::from(it).needing_reopen(true))?,
+        Durability::Synced => commit_below(log, end).map_err(|it| it.needing_reopen(true))?,
         Durability::Buffered => log.log_end_offset(),
     };
     raise_high_watermark(log, visible)
@@ -456,7 +456,16 @@ pub(crate) fn raise_high_watermark(log: &RawLog, visible: Offset) -> Result<()> 
 
 /// Makes the records below `end` durable and visible, whatever the store's durability.
 pub(crate) fn sync(log: &RawLog, end: Offset) -> Result<()> {
-    raise_high_watermark(log, log.commit(end)?)
+    raise_high_watermark(log, commit_below(log, end)?)
+}
+
+/// Makes the records below `end` durable, and returns the durable offset.
+pub(crate) fn commit_below(log: &RawLog, end: Offset) -> Result<Offset> {
+    match log.commit_through(Offset::new(end.get().saturating_sub(1))) {
+        // A concurrent truncation has removed the records after their append succeeded.
+        Err(LogError::OffsetOutOfRange { .. }) => Ok(log.durable_offset()),
+        committed => Ok(committed?),
+    }
 }
 
 impl fmt::Debug for Log {

@@ -43,7 +43,7 @@ fn truncated_offsets_are_never_reported_durable() {
                 log.truncate_to(Offset::new(1)).unwrap();
                 append(log, b"1 again");
             });
-            scope.spawn(|| log.commit(Offset::new(3)).unwrap());
+            scope.spawn(|| log.commit_all().unwrap());
             scope.spawn(|| tasks.run_due());
             scope.spawn(|| log.flush(false).unwrap());
         });

@@ -107,7 +107,9 @@ fn lookups_handle_extreme_offsets_and_timestamps() {
         assert_eq!(moved.is_ok_and(|moved| !moved), number < 0, "{number}");
         let raised = log.increment_high_watermark(offset);
         assert_eq!(raised.is_ok_and(|raised| raised.is_none()), number < 0, "{number}");
-        assert!(log.commit(offset).unwrap() <= Offset::new(9));
+        #[expect(deprecated, reason = "it keeps working")]
+        let durable = log.commit(offset).unwrap();
+        assert!(durable <= Offset::new(9));
         let found = log.offset_for(OffsetQuery::AtOrAfter(Timestamp::new(number))).unwrap();
         assert_eq!(found.map(|found| found.offset.get()), (number < 0).then_some(0), "{number}");
         let epoch = LeaderEpoch::new(if number < 0 { i32::MIN } else { i32::MAX });

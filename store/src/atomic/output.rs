@@ -17,7 +17,7 @@ use super::{Append, Target};
 use crate::encode::encode;
 use crate::error::{Error, Result};
 use crate::keys::{KeyCondition, Last};
-use crate::log::raise_high_watermark;
+use crate::log::{commit_below, raise_high_watermark};
 use crate::maintenance::Core;
 use crate::options::Durability;
 use crate::producers::{Producer, SEPARATOR_ID, marker_batch};
@@ -190,7 +190,7 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn sync(&self) -> Result<()> {
-        Ok(self.log.raw.commit(to_offset(self.next)).map(drop)?)
+        commit_below(&self.log.raw, to_offset(self.next)).map(drop)
     }
 
     /// Writes the marker without a sync. After a failure, the next read or write repeats that.

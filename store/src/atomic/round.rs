@@ -15,6 +15,7 @@ use super::{Target, Write, distinct};
 use crate::consumer::Advances;
 use crate::drop_oldest::FULL_DISK_RETRIES;
 use crate::error::{Error, ErrorKind, Result};
+use crate::log::commit_below;
 use crate::maintenance::Core;
 use crate::options::Durability;
 use crate::state_log::{Change, key, set};
@@ -168,10 +169,11 @@ impl<'a> Round<'a> {
     fn write(&mut self, changes: &[Change]) -> Result<()> {
         // A power failure must not keep the output and lose the input that it acknowledges.
         for (position, log) in self.positions.values() {
-            log.raw.commit(match self.core.durability {
+            let end = match self.core.durability {
                 Durability::Synced => to_offset(*position),
                 Durability::Buffered => log.raw.log_end_offset(),
-            })?;
+            };
+            commit_below(&log.raw, end)?;
         }
         self.outputs.iter_mut().try_for_each(|it| it.write(self.core))?;
         let tentative = |(key, value): &Change| (key::tentative(key), value.clone());

@@ -165,7 +165,7 @@ pub const ATOMIC_FAULTS: &[Fault] = &[
         name: "unsynced-output",
         description: "an atomic write does not sync the batches that bypass the journal",
         file: "store/src/atomic/output.rs",
-        old: "Ok(self.log.raw.commit(to_offset(self.next)).map(drop)?)",
+        old: "commit_below(&self.log.raw, to_offset(self.next)).map(drop)",
         new: "if $on { return Ok(()); } $old",
     },
 ];

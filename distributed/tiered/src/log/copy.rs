@@ -63,7 +63,11 @@ impl TieredLog {
         if self.log.recovery_point() < next {
             match self.log.flush(false) {
                 // An upload frees disk space, so it must not depend on writing the state files.
-                Err(error) if Shortage::of(&error).is_some() => drop(self.log.commit(next)?),
+                Err(error) if Shortage::of(&error).is_some() => {
+                    if self.log.durable_offset() < next {
+                        self.log.commit_all()?;
+                    }
+                }
                 flushed => flushed?,
             }
         }

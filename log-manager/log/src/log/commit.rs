@@ -108,24 +108,28 @@ impl Log {
 
     /// Blocks until everything below `offset` is durable, and returns the durable offset.
     ///
-    /// `offset` itself is **not** covered; see [`commit_through`](Self::commit_through). Concurrent
-    /// callers share one sync.
+    /// `offset` itself is **not** covered.
     ///
     /// # Errors
     ///
     /// See [`flush`](Self::flush).
+    #[deprecated(since = "0.2.1", note = "use `commit_through(last_offset)` or `commit_all()`")]
     pub fn commit(&self, offset: Offset) -> Result<Offset, LogError> {
         self.shared.commit(offset.min(self.log_end_offset()))
     }
 
-    /// Like [`commit`](Self::commit), but includes `last`, such as the last offset of an append.
+    /// Blocks until the records up to and including `last` are durable, and returns the durable
+    /// offset.
+    ///
+    /// Concurrent callers share one sync. An async task calls
+    /// [`commit_through_async`](Self::commit_through_async) instead.
     ///
     /// # Errors
     ///
     /// Returns `OffsetOutOfRange` if the log ends before that record. Otherwise fails like
-    /// `commit`.
+    /// [`flush`](Self::flush).
     pub fn commit_through(&self, last: Offset) -> Result<Offset, LogError> {
-        let durable = self.commit(offset_after(last, 1))?;
+        let durable = self.shared.commit(offset_after(last, 1).min(self.log_end_offset()))?;
         let (min, max) = (self.log_start_offset(), offset_after(self.log_end_offset(), -1));
         if durable > last {
             Ok(durable)
@@ -134,16 +138,16 @@ impl Log {
         }
     }
 
-    /// Like [`commit`](Self::commit), for everything that was appended before the call.
+    /// Blocks until every earlier append is durable, and returns the durable offset.
     ///
     /// # Errors
     ///
-    /// Fails like `commit`.
+    /// Fails like [`flush`](Self::flush).
     pub fn commit_all(&self) -> Result<Offset, LogError> {
-        self.commit(Offset::MAX)
+        self.shared.commit(self.log_end_offset())
     }
 
-    /// Ensures that no later [`commit`](Self::commit) needs a free file descriptor.
+    /// Ensures that no later commit needs a free file descriptor.
     ///
     /// Call this before an append that will be committed, so that a shortage fails the append
     /// before it writes. [`Durability::GroupCommit`] does so itself. The first call syncs what

@@ -100,6 +100,7 @@ impl Log {
 
     /// Returns whether recovery keeps corruption, as it does for [`Copies::Sole`].
     #[must_use]
+    #[deprecated(since = "0.2.1", note = "use `copies().is_sole()`")]
     pub fn keeps_corruption(&self) -> bool {
         self.shared.copies.is_sole()
     }

@@ -18,7 +18,7 @@ fn only_group_commit_appends_wait_for_durability() {
     let log = disk.options().clean(true).open(disk.dir()).unwrap();
     let appended = append(&log, &batch(&[(None, NOW.get())]));
     assert_eq!(appended.durable_offset, Offset::new(0));
-    assert_eq!(log.commit(Offset::new(1)).unwrap(), Offset::new(1));
+    assert_eq!(log.commit_through(Offset::new(0)).unwrap(), Offset::new(1));
     assert_eq!((log.durable_offset(), log.recovery_point()), (Offset::new(1), Offset::new(0)));
     drop(log);
 
@@ -82,11 +82,11 @@ fn a_failed_sync_fails_every_append_that_waits_for_it_and_all_later_ones() {
 #[test]
 fn appends_after_a_truncation_are_not_yet_durable() {
     let (_disk, log) = Disk::with_three_batches();
-    log.commit(Offset::new(9)).unwrap();
+    log.commit_through(Offset::new(8)).unwrap();
     log.truncate_to(Offset::new(3)).unwrap();
     follow(&log, &l3()[1..].concat());
     assert_eq!(log.durable_offset(), Offset::new(3));
-    assert_eq!(log.commit(Offset::new(9)).unwrap(), Offset::new(9));
+    assert_eq!(log.commit_through(Offset::new(8)).unwrap(), Offset::new(9));
 }
 
 #[test]

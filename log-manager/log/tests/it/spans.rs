@@ -20,7 +20,7 @@ fn roll_flush_retention_and_deletion_are_spans_with_log_offsets_and_bytes() {
         log.roll().unwrap();
         follow(&log, &l3()[1]);
         disk.tasks.run_due();
-        log.commit(Offset::new(6)).unwrap();
+        log.commit_through(Offset::new(5)).unwrap();
         log.update_high_watermark(Offset::new(6)).unwrap();
         log.delete_old_segments().unwrap();
         disk.clock.advance_ms(1000);

@@ -252,7 +252,7 @@ impl Workload {
         if self.rng.one_in(2) {
             log.flush(false)?;
         } else {
-            log.commit(end)?;
+            log.commit_all()?;
         }
         self.mark(&format!("flushed {} {end}", log.name()))
     }
