@@ -4,8 +4,8 @@ use xtask::flags;
 
 use super::iterate::{self, reader};
 use super::{
-    Run, append, commit, compact, compressed, leader, lookup, read, recover, rolls, scale, search,
-    store, tail, tuning, verify, walk,
+    Run, append, async_commit, commit, compact, compressed, leader, lookup, read, recover, rolls,
+    scale, search, store, tail, tuning, verify, walk,
 };
 #[cfg(target_os = "linux")]
 use super::{cold, serve};
@@ -55,7 +55,13 @@ pub(super) const GROUPS: &[Group] = &[
     Group {
         title: "log-manager",
         headline: Some(("leader-append-16KiB", "leader append vs pwrite")),
-        default: &[leader::BENCHES, read::BENCHES, reader::BENCHES, commit::BENCHES],
+        default: &[
+            leader::BENCHES,
+            read::BENCHES,
+            reader::BENCHES,
+            commit::BENCHES,
+            async_commit::BENCHES,
+        ],
         full: &[
             compressed::SCANS,
             #[cfg(target_os = "linux")]
