@@ -15,8 +15,7 @@ use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, S
 use alluvium_zerocopy_net::{Response, SocketSender};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -46,14 +45,14 @@ async fn serve(mut socket: TcpStream, log: Log) -> Result<()> {
                 if len > MAX_BYTES {
                     return Err(format!("a value of {len} bytes exceeds {MAX_BYTES}").into());
                 }
-                let (log, mut value) = (log.clone(), vec![0; len as usize]);
+                let mut value = vec![0; len as usize];
                 socket.read_exact(&mut value).await?;
-                spawn_blocking(move || append(&log, &value)).await??
+                append(&log, &value).await?
             }
             b'F' => {
                 let offset = Offset::new(socket.read_i64().await?);
                 let wait = Duration::from_millis(socket.read_u32().await?.into());
-                poll(&log, offset, Instant::now() + wait).await?
+                poll(&log, offset, wait).await?
             }
             other => return Err(format!("unknown request {other}").into()),
         };
@@ -62,32 +61,21 @@ async fn serve(mut socket: TcpStream, log: Log) -> Result<()> {
     Ok(())
 }
 
-fn append(log: &Log, value: &[u8]) -> Result<Response> {
+async fn append(log: &Log, value: &[u8]) -> Result<Response> {
     let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     batch.append(&SimpleRecord::new().timestamp(log.now()).value(value))?;
     let request = LeaderRequest::new(LeaderEpoch::new(0));
     let offset = log.append_as_leader(batch.finish_mut()?, request)?.last_offset.ok_or("empty")?;
     // Concurrent callers share the sync, and consumers see only durable records.
-    log.increment_high_watermark(log.commit_through(offset)?)?;
+    log.increment_high_watermark(log.commit_through_async(offset).await?)?;
     Ok(Response::new().bytes(offset.get().to_be_bytes()))
 }
 
-async fn poll(log: &Log, offset: Offset, deadline: Instant) -> Result<Response> {
-    loop {
-        // The version precedes the read, so that no append is missed.
-        let (seen, reader) = (log.version(), log.clone());
-        if let Some(response) = spawn_blocking(move || read(&reader, offset)).await?? {
-            return Ok(response);
-        }
-        if timeout_at(deadline, log.changed(seen)).await.is_err() {
-            return Ok(Response::new().bytes(0_u32.to_be_bytes()));
-        }
-    }
-}
-
-fn read(log: &Log, offset: Offset) -> Result<Option<Response>> {
+async fn poll(log: &Log, offset: Offset, wait: Duration) -> Result<Response> {
+    // After a timeout the read is empty, and after an error it fails too.
+    drop(timeout(wait, log.wait_for_bytes_async(offset, 1, Isolation::HighWatermark)).await);
     let fetched = log.read(offset, MAX_BYTES, Isolation::HighWatermark, true)?;
-    let Some(mut slice) = fetched.slice.filter(|it| !it.is_empty()) else { return Ok(None) };
+    let Some(mut slice) = fetched.slice else { return Ok(Response::new().bytes([0; 4])) };
     slice.trim_incomplete_batch()?;
-    Ok(Some(Response::new().bytes(slice.len().to_be_bytes()).slice(slice)))
+    Ok(Response::new().bytes(slice.len().to_be_bytes()).slice(slice))
 }
