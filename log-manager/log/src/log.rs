@@ -36,6 +36,7 @@ mod roll;
 mod segments;
 mod shared_sync;
 mod state;
+mod status;
 mod tiering;
 mod truncate;
 mod wait;
@@ -47,7 +48,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
 use alluvium_node::LogConfig;
-use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_record_format::Offset;
 use alluvium_recovery::{CompletedTxn, LeaderEpochCache, LoadReport, ProducerState, SnapshotDir};
 use alluvium_segment::{ActiveSegment, Owner, PartitionDir, SegmentError};
 use alluvium_sparse_index::AbortedTxn;
@@ -253,40 +254,6 @@ impl Log {
         if self.shared.is_tiered() { config.tiered() } else { config }
     }
 
-    /// Returns what recovery found and repaired when the log was opened.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use alluvium_log::Log;
-    /// # use alluvium_node::LogConfig;
-    /// # let disk = tempfile::tempdir()?;
-    /// let log = Log::open(disk.path().join("orders-0"), LogConfig::default())?;
-    /// for file in log.load_report().quarantined() {
-    ///     eprintln!("recovery moved {} bytes to {}", file.bytes, file.name);
-    /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    #[must_use]
-    pub fn load_report(&self) -> &LoadReport {
-        &self.shared.load_report
-    }
-
-    /// Returns the first offset that can be read from this disk.
-    ///
-    /// Exceeds the [log start offset](Self::log_start_offset) if older segments are in remote
-    /// storage.
-    #[must_use]
-    pub fn local_log_start_offset(&self) -> Offset {
-        self.shared.local_log_start()
-    }
-
-    /// Returns the log start offset: the first offset that has not been deleted.
-    #[must_use]
-    pub fn log_start_offset(&self) -> Offset {
-        self.shared.log_start()
-    }
-
     /// Returns the log start offset to checkpoint, allowing for a truncation in progress.
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
@@ -294,54 +261,6 @@ impl Log {
         let limit = self.shared.log_start_limit.load(Ordering::Acquire);
         let start = self.shared.log_start().min(Offset::new(limit));
         self.shared.needs_log_start_entry(start).then_some(start)
-    }
-
-    /// Returns the offset that the next appended record will get.
-    #[must_use]
-    pub fn log_end_offset(&self) -> Offset {
-        self.shared.log_end()
-    }
-
-    /// Returns the offset below which records and indexes are durable.
-    ///
-    /// Recovery after an unclean shutdown starts here.
-    #[must_use]
-    pub fn recovery_point(&self) -> Offset {
-        Offset::new(self.shared.recovery_point.load(Ordering::Acquire))
-    }
-
-    /// Checks that the log is in service.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Closed` or `Offline`.
-    pub fn check_open(&self) -> Result<(), LogError> {
-        self.shared.check_open()
-    }
-
-    /// Returns the base offset and size in bytes of each segment, oldest first.
-    #[must_use]
-    pub fn segments(&self) -> Vec<(Offset, u32)> {
-        let segments = self.shared.segments.load();
-        segments.all().map(|segment| (segment.base_offset(), segment.size_bytes())).collect()
-    }
-
-    /// Returns the number of segments, including the active one.
-    #[must_use]
-    pub fn segment_count(&self) -> usize {
-        self.shared.segments.load().len()
-    }
-
-    /// Returns the total size of all segments, excluding indexes.
-    #[must_use]
-    pub fn size_bytes(&self) -> u64 {
-        self.shared.segments.load().size_bytes()
-    }
-
-    /// Returns the latest leader epoch, if any.
-    #[must_use]
-    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
-        self.shared.epochs.load().latest().map(|entry| entry.epoch)
     }
 
     /// Renames a future replica on promotion. [`name`](Self::name) follows only the first rename.
