@@ -90,6 +90,24 @@ use state::StateStore;
 
 /// The log of one Kafka partition.
 ///
+/// | Task | Call | Async or `Bytes` form |
+/// |---|---|---|
+/// | Open or create a log | [`Log::open`] | |
+/// | Append a producer's batch | [`Log::append_as_leader`] | [`Log::append_bytes_as_leader`] |
+/// | Wait until it is durable | [`Log::commit_through`] | [`Log::commit_through_async`] |
+/// | Show it to consumers | [`Log::increment_high_watermark`] | |
+/// | Wait for `min_bytes` | [`Log::wait_for_bytes`] | [`Log::wait_for_bytes_async`] |
+/// | Fetch batches | [`Log::read`] | [`Log::read_bytes`] |
+/// | Iterate over records | [`Log::reader`] | |
+/// | Find the start, the end or a time | [`Log::offset_for`] | |
+/// | Set or unset config keys | [`Log::alter_config`] | |
+/// | Apply retention | [`Log::delete_old_segments`] | |
+/// | Delete records below an offset | [`Log::delete_records`] | |
+/// | Shut down | [`Log::close`] | |
+///
+/// The [other calls](#other-calls-by-task) are grouped below. For many logs, use `LogManager` in
+/// `alluvium-log-manager`, which adds `topics`, `alter_topic_config` and `delete_topic`.
+///
 /// Clones are cheap and share the same log. Writers are serialized by a lock. Readers never block:
 /// they hold an immutable segment list and keep the files they read open, even if those are deleted
 /// concurrently. Flushes after a roll and file deletions run outside the writer lock, on the log's
@@ -117,6 +135,41 @@ use state::StateStore;
 /// log.close()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Other calls by task
+///
+/// - **Open:** [`Log::options`], [`Log::load_report`], [`Log::copies`], [`Log::name`],
+///   [`Log::dir`], [`Log::now`].
+/// - **Configure:** [`Log::config`], [`Log::try_set_config`].
+/// - **Read offsets:** [`Log::log_start_offset`], [`Log::last_stable_offset`],
+///   [`Log::high_watermark`], [`Log::log_end_offset`], [`Log::visible_end_offset`],
+///   [`Log::durable_offset`], [`Log::recovery_point`].
+/// - **Serve requests:** [`Log::append_may_block`], [`Log::advance_high_watermark`],
+///   [`Log::readable_bytes`], [`Log::version`], [`Log::changed`], [`Log::wait_for_change`].
+/// - **Sync:** [`Log::commit_all`], [`Log::prepare_commit`], [`Log::flush`], [`Log::flush_if_due`],
+///   [`Log::checkpoint`].
+/// - **Replicate:** [`Log::append_as_follower`], [`Log::append_as_raft_leader`],
+///   [`Log::update_high_watermark`], [`Log::increment_log_start_offset`], [`Log::truncate_to`],
+///   [`Log::truncate_fully_and_start_at`].
+/// - **Track leader epochs:** [`Log::assign_epoch`], [`Log::latest_epoch`], [`Log::leader_epochs`],
+///   [`Log::epoch_for_offset`], [`Log::end_offset_for_epoch`].
+/// - **Track producers:** [`Log::start_verification`], [`Log::active_producers`],
+///   [`Log::producer_count`], [`Log::remove_expired_producers`], [`Log::has_late_transaction`],
+///   [`Log::index_aborts`].
+/// - **Manage segments:** [`Log::roll`], [`Log::size_bytes`], [`Log::segments`],
+///   [`Log::segment_count`], [`Log::segment_list`], [`Log::segment_list_id`],
+///   [`Log::retention_plan`], [`Log::delete_segments_below_start`], [`Log::delete_pending_files`].
+/// - **Compact:** [`Log::lock_for_cleaning`], [`Log::cleaning_view`], [`Log::replace_segments`].
+/// - **Use remote storage:** [`Log::local_log_start_offset`], [`Log::local_retention_end`],
+///   [`Log::delete_uploaded_segments`], [`Log::restart_from_remote`], [`Log::disable_tiering`].
+/// - **Handle failures:** [`Log::check_open`], [`Log::tasks`], [`Log::needs_recovery`],
+///   [`Log::handle_failure`], [`Log::dir_failed`].
+/// - **Handle lost records:** [`Log::missing_offsets`], [`Log::missing_at_open`],
+///   [`Log::missing_start`], [`Log::missing_in_remote_gap`], [`Log::accept_missing`],
+///   [`Log::is_gap_accepted`], [`Log::accepted_until`], [`Log::track_start`],
+///   [`Log::copy_gap_evidence`].
+/// - **Host many logs:** [`Log::abandon`], [`Log::is_synced`], [`Log::close_unused_files`],
+///   [`Log::journal_creation`], and the calls listed in [`hosting`](crate::hosting).
 #[doc(alias = "UnifiedLog", alias = "LocalLog")]
 #[derive(Clone, Debug)]
 pub struct Log {
@@ -248,7 +301,7 @@ impl Log {
         LogConfig::clone(&self.shared.config.load())
     }
 
-    /// Returns the config that [`set_config`](Self::set_config) would put in effect.
+    /// Returns the config that [`try_set_config`](Self::try_set_config) would put in effect.
     #[must_use]
     pub fn effective_config(&self, config: LogConfig) -> LogConfig {
         if self.shared.is_tiered() { config.tiered() } else { config }
