@@ -1,5 +1,6 @@
 //! A partition directory, which locates its segments' files even across renames.
 
+mod hook;
 mod location;
 mod order;
 mod owner;
@@ -9,7 +10,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
 
 use alluvium_record_format::Offset;
@@ -66,6 +67,7 @@ pub struct PartitionDir {
     /// The open directory, while [`Self::reserving_sync`] guarantees the next fsync.
     reserved: Mutex<Option<Arc<File>>>,
     waker: Mutex<Option<Waker>>,
+    truncation_hook: OnceLock<hook::TruncationHook>,
 }
 
 impl PartitionDir {
@@ -107,6 +109,7 @@ impl PartitionDir {
             syncing: Mutex::new(()),
             reserved: Mutex::default(),
             waker: Mutex::default(),
+            truncation_hook: OnceLock::new(),
         }
     }
 

@@ -279,3 +279,26 @@ fn compacting_the_last_segment_keeps_the_stored_offsets() {
         assert_eq!(with_log(root.path(), host, bounds), (7, 9), "{host:?}");
     }
 }
+
+#[test]
+fn a_segment_truncation_after_a_load_lowers_the_stored_offsets() {
+    for host in HOSTS {
+        let root = written(host, &[], 9);
+        with_log(root.path(), host, |log| log.delete_records(Some(7.into()))).unwrap();
+        active(root.path(), DEFAULTS).truncate_to(8.into(), NOW).unwrap();
+        active(root.path(), DEFAULTS).append(&batch(8, None)).unwrap();
+        let found = with_log(root.path(), host, |log| (offsets(log), log.high_watermark().get()));
+        assert_eq!(found, (vec![7, 8], if host.1.is_sole() { 9 } else { 8 }), "{host:?}");
+    }
+}
+
+#[test]
+fn a_segment_truncation_in_a_log_without_a_host_is_not_a_loss() {
+    let root = tempdir().unwrap();
+    let start = || active(root.path(), DEFAULTS.copies(Copies::Sole));
+    for offset in [0, 1, 5, 6] {
+        start().append(&batch(offset, None)).unwrap();
+    }
+    start().truncate_to(5.into(), NOW).unwrap();
+    assert_eq!(start().next_offset().get(), 2);
+}

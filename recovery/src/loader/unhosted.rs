@@ -1,11 +1,17 @@
 //! Reads and maintains a directory's recorded state for a caller that is not the log's host.
 
+use std::io;
+
 use alluvium_record_format::Offset;
-use alluvium_segment::{FileKind, Listing, PartitionDir};
+use alluvium_segment::{FileKind, Listing, PartitionDir, Suffix};
 
 use super::LoadConfig;
-use crate::evidence::{Recorded, StoredOffsets};
-use crate::{CleanShutdown, Copies, FileAction, FileError, journal, removal};
+use crate::durable::remove;
+use crate::evidence::{Evidence, Recorded, StoredOffsets};
+use crate::{
+    CleanShutdown, Copies, DurableOffset, FileAction, FileError, LeaderEpochCache, journal,
+    read_epochs, removal, sync_directory,
+};
 
 /// The caller's config, layered over what the directory records.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,7 +59,9 @@ impl Resolved {
     }
 
     /// Lowers the stored offsets to the loaded log's `end`, so that they cover no later append.
+    /// Each truncation of a segment then does the same.
     pub(super) fn finish(&self, dir: &PartitionDir, end: Offset) -> Result<(), FileError> {
+        dir.set_truncation_hook(truncation_hook);
         let Some(Recorded { path, offsets, .. }) = &self.recorded else { return Ok(()) };
         let highest = offsets.recovery_point.max(offsets.log_start_offset);
         if offsets.high_watermark.max(Some(highest)) > Some(end) {
@@ -67,6 +75,7 @@ impl Resolved {
 pub(super) fn recover_log_dir(dir: &PartitionDir, given: &LoadConfig) -> Result<(), FileError> {
     let path = dir.path();
     let Some(log_dir) = path.parent().filter(|_| !given.is_for_host()) else { return Ok(()) };
+    let _one_at_a_time = dir.serialize_siblings();
     removal::finish(dir.io(), log_dir)?;
     if !journal::replay(dir.io(), log_dir)?.is_empty() {
         // A segment that the caller still holds has the old size.
@@ -75,4 +84,42 @@ pub(super) fn recover_log_dir(dir: &PartitionDir, given: &LoadConfig) -> Result<
         listing.names(FileKind::Log).for_each(|name| dir.invalidate(name));
     }
     Ok(())
+}
+
+fn truncation_hook(dir: &PartitionDir, end: Offset) -> io::Result<()> {
+    forget_from(dir, end).map_err(|error| match &error {
+        FileError::Io { source, .. } => io::Error::new(source.kind(), error),
+        _ => io::Error::other(error),
+    })
+}
+
+/// Durably discards what the directory records about the offsets from `end` on.
+fn forget_from(dir: &PartitionDir, end: Offset) -> Result<(), FileError> {
+    let (io, path) = (dir.io(), &dir.path());
+    StoredOffsets::lower(io, path, end)?;
+    let evidence = Evidence::read(io, path)?;
+    if evidence.durable > Some(end) {
+        DurableOffset::remove(io, path)?;
+        // The file is only a lower bound.
+        drop(DurableOffset::write(io, path, end));
+    }
+    let mut ledger = evidence.ledger.clone();
+    ledger.truncate(end);
+    if ledger != evidence.ledger {
+        ledger.write(io, path)?;
+    }
+    let mut epochs = match read_epochs(io, path) {
+        // The next load rebuilds the file.
+        Err(error) if error.damage().is_some() => LeaderEpochCache::default(),
+        entries => LeaderEpochCache::new(&entries?),
+    };
+    if epochs.truncate_from_end(end) {
+        epochs.flush(io, path)?;
+    }
+    let listing = Listing::read(path).map_err(|e| FileError::io(path, FileAction::List, e))?;
+    listing
+        .names(FileKind::Snapshot)
+        .filter(|name| name.suffix == Suffix::None && name.offset > end)
+        .try_for_each(|name| remove(io, &dir.file_path(name)))?;
+    sync_directory(io, path)
 }

@@ -17,6 +17,9 @@ impl ActiveSegment {
     /// A batch that contains `offset` is deleted entirely, so [`ActiveSegment::next_offset`] may
     /// end up below `offset`. If the segment becomes empty, its creation time is reset to `now`.
     ///
+    /// After `load` in `alluvium-recovery`, truncating the last segment also lowers the stored
+    /// offsets, so that the next startup reports no loss.
+    ///
     /// Source: `LogSegment.truncateTo` in Kafka.
     ///
     /// # Errors
@@ -31,6 +34,8 @@ impl ActiveSegment {
         self.write_deferred_indexes()?;
         // Locate the batch while the index entries that lead to it still exist.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
+        let end = offset.min(self.next_offset()).max(self.segment.base_offset());
+        self.segment.announce_end(end)?;
         self.segment.remove_key_index();
         if self.segment.suffix() == Suffix::None {
             self.segment.dir().truncations.fetch_add(1, Ordering::AcqRel);
@@ -54,6 +59,9 @@ impl ActiveSegment {
         self.rule.restart(largest);
         let next_offset = self.segment.tail()?.next_offset;
         self.last_offset = (size > 0).then(|| Offset::new(next_offset.get().saturating_sub(1)));
+        if next_offset < end {
+            self.segment.announce_end(next_offset)?;
+        }
         Ok(before - size)
     }
 
