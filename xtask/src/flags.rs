@@ -230,6 +230,15 @@ xflags::xflags! {
             /// Requires the model to find the known faults of de766fc0.
             optional --release
         }
+        /// Hands one directory between a manager, a log, `load` and `clean`, against a model.
+        cmd handover {
+            /// The number of histories; default 600.
+            optional --count count: u64
+            /// The seed of the first history; default 1.
+            optional --seed seed: u64
+            /// Requires the model to find the known faults of d5596a08.
+            optional --release
+        }
         /// Checks concurrent calls on a store for linearizability and progress.
         cmd histories {
             /// The number of histories; default 10000.

@@ -12,7 +12,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Benchmark and fuzz", "bench fuzz demo many-partitions"),
     ("Check a change", "ci campaign test fmt lint"),
     ("Crashes and faults", "crash inject kill power-cut shortages file-systems"),
-    ("Concurrency and models", "histories schedules simulate load raft-example mutants"),
+    ("Concurrency and models", "handover histories schedules simulate load raft-example mutants"),
     ("Compare with Kafka", "conformance replay replay-compaction oracle live golden schemas"),
     ("Broker", "clients cluster strace ktls alerts"),
     ("Tiered storage and backups", "tiered backups drills"),

@@ -14,6 +14,7 @@ mod deny;
 mod docs;
 mod features;
 mod fmt;
+mod handover;
 mod histories;
 mod ktls;
 mod layers;
@@ -96,6 +97,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Simulate(simulate) => simulate::run(&simulate),
         Cmd::Mutants(mutants) => mutants::run(&mutants),
         Cmd::Backups(flags) => backups::run(&flags),
+        Cmd::Handover(flags) => handover::run(&flags),
         Cmd::Histories(flags) => histories::run(&flags),
         Cmd::Shortages(flags) => shortages::run(&flags),
         Cmd::Ktls(_) => ktls::run(),

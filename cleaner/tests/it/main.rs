@@ -17,6 +17,7 @@ mod model;
 mod observability;
 mod page_cache;
 mod prop_calls;
+mod prop_handover;
 mod prop_model;
 mod recorded;
 mod shortages;

@@ -176,12 +176,14 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("mutants", "cluster --mutant", KAFKA),
             stage("histories", "histories --release", &[]),
             stage("model", "backups --release", &[]),
+            stage("handover", "handover --release", &[]),
         ],
         // These stages test the checkers, so no product source is an input. The gate's `patches`
         // stage fails if a mutant no longer applies.
         inputs: &[
             Paths("", &["distributed/replication/tests", "log-manager/log/schedules"]),
             Paths("", &["cli/tests/it/prop_backup", "xtask/histories"]),
+            Paths("", &["cleaner/tests/it/prop_handover", "xtask/src/handover"]),
             Paths(CHECKS, &["cluster/faults", "crash", "store_calls", "test_data"]),
             Paths(RUNNER, &["backups", "histories", "patch", "schedules", "simulate"]),
             RIG,
