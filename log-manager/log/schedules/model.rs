@@ -112,11 +112,6 @@ impl<T> ArcSwap<T> {
         self.0.store(value);
     }
 
-    pub(crate) fn swap(&self, value: Arc<T>) -> Arc<T> {
-        self.1.take();
-        self.0.swap(value)
-    }
-
     pub(crate) fn compare_and_swap(&self, current: impl AsRaw<T>, new: Arc<T>) -> Guard<Arc<T>> {
         self.1.take();
         self.0.compare_and_swap(current, new)

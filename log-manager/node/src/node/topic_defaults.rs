@@ -59,7 +59,7 @@ impl TopicDefaults {
                     Err(source) => errors.push(invalid(source)),
                 },
                 Err(error) => {
-                    errors.extend(probe.failure(error).filter(|_| StoredConfig::exists(dir)))
+                    errors.extend(probe.failure(error).filter(|_| StoredConfig::exists(dir)));
                 }
             }
         }
