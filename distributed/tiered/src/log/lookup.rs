@@ -1,5 +1,6 @@
 //! `ListOffsets` across both tiers.
 
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use alluvium_log_manager::{BatchMeta, FoundOffset, OffsetQuery, RecordDecoder};
@@ -10,6 +11,8 @@ use crate::{Batches, ObjectKind, Result, Span, TieredLog};
 
 const SEARCH_BYTES: u32 = 256 << 10;
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+
+type Visit<'a> = dyn FnMut(FoundOffset) -> ControlFlow<FoundOffset> + 'a;
 
 impl TieredLog {
     /// Looks up an offset in both tiers. Only a timestamp that matches a remote segment causes
@@ -22,7 +25,38 @@ impl TieredLog {
         // The local tier first, so that a segment that leaves it meanwhile is still searched.
         let local = self.log.offset_for(query)?;
         let target = self.target_time(query, local)?;
-        Ok(target.map_or(Ok(None), |time| self.find_remote(time))?.or(local))
+        let find = |time: Option<Timestamp>| time.map_or(Ok(None), |time| self.find_remote(time));
+        let (mut remote, local_time) = (find(target)?, local.and_then(|it| it.timestamp));
+        if query == OffsetQuery::MaxTimestamp && remote.is_none() && target > local_time {
+            // The catalog states the time of a deleted record.
+            remote = find(self.largest_remaining(local_time)?)?;
+        }
+        Ok(remote.or(local))
+    }
+
+    /// Raises `largest` to the largest timestamp of the remaining records that are not local.
+    fn largest_remaining(&self, mut largest: Option<Timestamp>) -> Result<Option<Timestamp>> {
+        let (local, start) = (self.log.local_log_start_offset(), self.log.log_start_offset());
+        let (lineage, mut from, mut spans) = (self.lineage()?, start, Vec::new());
+        while from < local {
+            let (span, _) = self.locate(&lineage, from)?;
+            spans.push((span, from));
+            from = span.end;
+        }
+        spans.sort_by_key(|(span, _)| Reverse(span.segment.max_timestamp));
+        for (span, from) in spans {
+            if Some(span.segment.max_timestamp) <= largest {
+                break;
+            }
+            if let Some(found) = self.search(span, from, span.segment.max_timestamp)? {
+                return Ok(found.timestamp);
+            }
+            self.search_with(span, from, largest.unwrap_or(Timestamp::new(0)), &mut |found| {
+                largest = largest.max(found.timestamp);
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(largest)
     }
 
     /// Predicts whether [`offset_for`](Self::offset_for) reads from the bucket, so that a server
@@ -106,6 +140,17 @@ impl TieredLog {
     }
 
     fn search(&self, span: &Span, from: Offset, time: Timestamp) -> Result<Option<FoundOffset>> {
+        self.search_with(span, from, time, &mut ControlFlow::Break)
+    }
+
+    /// Passes the records at or after `from` and `time` to `visit` until it breaks.
+    fn search_with(
+        &self,
+        span: &Span,
+        from: Offset,
+        time: Timestamp,
+        visit: &mut Visit<'_>,
+    ) -> Result<Option<FoundOffset>> {
         let segment = &*span.segment;
         if segment.max_timestamp < time {
             return Ok(None);
@@ -114,7 +159,7 @@ impl TieredLog {
         let mut offset = indexed.map_or(from, |entry| entry.offset.max(from));
         while offset < span.end {
             let batches = self.bucket.read_ahead(segment, &[], offset..span.end, SEARCH_BYTES)?;
-            let found = first_match(&batches, from, time).map_err(Fault::corrupt);
+            let found = first_match(&batches, from, time, visit).map_err(Fault::corrupt);
             if let Some(found) = found.map_err(self.bucket.blame(&segment.key, ObjectKind::Log))? {
                 return Ok(Some(found));
             }
@@ -128,6 +173,7 @@ fn first_match(
     batches: &Batches,
     from: Offset,
     time: Timestamp,
+    visit: &mut Visit<'_>,
 ) -> Result<Option<FoundOffset>, Corruption> {
     let mut decoder = RecordDecoder::new(MAX_DECOMPRESSED_BYTES);
     for entry in Entries::new(&batches.bytes, batches.position) {
@@ -139,7 +185,7 @@ fn first_match(
             if it.offset < from || it.timestamp < Some(time) {
                 return ControlFlow::Continue(());
             }
-            ControlFlow::Break(FoundOffset::new(it.offset, it.timestamp, it.batch.leader_epoch))
+            visit(FoundOffset::new(it.offset, it.timestamp, it.batch.leader_epoch))
         })?;
         if found.is_some() {
             return Ok(found);

@@ -120,7 +120,7 @@ impl Fixture {
         self.commit(batch.finish().unwrap(), |request| request);
     }
 
-    fn commit(&self, batch: &[u8], adjust: fn(LeaderRequest) -> LeaderRequest) {
+    pub(crate) fn commit(&self, batch: &[u8], adjust: fn(LeaderRequest) -> LeaderRequest) {
         let request = adjust(LeaderRequest::new(self.log.latest_epoch().unwrap_or_default()));
         self.log.append_as_leader(&mut batch.to_vec(), request).unwrap();
         self.log.advance_high_watermark().unwrap();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alluvium_log_manager::{Isolation, Offset, OffsetQuery, ReadOptions, Timestamp};
-use alluvium_record_format::TxnOutcome;
+use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord, TxnOutcome};
 use alluvium_tiered::{Bucket, Catalog, ObjectKind, SegmentState};
 
 use crate::fixture::Fixture;
@@ -29,6 +29,26 @@ fn every_offset_and_timestamp_is_found() {
     assert_eq!(it.tiered.earliest_pending_upload().unwrap().unwrap().offset.get(), 30);
     let deleted = it.read(ReadOptions::new().offsets(Offset::new(2)..)).unwrap_err();
     assert_eq!(deleted.to_string(), "offset 2 is below the log start offset 3");
+}
+
+#[test]
+fn the_largest_timestamp_is_that_of_a_remaining_record() {
+    let it = Fixture::new();
+    for times in [[90, 20, 70], [10, 50, 30]] {
+        let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+        for time in times {
+            batch.append(&SimpleRecord::new().timestamp(Timestamp::new(time))).unwrap();
+        }
+        it.commit(batch.finish().unwrap(), |request| request);
+        it.log.roll().unwrap();
+    }
+    it.run();
+    assert_eq!(it.log.size_bytes(), 0);
+    for (start, newest) in [(0, Some(0)), (1, Some(2)), (3, Some(4)), (5, Some(5)), (6, None)] {
+        it.log.delete_records(Some(Offset::new(start))).unwrap();
+        let found = it.tiered.offset_for(OffsetQuery::MaxTimestamp).unwrap();
+        assert_eq!(found.map(|it| it.offset.get()), newest);
+    }
 }
 
 #[test]
