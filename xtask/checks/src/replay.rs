@@ -6,6 +6,7 @@
 
 mod errors;
 mod files;
+mod lookups;
 mod operation;
 mod player;
 mod trace;

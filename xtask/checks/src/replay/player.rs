@@ -19,6 +19,7 @@ use xtask_rig::tally::Tally;
 
 use super::errors::Failure;
 use super::files::{self, Allowed};
+use super::lookups;
 use super::operation::{self, Operation, Origin, Stop};
 use super::trace::{Head, Line, State};
 
@@ -74,13 +75,12 @@ impl Player {
             self.cut_since_start = self.cut_since_start.map(|_| true);
         }
         if let (Operation::OffsetForTimestamp { timestamp }, Ok(found)) = (&line.operation, &ours)
-            && self.allowed().forgotten
             && line.error.is_none()
-            && line.ok.is_null()
-            && !found.is_null()
+            && *found != line.ok
+            && let Some(reason) =
+                lookups::explain(self.log()?, *timestamp, [found, &line.ok], self.allowed())?
         {
-            self.is_first_from(*timestamp, found)?;
-            return self.same_state(&line.state).map(|()| Some(files::FORGOTTEN));
+            return self.same_state(&line.state).map(|()| Some(reason));
         }
         let result = match (ours, &line.error) {
             (Ok(ours), None) => self.same_result(&line.operation, &ours, &line.ok),
@@ -98,29 +98,6 @@ impl Player {
     pub(super) fn allowed(&self) -> Allowed {
         let forgotten = self.cut_since_start == Some(true);
         Allowed { recompressed: self.recompresses, forgotten }
-    }
-
-    /// Checks by a full scan that `found` is the first record at or after `timestamp`.
-    fn is_first_from(&self, timestamp: i64, found: &Value) -> Result<()> {
-        let log = self.log()?;
-        let mut next = log.log_start_offset();
-        while next < log.log_end_offset() {
-            let fetched = log.read(next, u32::MAX, Isolation::LogEnd, true)?;
-            let Some(slice) = fetched.slice else { break };
-            let mut bytes = Vec::new();
-            slice.read_to(&mut bytes).context("cannot read the slice")?;
-            let (times, end) = files::times(&bytes)?;
-            for (offset, time) in times {
-                if offset >= log.log_start_offset() && time.get() >= timestamp {
-                    let first = json!([offset.get(), time.get()]);
-                    let ours = json!([found["offset"], found["timestamp"]]);
-                    ensure!(ours == first, "ours is {found}, the first record is {first}");
-                    return Ok(());
-                }
-            }
-            next = end;
-        }
-        bail!("ours is {found}, no record is that late")
     }
 
     fn perform(
