@@ -79,7 +79,7 @@ impl<'f> Walk<'f> {
         match &batch.entry {
             FoundEntry::Batch { header, .. } => self.walker.skip(header),
             FoundEntry::Legacy { .. } => {
-                self.jump(self.position().saturating_add(batch.size_bytes))
+                self.jump(self.position().saturating_add(batch.size_bytes));
             }
         }
     }
