@@ -120,6 +120,8 @@ struct Shared {
     declared_configs: DashMap<String, LogConfig>,
     /// The keys that the caller has named for each topic, including the declared ones.
     topics: RwLock<HashMap<String, LogConfig>>,
+    /// The topic defaults, including those that an earlier manager has stored.
+    defaults: LogConfig,
     /// The node as it was at startup.
     node: Node,
     /// Configs found in partition directories, by topic. New partitions inherit them.

@@ -344,14 +344,16 @@ impl Shared {
     /// may name none.
     fn store_defaults(&self, log: &Log) -> Result<(), ManagerError> {
         let path = log.dir().path();
-        let relies = self.stores_configs && log.config().inherits_retention_time();
+        // An unknown config may be caused by a corrupt file of defaults, which must stay.
+        let relies = self.node.errors().is_empty()
+            && self.stores_configs
+            && log.config().inherited_limits().any(|it| it == "retention.ms");
         let Some(dir) = path.parent().filter(|_| relies) else { return Ok(()) };
-        let (defaults, kafka) = (self.config.log_defaults(), LogConfig::default());
-        if kafka.keeping(&defaults) == kafka {
+        let kafka = LogConfig::default();
+        if kafka.keeping(&self.defaults) == kafka && !StoredConfig::exists(dir) {
             return Ok(());
         }
-        // The node's defaults include those that an earlier manager has stored.
-        let stored = StoredConfig::write(self.pool.io(), dir, &self.node.topic_defaults(""));
+        let stored = StoredConfig::write(self.pool.io(), dir, &self.defaults);
         self.retried(stored.map_err(|source| ManagerError::File { source }))
     }
 

@@ -128,8 +128,11 @@ impl Shared {
         let hosted = self.hosted(partition)?;
         let pause = CleanerPause::new(&self.gate, partition);
         self.drop_future_first(partition)?;
+        // A config change must not write into the directory while it is renamed.
+        let no_config_change = self.topics.read();
         self.retire(partition, &hosted)?;
         self.logs.remove(partition);
+        drop(no_config_change);
         self.forget_config(partition);
         self.activity.forget(partition);
         if !hosted.dir.defers_checkpoints() {

@@ -177,6 +177,7 @@ impl ManagerOptions {
                 emptied: Mutex::default(),
                 declared_configs: self.topics.clone().into_iter().collect(),
                 topics: RwLock::new(self.topics),
+                defaults: node.topic_defaults(""),
                 node,
                 stored_configs: DashMap::new(),
                 unknown_configs: DashMap::new(),

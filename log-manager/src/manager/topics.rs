@@ -49,16 +49,16 @@ impl LogManager {
         shared.check_running()?;
         let mut partitions = self.known_partitions();
         partitions.retain(|it| it.topic() == topic);
-        partitions.iter().try_for_each(|it| shared.hosted(it).map(drop))?;
-        // Highest first, so that the remaining partitions stay numbered from 0.
-        self.remove_locked(&changing, partitions.iter().rev(), Shared::unregister)?;
-        shared.declared_configs.remove(topic);
-        shared.forget_topic(topic);
         if partitions.is_empty() {
             return Err(ManagerError::Unknown {
                 partition: TopicPartition::new(topic, 0).to_string(),
             });
         }
+        partitions.iter().try_for_each(|it| shared.hosted(it).map(drop))?;
+        // Highest first, so that the remaining partitions stay numbered from 0.
+        self.remove_locked(&changing, partitions.iter().rev(), Shared::unregister)?;
+        shared.declared_configs.remove(topic);
+        shared.forget_topic(topic);
         Ok(())
     }
 

@@ -114,3 +114,40 @@ fn a_deleted_topic_leaves_no_config() {
     assert_eq!(manager.log(&t(2)).unwrap_err().code(), ErrorCode::UnknownTopicOrPartition);
     assert_eq!(limits(&create(&manager, 0)), (None, None));
 }
+
+fn start_with(dirs: &[&Path], defaults: LogConfig) -> LogManager {
+    let config = BrokerConfig::builder().log_dirs(dirs.iter().map(Into::into).collect());
+    LogManager::start(config.log_defaults(defaults).build().unwrap()).unwrap()
+}
+
+#[test]
+fn a_default_policy_binds_later_programs_on_every_disk() {
+    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    create(&start_with(&[old.path()], one("cleanup.policy", "compact")), 0);
+    create(&start_with(&[old.path(), new.path()], LogConfig::default()), 1);
+    for path in [old.path().join("t-0"), new.path().join("t-1")] {
+        let log = Log::open(path, one(TIME, "5")).unwrap();
+        assert_eq!(log.config().value("cleanup.policy").unwrap(), "compact");
+    }
+}
+
+#[test]
+fn an_unrelated_key_does_not_freeze_a_default_size_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = start_with(&[dir.path()], one("retention.bytes", "5"));
+    create(&manager, 0).alter_config([("max.message.bytes", Some("5000"))]).unwrap();
+    drop(manager);
+    assert_eq!(limits(&start(dir.path(), None).1).1, None);
+}
+
+#[test]
+fn a_topic_keeps_its_config_after_a_failed_deletion_and_for_a_standalone_partition() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = start_with(&[dir.path()], LogConfig::default());
+    manager.alter_topic_config("t", [(TIME, Some("-1"))]).unwrap();
+    manager.delete_topic("t").unwrap_err();
+    create(&manager, 0);
+    manager.stop(None).unwrap();
+    drop(manager);
+    assert_eq!(limits(&Log::options().open(dir.path().join("t-1")).unwrap()).0, None);
+}

@@ -27,21 +27,34 @@ type Outcome = Result<Offset, LogError>;
 /// It is `Send` and `'static`, and does not keep the log open.
 #[derive(Debug)]
 #[must_use = "the records may not be durable until the future resolves"]
-pub struct Committed(Arc<Mutex<Reply>>);
+pub struct Committed {
+    last: Offset,
+    log_start: Offset,
+    reply: Arc<Mutex<Reply>>,
+}
 
 #[derive(Debug, Default)]
 struct Reply {
     outcome: Option<Outcome>,
     waker: Option<Waker>,
+    /// The lowest truncation offset since the call.
+    truncated_to: Option<Offset>,
 }
 
 impl Future for Committed {
     type Output = Result<Offset, LogError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut reply = self.0.lock();
+        let mut reply = self.reply.lock();
         if let Some(outcome) = reply.outcome.take() {
-            return Poll::Ready(outcome);
+            // The log can have been truncated since the sync.
+            let end = outcome?.min(reply.truncated_to.unwrap_or(Offset::MAX));
+            let (offset, min, max) = (self.last, self.log_start.min(end), offset_after(end, -1));
+            return Poll::Ready((offset < end).then_some(end).ok_or(LogError::OffsetOutOfRange {
+                offset,
+                min,
+                max,
+            }));
         }
         let previous = reply.waker.replace(context.waker().clone());
         drop((reply, previous));
@@ -85,12 +98,14 @@ impl Log {
     #[doc(alias = "commit_async")]
     pub fn commit_through_async(&self, last: Offset) -> Committed {
         let (shared, reply) = (&self.shared, Arc::<Mutex<Reply>>::default());
-        let waiter = Waiter { last, truncated_to: None, reply: Arc::downgrade(&reply) };
+        let waiter = Waiter { last, reply: Arc::downgrade(&reply) };
+        let future = Committed { last, log_start: shared.local_log_start(), reply };
         // Under the lock, a truncation or close is either visible here or finds the waiter.
         let mut waiters = shared.commits.waiters.lock();
+        waiters.track(&future.reply);
         if let Some(outcome) = waiter.outcome(shared) {
-            reply.lock().outcome = Some(outcome);
-            return Committed(reply);
+            future.reply.lock().outcome = Some(outcome);
+            return future;
         }
         waiters.pending.push(waiter);
         let has_job = mem::replace(&mut waiters.has_job, true);
@@ -99,7 +114,7 @@ impl Log {
             let job = Job::new(shared);
             POOL.run(move || job.run());
         }
-        Committed(reply)
+        future
     }
 }
 
@@ -107,23 +122,32 @@ impl Log {
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     pending: Vec<Waiter>,
+    /// Also those that are resolved, but may not have been polled.
+    replies: Vec<Weak<Mutex<Reply>>>,
     has_job: bool,
 }
 
 impl Waiters {
     /// Records a truncation, so that later records at the same offsets satisfy no earlier waiter.
     pub(super) fn truncated(&mut self, offset: Offset) {
-        for waiter in &mut self.pending {
-            waiter.truncated_to = Some(waiter.truncated_to.map_or(offset, |it| it.min(offset)));
+        for reply in self.replies.iter().filter_map(Weak::upgrade) {
+            let truncated_to = &mut reply.lock().truncated_to;
+            *truncated_to = Some(truncated_to.map_or(offset, |it| it.min(offset)));
         }
+    }
+
+    fn track(&mut self, reply: &Arc<Mutex<Reply>>) {
+        if self.replies.len() == self.replies.capacity() {
+            self.replies.retain(|it| it.strong_count() > 0);
+            self.replies.reserve(self.replies.len());
+        }
+        self.replies.push(Arc::downgrade(reply));
     }
 }
 
 #[derive(Debug)]
 struct Waiter {
     last: Offset,
-    /// The lowest truncation offset since the call.
-    truncated_to: Option<Offset>,
     reply: Weak<Mutex<Reply>>,
 }
 
@@ -131,9 +155,10 @@ impl Waiter {
     /// Returns the result, or `None` if the waiter needs a sync.
     fn outcome(&self, shared: &Shared) -> Option<Outcome> {
         let (last, durable) = (self.last, shared.commits.durable());
-        let end = shared.log_end().min(self.truncated_to.unwrap_or(Offset::MAX));
+        let truncated_to = self.reply.upgrade().and_then(|it| it.lock().truncated_to);
+        let end = shared.log_end().min(truncated_to.unwrap_or(Offset::MAX));
         // A full truncation also deletes the records below its offset.
-        if last >= end || (self.truncated_to.is_some() && last < shared.local_log_start()) {
+        if last >= end || (truncated_to.is_some() && last < shared.local_log_start()) {
             let (min, max) = (shared.local_log_start(), offset_after(end, -1));
             Some(Err(LogError::OffsetOutOfRange { offset: last, min, max }))
         } else if durable > last {
@@ -146,8 +171,10 @@ impl Waiter {
     /// Resolves the future, unless it was dropped. The caller holds none of the log's locks.
     fn resolve(self, outcome: Outcome) {
         let Some(reply) = self.reply.upgrade() else { return };
-        let resolved = Reply { outcome: Some(outcome), waker: None };
-        let waker = mem::replace(&mut *reply.lock(), resolved).waker;
+        let mut reply = reply.lock();
+        reply.outcome = Some(outcome);
+        let waker = reply.waker.take();
+        drop(reply);
         if let Some(waker) = waker {
             waker.wake();
         }

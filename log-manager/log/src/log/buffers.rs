@@ -1,5 +1,7 @@
 //! Appends from and reads into [`Bytes`], for a server whose protocol library owns the buffers.
 
+use std::io;
+
 use alluvium_record_format::{Entries, Offset, Position};
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{FileKind, SegmentSlice};
@@ -74,7 +76,7 @@ impl Log {
         }
     }
 
-    fn read_failed(&self, slice: &SegmentSlice, source: std::io::Error) -> LogError {
+    fn read_failed(&self, slice: &SegmentSlice, source: io::Error) -> LogError {
         let segments = self.shared.segments.load();
         let segment = segments.all().find(|it| it.base_offset() == slice.segment_base());
         let path = segment.map_or_else(|| self.shared.public_path(), |it| it.path(FileKind::Log));
@@ -109,12 +111,29 @@ impl Copied {
                 continue;
             }
             read.map_err(|source| log.read_failed(&slice, source))?;
+            self.aborted.extend(fetched.aborted.into_iter().flatten());
+            let (log_end, segments) = (log.log_end_offset(), log.shared.segments.load());
+            let end = segments
+                .reaching(slice.segment_base())
+                .map(|it| it.base_offset())
+                .find(|it| *it > slice.segment_base())
+                .unwrap_or(log_end);
             for entry in Entries::new(&self.bytes[len..], Position::new(0)).map_while(Result::ok) {
+                // No CRC covers the base offset. The next read would skip valid records.
+                if entry.last_offset() >= end {
+                    let cause = format!(
+                        "offset {} is corrupt: its segment ends at {end}",
+                        entry.last_offset()
+                    );
+                    self.bytes.truncate(len);
+                    return Err(
+                        log.read_failed(&slice, io::Error::new(io::ErrorKind::InvalidData, cause))
+                    );
+                }
                 len += entry.bytes().len();
                 self.next_offset = offset_after(entry.last_offset(), 1);
             }
             self.bytes.truncate(len);
-            self.aborted.extend(fetched.aborted.into_iter().flatten());
             room = room.saturating_sub(slice.len());
             if room == 0 || !fetched.is_on_older_segment || self.next_offset <= start {
                 return Ok(());

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use alluvium_node::{
     CleanupPolicy, DirKind, LogConfig, Node, PartitionPath, StoredConfig, TopicConfig,
 };
+use alluvium_segment::Io;
 use alluvium_segment::files::{META_PROPERTIES, is_managed};
 
 use super::{Log, LogError, LogOptions, Shared, effects};
@@ -143,7 +144,7 @@ impl LogOptions {
                 trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
                 return Ok((found.config().clone(), false));
             }
-            found.config().clone()
+            keeping_siblings(partition, &given, found.config())?
         };
         // An empty config resets a standalone log's retention, but never to a shorter one.
         if self.config.is_some()
@@ -184,6 +185,25 @@ impl Shared {
 /// Returns whether the partition directory is the place for the log's config.
 fn may_store(dir: &Path, owns_state: bool) -> bool {
     (owns_state && !dir.with_file_name(META_PROPERTIES).exists()) || StoredConfig::exists(dir)
+}
+
+/// Returns `found`, changed to delete no more than the config of a manager's topic allows.
+fn keeping_siblings(
+    partition: &PartitionPath,
+    given: &LogConfig,
+    found: &LogConfig,
+) -> Result<LogConfig, LogError> {
+    let (path, dir) = (partition.path(), partition.log_dir());
+    let is_needed = !given.is_complete() && is_managed(dir) && !StoredConfig::exists(path);
+    let sibling = is_needed.then(|| StoredConfig::of_sibling(&Io::new(), partition)).transpose();
+    let Some(sibling) = sibling.map_err(|it| LogError::directory(dir, it))?.flatten() else {
+        return Ok(found.clone());
+    };
+    let mut base = found.keeping(&sibling).to_builder();
+    if !sibling.cleanup_policy().deletes() {
+        base = base.cleanup_policy(sibling.cleanup_policy());
+    }
+    Ok(given.layered_over(&base.build()?)?.complete())
 }
 
 fn find(partition: &PartitionPath) -> Result<TopicConfig, LogError> {

@@ -228,3 +228,28 @@ fn a_truncation_and_a_close_end_a_wait() {
         });
     }
 }
+
+#[test]
+fn a_truncation_between_the_sync_and_the_poll_changes_the_result() {
+    let (_disk, log) = Disk::with_log();
+    append_records(&log, 3);
+    log.commit_all().unwrap();
+    let [kept, replaced] = [0, 2].map(|last| log.commit_through_async(last.into()));
+    log.truncate_to(1.into()).unwrap();
+    append_records(&log, 3);
+    assert_eq!(block_on(kept).unwrap(), 1.into());
+    assert!(matches!(block_on(replaced), Err(LogError::OffsetOutOfRange { .. })));
+}
+
+#[test]
+fn a_corrupt_base_offset_makes_no_read_skip_records() {
+    let (disk, log) = Disk::with_log();
+    append_records(&log, 1);
+    let second = usize::try_from(log.size_bytes()).unwrap();
+    append_records(&log, 1);
+    log.roll().unwrap();
+    append_records(&log, 8);
+    testkit::flip(&disk.dir().join("00000000000000000000.log"), second + 7, 4);
+    assert_eq!(log.read_bytes(ZERO, 1 << 20, LogEnd, true).unwrap().next_offset, 1.into());
+    log.read_bytes(1.into(), 1 << 20, LogEnd, true).unwrap_err();
+}

@@ -3,9 +3,11 @@
 
 use std::sync::Arc;
 
-use super::named::{RETENTION_MS, topic_keys};
+use super::named::topic_keys;
 use super::{CleanupPolicy, ConfigError, LogConfig, LogConfigBuilder, REMOTE_STORAGE, Settings};
 
+const RETENTION_MS: &str = "retention.ms";
+const LIMITS: [&str; 2] = [RETENTION_MS, "retention.bytes"];
 const POLICY: &str = "cleanup.policy";
 
 impl LogConfig {
@@ -125,7 +127,7 @@ impl LogConfig {
     /// Returns whether the caller set the cleanup policy or a retention limit.
     #[must_use]
     pub fn has_explicit_retention(&self) -> bool {
-        [POLICY, RETENTION_MS, "retention.bytes"].iter().any(|key| self.names(key))
+        self.names(POLICY) || LIMITS.iter().any(|key| self.names(key))
     }
 
     fn has_limit(&self) -> bool {
@@ -133,14 +135,15 @@ impl LogConfig {
             || (self.names(RETENTION_MS) && self.retention_ms().is_some())
     }
 
-    /// Returns whether `retention.ms` is a copy of a default. A longer default then extends it.
-    #[must_use]
-    pub fn inherits_retention_time(&self) -> bool {
-        self.0.named.inherits_retention_time
+    /// Returns the keys of the retention limits that are copies of a default. A higher default
+    /// raises such a limit.
+    pub fn inherited_limits(&self) -> impl Iterator<Item = &'static str> {
+        LIMITS.into_iter().filter(|key| self.0.named.inherits(key))
     }
 
-    pub(crate) fn inheriting_retention_time(&self, inherits: bool) -> Self {
-        self.edited(|it| it.named.inherits_retention_time = inherits)
+    pub(crate) fn inheriting(&self, is_inherited: impl Fn(&str) -> bool) -> Self {
+        let keys = LIMITS.into_iter().filter(|key| is_inherited(key));
+        self.edited(|it| keys.for_each(|key| it.named.inherit(key)))
     }
 
     /// Returns the value of any key that has an effect, in text form.
@@ -165,8 +168,8 @@ impl LogConfigBuilder {
             return Ok(self.internal_segment_bytes(from.internal_segment_bytes()));
         }
         let mut copied = self.properties([(key, &*from.text_of(key).unwrap_or_default())])?;
-        if key == RETENTION_MS {
-            copied.0.named.inherits_retention_time = from.inherits_retention_time();
+        if from.0.named.inherits(key) {
+            copied.0.named.inherit(key);
         }
         Ok(copied)
     }

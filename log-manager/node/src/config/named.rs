@@ -2,8 +2,6 @@
 
 use super::LogConfig;
 
-pub(super) const RETENTION_MS: &str = "retention.ms";
-
 /// Distinguishes a value that the caller set from an equal default. Ignored in comparisons.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Named {
@@ -11,8 +9,8 @@ pub(super) struct Named {
     keys: u64,
     /// Whether the other keys return to their defaults instead of keeping a log's values.
     pub(super) resets_others: bool,
-    /// Whether `retention.ms` is a copy of a default, which no caller has named for the topic.
-    pub(super) inherits_retention_time: bool,
+    /// The keys whose value is a copy of a default, which no caller has named for the topic.
+    inherited: u64,
 }
 
 const _: () = assert!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len() < 64);
@@ -20,8 +18,17 @@ const _: () = assert!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len() < 64);
 impl Named {
     /// Names a topic key, and ignores any other key.
     pub(super) fn record(&mut self, key: &str) {
-        self.keys |= bit(key);
-        self.inherits_retention_time &= key != RETENTION_MS;
+        let bit = bit(key);
+        self.keys |= bit;
+        self.inherited &= !bit;
+    }
+
+    pub(super) fn inherit(&mut self, key: &str) {
+        self.inherited |= bit(key);
+    }
+
+    pub(super) fn inherits(self, key: &str) -> bool {
+        self.inherited & bit(key) != 0
     }
 
     pub(super) const fn record_all(&mut self) {

@@ -15,7 +15,6 @@ use super::{
 };
 use crate::LogConfig;
 
-const RETENTION_MS: &str = "retention.ms";
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 impl Node {
@@ -84,12 +83,12 @@ impl Node {
         };
         let mut config = self.defaults.conclude(values, errors, facts);
         config.is_standalone = self.kind == NodeKind::Standalone;
-        if config.is_standalone && config.values.source(RETENTION_MS) > ConfigSource::InternalTopic
-        {
-            config.config = config.config.inheriting_retention_time(true);
+        if config.is_standalone {
+            let is_default = |key: &str| config.values.source(key) > ConfigSource::InternalTopic;
+            config.config = config.config.inheriting(is_default);
         }
         config.guesses_retention_time = self.lacks_retention_time()
-            && config.values.source(RETENTION_MS) == ConfigSource::Default;
+            && config.values.source("retention.ms") == ConfigSource::Default;
         if config.assumed_from.is_none() && !self.has_static_config {
             config.assumed_from = Some(ConfigSource::Default);
         }
@@ -167,11 +166,12 @@ impl Node {
         errors.extend(values.apply(ConfigSource::Stored, of_broker.clone().flatten()));
         match partition.map(|partition| StoredConfig::read(&Io::new(), partition.path())) {
             Some(Ok(Some(config))) => {
-                let default = values.0.remove(RETENTION_MS);
+                let inherited =
+                    config.inherited_limits().filter(|_| self.kind == NodeKind::Standalone);
+                let raised = |key| Some((key, self.raised(key, &config, values.0.remove(key)?)));
+                let limits: Vec<_> = inherited.filter_map(raised).collect();
                 values.apply_config(ConfigSource::Stored, &config);
-                if config.inherits_retention_time() && self.kind == NodeKind::Standalone {
-                    values.0.extend(default.map(|it| (RETENTION_MS, self.extended(&config, it))));
-                }
+                values.0.extend(limits);
                 return true;
             }
             Some(Err(error)) => errors.push(error),
@@ -180,17 +180,16 @@ impl Node {
         of_broker.count() > 0
     }
 
-    /// Returns the longer of an inherited retention time and a `default` that a caller has chosen.
-    fn extended(&self, stored: &LogConfig, default: ConfigValue) -> ConfigValue {
-        let ms = default.value.parse().ok();
-        let is_chosen = self.has_retention_time || ms != LogConfig::default().retention_ms();
-        if is_chosen && ms.unwrap_or(u64::MAX) >= stored.retention_ms().unwrap_or(u64::MAX) {
+    /// Returns the higher of an inherited limit and a `default` that a caller has chosen.
+    fn raised(&self, key: &str, stored: &LogConfig, default: ConfigValue) -> ConfigValue {
+        let value = stored.value(key).unwrap_or_default();
+        let limit = |text: &str| text.parse().unwrap_or(u64::MAX);
+        let is_chosen = self.has_static_config
+            || LogConfig::default().value(key).as_ref() != Some(&default.value);
+        if is_chosen && limit(&default.value) >= limit(&value) {
             return default;
         }
-        ConfigValue {
-            value: stored.value(RETENTION_MS).unwrap_or_default(),
-            source: ConfigSource::Default,
-        }
+        ConfigValue { value, source: ConfigSource::Default }
     }
 
     /// Returns whether the checkpointed log start offset suggests segments in remote storage.

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use alluvium_recovery::{FileError, Properties, replace_file};
-use alluvium_segment::{Io, files};
+use alluvium_segment::{Io, PartitionDirName, files};
 
 use super::values::DELETION_KEYS;
-use super::{ConfigSource, NodeError};
+use super::{ConfigSource, NodeError, PartitionPath};
 use crate::LogConfig;
 
 /// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
@@ -72,10 +72,22 @@ impl StoredConfig {
             return Err(NodeError::IncompleteConfig { path });
         }
         LogConfig::from_properties(stored.iter().filter(|(key, _)| LogConfig::is_topic_key(key)))
-            .map(|it| {
-                Some(it.complete().inheriting_retention_time(stored.value(INHERITED).is_some()))
-            })
+            .map(|it| Some(it.complete().inheriting(|key| stored.value(&inherited(key)).is_some())))
             .map_err(|source| NodeError::Config { origin: ConfigSource::Stored, source })
+    }
+
+    /// Reads the config of another partition of the same topic and log directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`read`](Self::read), or if the log directory cannot be listed.
+    pub fn of_sibling(io: &Io, partition: &PartitionPath) -> Result<Option<LogConfig>, NodeError> {
+        let (Some(own), dir) = (partition.name(), partition.log_dir()) else { return Ok(None) };
+        let is_sibling = |it: PartitionDirName| it.topic == own.topic && it.state == own.state;
+        let names = super::dir_kind::names(dir)?;
+        let mut siblings =
+            names.iter().filter(|it| PartitionDirName::parse(it).is_some_and(is_sibling));
+        siblings.find_map(|name| Self::read(io, &dir.join(name)).transpose()).transpose()
     }
 
     /// Replaces the file atomically and durably, unless it already holds `config`.
@@ -99,15 +111,18 @@ impl StoredConfig {
         for (key, value) in config.to_properties() {
             properties.set(key, value);
         }
-        if config.inherits_retention_time() {
-            properties.set(INHERITED, "true");
+        for key in config.inherited_limits() {
+            properties.set(&inherited(key), "true");
         }
         properties.set(LAST_KEY, "1");
         properties.to_text()
     }
 }
 
-/// Marks a `retention.ms` that is a copy of a default.
-const INHERITED: &str = "retention.ms.inherited";
+/// Returns the key that marks a limit as a copy of a default.
+fn inherited(key: &str) -> String {
+    format!("{key}.inherited")
+}
+
 /// Written last, so that a truncated file is detected.
 const LAST_KEY: &str = "version";
