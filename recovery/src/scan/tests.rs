@@ -197,7 +197,7 @@ fn messages_of_an_old_format_give_offset_time_and_checksum_at_any_size() {
 
 #[test]
 fn messages_between_batches_are_valid_in_every_chunk() {
-    let pair = |n| [batch(2 * n, &[b"new"]), message(2 * n + 1, 1, &[7; 99])].concat();
+    let pair = |n: i64| [batch(2 * n, &[b"new"]), message(2 * n + 1, 1, &[7; 99])].concat();
     let seen = see_all(&(0..20).flat_map(pair).collect::<Vec<_>>());
     assert_eq!((seen.batches.len(), seen.damage), (40, None));
 }
