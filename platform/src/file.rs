@@ -63,7 +63,19 @@ pub fn allocate(file: &File, position: u64, len: u64) -> io::Result<bool> {
 ///
 /// Returns the error from `sync_file_range`.
 pub fn start_writeback(file: &File) -> io::Result<()> {
-    return_on_linux!(sys::sync_file_range(file, 0));
+    return_on_linux!(sys::sync_file_range(file, (0, 0), 0));
+    Ok(())
+}
+
+/// Writes the dirty pages of a range and waits for them, which makes nothing durable. The fallback
+/// does nothing.
+///
+/// # Errors
+///
+/// Returns the error from `sync_file_range`. A later sync reports a writeback error only through
+/// another descriptor that was already open.
+pub fn write_back(file: &File, position: u64, len: u64) -> io::Result<()> {
+    return_on_linux!(sys::sync_file_range(file, (position, len), libc::SYNC_FILE_RANGE_WAIT_AFTER));
     Ok(())
 }
 

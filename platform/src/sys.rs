@@ -140,13 +140,19 @@ pub(crate) fn msync(file: &File, len: usize) -> io::Result<()> {
     })
 }
 
-/// Starts writeback of the whole file. Without a wait flag, the call leaves writeback errors for
-/// the next sync to report.
+/// Starts writeback of `len` bytes, or of the rest of the file if `len` is 0. Without a wait flag,
+/// the call leaves writeback errors for the next sync to report.
 #[cfg(target_os = "linux")]
-pub(crate) fn sync_file_range(file: &File, wait_flags: libc::c_uint) -> io::Result<()> {
+pub(crate) fn sync_file_range(
+    file: &File,
+    (position, len): (u64, u64),
+    wait_flags: libc::c_uint,
+) -> io::Result<()> {
     let flags = libc::SYNC_FILE_RANGE_WRITE | wait_flags;
     // SAFETY: the descriptor is open while `file` is borrowed, and the call takes no pointers.
-    let status = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
+    let status = unsafe {
+        libc::sync_file_range(file.as_raw_fd(), position.cast_signed(), len.cast_signed(), flags)
+    };
     if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 

@@ -154,7 +154,7 @@ fn wait_for_writeback(file: &File, kind: FileSystem) -> io::Result<()> {
     if kind.is_native() {
         let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         // An earlier error ends the first call before it writes.
-        let wait = || crate::sys::sync_file_range(file, flags);
+        let wait = || crate::sys::sync_file_range(file, (0, 0), flags);
         return wait().inspect_err(|_| drop(wait()));
     }
     sync::sync_data(file)

@@ -92,6 +92,20 @@ pub(crate) fn write_file(io: &Io, path: &Path, bytes: &[u8], sync: bool) -> Resu
     Ok(())
 }
 
+/// Replaces a file's content from `position` on. A crash leaves the earlier bytes intact.
+pub(crate) fn write_tail(
+    io: &Io,
+    path: &Path,
+    position: u64,
+    bytes: &[u8],
+) -> Result<(), FileError> {
+    let end = position.saturating_add(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
+    io.open(path, true)
+        .and_then(|file| io.write_all(&file, &|| path.into(), bytes, position))
+        .map_err(|e| FileError::io(path, FileAction::Write, e))?;
+    set_len(io, path, end)
+}
+
 /// Runs [`repeat_lost_writes`](writeback::repeat_lost_writes) on a file, if it is a regular one.
 pub(crate) fn repeat_lost_writes(io: &Io, path: &Path, from: u32) -> Result<bool, FileError> {
     // No valid file is larger than this.

@@ -31,6 +31,7 @@ mod fingerprint;
 mod ledger;
 mod offsets;
 mod recorded;
+mod resume_point;
 mod start_file;
 mod state_file;
 
@@ -47,6 +48,8 @@ pub use fingerprint::infer_recovery_point;
 pub use ledger::Ledger;
 pub use offsets::StoredOffsets;
 pub use recorded::Recorded;
+pub(crate) use resume_point::Prefix;
+pub use resume_point::ResumePoint;
 pub use start_file::StartFile;
 pub use state_file::StateFile;
 

@@ -50,7 +50,7 @@ pub use epochs::{
     EpochEntry, LeaderEpochCache, PendingEpochs, encode_epochs, parse_epochs, read_epochs,
 };
 pub use error::{FileAction, FileError};
-pub use evidence::{Copies, DurableOffset};
+pub use evidence::{Copies, DurableOffset, ResumePoint};
 pub use loader::{
     Change, LoadConfig, LoadError, LoadPlan, LoadReport, LoadedLog, Progress, Reason,
     RecoveredSegment, Step, SwapFault, Warning, load, plan,

@@ -14,6 +14,7 @@ mod names;
 mod neighbours;
 mod overlap;
 mod plan;
+mod prefix;
 mod progress;
 mod quarantine;
 mod recover;

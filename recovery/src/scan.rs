@@ -12,7 +12,7 @@ mod walk;
 pub use found::{FoundBatch, FoundEntry};
 pub(crate) use skipping::{Part, SkippingWalk, lost_markers};
 pub(crate) use source::LogFile;
-pub(crate) use stitch::{ScanEnd, scan};
+pub(crate) use stitch::{ScanEnd, scan, scan_from};
 pub(crate) use torn::{
     SECTOR_BYTES, can_be_torn, end_of_corrupt_tail, end_of_data, has_flipped_bit, is_zero_from,
 };

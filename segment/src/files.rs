@@ -44,6 +44,8 @@ pub const DURABLE_OFFSET: &str = "alluvium-durable-offset";
 pub const GAP_LEDGER: &str = "alluvium.checkpointed-gaps";
 /// The base offset of a partition's first segment.
 pub const FIRST_SEGMENT: &str = "alluvium.checkpointed-start";
+/// The position from which recovery scans a partition.
+pub const RESUME_POINT: &str = "alluvium.checkpointed-resume";
 /// Marks a log directory or a partition that has no replica.
 pub const ONLY_COPY: &str = "alluvium.checkpointed-only-copy";
 /// Names a deleted partition that could not be renamed, and marks that partition.
@@ -101,6 +103,7 @@ pub const PARTITION_FILES: &[&str] = &[
     DURABLE_OFFSET,
     GAP_LEDGER,
     FIRST_SEGMENT,
+    RESUME_POINT,
     ONLY_COPY,
     REMOVAL,
     REMOTE_CATALOG,

@@ -5,6 +5,7 @@
 //! to simulate a power failure.
 
 mod cold;
+mod discard;
 mod durable;
 
 use std::fmt;

@@ -4,6 +4,7 @@ mod hook;
 mod location;
 mod order;
 mod owner;
+mod resume_point;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;

@@ -148,6 +148,7 @@ impl Segment {
     fn truncate_to_scan(&self, scan: &Scan) -> Result<(), SegmentError> {
         self.dir().lock()?;
         self.while_sealed(|| {
+            self.dir().remove_resume_point()?;
             let file = self.log_for_write()?;
             let path = || self.path(FileKind::Log);
             let len = u64::from(scan.valid_bytes);

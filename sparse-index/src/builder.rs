@@ -1,6 +1,6 @@
 //! Builds the bytes of an offset and a time index from a stream of batches.
 
-use alluvium_record_format::{Offset, Timestamp};
+use alluvium_record_format::{Offset, Position, Timestamp};
 
 use crate::{BatchInfo, IndexRule, OffsetEntry, Refusal, TimeEntry};
 
@@ -49,6 +49,31 @@ impl IndexBuilder {
         let built = BuiltIndexes { offset_index: Vec::new(), time_index: Vec::new() };
         let rule = IndexRule::new(interval_bytes);
         Self { base, rule, last_offset: None, last_time: None, built }
+    }
+
+    /// Creates a builder that continues two indexes, and builds only their later entries.
+    ///
+    /// The next batch starts at `position`. `last` has the last entry of each index, and
+    /// `max_timestamp` is the largest of the batches before that position.
+    #[must_use]
+    pub fn resume(
+        base: Offset,
+        interval_bytes: u32,
+        position: Position,
+        (last_offset, last_time): (Option<OffsetEntry>, Option<TimeEntry>),
+        max_timestamp: Option<TimeEntry>,
+    ) -> Self {
+        let mut rule = IndexRule::resume(interval_bytes, max_timestamp);
+        let from = last_offset.map_or(Position::new(0), |entry| entry.position);
+        // Counts the bytes since the last entry.
+        let _not_due = rule.on_batch(BatchInfo::new(
+            base,
+            from,
+            position.get().saturating_sub(from.get()),
+            None,
+        ));
+        let last_offset = last_offset.map(|entry| entry.offset);
+        Self { base, rule, last_offset, last_time, built: BuiltIndexes::default() }
     }
 
     /// Adds the segment's next batch.

@@ -14,11 +14,14 @@ use alluvium_segment::{
 use super::quarantine::copy_tail;
 use super::{Change, Step};
 use crate::durable::{
-    remove, rename, replace_unsynced, set_len, sync_directory, sync_file, write_file,
+    remove, rename, replace_unsynced, set_len, sync_directory, sync_file, write_file, write_tail,
 };
 use crate::evidence::marker_name;
 use crate::scan::SECTOR_BYTES;
-use crate::{DurableOffset, FileError, LeaderEpochCache, encode_epochs, replace_file};
+use crate::{
+    DurableOffset, FileAction, FileError, LeaderEpochCache, ResumePoint, encode_epochs,
+    replace_file,
+};
 
 /// A step and the data needed to apply it.
 #[derive(Clone, Debug)]
@@ -55,6 +58,7 @@ impl PlannedStep {
         | Change::MarkDeleted(file)
         | Change::Cut { file, .. }
         | Change::Quarantine { file, .. }
+        | Change::WriteTail { file, .. }
         | Change::Write { file, .. } = self.step.change
             && file.kind != FileKind::Snapshot
         {
@@ -104,6 +108,13 @@ impl PlannedStep {
             }
             Change::UnmarkCorrupt(base) => remove(io, &dir.path().join(marker_name(*base))),
             Change::RemoveDurableOffset => DurableOffset::remove(io, &dir.path()),
+            Change::RemoveResumePoint => {
+                let path = dir.path().join(ResumePoint::FILE_NAME);
+                io.discard(&path).map_err(|e| FileError::io(&path, FileAction::Remove, e))
+            }
+            Change::WriteTail { file, position, .. } => {
+                write_tail(io, &path(*file), *position, &self.content)
+            }
             Change::SyncNames => sync_directory(io, &dir.path()),
             Change::Split { .. } => Ok(()),
         }

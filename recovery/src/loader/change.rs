@@ -65,6 +65,18 @@ pub enum Change {
     UnmarkCorrupt(Offset),
     /// Durably deletes the stored [`DurableOffset`](crate::DurableOffset).
     RemoveDurableOffset,
+    /// Durably deletes the stored [`ResumePoint`](crate::ResumePoint).
+    RemoveResumePoint,
+    /// Replaces the index entries that follow the resume point.
+    #[non_exhaustive]
+    WriteTail {
+        /// The index.
+        file: SegmentFileName,
+        /// The number of bytes that stay.
+        position: u64,
+        /// The size of the new entries.
+        bytes: u64,
+    },
 }
 
 impl fmt::Display for Change {
@@ -89,6 +101,10 @@ impl fmt::Display for Change {
                 write!(f, "remove the corruption marker of segment {base}")
             }
             Self::RemoveDurableOffset => f.write_str("remove the stored durable offset"),
+            Self::RemoveResumePoint => f.write_str("remove the resume point"),
+            Self::WriteTail { file, position, bytes } => {
+                write!(f, "write {bytes} bytes at position {position} of {file}")
+            }
             Self::ClearEpochs => f.write_str("clear the leader epoch checkpoint"),
             Self::SyncNames => f.write_str("fsync the directory"),
         }

@@ -78,6 +78,11 @@ pub struct LoadConfig {
     /// `false` for a host, and is always set for any other caller.
     #[cfg_attr(feature = "serde", serde(default))]
     pub untracked_syncs: bool,
+    /// Whether recovery ignores the [`ResumePoint`](crate::ResumePoint), and scans whole segments
+    /// as Kafka does. Defaults to `false`. A caller other than a host also gets this by setting the
+    /// recovery point to 0.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub full_scan: bool,
     /// One bit for each option whose setter was called.
     #[cfg_attr(feature = "serde", serde(default))]
     named: u8,
@@ -116,6 +121,7 @@ impl LoadConfig {
             start_if_empty: Offset::new(0),
             gapless_from: None,
             untracked_syncs: false,
+            full_scan: false,
             named: 0,
             synced_point: None,
         }
@@ -223,6 +229,12 @@ impl LoadConfig {
         Self { untracked_syncs, ..self }
     }
 
+    /// Sets whether recovery ignores the resume point.
+    #[must_use]
+    pub const fn full_scan(self, full_scan: bool) -> Self {
+        Self { full_scan, ..self }
+    }
+
     /// Replaces each default with the recorded value.
     pub(super) fn over(self, recorded: &Recorded) -> Self {
         let (offsets, evidence) = (recorded.offsets, &recorded.evidence);
@@ -251,6 +263,7 @@ impl LoadConfig {
                 .given(GAPLESS, self.gapless_from)
                 .unwrap_or_else(|| evidence.gapless_from()),
             untracked_syncs: true,
+            full_scan: self.full_scan || point == Some(Offset::new(0)),
             ..self
         }
     }

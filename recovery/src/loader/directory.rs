@@ -14,7 +14,7 @@ use super::names::{is_known, is_temporary};
 use super::snapshots::Snapshots;
 use super::{Change, Reason, Step};
 use crate::durable::{read_file, read_range};
-use crate::evidence::parse_marker;
+use crate::evidence::{Prefix, parse_marker};
 use crate::producers::is_snapshot;
 use crate::scan::LogFile;
 use crate::snapshot::read_snapshot_bytes;
@@ -28,6 +28,7 @@ pub(super) type Listing = (Vec<(SegmentFileName, u64)>, BTreeMap<QuarantineName,
 /// A load applies each change immediately. A plan only records it, so all passes must access
 /// segment files through this type.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Directory {
     dir: Arc<PartitionDir>,
     path: PathBuf,
@@ -41,6 +42,9 @@ pub(super) struct Directory {
     /// The base offsets of the segments that had a corruption marker before this load.
     pub(super) marked: BTreeSet<Offset>,
     pub(super) has_durable_offset: bool,
+    pub(super) has_resume_point: bool,
+    /// The part of the log below a valid resume point.
+    pub(super) prefix: Option<Arc<Prefix>>,
     /// Whether a full disk postpones the write of a derived file.
     pub(super) defers_writes: bool,
     /// The files whose write was postponed, and the content of the transaction indexes among them.
@@ -91,6 +95,8 @@ impl Directory {
             quarantined: BTreeMap::new(),
             marked: BTreeSet::new(),
             has_durable_offset: false,
+            has_resume_point: false,
+            prefix: None,
             defers_writes: false,
             deferred: BTreeSet::new(),
             deferred_aborts: BTreeMap::new(),
@@ -146,6 +152,7 @@ impl Directory {
             return Ok(());
         }
         self.has_durable_offset |= kind.is_file() && name == crate::DurableOffset::FILE_NAME;
+        self.has_resume_point |= kind.is_file() && name == crate::ResumePoint::FILE_NAME;
         let parsed = SegmentFileName::parse(&name);
         // A dangling symlink is deleted if the loader notices and repairs the file's absence.
         if kind.is_symlink()
@@ -362,7 +369,18 @@ impl Directory {
         sync: bool,
     ) -> Result<(), FileError> {
         let bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
-        let step = Step::new(Change::Write { file, bytes }, reason);
+        self.change_with(Change::Write { file, bytes }, content, reason, sync)
+    }
+
+    /// Like [`Self::change`], for a change that writes `content`.
+    pub(super) fn change_with(
+        &mut self,
+        change: Change,
+        content: Vec<u8>,
+        reason: Reason,
+        sync: bool,
+    ) -> Result<(), FileError> {
+        let step = Step::new(change, reason);
         self.apply(PlannedStep { step, content: content.into(), sync })
     }
 
@@ -414,6 +432,9 @@ impl Directory {
                 if let Some(state) = self.files.get_mut(file) {
                     state.len = Some(*to_bytes);
                 }
+            }
+            Change::WriteTail { file, position, bytes } => {
+                self.files.entry(*file).and_modify(|it| it.len = position.checked_add(*bytes));
             }
             Change::Write { file, bytes } => {
                 let mut state = FileState::new(*file);

@@ -340,7 +340,9 @@ impl<'p> Loader<'p> {
             producers.reset(log_start_offset);
         }
         let bases: BTreeSet<_> = bases.into_iter().collect();
-        ProducerState::remove_stray_snapshots(&mut self.directory, &bases)
+        let point = self.directory.resume_point().map(|it| it.offset());
+        let wanted = bases.iter().copied().chain(point).collect();
+        ProducerState::remove_stray_snapshots(&mut self.directory, &wanted)
             .map_err(|e| self.failed(e))?;
         self.log_start_offset = log_start_offset;
         // A clean shutdown leaves a snapshot. If it is lost, only a replay finds open transactions.

@@ -32,8 +32,12 @@ impl Directory {
         let is_unflushed =
             |name: &SegmentFileName| name.suffix == Suffix::None && Some(name.offset) >= first;
         for name in self.names().into_iter().filter(is_unflushed) {
-            let from =
-                if name.kind == FileKind::Log { self.synced_bytes(name, synced)? } else { 0 };
+            let from = match self.resume_point().map_or(0, |it| it.bytes_of(name)) {
+                0 if name.kind == FileKind::Log => self.synced_bytes(name, synced)?,
+                // The load rewrites the end of an index that is still preallocated.
+                1.. if name.kind != FileKind::Log && self.is_padded(name)? => continue,
+                durable => durable,
+            };
             repeat_lost_writes(&io, &self.dir().file_path(name), from)?;
         }
         for path in WRITTEN_IN_PLACE.map(|name| dir.join(name)) {
@@ -43,6 +47,11 @@ impl Directory {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether an index ends in more zeros than any two entries have.
+    fn is_padded(&self, index: SegmentFileName) -> Result<bool, FileError> {
+        Ok(self.read_end(index, 68)?.1 == [0; 68])
     }
 
     /// Returns a position below which a log file has only offsets below `synced`.

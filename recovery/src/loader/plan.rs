@@ -16,7 +16,7 @@ use super::engine::Outcome;
 use super::unhosted::{Resolved, recover_log_dir};
 use super::{Change, LoadConfig, LoadError, LoadReport, Loader, Progress, Step};
 use crate::producers::{is_snapshot, snapshot_name};
-use crate::{LeaderEpochCache, ProducerState, SnapshotDir, SnapshotStore};
+use crate::{LeaderEpochCache, ProducerState, ResumePoint, SnapshotDir, SnapshotStore};
 
 /// A log that is ready for use.
 #[derive(Debug)]
@@ -28,6 +28,8 @@ pub struct LoadedLog {
     pub log_start_offset: Offset,
     /// The offset below which all records were flushed before the load.
     pub recovery_point: Offset,
+    /// The stored resume point, if it is still valid.
+    pub resume_point: Option<ResumePoint>,
     /// The offset of the next record.
     pub log_end_offset: Offset,
     /// The producer state at the log end.
@@ -98,7 +100,9 @@ pub fn plan(
     let mut directory = open(dir, true)?;
     let listed = listing(&mut directory)?;
     let resolved = Resolved::for_plan(dir, config).map_err(|e| LoadError::file(&dir.path(), e))?;
-    let outcome = Loader::new(directory, resolved.config, progress).run()?;
+    let resumed =
+        directory.read_prefix(resolved.config).map_err(|e| LoadError::file(&dir.path(), e))?;
+    let outcome = Loader::new(directory, resumed, progress).run()?;
     let (steps, mut report) = (outcome.directory.into_steps(), outcome.report);
     report.steps = public_steps(&steps);
     Ok(LoadPlan {
@@ -166,7 +170,8 @@ pub fn load(
     let (shown, clean) = (dir.path(), config.clean_shutdown);
     let (dir_shown, end, cut_bytes) = (shown.display(), Empty, Empty);
     let span = tracing::info_span!("load_log", dir = %dir_shown, clean, end, cut_bytes).entered();
-    let outcome = Loader::new(open_to_change(dir, &resolved)?, *config, progress).run()?;
+    let (directory, resumed) = open_to_change(dir, &resolved)?;
+    let outcome = Loader::new(directory, resumed, progress).run()?;
     resolved.finish(dir, outcome.log_end_offset).map_err(failed)?;
     span.record("end", outcome.log_end_offset.get());
     span.record("cut_bytes", outcome.report.cut_bytes());
@@ -183,10 +188,12 @@ pub fn load(
             segment.defer_aborted(TransactionIndex::new(base, bytes).iter().flatten().collect());
         }
     }
+    let resume_point = directory.resume_point().filter(|it| snapshots.contains(&it.offset()));
     let steps = directory.into_steps();
     report.steps = public_steps(&steps);
     Ok(LoadedLog {
         segments,
+        resume_point,
         log_start_offset: outcome.log_start_offset,
         recovery_point: outcome.recovery_point,
         log_end_offset: outcome.log_end_offset,
@@ -224,12 +231,14 @@ impl LoadPlan {
             step.apply(dir).map_err(failed)?;
         }
         self.resolved.finish(dir, self.log_end_offset).map_err(failed)?;
-        let directory = open(dir, false)?;
+        let mut directory = open(dir, false)?;
+        directory.read_prefix(config).map_err(failed)?;
         if !config.clean_shutdown {
             dir.names_changed();
         }
         Ok(LoadedLog {
             segments: open_segments(dir, &directory.bases(), &config, self.corrupt)?,
+            resume_point: directory.resume_point(),
             log_start_offset: self.log_start_offset,
             recovery_point: self.recovery_point,
             log_end_offset: self.log_end_offset,
@@ -290,11 +299,17 @@ fn open(dir: &Arc<PartitionDir>, is_plan: bool) -> Result<Directory, LoadError> 
 }
 
 /// Deletes the temporary files of an interrupted load, and repeats the writes of a failed sync.
-fn open_to_change(dir: &Arc<PartitionDir>, resolved: &Resolved) -> Result<Directory, LoadError> {
+/// Returns the config with the recovery point raised to the resume point.
+fn open_to_change(
+    dir: &Arc<PartitionDir>,
+    resolved: &Resolved,
+) -> Result<(Directory, LoadConfig), LoadError> {
     resolved.begin(dir).map_err(|e| LoadError::file(&dir.path(), e))?;
     let mut directory = open(dir, false)?;
-    directory.distrust_cache(&resolved.config).map_err(|e| LoadError::file(&dir.path(), e))?;
-    Ok(directory)
+    let config =
+        directory.read_prefix(resolved.config).map_err(|e| LoadError::file(&dir.path(), e))?;
+    directory.distrust_cache(&config).map_err(|e| LoadError::file(&dir.path(), e))?;
+    Ok((directory, config))
 }
 
 /// A listing with the modification times of the log files, which reveal a rewrite of equal size.
@@ -356,7 +371,9 @@ fn unsynced(
     let mut files: BTreeSet<_> = left.map(|offset| in_order(snapshot_name(*offset))).collect();
     for step in steps {
         match step.step.change {
-            Change::Write { file, .. } | Change::Cut { file, .. } => {
+            Change::Write { file, .. }
+            | Change::WriteTail { file, .. }
+            | Change::Cut { file, .. } => {
                 files.insert(in_order(file));
             }
             Change::Remove(file)

@@ -47,7 +47,15 @@ impl Loader<'_> {
             self.state_at(recovery.base)?
         } else {
             let mut state = ProducerState::new(self.config.producers);
-            self.replay(&mut state, recovery.base, false)?;
+            match self.prefix_of(recovery) {
+                Some(prefix) => self
+                    .remove_snapshots_after(
+                        prefix.point.offset(),
+                        "the snapshot is past the resume point",
+                    )
+                    .map_err(|e| self.failed(e))?,
+                None => self.replay(&mut state, recovery.base, false)?,
+            }
             state
         };
         let file = self.directory.open_log(log).map_err(|e| self.failed(e))?;
@@ -79,6 +87,11 @@ impl Loader<'_> {
         // As in Kafka, the snapshot at a removed segment's base offset is deleted with it. The
         // final replay then restores five batches per producer instead of one.
         let drops_snapshot = is_truncated && self.directory.bases().contains(&found.next_offset);
+        if is_shortened && found.resumed_at.is_none() {
+            self.directory
+                .forget_prefix(base, found.truncation_reason())
+                .map_err(|e| self.failed(e))?;
+        }
         if is_truncated {
             tracing::warn!(
                 base_offset = base.get(),
@@ -119,6 +132,7 @@ impl Loader<'_> {
             base_offset: base,
             file_bytes: file_bytes.into(),
             kept_bytes: kept_bytes.into(),
+            skipped_bytes: found.skipped_bytes().into(),
             batch_count: found.batch_count,
             next_offset: found.next_offset,
             damage: found.damage,
@@ -148,6 +162,11 @@ impl Loader<'_> {
         ];
         for (kind, bytes) in files {
             let name = SegmentFileName::new(recovery.base, kind);
+            let kept = found.resumed_at.map_or(0, |it| it.bytes_of(name));
+            if kept > 0 && kind != FileKind::TransactionIndex {
+                self.directory.write_index_tail(name, kept, bytes)?;
+                continue;
+            }
             let exists = self.directory.has(recovery.base, kind);
             // A corrupt batch may be an abort marker, which only the existing index records.
             let may_lack_aborts = kind == FileKind::TransactionIndex
@@ -163,6 +182,9 @@ impl Loader<'_> {
                 && self.directory.len(name)? == len
                 && self.directory.read(name, len)? == *bytes;
             if is_needed && !is_same {
+                if found.resumed_at.is_none() {
+                    self.directory.forget_prefix(recovery.base, recovery.reason)?;
+                }
                 let sync = self.is_trusted(recovery);
                 self.directory.write_or_defer(name, bytes.clone(), recovery.reason, sync)?;
             }
@@ -190,6 +212,19 @@ impl Loader<'_> {
             return self.directory.change_synced(change, found.truncation_reason());
         }
         self.directory.change(change, found.truncation_reason())
+    }
+
+    pub(super) fn remove_snapshots_after(
+        &mut self,
+        offset: Offset,
+        why: &'static str,
+    ) -> Result<(), FileError> {
+        let later = self.directory.offsets().range((Bound::Excluded(offset), Bound::Unbounded));
+        later
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .try_for_each(|it| self.directory.remove(it, why))
     }
 
     /// Rebuilds producer state up to `end`.

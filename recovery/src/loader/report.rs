@@ -74,7 +74,9 @@ pub struct RecoveredSegment {
     pub file_bytes: u64,
     /// The log file size after recovery.
     pub kept_bytes: u64,
-    /// The number of batches accepted.
+    /// The bytes below the resume point, which were not scanned.
+    pub skipped_bytes: u64,
+    /// The number of scanned batches that were accepted.
     pub batch_count: u64,
     /// The offset after the last accepted batch.
     pub next_offset: Offset,

@@ -1,7 +1,5 @@
 //! Finds how much of a log was synced, and resumes it after corrupt or missing records.
 
-use std::ops::Bound;
-
 use alluvium_record_format::Offset;
 use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 
@@ -121,10 +119,7 @@ impl Loader<'_> {
             self.report.warn(Warning::UnreadableOffsets { from: end, to: self.synced });
             self.corrupt.entry(base).or_default();
             // A later snapshot would hide that a transaction has lost its marker.
-            let later = self.directory.offsets().range((Bound::Excluded(end), Bound::Unbounded));
-            for offset in later.copied().collect::<Vec<_>>() {
-                self.directory.remove(offset, "records before the snapshot are missing")?;
-            }
+            self.remove_snapshots_after(end, "records before the snapshot are missing")?;
         }
         self.update_markers()?;
         let next = end.max(self.synced);

@@ -12,8 +12,9 @@ use super::neighbours::Neighbours;
 use super::recover::{OnCorruption, Recovery};
 use super::state_files::contradicts;
 use super::{Loader, Progress, Reason, Warning};
-use crate::scan::{LogFile, ScanEnd, is_zero_from, scan};
-use crate::{FileError, FoundBatch, FoundEntry, ProducerBatch, ProducerState};
+use crate::evidence::Prefix;
+use crate::scan::{LogFile, ScanEnd, is_zero_from, scan, scan_from};
+use crate::{FileError, FoundBatch, FoundEntry, ProducerBatch, ProducerState, ResumePoint};
 
 /// The number of bytes scanned between two calls of the progress callback.
 const PROGRESS_BYTES: u32 = 16 << 20;
@@ -30,6 +31,8 @@ pub(super) enum Stop {
 /// The result of scanning a segment.
 #[derive(Default)]
 pub(super) struct Found {
+    /// The point at which the scan began. `indexes` has only the entries after it.
+    pub(super) resumed_at: Option<ResumePoint>,
     pub(super) indexes: BuiltIndexes,
     /// The content of the transaction index.
     pub(super) aborted: Vec<u8>,
@@ -47,6 +50,10 @@ pub(super) struct Found {
 }
 
 impl Found {
+    pub(super) fn skipped_bytes(&self) -> u32 {
+        self.resumed_at.map_or(0, |it| it.position().get())
+    }
+
     pub(super) const fn is_whole(&self) -> bool {
         self.damage.is_none() && self.stop.is_none()
     }
@@ -70,6 +77,7 @@ impl Loader<'_> {
         state: &mut ProducerState,
     ) -> Result<Found, FileError> {
         let (base, config) = (recovery.base, self.config);
+        let prefix = self.prefix_of(recovery);
         let mut scanner = Scanner {
             neighbours: self.neighbours(base, file)?,
             loader: self,
@@ -84,19 +92,27 @@ impl Loader<'_> {
             total_bytes: file.len(),
             progress_at: 0,
         };
+        if let Some(prefix) = prefix {
+            scanner.skip(&prefix);
+        }
         if config.is_sole() {
             let (end, stop) = scanner.scan_keeping(file)?;
             return scanner.finish(file, end, stop);
         }
         let mut outcome = Ok(None);
-        let end = scan(file, base, config.scan, &mut |batch, damage| {
+        let start = scanner.found.skipped_bytes();
+        let mut visit = |batch: &FoundBatch, damage| {
             outcome = scanner.visit(batch, damage);
             if matches!(outcome, Ok(None)) {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
-        })?;
+        };
+        let end = match start {
+            0 => scan(file, base, config.scan, &mut visit)?,
+            _ => scan_from(file, start, &mut visit)?,
+        };
         scanner.finish(file, end, outcome?)
     }
 }
@@ -120,6 +136,20 @@ struct Scanner<'s, 'p> {
 }
 
 impl Scanner<'_, '_> {
+    /// Takes the state that scanning the batches below a resume point would leave.
+    fn skip(&mut self, prefix: &Prefix) {
+        let (point, interval) = (prefix.point, self.loader.config.segment.index_interval_bytes);
+        let (base, last) = (point.base_offset(), prefix.last_entries);
+        self.builder =
+            IndexBuilder::resume(base, interval, point.position(), last, point.max_timestamp());
+        // A scan expires no producer.
+        self.state.load(point.offset(), prefix.producers.iter().cloned(), i64::MIN.into());
+        self.epoch = prefix.last_batch.leader_epoch();
+        self.loader.last_batches.push(prefix.last_batch);
+        self.found.aborted.clone_from(&prefix.aborted);
+        (self.found.resumed_at, self.found.next_offset) = (Some(point), point.offset());
+    }
+
     /// Accepts or skips a batch, or returns the reason to stop before it.
     fn visit(
         &mut self,

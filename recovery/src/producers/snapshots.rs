@@ -140,7 +140,7 @@ impl SnapshotStore for SnapshotDir {
         self.dir.names_changed();
         removed?;
         self.offsets.remove(&offset);
-        tracing::info!(offset = offset.get(), why, "Deleted producer state snapshot");
+        tracing::debug!(offset = offset.get(), why, "Deleted producer state snapshot");
         Ok(())
     }
 }
@@ -160,10 +160,7 @@ impl ProducerState {
             return Ok(None);
         }
         let offset = self.map_end_offset();
-        // Kafka writes in hash map order. Sorting makes the file deterministic.
-        let mut producers: Vec<_> = self.producers().collect();
-        producers.sort_unstable_by_key(|entry| entry.producer_id);
-        snapshots.write(offset, &encode_snapshot(producers), sync)?;
+        snapshots.write(offset, &self.to_snapshot(), sync)?;
         self.set_snapshot_offset(offset);
         tracing::debug!(
             offset = offset.get(),
@@ -171,6 +168,15 @@ impl ProducerState {
             "Wrote producer snapshot"
         );
         Ok(Some(offset))
+    }
+
+    /// Returns the content of a snapshot of this state.
+    #[must_use]
+    pub fn to_snapshot(&self) -> Vec<u8> {
+        // Kafka writes in hash map order. Sorting makes the file deterministic.
+        let mut producers: Vec<_> = self.producers().collect();
+        producers.sort_unstable_by_key(|entry| entry.producer_id);
+        encode_snapshot(producers)
     }
 
     /// Deletes the snapshots outside `(log_start, log_end]`, then loads the newest valid one unless

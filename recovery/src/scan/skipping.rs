@@ -36,7 +36,20 @@ impl<'f> SkippingWalk<'f> {
         limit: Option<Offset>,
         boundary: Option<Offset>,
     ) -> Self {
-        let spans = SkippingWalker::new(file.walker(), base, base).limit(limit).boundary(boundary);
+        Self::at(file, base, (0, base), limit, boundary)
+    }
+
+    /// Starts a walk at the batch with this position and expected offset.
+    pub(crate) fn at(
+        file: &'f LogFile,
+        base: Offset,
+        (position, offset): (u32, Offset),
+        limit: Option<Offset>,
+        boundary: Option<Offset>,
+    ) -> Self {
+        let mut walker = file.walker();
+        walker.seek(Position::new(position));
+        let spans = SkippingWalker::new(walker, base, offset).limit(limit).boundary(boundary);
         Self { spans, markers: Walk::headers(file, 0) }
     }
 

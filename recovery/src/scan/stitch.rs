@@ -38,7 +38,7 @@ pub(crate) fn scan(
     visit: &mut Visit<'_>,
 ) -> Result<ScanEnd, FileError> {
     if config.threads <= 1 || config.chunk_bytes == 0 || file.len() <= config.chunk_bytes {
-        return Stitcher::new(file).run(&mut |_| Vec::new(), file.len(), visit);
+        return scan_from(file, 0, visit);
     }
     let config = config.threads(config.threads.min(MAX_THREADS));
     let ahead = LookAhead::new(file, segment_base, config);
@@ -53,6 +53,17 @@ pub(crate) fn scan(
         let mut take = |chunk| ahead.take(chunk);
         Stitcher::new(file).run(&mut take, config.chunk_bytes, visit)
     })
+}
+
+/// Like [`scan`] without workers, from the batch at `position` on.
+pub(crate) fn scan_from(
+    file: &LogFile,
+    position: u32,
+    visit: &mut Visit<'_>,
+) -> Result<ScanEnd, FileError> {
+    let mut stitcher = Stitcher::new(file);
+    stitcher.walk.jump(position);
+    stitcher.run(&mut |_| Vec::new(), file.len(), visit)
 }
 
 /// The sequential walk, which skips the batches that workers have verified.

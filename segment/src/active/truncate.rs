@@ -38,6 +38,7 @@ impl ActiveSegment {
         self.segment.announce_end(end)?;
         self.segment.remove_key_index();
         if self.segment.suffix() == Suffix::None {
+            self.segment.dir().remove_resume_point()?;
             self.segment.dir().truncations.fetch_add(1, Ordering::AcqRel);
         }
         let before = self.segment.size_bytes();

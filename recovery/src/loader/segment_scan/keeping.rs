@@ -24,7 +24,8 @@ impl Scanner<'_, '_> {
         let base = self.recovery.base;
         let (next_base, synced) = (self.loader.directory.next_base(base), self.loader.synced);
         self.indexed_aborts = file.indexed_aborts(base)?;
-        let mut walk = SkippingWalk::new(file, base, next_base, Some(synced));
+        let start = (self.found.skipped_bytes(), self.found.next_offset);
+        let mut walk = SkippingWalk::at(file, base, start, next_base, Some(synced));
         let mut valid_bytes = file.len();
         while let Some(part) = walk.next_part()? {
             match part {
