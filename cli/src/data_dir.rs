@@ -125,6 +125,9 @@ impl DataDir {
         let state = self.state(partition)?;
         let options = Log::options()
             .config(config)
+            // A repair checks what Kafka would, and writes only what its dry run lists.
+            .full_scan(true)
+            .recovery_budget_bytes(None)
             .clean(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
@@ -144,6 +147,7 @@ impl DataDir {
     ) -> Result<LoadConfig, CliError> {
         let state = self.state(partition)?;
         Ok(LoadConfig::new(SystemClock.now())
+            .full_scan(true)
             .segment(config.segment())
             .tiered(config.remote_storage())
             .copies(partition.location.copies()?.unwrap_or_default())

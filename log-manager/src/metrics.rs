@@ -15,6 +15,7 @@
 //! | `log_disk_read_bytes_total` | counter | bytes read from storage | |
 //! | `log_segments` | gauge | segments in all logs | sum of `NumLogSegments` |
 //! | `log_size_bytes` | gauge | size of all logs | sum of `Size` |
+//! | `log_recovery_bytes` | gauge | bytes that a crash now would have to scan | |
 //! | `log_count` | gauge | online logs | |
 //! | `log_offline_dirs` | gauge | failed log directories | `OfflineLogDirectoryCount` |
 //! | `log_offline_count` | gauge | offline logs | `OfflineReplicaCount` |
@@ -28,6 +29,8 @@ use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gau
 pub const SEGMENTS: &str = "log_segments";
 /// Total size of all logs. Kafka: the sum of `Size`.
 pub const SIZE_BYTES: &str = "log_size_bytes";
+/// Bytes that recovery would scan after a crash now.
+pub const RECOVERY_BYTES: &str = "log_recovery_bytes";
 /// Number of online logs.
 pub const LOGS: &str = "log_count";
 /// Number of failed log directories. Kafka: `OfflineLogDirectoryCount`.
@@ -61,6 +64,7 @@ pub fn describe_metrics() {
     describe_counter!(DISK_READ_BYTES, "bytes read from storage by this process");
     describe_gauge!(SEGMENTS, "segments of all logs");
     describe_gauge!(SIZE_BYTES, "bytes of all logs");
+    describe_gauge!(RECOVERY_BYTES, "bytes that recovery would scan after a crash now");
     describe_gauge!(LOGS, "online logs");
     describe_gauge!(OFFLINE_DIRS, "log directories that have failed");
     describe_gauge!(OFFLINE_LOGS, "logs on failed directories, or that could not be loaded");
@@ -101,6 +105,10 @@ pub(crate) fn offline(dirs: usize, logs: usize) {
     gauge!(OFFLINE_LOGS).set(rounded(logs));
 }
 
+pub(crate) fn to_recover(bytes: u64) {
+    gauge!(RECOVERY_BYTES).set(rounded(usize::try_from(bytes).unwrap_or(usize::MAX)));
+}
+
 pub(crate) fn to_load(logs: usize) {
     gauge!(LOGS_TO_LOAD).increment(rounded(logs));
 }
@@ -126,7 +134,7 @@ mod tests {
             .filter_map(quoted)
             .collect();
         let rows = source.lines().filter_map(|line| line.strip_prefix("//! | `log_")).count();
-        assert_eq!((names.len(), rows), (14, 14));
+        assert_eq!((names.len(), rows), (15, 15));
         for name in names {
             assert!(source.contains(&format!("//! | `{name}` |")), "{name}");
         }

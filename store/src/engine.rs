@@ -195,6 +195,8 @@ pub(crate) fn broker_config(path: &Path, options: &Options) -> Result<BrokerConf
         .log_defaults(Config::new().build()?)
         .transaction_verification(false)
         .recovery_threads(threads)
+        .recovery_budget_bytes(options.recovery_budget_bytes)
+        .recovery_full_scan(options.full_scan)
         .initial_delay_ms(interval_ms)
         .retention_check_interval_ms(interval_ms)
         // Write it once: opening the store moves each high watermark to the log end anyway.

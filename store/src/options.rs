@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use alluvium_log_manager::BrokerConfig;
+
 /// Controls what an append or commit guarantees when it returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -32,6 +34,8 @@ pub enum Durability {
 pub struct Options {
     pub(crate) durability: Durability,
     pub(crate) maintenance_interval: Duration,
+    pub(crate) recovery_budget_bytes: Option<u64>,
+    pub(crate) full_scan: bool,
     #[cfg(feature = "tiered")]
     pub(crate) bucket: Option<BucketUrl>,
 }
@@ -53,6 +57,8 @@ impl Default for Options {
         Self {
             durability: Durability::default(),
             maintenance_interval: Duration::from_secs(5),
+            recovery_budget_bytes: Some(BrokerConfig::RECOVERY_BUDGET_BYTES),
+            full_scan: false,
             #[cfg(feature = "tiered")]
             bucket: None,
         }
@@ -88,6 +94,19 @@ impl Options {
     /// Sets the durability of all logs. Defaults to [`Durability::Synced`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
+        self
+    }
+
+    /// Sets the bytes that opening the store should have to scan after a crash. Defaults to
+    /// 256 MiB. `None` turns the background syncs for this off, so whole segments are scanned.
+    pub fn recovery_budget_bytes(mut self, bytes: Option<u64>) -> Self {
+        self.recovery_budget_bytes = bytes.map(|it| it.min(i64::MAX.unsigned_abs()));
+        self
+    }
+
+    /// Sets whether recovery scans whole segments, including the part that is known to be durable.
+    pub fn full_scan(mut self, full_scan: bool) -> Self {
+        self.full_scan = full_scan;
         self
     }
 

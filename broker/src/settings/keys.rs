@@ -212,6 +212,7 @@ mod tests {
             assert_eq!(key.default.map_or(Ok(()), |it| key.check(it)), Ok(()));
         }
         let broker = BrokerConfig::KEYS.iter().chain(BrokerConfig::OTHER_KEYS);
+        let broker = broker.filter(|it| !it.starts_with("alluvium."));
         let topic = LogConfig::KEYS.iter().map(|it| (Resource::Topic, it));
         for (resource, name) in broker.map(|it| (Resource::Broker, it)).chain(topic) {
             assert!(resource.key(name).is_some(), "{name}");

@@ -30,6 +30,7 @@ mod position;
 mod producers;
 mod read;
 mod replace;
+mod resume;
 mod retention;
 mod retry;
 mod roll;
@@ -216,6 +217,7 @@ pub(crate) struct Shared {
     /// recovery point only while a transaction index entry is missing.
     flushed: AtomicI64,
     recovery_point: AtomicI64,
+    backlog: Arc<resume::Backlog>,
     keeper: Option<Arc<dyn OffsetKeeper>>,
     /// Set for a standalone log. Locked after the flush lock.
     state: Option<Mutex<StateStore>>,

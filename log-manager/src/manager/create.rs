@@ -276,6 +276,8 @@ impl Shared {
             .clock(Arc::clone(&self.clock))
             .background(self.background.clone())
             .producers(self.producers)
+            .recovery_budget_bytes(self.config.recovery_budget_bytes())
+            .full_scan(self.config.recovery_full_scan())
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
         if let Some(copies) = dir.copies.get() {

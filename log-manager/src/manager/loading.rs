@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use alluvium_log::hosting::parallel_map;
 use alluvium_log::{Log, LogError, hosting};
@@ -14,6 +15,7 @@ use alluvium_node::LogDir;
 use alluvium_recovery::evidence::StartFile;
 use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartition};
 use alluvium_segment::{PartitionDirName, PartitionDirState, files, validate_topic};
+use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
 use super::deferred::Defer;
@@ -35,6 +37,23 @@ enum Outcome {
     Failed(Arc<LogError>),
     /// The whole log directory went offline.
     DirFailed,
+}
+
+/// Logs the progress of a long startup, at most once a second.
+struct LoadProgress {
+    total: usize,
+    loaded: usize,
+    logged_at: Instant,
+}
+
+impl LoadProgress {
+    fn advance(&mut self, dir: &DataDir) {
+        self.loaded += 1;
+        if self.logged_at.elapsed() >= Duration::from_secs(1) {
+            self.logged_at = Instant::now();
+            tracing::info!(dir = %dir.path().display(), "Loaded {} of {} logs", self.loaded, self.total);
+        }
+    }
 }
 
 impl Shared {
@@ -98,6 +117,8 @@ impl Shared {
         };
         notify(StartProgress::Found { dir: dir.path().to_path_buf(), logs: jobs.len() });
         crate::metrics::to_load(jobs.len());
+        let progress =
+            Mutex::new(LoadProgress { total: jobs.len(), loaded: 0, logged_at: Instant::now() });
         let outcomes = parallel_map(jobs, self.config.recovery_threads() as usize, |job| {
             if !dir.is_live() {
                 self.set_offline(&job, dir);
@@ -111,6 +132,7 @@ impl Shared {
                 self.load(dir, job)
             };
             crate::metrics::loaded();
+            progress.lock().advance(dir);
             notify(StartProgress::Loaded { dir: dir.path().to_path_buf(), name });
             outcome
         });

@@ -202,11 +202,14 @@ impl Shared {
 
     fn gauge(&self) {
         let (mut segments, mut size_bytes) = self.activity.idle_totals();
+        let mut recovery_bytes = 0;
         for entry in self.active_logs() {
+            recovery_bytes += entry.log.recovery_bytes();
             segments += entry.log.segment_count();
             size_bytes += entry.log.size_bytes();
         }
         let offline = self.dirs.iter().filter(|dir| !dir.is_live()).count();
+        crate::metrics::to_recover(recovery_bytes);
         crate::metrics::read_from_disk();
         crate::metrics::state(self.logs.len() + self.deferred.len(), segments, size_bytes);
         crate::metrics::offline(offline, self.offline.len() + self.unloaded_count());

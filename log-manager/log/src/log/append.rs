@@ -306,6 +306,7 @@ impl Log {
         };
         crate::metrics::appended(bytes);
         shared.notifier.notify();
+        shared.queue_resume_point();
         if flush_due {
             blocking::run(|| shared.flush_after_append())?;
         } else {
@@ -394,6 +395,7 @@ impl Writer {
         let place = (self.segments.active().base_offset(), self.write(shared, incoming)?);
         let next_offset = offset_after(incoming.last_offset, 1);
         shared.journal_append(place, (incoming.bytes, next_offset), effects);
+        shared.backlog.add(incoming.bytes.len());
         let old_end = shared.log_end();
         shared.log_end.store(next_offset.get(), Ordering::Release);
         self.segments.publish_end();

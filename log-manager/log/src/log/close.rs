@@ -207,7 +207,8 @@ impl Shared {
             // The producer state may not match the segments.
             return self.commit(end).map(|_| false);
         }
-        if self.has_final_state.load(Ordering::Acquire) {
+        let is_unchanged = self.has_final_state.load(Ordering::Acquire);
+        if is_unchanged {
             // The files are as the last close left them.
         } else if is_synced {
             self.has_final_state.store(true, Ordering::Release);
@@ -223,6 +224,7 @@ impl Shared {
             self.sync_names()?;
             self.has_final_state.store(true, Ordering::Release);
         }
+        self.store_final_resume_point(is_unchanged);
         self.retire_durable_offset();
         let clean = !self.needs_recovery.load(Ordering::Acquire);
         self.save_closed_state(clean).map(|()| clean)

@@ -25,6 +25,8 @@ pub(super) enum Effect {
     NotifyJournal,
     /// Complete the work that a shortage interrupted.
     Retry,
+    /// Replace the resume point that a truncation has deleted.
+    QueueResumePoint,
     /// Remove files that have been renamed.
     Delete { delay_ms: u64, segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf> },
     /// The same, once the files are among the pending deletions.
@@ -105,6 +107,7 @@ impl Effect {
             Self::NotifyJournal => {
                 return shared.journal.iter().for_each(|it| it.hook.unlocked());
             }
+            Self::QueueResumePoint => return shared.queue_resume_point(),
             Self::Retry => return shared.schedule_retry(),
             Self::Delete { .. } => return self.published(shared).run(shared),
             Self::Unlink { delay_ms, files } => {

@@ -18,6 +18,7 @@ use alluvium_segment::{
 use super::gap_state::Gaps;
 use super::journaled::Member;
 use super::pending_deletions::PendingDeletions;
+use super::resume::{Backlog, bytes_past};
 use super::state::StateStore;
 use super::{
     Commits, DirHealth, DropGuard, Durability, Effects, Jitter, Log, LogError, LogOptions,
@@ -80,7 +81,8 @@ impl Log {
         if shared.journaled().is_none() {
             shared.create_durable_offset();
         }
-        Ok(())
+        shared.start_resume_points(was_clean);
+        shared.health.check()
     }
 }
 
@@ -221,6 +223,7 @@ impl LogOptions {
             .defer_empty_snapshot(self.journal.is_some())
             .producers(self.producers)
             .scan(self.scan)
+            .full_scan(self.is_full_scan || self.ignores_resume_point)
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
@@ -238,6 +241,7 @@ impl LogOptions {
         let (owner, owns_state) = (Arc::new(partition.own()?), self.owns_state());
         let last = Arc::clone(segments.active());
         let active = owner.reopen(last, config.segment(), birth)?;
+        let backlog = bytes_past(&segments, loaded.recovery_point, loaded.resume_point);
         let mut effects = Effects::default();
         if loaded.epochs.is_dirty() {
             effects.write_epochs();
@@ -273,6 +277,7 @@ impl LogOptions {
             journal: self.journal.map(|journal| Member::new(journal, &dir, this.clone())),
             flushed: AtomicI64::new(loaded.recovery_point.get()),
             recovery_point: AtomicI64::new(loaded.recovery_point.get()),
+            backlog: Backlog::new(self.recovery_budget_bytes, backlog),
             keeper: self.keeper,
             state: store.map(Mutex::new),
             stores_config: AtomicBool::new(stores_config),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_node::LogConfig;
+use alluvium_node::{BrokerConfig, LogConfig};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{ProducerStateConfig, ScanConfig};
 use alluvium_segment::{DirLock, FilePool};
@@ -36,6 +36,8 @@ pub struct LogOptions {
     recovery_point: Option<Offset>,
     /// Whether the recovery point is a request to scan everything, and not a record of flushes.
     pub(super) is_full_scan: bool,
+    pub(super) ignores_resume_point: bool,
+    pub(super) recovery_budget_bytes: Option<u64>,
     pub(super) keeper: Option<Arc<dyn OffsetKeeper>>,
     log_start_offset: Option<Offset>,
     pub(super) high_watermark: Option<Offset>,
@@ -68,6 +70,8 @@ impl LogOptions {
             journal: None,
             recovery_point: None,
             is_full_scan: false,
+            ignores_resume_point: false,
+            recovery_budget_bytes: Some(BrokerConfig::RECOVERY_BUDGET_BYTES),
             keeper: None,
             log_start_offset: None,
             high_watermark: None,
@@ -109,6 +113,22 @@ impl LogOptions {
     /// Scans every segment and rewrites wrong or missing indexes. Never truncates flushed segments.
     pub fn rebuild_indexes(mut self, rebuild: bool) -> Self {
         self.rebuild_indexes = rebuild;
+        self
+    }
+
+    /// Sets the bytes that recovery should have to scan in the log directory. Defaults to 256 MiB.
+    ///
+    /// A background thread flushes the logs and advances their resume points to stay below it.
+    /// Appends never wait for that, so they can exceed it. It promises no durability. The lowest
+    /// budget of a directory's logs applies, and `None` turns the points off for this log.
+    pub fn recovery_budget_bytes(mut self, bytes: Option<u64>) -> Self {
+        self.recovery_budget_bytes = bytes;
+        self
+    }
+
+    /// Sets whether recovery ignores the resume point, and scans whole segments as Kafka does.
+    pub fn full_scan(mut self, full_scan: bool) -> Self {
+        self.ignores_resume_point = full_scan;
         self
     }
 

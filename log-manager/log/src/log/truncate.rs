@@ -282,6 +282,7 @@ impl Writer {
             return self.truncate_epochs(shared, shared.log_end());
         }
         let _span = trace::info_span!("truncate", log, to).entered();
+        shared.dir.remove_resume_point()?;
         if shared.copies.is_sole() {
             // Recovery takes a snapshot past the log end as evidence of lost records.
             while let Some(later) = self.snapshots.newest().filter(|it| *it > offset) {
@@ -299,6 +300,8 @@ impl Writer {
             self.rebuild_producers(shared, offset)?;
             self.set_high_watermark(shared, offset);
         }
+        shared.reset_backlog(self);
+        effects.push(super::Effect::QueueResumePoint);
         let Truncation { segments, renamed_snapshots, .. } = truncation;
         effects.delete(config.file_delete_delay_ms(), take(segments), take(renamed_snapshots));
         Ok(())

@@ -77,6 +77,14 @@ settings! {
     transaction_verification: bool = true, "transaction.partition.verification.enable",
         Bounds::Any;
 
+    /// The bytes per log directory that recovery should have to scan after a crash. `None`, or -1
+    /// in text form, stores no resume points. Kafka ignores this key.
+    recovery_budget_bytes: Option<u64> = Some(BrokerConfig::RECOVERY_BUDGET_BYTES),
+        "alluvium.recovery.budget.bytes", Bounds::Int(-1, i64::MAX);
+
+    /// Whether recovery ignores resume points, and scans whole segments. Kafka ignores this key.
+    recovery_full_scan: bool = false, "alluvium.recovery.full.scan", Bounds::Any;
+
     /// Whether compacted logs are cleaned.
     cleaner_enable: bool = true, "log.cleaner.enable", Bounds::Any;
 
@@ -136,6 +144,9 @@ impl BrokerConfigBuilder {
 }
 
 impl BrokerConfig {
+    /// The default of [`recovery_budget_bytes`](Self::recovery_budget_bytes): 256 MiB.
+    pub const RECOVERY_BUDGET_BYTES: u64 = 256 << 20;
+
     /// Kafka 4.4.0's broker keys that the log layer accepts and ignores.
     pub const OTHER_KEYS: &'static [&'static str] = broker_keys::OTHER;
 

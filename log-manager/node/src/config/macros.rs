@@ -59,7 +59,7 @@ macro_rules! settings {
 
             $(
                 $(#[$doc])*
-                #[doc = concat!("\n\nKafka's `", $key, "`.")]
+                #[doc = concat!("\n\nThe key is `", $key, "`.")]
                 #[must_use]
                 pub fn $name(&self) -> $type {
                     self.0.$name.clone()
@@ -81,7 +81,7 @@ macro_rules! settings {
 
             $(
                 $(#[$doc])*
-                #[doc = concat!("\n\nKafka's `", $key, "`, by default `", stringify!($default), "`.")]
+                #[doc = concat!("\n\nThe key is `", $key, "`, by default `", stringify!($default), "`.")]
                 pub fn $name(mut self, value: $type) -> Self {
                     self.0.$name = value;
                     self.0.named.record($key);

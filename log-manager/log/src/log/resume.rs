@@ -1,0 +1,238 @@
+//! Advances the point from which recovery scans: `docs/internals/recovery.md#resume-points`.
+
+mod pacer;
+
+use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use alluvium_platform::file::write_back;
+use alluvium_record_format::Offset;
+use alluvium_recovery::{ResumePoint, SnapshotDir, SnapshotStore, replace_file};
+use alluvium_segment::FileKind;
+
+use super::append::offset_after;
+use super::effects::task_of;
+use super::segments::bytes_of;
+use super::{Log, LogError, SegmentList, Shared, Writer};
+use crate::trace;
+
+/// Recovery scans fewer bytes faster than a point can be synced.
+const MIN_BYTES: u64 = 256 << 10;
+/// After scanning this much, opening a log stores a point at once.
+const LONG_SCAN_BYTES: u64 = 64 << 20;
+/// The bytes that the pacer has in the device's queue at a time.
+const WRITEBACK_STEP_BYTES: u64 = 4 << 20;
+
+/// The bytes of one log that are past its resume point.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    bytes: AtomicU64,
+    /// `None` if the log stores no points by itself.
+    budget_bytes: Option<u64>,
+    is_queued: AtomicBool,
+}
+
+impl Backlog {
+    pub(super) fn new(budget_bytes: Option<u64>, bytes: u64) -> Arc<Self> {
+        Arc::new(Self { bytes: bytes.into(), budget_bytes, is_queued: false.into() })
+    }
+
+    /// Counts an append. The caller holds the writer lock.
+    pub(super) fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes as u64, Ordering::SeqCst);
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::SeqCst)
+    }
+
+    fn exceeds(&self, bytes: u64) -> bool {
+        self.budget_bytes.is_some() && self.bytes() >= bytes
+    }
+}
+
+/// Returns the bytes that recovery scans with these stored points.
+pub(super) fn bytes_past(
+    segments: &SegmentList,
+    recovery_point: Offset,
+    point: Option<ResumePoint>,
+) -> u64 {
+    let mut scanned = segments.reaching(recovery_point).peekable();
+    let base = scanned.peek().map(|it| it.base_offset());
+    let skipped =
+        point.filter(|it| Some(it.base_offset()) == base).map_or(0, |it| it.position().get());
+    bytes_of(scanned).saturating_sub(skipped.into())
+}
+
+/// # Restart time
+impl Log {
+    /// Returns an upper bound on the bytes that recovery would scan after a crash now.
+    #[must_use]
+    pub fn recovery_bytes(&self) -> u64 {
+        let (backlog, segments) = (&self.shared.backlog, self.shared.segments.load());
+        // With a budget, the count does not rely on a checkpoint of the recovery point.
+        let from = backlog.budget_bytes.map_or(self.recovery_point(), |_| Offset::new(0));
+        backlog.bytes().min(bytes_past(&segments, from, None))
+    }
+
+    /// Flushes the log and moves its resume point to the end, so that recovery scans nothing that
+    /// was appended before the call.
+    ///
+    /// Calling this is optional: a background thread keeps the logs of a directory within their
+    /// [budget](super::LogOptions::recovery_budget_bytes). Appends and reads continue concurrently.
+    ///
+    /// Returns `false` if the log cannot have a point now, as when it is empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`flush`](Self::flush). Returns `File` if the point cannot be stored, which
+    /// leaves the log online.
+    pub fn advance_resume_point(&self) -> Result<bool, LogError> {
+        self.shared.advance_resume_point()
+    }
+}
+
+impl Shared {
+    /// Keeps the result of a long recovery, in case the startup is killed at a later log.
+    pub(super) fn start_resume_points(self: &Arc<Self>, was_clean: bool) {
+        if !was_clean && self.backlog.exceeds(LONG_SCAN_BYTES) {
+            self.warn_unstored(self.advance_resume_point());
+        }
+        self.queue_resume_point();
+    }
+
+    /// Hands the log to its directory's pacer, once its backlog is worth a point.
+    pub(super) fn queue_resume_point(self: &Arc<Self>) {
+        let backlog = &self.backlog;
+        if !backlog.exceeds(MIN_BYTES)
+            || backlog.is_queued.load(Ordering::SeqCst)
+            || backlog.is_queued.swap(true, Ordering::SeqCst)
+        {
+            return;
+        }
+        let work = |shared: &Arc<Self>| {
+            let is_done = !shared.backlog.exceeds(MIN_BYTES) || {
+                shared.write_back_in_steps();
+                shared.warn_unstored(shared.advance_resume_point())
+            };
+            shared.backlog.is_queued.store(false, Ordering::SeqCst);
+            // After a failure, the next append queues the log again.
+            if is_done {
+                shared.queue_resume_point();
+            }
+        };
+        if !pacer::add(self.health.dir(), backlog, task_of(self, "advance the resume point", work))
+        {
+            backlog.is_queued.store(false, Ordering::SeqCst);
+        }
+    }
+
+    /// Restarts the count after a truncation, which has deleted the point.
+    pub(super) fn reset_backlog(&self, writer: &Writer) {
+        let recovery_point = Offset::new(self.recovery_point.load(Ordering::Acquire));
+        self.backlog
+            .bytes
+            .store(bytes_past(&writer.segments, recovery_point, None), Ordering::SeqCst);
+    }
+
+    /// Stores a point at the final snapshot of a flushed and closed log. It serves a crash after
+    /// the next startup.
+    pub(super) fn store_final_resume_point(&self, is_unchanged: bool) {
+        let store = || {
+            let Some(point) = self.point_at_end(&self.writer.lock())? else { return Ok(false) };
+            self.store_point(&point, false)
+        };
+        let is_large = u64::from(self.segments.load().active().size_bytes()) >= MIN_BYTES;
+        // A close can write another snapshot at the offset of the last point.
+        if is_large && !is_unchanged && self.backlog.budget_bytes.is_some() {
+            self.warn_unstored(store());
+        }
+        self.backlog.bytes.store(0, Ordering::SeqCst);
+    }
+
+    /// Writes the backlog of the active segment without holding a lock or filling the device's
+    /// queue. An append that waits for the file system's journal would wait for that whole queue.
+    fn write_back_in_steps(&self) {
+        let segment = Arc::clone(self.segments.load().active());
+        // A separate descriptor leaves a writeback error for the flush to report.
+        let (Ok(_own), Ok(file)) = (segment.log_file(), File::open(segment.path(FileKind::Log)))
+        else {
+            return;
+        };
+        let size = || u64::from(segment.size_bytes());
+        let mut step = size().saturating_sub(self.backlog.bytes()) / WRITEBACK_STEP_BYTES;
+        while (step + 1) * WRITEBACK_STEP_BYTES <= size()
+            && self.check_open().is_ok()
+            && write_back(&file, step * WRITEBACK_STEP_BYTES, WRITEBACK_STEP_BYTES).is_ok()
+        {
+            step += 1;
+        }
+    }
+
+    fn advance_resume_point(&self) -> Result<bool, LogError> {
+        let _no_truncation = self.layout.lock();
+        let writer = self.writer.lock();
+        self.check_open()?;
+        let Some(point) = self.point_at_end(&writer)? else { return Ok(false) };
+        let (offset, counted) = (point.offset(), self.backlog.bytes());
+        let is_new = !writer.snapshots.offsets().contains(&offset);
+        let snapshot = is_new.then(|| writer.producers.to_snapshot());
+        drop(writer);
+        self.flush(offset_after(offset, 1), offset)?;
+        if let Some(bytes) = snapshot {
+            let written = SnapshotDir::with_offsets(&self.dir, [offset].into());
+            let path = written.path(offset);
+            let replaced = replace_file(self.dir.io(), &path, &bytes);
+            // A truncation must find the file, even if only the fsync of the directory has failed.
+            if replaced.is_ok() || path.exists() {
+                self.writer.lock().snapshots.restore(written);
+            }
+            replaced?;
+        }
+        let is_stored = self.store_point(&point, true)?;
+        if is_stored {
+            self.backlog.bytes.fetch_sub(counted, Ordering::SeqCst);
+        }
+        Ok(is_stored)
+    }
+
+    /// Returns the point after the last batch, unless the log is waiting for a repair.
+    fn point_at_end(&self, writer: &Writer) -> Result<Option<ResumePoint>, LogError> {
+        let end = self.log_end();
+        let is_settled = !self.is_interrupted.load(Ordering::Acquire)
+            && !self.needs_recovery.load(Ordering::Acquire)
+            && (writer.unindexed.is_empty() && writer.deferred_aborts.is_empty());
+        let last = writer.segments.reaching(offset_after(end, -1)).next();
+        let last = last.filter(|it| is_settled && it.size_bytes() > 0);
+        Ok(last.map(|it| ResumePoint::at_end_of(it, end)).transpose()?)
+    }
+
+    /// Stores a point below which the log is flushed, and deletes the snapshots of earlier points.
+    fn store_point(&self, point: &ResumePoint, sync: bool) -> Result<bool, LogError> {
+        let is_stored = point.store(self.dir.io(), &self.dir.path(), sync)?;
+        let mut writer = self.writer.lock();
+        let is_inside = |offset: &Offset| {
+            writer.segments.reaching(*offset).next().is_none_or(|it| it.base_offset() != *offset)
+        };
+        let earlier = writer.snapshots.offsets().range(..point.offset());
+        let earlier: Vec<_> = earlier.copied().filter(is_inside).collect();
+        let mut taken = writer.snapshots.take(earlier.clone());
+        drop(writer);
+        let removed =
+            earlier.iter().try_for_each(|it| taken.remove(*it, "the resume point has advanced"));
+        self.writer.lock().snapshots.restore(taken);
+        Ok(removed.map(|()| is_stored)?)
+    }
+
+    /// Returns whether a point was stored. Its absence only makes recovery scan more.
+    fn warn_unstored(&self, stored: Result<bool, LogError>) -> bool {
+        stored.unwrap_or_else(|error| {
+            if self.check_open().is_ok() {
+                let error: &dyn std::error::Error = &error;
+                trace::warn!(log = self.name(), error, "cannot advance the resume point");
+            }
+            false
+        })
+    }
+}
