@@ -19,6 +19,7 @@ mod prop_calls;
 mod prop_log;
 mod reads;
 mod record_reader;
+mod resume_points;
 mod retention;
 mod segment_replacement;
 mod segment_roll;

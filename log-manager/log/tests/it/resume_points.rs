@@ -1,0 +1,159 @@
+//! Recovery scans only from a resume point that still matches the files.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use alluvium_log::{Copies, Log, LogOptions, ReadOptions};
+use alluvium_record_format::TxnOutcome;
+use alluvium_recovery::ResumePoint;
+use tempfile::TempDir;
+use testkit::{copy_dir, eventually, flip, names};
+
+use crate::batches::{batch, marker, sequenced, transactional};
+use crate::disk::{Disk, append, append_marker, append_records, is_about};
+
+const SEGMENT: &str = "00000000000000000000";
+
+/// The files that a kill would leave of a log.
+struct Killed(TempDir);
+
+impl Killed {
+    fn of(log: &Log) -> Self {
+        let killed = Self(tempfile::tempdir().unwrap());
+        copy_dir(&log.dir().path(), &killed.path(""), |_| true);
+        killed
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("t-0").join(name)
+    }
+
+    fn open(&self, options: LogOptions) -> Log {
+        options.clean(false).open(self.path("")).unwrap()
+    }
+}
+
+fn skipped(log: &Log) -> u64 {
+    log.load_report().recovered.iter().map(|it| it.skipped_bytes).sum()
+}
+
+fn skipped_after_kill(log: &Log) -> u64 {
+    skipped(&Killed::of(log).open(Log::options()))
+}
+
+fn snapshots(dir: &Path) -> Vec<String> {
+    names(dir).into_iter().filter(|it| it.ends_with(".snapshot")).collect()
+}
+
+/// Appends an aborted transaction, an idempotent batch and the start of another transaction.
+fn fill(log: &Log, round: i32) {
+    append_records(log, 200);
+    append(log, &transactional(1, round * 2));
+    append_marker(log, &marker(1, TxnOutcome::Abort)).unwrap();
+    append(log, &sequenced(2, round, &[5]));
+    append(log, &transactional(1, round * 2 + 1));
+}
+
+/// Returns a log with batches on both sides of its point, and the point's position.
+fn with_point() -> (Disk, Log, u64) {
+    let disk = Disk::with(|it| it.index_interval_bytes(4096).internal_segment_bytes(None));
+    let log = disk.open_clean();
+    fill(&log, 0);
+    assert!(log.advance_resume_point().unwrap());
+    let position = log.size_bytes();
+    fill(&log, 1);
+    (disk, log, position)
+}
+
+#[test]
+fn a_resumed_recovery_leaves_the_files_of_a_full_scan() {
+    let (_disk, log, position) = with_point();
+    assert_eq!(log.recovery_bytes(), log.size_bytes() - position);
+    for copies in [Copies::Sole, Copies::Replicated] {
+        let [resumed, scanned] = [(false, position), (true, 0)].map(|(is_full, expected)| {
+            let killed = Killed::of(&log);
+            let log = killed.open(Log::options().copies(copies).full_scan(is_full));
+            assert_eq!([skipped(&log), skipped_after_kill(&log)], [expected; 2]);
+            let indexes =
+                ["log", "index", "timeindex", "txnindex"].map(|it| format!("{SEGMENT}.{it}"));
+            let files = indexes.into_iter().chain(snapshots(&killed.path("")).pop());
+            files.map(|it| fs::read(killed.path(&it)).unwrap()).collect::<Vec<_>>()
+        });
+        assert_eq!(resumed, scanned);
+    }
+}
+
+#[test]
+fn a_point_is_ignored_after_a_change_to_any_of_its_files() {
+    let (disk, log, _) = with_point();
+    let indexes = ["index", "timeindex", "txnindex"].map(|it| format!("{SEGMENT}.{it}"));
+    let changes: [fn(&Path); 3] =
+        [|it| fs::remove_file(it).unwrap(), |it| fs::write(it, "").unwrap(), |it| flip(it, 3, 1)];
+    for name in
+        snapshots(&disk.dir()).into_iter().chain(indexes).chain([ResumePoint::FILE_NAME.into()])
+    {
+        for change in changes {
+            let killed = Killed::of(&log);
+            change(&killed.path(&name));
+            let recovered = killed.open(Log::options());
+            assert_eq!(
+                (skipped(&recovered), recovered.log_end_offset()),
+                (0, log.log_end_offset()),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_truncation_deletes_the_point_and_a_refill_does_not_match_it() {
+    let (disk, log, _) = with_point();
+    let before = Killed::of(&log);
+    log.truncate_to(190.into()).unwrap();
+    assert!(!disk.dir().join(ResumePoint::FILE_NAME).exists());
+    append_records(&log, 300);
+    assert_eq!(log.recovery_bytes(), log.size_bytes());
+    let name = format!("{SEGMENT}.log");
+    fs::write(before.path(&name), disk.file(&name)).unwrap();
+    let recovered = before.open(Log::options());
+    assert_eq!((skipped(&recovered), recovered.producer_count()), (0, 0));
+}
+
+#[test]
+fn a_read_reports_corruption_below_the_point() {
+    let (_disk, log, _) = with_point();
+    let killed = Killed::of(&log);
+    flip(&killed.path(&format!("{SEGMENT}.log")), 62, 1);
+    let recovered = killed.open(Log::options());
+    assert_eq!(recovered.advance_high_watermark().unwrap(), log.log_end_offset());
+    recovered.reader(ReadOptions::new()).into_iter().next().unwrap().unwrap_err();
+}
+
+#[test]
+fn a_full_disk_keeps_the_previous_point_and_the_log_online() {
+    let (disk, log, position) = with_point();
+    disk.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "tmp"));
+    assert!(log.advance_resume_point().unwrap_err().is_storage_full());
+    assert_eq!(skipped_after_kill(&log), position);
+    assert!(log.advance_resume_point().unwrap());
+    assert_eq!((skipped_after_kill(&log), snapshots(&disk.dir()).len()), (log.size_bytes(), 1));
+}
+
+#[test]
+fn the_budget_and_a_clean_shutdown_advance_the_point() {
+    let (dir, large) = (tempfile::tempdir().unwrap(), batch(&[(Some(&vec![7; 300_000]), 1)]));
+    let open =
+        |budget| Log::options().recovery_budget_bytes(budget).open(dir.path().join("t-0")).unwrap();
+    let log = open(Some(0));
+    append(&log, &large);
+    eventually(|| log.recovery_bytes() == 0);
+    assert_eq!(skipped_after_kill(&log), log.size_bytes());
+    append(&log, &batch(&[(None, 1)]));
+    let closed_at = log.size_bytes();
+    log.close().unwrap();
+    drop(log);
+    let log = open(None);
+    append(&log, &large);
+    assert_eq!((skipped_after_kill(&log), log.recovery_bytes()), (closed_at, large.len() as u64));
+}
