@@ -6,7 +6,6 @@ use std::path::Path;
 
 use alluvium_log_manager::{Isolation, ReadOptions};
 use alluvium_record_format::{BatchHeader, Position, crc32c};
-use alluvium_recovery::ScanConfig;
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{Advice, fadvise};
 use xtask::workspace;
@@ -38,9 +37,7 @@ fn scan(bench: &Bench, name: &'static str) -> Result<Outcome> {
 }
 
 fn recover(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    sequential(bench, name, |dir, path| {
-        seconds(|| Ok(dir.options().clean(false).scan(ScanConfig::new().threads(1)).open(path)?))
-    })
+    sequential(bench, name, |dir, path| seconds(|| Ok(dir.full_scan(1).open(path)?)))
 }
 
 fn sequential(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use alluvium_log_manager::{LeaderRequest, Log, LogOptions};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
+use alluvium_recovery::ScanConfig;
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, Io, PartitionDir, SegmentConfig};
 use anyhow::{Context, Result};
 use xtask::workspace;
@@ -55,6 +56,12 @@ impl LogDir {
     /// Returns log options that share this lock and file pool and skip recovery.
     pub(super) fn options(&self) -> LogOptions {
         Log::options().lock(self.lock.clone()).pool(Arc::clone(&self.pool)).clean(true)
+    }
+
+    /// Returns options that recover whole segments, and neither use nor store a resume point.
+    pub(super) fn full_scan(&self, threads: usize) -> LogOptions {
+        let options = self.options().clean(false).scan(ScanConfig::new().threads(threads));
+        options.full_scan(true).recovery_budget_bytes(None)
     }
 
     /// Creates an empty log, replacing any existing partition.

@@ -6,7 +6,6 @@ use std::thread;
 
 use alluvium_log_manager::LogConfig;
 use alluvium_record_format::crc32c as our_crc;
-use alluvium_recovery::ScanConfig;
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
@@ -53,7 +52,7 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
 /// Writes a log without closing it, and returns its directory and end offset.
 fn fill(dir: &LogDir, partition: &str, bytes: u64) -> Result<(PathBuf, u64)> {
     let config = LogConfig::builder().segment_bytes(1 << 30).build()?;
-    let log = dir.log(partition, dir.options().config(config))?;
+    let log = dir.log(partition, dir.options().config(config).recovery_budget_bytes(None))?;
     let mut batches = Batches::build(256, BATCH_BYTES)?.copies();
     while log.size_bytes() < bytes {
         append_all(&log, &mut batches)?;
@@ -74,7 +73,7 @@ fn check_validation(dir: &LogDir, threads: usize) -> Result<()> {
 
 /// Opens the log as after a crash, with nothing known to be durable.
 fn recover(dir: &LogDir, path: &Path, threads: usize) -> Result<u64> {
-    let options = dir.options().clean(false).scan(ScanConfig::new().threads(threads));
+    let options = dir.full_scan(threads);
     Ok(options.open(path)?.log_end_offset().get().unsigned_abs())
 }
 

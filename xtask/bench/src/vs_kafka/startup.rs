@@ -1,7 +1,6 @@
 //! Startup: crash recovery, and opening many segments after a clean shutdown.
 
 use alluvium_log_manager::LogConfig;
-use alluvium_recovery::ScanConfig;
 use anyhow::{Result, ensure};
 
 use super::Harness;
@@ -29,7 +28,7 @@ pub(super) fn recover<const THREADS: usize>(
             return harness.kafka("recover", 1);
         }
         harness.dir.wait_for("ours-0")?;
-        let options = harness.dir.options().clean(false).scan(ScanConfig::new().threads(THREADS));
+        let options = harness.dir.full_scan(THREADS);
         seconds(|| {
             let log = options.open(&path)?;
             ensure!(log.log_end_offset().get() == end, "the log was truncated");
