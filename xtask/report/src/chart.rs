@@ -1,4 +1,4 @@
-//! Horizontal bar charts of speed ratios.
+//! Horizontal bar charts of speed ratios, and line charts of time against log size.
 
 use std::path::Path;
 
@@ -33,8 +33,51 @@ impl<'a> Chart<'a> {
         }
     }
 
-    /// Writes the SVG file.
+    /// Writes the SVG file. Rows that state a log size are drawn as lines.
     pub(crate) fn draw(&self, docs: &Path) -> Result<()> {
+        let has_sizes = self.bars.iter().any(|bar| bar.1["counts"]["log_mib"].is_number());
+        if has_sizes { self.draw_lines(docs) } else { self.draw_bars(docs) }
+    }
+
+    fn draw_lines(&self, docs: &Path) -> Result<()> {
+        let points = |key: &str| -> Vec<_> {
+            let point = |row: &Value| (number(&row["counts"]["log_mib"]), number(&row[key]));
+            self.bars.iter().map(|bar| point(bar.1)).collect()
+        };
+        let lines = [("Kafka", SLOWER, points("twin")), ("Alluvium", FASTER, points("ours"))];
+        let all = lines.iter().flat_map(|line| &line.2);
+        let (right, top) = all.fold((0.0, 0.0), |max, it| (it.0.max(max.0), it.1.max(max.1)));
+        let path = docs.join(&self.file);
+        let root = SVGBackend::new(&path, (780, 380)).into_drawing_area();
+        root.fill(&WHITE)?;
+        let mut chart = ChartBuilder::on(&root)
+            .caption(&self.title, ("sans-serif", 21))
+            .margin(14)
+            .x_label_area_size(48)
+            .y_label_area_size(70)
+            .build_cartesian_2d(0.0..right * 1.15, 0.0..top * 1.15)?;
+        let (font, whole) = (TextStyle::from(("sans-serif", 16)), |it: &f64| format!("{it:.0}"));
+        let mut mesh = chart.configure_mesh();
+        mesh.disable_mesh().label_style(font.clone()).x_labels(7).y_labels(7);
+        mesh.x_label_formatter(&whole).y_label_formatter(&whole);
+        mesh.x_desc("Log size (MiB)").y_desc("Time (ms)").draw()?;
+        for (name, color, points) in lines {
+            chart.plotting_area().draw(&PathElement::new(points.clone(), color.stroke_width(3)))?;
+            let style = font.color(&color);
+            let above = style.pos(Pos::new(HPos::Center, VPos::Bottom));
+            for point in &points {
+                let (x, y) = chart.backend_coord(point);
+                root.draw(&Circle::new((x, y), 4, color.filled()))?;
+                root.draw_text(&format!("{} ms", figure(point.1)), &above, (x - 8, y - 8))?;
+            }
+            if let Some((x, y)) = points.last().map(|it| chart.backend_coord(it)) {
+                root.draw_text(name, &style, (x + 28, y - 16))?;
+            }
+        }
+        Ok(root.present()?)
+    }
+
+    fn draw_bars(&self, docs: &Path) -> Result<()> {
         let (path, count) = (docs.join(&self.file), u32::try_from(self.bars.len())?);
         let root = SVGBackend::new(&path, (780, 90 + 24 * count)).into_drawing_area();
         root.fill(&WHITE)?;
