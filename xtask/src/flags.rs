@@ -202,7 +202,7 @@ xflags::xflags! {
             optional --vs-peers
             /// Runs the crates' criterion benchmarks instead. Takes only `--only` and `--smoke`.
             optional --micro
-            /// Runs everything: the baselines, Kafka's log, the other crates and both brokers.
+            /// Runs the baselines, Kafka's log, the other crates and both brokers.
             optional --all
             /// Runs one round on tiny inputs in a debug build. The figures are meaningless.
             optional --smoke
@@ -214,7 +214,8 @@ xflags::xflags! {
             optional --json
             /// Fails if a target is missed.
             optional --strict
-            /// Runs only the benchmarks whose name contains this text.
+            /// Runs only the benchmarks whose name contains one of these comma-separated texts.
+            /// `--only restart` runs the restart benchmarks, which `--all` omits.
             optional --only name: String
             /// Rounds per short benchmark, at least 501. Longer ones run a fraction of them.
             optional --slices count: usize

@@ -1,6 +1,6 @@
 //! Three Alluvium brokers compared with three Java brokers, at replication factor 3 and `acks=all`.
 
-mod producer;
+pub(crate) mod producer;
 mod security;
 mod side;
 

@@ -36,6 +36,8 @@ mod pair;
 mod queue;
 mod read;
 mod recover;
+#[cfg(target_os = "linux")]
+mod restart;
 mod results;
 mod rolls;
 mod scale;
@@ -111,6 +113,11 @@ fn run(flags: &flags::Bench) -> Result<()> {
     if flags.all || flags.vs_peers {
         results.heading("compared with an earlier release");
         vs_release::run(&bench, &mut results)?;
+    }
+    #[cfg(target_os = "linux")]
+    if flags.only.as_ref().is_some_and(|it| it.contains("restart")) {
+        results.heading("restart after a crash");
+        restart::run(&bench, &mut results)?;
     }
     results.finish()
 }

@@ -53,7 +53,8 @@ impl<'a> Results<'a> {
         name: &'static str,
         run: impl FnOnce() -> Result<Outcome>,
     ) -> Result<()> {
-        if !name.contains(self.flags.only.as_deref().unwrap_or_default()) {
+        let only = self.flags.only.as_deref().unwrap_or_default();
+        if !only.split(',').any(|it| name.contains(it)) {
             return Ok(());
         }
         if let Some(title) = self.heading.take() {

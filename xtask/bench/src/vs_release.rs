@@ -28,16 +28,9 @@ const LOGS: u32 = 10_000;
 
 pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
     let start = || {
-        let home = workspace::target().join("vs-release");
+        let program = Program { name: "release", dependency: "store" };
         // The targets refer to the last release without idle logs.
-        let release = RELEASES.iter().find(|it| it.format == 3);
-        let commit = release.context("no release writes format 3")?.commit;
-        let tree = home.join(commit);
-        if !tree.join("Cargo.lock").exists() {
-            fs::create_dir_all(&home)?;
-            check_out(commit, &home, &tree)?;
-        }
-        let (new, old) = (build(&home, "new", workspace::root())?, build(&home, "old", &tree)?);
+        let (new, old) = (program.build_current()?, program.build_release(3)?);
         let stores = tempfile::tempdir_in(workspace::scratch())?;
         Ok(Builds { bench: bench.clone(), new, old, stores })
     };
@@ -99,22 +92,51 @@ fn idle_logs(builds: &mut Builds, name: &'static str) -> Result<Outcome> {
         .count(("peer_cpu", "for the release"), old[0]))
 }
 
-/// Builds the program against the store in `tree`.
-fn build(home: &Path, name: &str, tree: &Path) -> Result<PathBuf> {
-    let (dir, source) = (home.join(name), workspace::root().join("xtask/peers/release/main.rs"));
-    let (source, store) = (source.display(), tree.join("store"));
-    let manifest = format!(
-        "package = {{ name = '{name}', edition = '2024' }}\n\
-         bin = [{{ name = '{name}', path = '{source}' }}]\n\
-         dependencies.alluvium-store.path = '{}'\n\
-         [workspace]\n",
-        store.display()
-    );
-    fs::create_dir_all(&dir)?;
-    fs::write(dir.join("Cargo.toml"), manifest)?;
-    fs::copy(tree.join("Cargo.lock"), dir.join("Cargo.lock"))?;
-    let mut cargo = workspace::cargo();
-    cargo.args(["build", "--quiet", "--release", "--target-dir"]).arg(home.join("target"));
-    workspace::run(cargo.arg("--manifest-path").arg(dir.join("Cargo.toml")))?;
-    Ok(home.join("target/release").join(name))
+/// The program `xtask/peers/NAME/main.rs`, which depends on one of our crates.
+pub(super) struct Program {
+    pub(super) name: &'static str,
+    /// The crate's directory.
+    pub(super) dependency: &'static str,
+}
+
+impl Program {
+    /// Builds the program against the working tree.
+    pub(super) fn build_current(&self) -> Result<PathBuf> {
+        self.build("new", workspace::root())
+    }
+
+    /// Builds the program against the first release that writes `format`.
+    pub(super) fn build_release(&self, format: u8) -> Result<PathBuf> {
+        let release = RELEASES.iter().find(|it| it.format == format);
+        let commit = release.with_context(|| format!("no release writes format {format}"))?.commit;
+        let tree = home().join(commit);
+        if !tree.join("Cargo.lock").exists() {
+            check_out(commit, &home(), &tree)?;
+        }
+        self.build("old", &tree)
+    }
+
+    fn build(&self, side: &str, tree: &Path) -> Result<PathBuf> {
+        let (name, dependency) = (format!("{}-{side}", self.name), self.dependency);
+        let manifest = format!(
+            "package = {{ name = '{name}', edition = '2024' }}\n\
+             bin = [{{ name = '{name}', path = '{}' }}]\n\
+             dependencies.alluvium-{dependency}.path = '{}'\n\
+             [workspace]\n",
+            workspace::root().join("xtask/peers").join(self.name).join("main.rs").display(),
+            tree.join(dependency).display()
+        );
+        let (dir, target) = (home().join(&name), home().join("target"));
+        fs::create_dir_all(&dir)?;
+        fs::write(dir.join("Cargo.toml"), manifest)?;
+        fs::copy(tree.join("Cargo.lock"), dir.join("Cargo.lock"))?;
+        let mut cargo = workspace::cargo();
+        cargo.args(["build", "--quiet", "--release", "--target-dir"]).arg(&target);
+        workspace::run(cargo.arg("--manifest-path").arg(dir.join("Cargo.toml")))?;
+        Ok(target.join("release").join(name))
+    }
+}
+
+fn home() -> PathBuf {
+    workspace::target().join("vs-release")
 }

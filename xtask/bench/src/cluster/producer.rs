@@ -11,12 +11,12 @@ use crate::batches::Batches;
 const PARTITION_BYTES: usize = 30;
 
 /// A plaintext or TLS connection.
-pub(super) trait Stream: Read + Write + Send {}
+pub(crate) trait Stream: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Stream for T {}
 
 /// One connection with one request in flight.
-pub(super) struct Producer {
+pub(crate) struct Producer {
     socket: BufReader<Box<dyn Stream>>,
     requests: Vec<Vec<u8>>,
     response: Vec<u8>,
@@ -27,7 +27,7 @@ pub(super) struct Producer {
 
 impl Producer {
     /// Encodes one request per batch that writes it to all `partitions`.
-    pub(super) fn new(
+    pub(crate) fn new(
         stream: Box<dyn Stream>,
         topic: &str,
         partitions: &[i32],
@@ -53,7 +53,7 @@ impl Producer {
     }
 
     /// Sends `count` requests. Fails unless every partition acknowledges each of them.
-    pub(super) fn produce(&mut self, count: u32) -> Result<()> {
+    pub(crate) fn produce(&mut self, count: u32) -> Result<()> {
         for request in self.requests.iter().cycle().take(count.try_into()?) {
             self.socket.get_mut().write_all(request)?;
             read_frame(&mut self.socket, &mut self.response)?;

@@ -118,7 +118,7 @@ public final class Storage {
     return ByteBuffer.wrap(Files.readAllBytes(dir.toPath().resolveSibling("input")));
   }
 
-  private static List<MemoryRecords> batches(File dir) throws IOException {
+  static List<MemoryRecords> batches(File dir) throws IOException {
     List<MemoryRecords> batches = new ArrayList<>();
     for (ByteBuffer input = input(dir); input.hasRemaining(); ) {
       byte[] batch = new byte[12 + input.getInt(input.position() + 8)];

@@ -1,0 +1,74 @@
+//! Copies, evicts and reads the files of a crashed log directory.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::thread;
+
+use anyhow::Result;
+use rustix::fs::{Advice, fadvise};
+use xtask::workspace;
+
+use crate::crc_pass::{read_range, sum};
+
+/// The default of `num.recovery.threads.per.data.dir`.
+const THREADS: usize = 2;
+
+/// Copies a directory for a recovery to modify. Log files are hard links: they hold only complete
+/// batches, so recovery does not change them.
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    let mut others = Vec::new();
+    for path in workspace::entries(from)? {
+        let target = to.join(workspace::name(&path));
+        if path.is_dir() {
+            copy(&path, &target)?;
+        } else if is_log(&path) {
+            fs::hard_link(&path, target)?;
+        } else {
+            others.push(path);
+        }
+    }
+    // Unlike `fs::copy`, this keeps the indexes sparse.
+    workspace::run(workspace::command("cp").arg("--archive").args(others).arg(to))
+}
+
+/// Syncs all files, and evicts them from the page cache.
+pub(super) fn evict(dir: &Path) -> Result<()> {
+    for path in files(dir)? {
+        let file = File::open(path)?;
+        file.sync_all()?;
+        fadvise(&file, 0, None, Advice::DontNeed)?;
+    }
+    Ok(())
+}
+
+/// Reads all log files without a checksum, on as many threads as recovery uses.
+pub(super) fn read(dir: &Path) -> Result<()> {
+    let logs = logs(dir)?;
+    let read = |path: &PathBuf| read_range(&File::open(path)?, 0, path.metadata()?.len(), |_| 0);
+    thread::scope(|scope| {
+        let shares = logs.chunks(logs.len().div_ceil(THREADS));
+        sum(shares.map(|it| scope.spawn(move || it.iter().map(read).sum())).collect()).map(drop)
+    })
+}
+
+/// Returns the total size of the log files.
+pub(super) fn log_bytes(dir: &Path) -> Result<u64> {
+    logs(dir)?.iter().map(|it| Ok(it.metadata()?.len())).sum()
+}
+
+fn logs(dir: &Path) -> Result<Vec<PathBuf>> {
+    Ok(files(dir)?.into_iter().filter(|it| is_log(it)).collect())
+}
+
+fn is_log(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "log")
+}
+
+fn files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for path in workspace::entries(dir)? {
+        found.extend(if path.is_dir() { files(&path)? } else { vec![path] });
+    }
+    Ok(found)
+}
