@@ -16,6 +16,7 @@ mod mutants;
 mod nested;
 mod power_cut;
 mod producers;
+pub(crate) mod resumed;
 mod sample;
 mod schedule;
 mod store;
@@ -109,6 +110,7 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
             return Err(explorer.keep(failure));
         }
     }
+    resumed::report()?;
     println!(
         "crash: recovered {} states from {} events in {record} traces, and {} more after a power \
          loss during recovery, in {:.1} s; seed {seed}",

@@ -68,6 +68,16 @@ pub const WRITE_FAULTS: &[Fault] = &[
         new: "if $on { Some(log.log_end_offset()) } else { $old }",
     },
     Fault {
+        name: "early-resume-point",
+        description: "the resume point is stored before the log is flushed",
+        file: "log-manager/log/src/log/resume.rs",
+        old: "self.flush(offset_after(offset, 1), offset)?;",
+        new: "if $on && let Some(bytes) = &snapshot { \
+              let path = SnapshotDir::with_offsets(&self.dir, [].into()).path(offset); \
+              replace_file(self.dir.io(), &path, bytes)?; \
+              point.store(self.dir.io(), &self.dir.path(), true)?; } $old",
+    },
+    Fault {
         name: "late-recovery-point",
         description: "a truncation runs before the checkpoint is lowered",
         file: "log-manager/log/src/log/truncate.rs",

@@ -11,13 +11,14 @@ use alluvium_segment::{FileKind, SegmentFileName};
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use xtask::workspace;
+use xtask_rig::kafka::copy_tree;
 
 use super::disk::State;
 use super::history::History;
-use super::invariants;
 use super::logs::{Logs, topic_config};
 use super::producers::Producer;
 use super::workload::{NOW, TOPICS};
+use super::{invariants, resumed, tmpfs};
 use crate::test_data::{Found, read_all, read_contents, stamped_batch};
 
 /// The stamp of the checker's own append, above any that the workload uses.
@@ -30,7 +31,9 @@ const STOPPED: usize = 3;
 pub(super) fn check(state: &State, history: &History, dir: &Path) -> Result<()> {
     workspace::empty_dir(dir)?;
     state.write(dir)?;
-    check_disk(dir, history)
+    let copy = tempfile::tempdir_in(tmpfs())?;
+    state.write(copy.path())?;
+    check_copies(dir, copy.path(), history)
 }
 
 /// Checks that retention left a valid producer snapshot at the new first segment.
@@ -49,13 +52,23 @@ pub(super) fn check_needed_snapshot(state: &State, history: &History) -> Result<
 
 /// Recovers the logs in `dir` and checks all invariants.
 pub(crate) fn check_disk(dir: &Path, history: &History) -> Result<()> {
+    let scratch = tempfile::tempdir_in(tmpfs())?;
+    let copy = scratch.path().join("disk");
+    copy_tree(dir, &copy)?;
+    check_copies(dir, &copy, history)
+}
+
+/// Checks the recovery of `dir`, and compares it with a full scan of its `copy`.
+fn check_copies(dir: &Path, copy: &Path, history: &History) -> Result<()> {
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
-    let logs = match Logs::start_with(dir, &clock, &[]) {
+    let logs = match Logs::start_with(dir, &clock, &[], false) {
         Ok(started) => started,
         // As in Kafka, the operator must resolve a partition that is in two log directories.
         Err(error) if history.is_moving() && is_same_partition(&error) => return Ok(()),
         Err(error) => return Err(error.context("first startup")),
     };
+    let scanned = Logs::start_with(copy, &clock, &[], true).context("startup with a full scan")?;
+    resumed::compare(&logs.all(), &scanned.all())?;
     let first = contents(&logs, history, true).context("after the first startup")?;
     drop(logs);
     let files = log_files(dir)?;

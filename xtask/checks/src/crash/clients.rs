@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use super::history::LogHistory;
 use super::invariants;
 use super::producers::Producer;
-use super::workload::{NOW, Workload};
+use super::workload::Workload;
 use crate::test_data::{Kind, Writer, marker_batch, stamped_batch_as};
 
 /// The number of producers per log.
@@ -64,7 +64,7 @@ impl Workload {
         let codec = if self.rng.one_in(4) { Codec::Lz4 } else { Codec::None };
         let settings = writer.map_or(BatchSettings::new(Offset::new(0)), Writer::settings);
         let stamps = self.stamp..self.stamp + count;
-        let mut batch = stamped_batch_as(settings.codec(codec), stamps, padding, NOW)?;
+        let mut batch = stamped_batch_as(settings.codec(codec), stamps, padding, self.time())?;
         self.announce_append(log, (self.stamp, count), self.epoch, writer)?;
         self.stamp += count;
         log.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(self.epoch)))?;
@@ -121,7 +121,7 @@ impl Workload {
     fn append_marker(&mut self, log: &Log, mut writer: Writer) -> Result<()> {
         let version = if self.rng.one_in(2) { 1 } else { 2 };
         writer.epoch += version - 1;
-        let mut batch = marker_batch(writer, NOW)?;
+        let mut batch = marker_batch(writer, self.time())?;
         self.announce_append(log, (0, 1), self.epoch, Some(writer))?;
         let request = LeaderRequest::new(LeaderEpoch::new(self.epoch)).coordinator(version);
         log.append_as_leader(&mut batch, request)?;
@@ -156,7 +156,7 @@ impl Workload {
         let count = 1 + self.rng.below(3);
         let settings =
             BatchSettings::new(log.log_end_offset()).leader_epoch(LeaderEpoch::new(epoch));
-        let batch = stamped_batch_as(settings, self.stamp..self.stamp + count, 100, NOW)?;
+        let batch = stamped_batch_as(settings, self.stamp..self.stamp + count, 100, self.time())?;
         self.announce_append(log, (self.stamp, count), epoch, None)?;
         self.stamp += count;
         let appended = log.append_as_follower(&batch, LeaderEpoch::new(self.epoch))?;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use alluvium_log_manager::LogState;
-use alluvium_recovery::{CheckpointKind, CleanShutdown};
+use alluvium_recovery::{CheckpointKind, CleanShutdown, ResumePoint};
 use xtask_rig::rng::Rng;
 
 use super::trace::Event;
@@ -52,6 +52,7 @@ impl CrashPoints {
                         3
                     }
                     Event::SetLen { path, .. } if is_log(path) => 40,
+                    Event::Sync { path } if path.ends_with(ResumePoint::FILE_NAME) => 40,
                     _ if names.is_some() => 2,
                     _ => 0,
                 };

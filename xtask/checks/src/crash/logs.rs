@@ -40,12 +40,13 @@ pub(super) struct Logs {
     pub(super) tasks: Arc<TaskQueue>,
     clock: Arc<ManualClock>,
     root: PathBuf,
+    full_scan: bool,
 }
 
 impl Logs {
     /// Opens the logs under `root`.
     pub(super) fn start(root: &Path, clock: &Arc<ManualClock>) -> Result<Self> {
-        Self::start_with(root, clock, &TOPICS)
+        Self::start_with(root, clock, &TOPICS, false)
     }
 
     /// Opens the logs and gives a manager the configs of the `configured` topics only. The others
@@ -54,6 +55,7 @@ impl Logs {
         root: &Path,
         clock: &Arc<ManualClock>,
         configured: &[&str],
+        full_scan: bool,
     ) -> Result<Self> {
         let mut logs = Self {
             manager: None,
@@ -61,6 +63,7 @@ impl Logs {
             tasks: Arc::new(TaskQueue::new(Arc::<ManualClock>::clone(clock))),
             clock: Arc::clone(clock),
             root: root.to_path_buf(),
+            full_scan,
         };
         if root.join(STANDALONE).exists() {
             for name in TOPICS.iter().filter(|name| standalone_dir(root, name).exists()) {
@@ -68,7 +71,7 @@ impl Logs {
             }
             return Ok(logs);
         }
-        let mut options = LogManager::options(broker_config(root)?)
+        let mut options = LogManager::options(broker_config(root, full_scan)?)
             .clock(Arc::<ManualClock>::clone(clock))
             .background(Arc::<TaskQueue>::clone(&logs.tasks));
         for name in configured {
@@ -89,6 +92,10 @@ impl Logs {
         }
     }
 
+    pub(super) fn all(&self) -> Vec<Log> {
+        TOPICS.iter().filter_map(|name| self.get(name)).collect()
+    }
+
     pub(super) fn get_or_create(&mut self, name: &str) -> Result<Log> {
         if let Some(manager) = &self.manager {
             let new = NewLog::new().dir(self.root.join("a"));
@@ -98,6 +105,7 @@ impl Logs {
             return Ok(log);
         }
         let log = Log::options()
+            .full_scan(self.full_scan)
             .config(topic_config(None)?)
             .producers(ProducerStateConfig::new().transaction_verification(false))
             .clock(Arc::<ManualClock>::clone(&self.clock))
@@ -143,7 +151,7 @@ fn standalone_dir(root: &Path, topic: &str) -> PathBuf {
 }
 
 /// Returns the broker config, with two log directories under `root`.
-fn broker_config(root: &Path) -> Result<BrokerConfig> {
+fn broker_config(root: &Path, full_scan: bool) -> Result<BrokerConfig> {
     let dirs = format!("{0}/a,{0}/b", root.display());
     let properties = [
         ("log.dirs", dirs.as_str()),
@@ -152,6 +160,7 @@ fn broker_config(root: &Path) -> Result<BrokerConfig> {
         ("replica.high.watermark.checkpoint.interval.ms", "1000"),
         ("log.initial.task.delay.ms", "100"),
         ("log.cleaner.enable", "false"),
+        ("alluvium.recovery.full.scan", &full_scan.to_string()),
         ("num.recovery.threads.per.data.dir", "1"),
         // There is no coordinator to verify transactions with.
         ("transaction.partition.verification.enable", "false"),

@@ -67,7 +67,7 @@ fn recorded(state: &State, schedule: Schedule) -> Result<Vec<Event>> {
     traced(&dir, &program, &["--recover"], None, schedule)
 }
 
-/// Runs the traced child: recovers the logs, flushes them and writes the checkpoints.
+/// Runs the traced child: recovers the logs, flushes them and stores their offsets and points.
 pub(super) fn recover(root: &Path) -> Result<()> {
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
     let logs = Logs::start(root, &clock)?;
@@ -77,6 +77,7 @@ pub(super) fn recover(root: &Path) -> Result<()> {
     for name in TOPICS {
         if let Some(log) = logs.get(name) {
             log.flush(true)?;
+            log.advance_resume_point()?;
         }
     }
     logs.checkpoint()?;

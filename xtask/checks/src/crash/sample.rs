@@ -4,7 +4,7 @@ use std::env;
 
 use anyhow::{Result, ensure};
 
-use super::{Explorer, Schedule, recorded_by};
+use super::{Explorer, Schedule, recorded_by, resumed};
 
 /// The minimum number of states per trace.
 const STATES: u64 = 256;
@@ -30,6 +30,7 @@ pub(super) fn run(first_seed: u64, traces: u64, twice: bool) -> Result<()> {
         }
         total += states;
     }
+    resumed::report()?;
     println!("crash: recovered {total} states in {traces} traces; seed {first_seed}");
     Ok(())
 }

@@ -10,6 +10,7 @@ mod workload;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use alluvium_recovery::ResumePoint;
 use alluvium_store::{Durability, Store};
 use anyhow::{Context, Result};
 use fs_err as fs;
@@ -22,7 +23,7 @@ use super::disk::{Disk, State};
 use super::failed_sync::Restart;
 use super::marks::Marks;
 use super::trace::Event;
-use super::{Schedule, thread_dir, traced};
+use super::{Schedule, resumed, thread_dir, tmpfs, traced};
 use crate::store_calls::{self, transfers};
 
 /// The store's directory within the traced one.
@@ -78,10 +79,12 @@ impl Model {
 pub(super) fn run(seed: u64, budget: Duration) -> Result<()> {
     let (program, start) = (std::env::current_exe()?, Instant::now());
     let (mut states, mut traces) = (0, 0);
-    while start.elapsed() < budget {
+    // The transfers advance no resume point, so their trace is never the only one.
+    while start.elapsed() < budget || (traces == 1 && selects_transfers(seed)) {
         states += explore(&program, seed + traces, None)??;
         traces += 1;
     }
+    resumed::report()?;
     println!("crash: recovered {states} states of a store in {traces} traces; seed {seed}");
     Ok(())
 }
@@ -177,7 +180,28 @@ fn record(
     traced(&dir, program, &["--store", "--seed", &seed.to_string(), flag], mutant, Schedule::Random)
 }
 
+/// Compares both recoveries in a manager, because opening a store also appends and compacts.
+fn compare_with_full_scan(state: &State) -> Result<()> {
+    let mut state = state.clone();
+    // The trace lacks the mapped write of a time index's final entry. Zeros would pass for that
+    // entry, whereas a lookup scans a segment whose index is empty.
+    for (path, bytes) in &mut state.files {
+        if path.extension().is_some_and(|it| it == "timeindex") && bytes.ends_with(&[0; 12]) {
+            bytes.clear();
+        }
+    }
+    let copies = [tempfile::tempdir_in(tmpfs())?, tempfile::tempdir_in(tmpfs())?];
+    let recover = |root: &Path, full_scan| {
+        state.write(root).and_then(|()| resumed::recover(&root.join(STORE), full_scan))
+    };
+    let (ours, scanned) = (recover(copies[0].path(), false)?, recover(copies[1].path(), true)?);
+    resumed::compare(&ours.1, &scanned.1)
+}
+
 fn check(state: &State, model: &Model) -> Result<()> {
+    if state.files.keys().any(|path| path.ends_with(ResumePoint::FILE_NAME)) {
+        compare_with_full_scan(state)?;
+    }
     let root = thread_dir("store-state");
     workspace::empty_dir(&root)?;
     state.write(&root)?;

@@ -30,10 +30,11 @@ pub(super) const TOPICS: [&str; 4] = ["plain", "compacted", "trimmed", "moved"];
 const RUNS: usize = 3;
 
 /// The actions of one run and their counts. Shuffling a fixed list ensures that rare ones occur.
-const ACTIONS: [(Action, usize); 9] = [
+const ACTIONS: [(Action, usize); 10] = [
     (Action::Append, 10),
     (Action::Burst, 2),
     (Action::Flush, 4),
+    (Action::AdvanceResumePoint, 3),
     (Action::Roll, 2),
     (Action::Truncate, 3),
     (Action::DeleteRecords, 1),
@@ -48,6 +49,7 @@ enum Action {
     /// Several appends to one log, followed by a checkpoint.
     Burst,
     Flush,
+    AdvanceResumePoint,
     Roll,
     Truncate,
     DeleteRecords,
@@ -211,9 +213,12 @@ impl Workload {
             Action::Truncate => "plain",
             Action::DeleteRecords | Action::Retain => "trimmed",
             Action::Compact => "compacted",
-            Action::Append | Action::Burst | Action::Flush | Action::Roll | Action::Tick => {
-                TOPICS[self.rng.index(TOPICS.len())]
-            }
+            Action::Append
+            | Action::Burst
+            | Action::Flush
+            | Action::AdvanceResumePoint
+            | Action::Roll
+            | Action::Tick => TOPICS[self.rng.index(TOPICS.len())],
         };
         let is_new = logs.get(name).is_none();
         let log = logs.get_or_create(name)?;
@@ -221,6 +226,13 @@ impl Workload {
             // Flushed records must not be lost with the new directory's entry.
             self.append(&log)?;
             self.flush(&log)?;
+        }
+        if matches!(action, Action::Truncate | Action::Retain | Action::Compact)
+            && self.rng.one_in(3)
+        {
+            // These actions can invalidate the point.
+            self.advance_resume_point(&log)?;
+            self.report_indexes()?;
         }
         match action {
             Action::Append => self.append(&log),
@@ -230,6 +242,11 @@ impl Workload {
                 logs.tick()
             }
             Action::Flush => self.flush(&log),
+            Action::AdvanceResumePoint => {
+                self.burst(&log)?;
+                self.advance_resume_point(&log)?;
+                self.append(&log)
+            }
             Action::Roll => self.roll(&log),
             Action::Truncate => self.truncate(logs, &log),
             Action::DeleteRecords => self.delete_records(logs, &log),
@@ -255,6 +272,18 @@ impl Workload {
             log.commit_all()?;
         }
         self.mark(&format!("flushed {} {end}", log.name()))
+    }
+
+    fn advance_resume_point(&mut self, log: &Log) -> Result<()> {
+        if log.advance_resume_point()? {
+            self.mark(&format!("flushed {} {}", log.name(), log.log_end_offset()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the timestamp of the next batch. Timestamps rise, but not monotonically.
+    pub(super) const fn time(&self) -> i64 {
+        NOW + (self.stamp + self.stamp * 7 % 11).cast_signed()
     }
 
     pub(super) fn roll(&mut self, log: &Log) -> Result<()> {

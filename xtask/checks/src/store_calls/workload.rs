@@ -78,6 +78,9 @@ impl<'a> Workload<'a> {
     pub(crate) fn step(&mut self) -> Result<()> {
         let name = LOGS[self.rng.index(LOGS.len())];
         let (log, choice) = (self.store.log(name)?, self.rng.below(32));
+        if self.rng.one_in(6) {
+            log.raw().advance_resume_point()?;
+        }
         if name == QUEUE && choice < 10 {
             // Otherwise the maintenance thread could move the start offset during the call.
             self.maintain()?;

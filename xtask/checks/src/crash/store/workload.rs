@@ -53,6 +53,9 @@ impl Workload {
         let log = self.log(name)?;
         let (start, end) = (log.start_offset(), log.end_offset());
         let within = start + self.rng.below(end - start + 1);
+        if self.rng.one_in(6) {
+            log.raw().advance_resume_point()?;
+        }
         match self.rng.below(20) {
             0 => self.configure(name).map(drop),
             1 => {
