@@ -15,6 +15,7 @@ use super::disk::Probe;
 use super::event::{Event, Recovered, deleted_end};
 use super::records::{LogKind, RETENTION_BYTES, Stamp};
 use super::writer::Writer;
+use crate::crash::resumed::has_resumed;
 
 /// The store's directory on the disk.
 pub(super) const STORE: &str = "store";
@@ -110,5 +111,6 @@ fn read(log: &Log, kind: LogKind, start_at_open: u64, durability: Durability) ->
         start == 0 || durability != Durability::Synced || bytes >= RETENTION_BYTES / 2;
     ensure!(kept_enough, "only {bytes} bytes remain with a retention of {RETENTION_BYTES}");
     let config = format!("{:?}", log.raw().config().to_properties());
-    Ok(Recovered { config, start_at_open, start, deleted_end, end, records })
+    let has_resumed = has_resumed(log.raw());
+    Ok(Recovered { config, has_resumed, start_at_open, start, deleted_end, end, records })
 }

@@ -22,6 +22,8 @@ pub(super) struct Counts {
     pub(super) compacted: usize,
     /// The records that retention deleted.
     pub(super) expired: usize,
+    /// The logs that recovered from a resume point.
+    pub(super) resumed: u64,
 }
 
 impl Counts {
@@ -33,6 +35,7 @@ impl Counts {
             ("open transaction", self.open > 0),
             ("compaction", self.compacted > 0),
             ("retention", self.expired > 0),
+            ("recovery from a resume point", self.resumed > 0),
             // The control: without a loss here, the power cut does not discard unsynced writes.
             ("loss of buffered records", self.lost > 0 || durability == Durability::Synced),
         ];
@@ -43,12 +46,13 @@ impl Counts {
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cuts, cuts_at_startup, acknowledged, lost, .. } = self;
-        let Self { committed, aborted, open, compacted, expired, .. } = self;
+        let Self { committed, aborted, open, compacted, expired, resumed, .. } = self;
         write!(
             f,
             "{cuts} power cuts, {cuts_at_startup} at startup; {acknowledged} records \
              acknowledged, {lost} lost; {committed} transactions committed, {aborted} aborted, \
-             {open} open; {compacted} records removed by compaction, {expired} by retention"
+             {open} open; {compacted} records removed by compaction, {expired} by retention; \
+             {resumed} logs recovered from a resume point"
         )
     }
 }

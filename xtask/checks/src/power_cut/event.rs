@@ -38,6 +38,8 @@ impl Event {
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct Recovered {
     pub(super) config: String,
+    /// Whether the scan started at a resume point.
+    pub(super) has_resumed: bool,
     /// The log start offset directly after opening.
     pub(super) start_at_open: u64,
     /// The log start offset after reading. Retention runs concurrently with the reader.

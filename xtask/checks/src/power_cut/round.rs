@@ -98,6 +98,7 @@ impl Subject {
     fn check(&mut self, found: &[Recovered], counts: &mut Counts) -> Result<()> {
         self.is_created = true;
         for (model, found) in self.models.iter_mut().zip(found) {
+            counts.resumed += u64::from(found.has_resumed);
             model.check(found, counts).with_context(|| format!("log {}", model.kind.name()))?;
         }
         Ok(())

@@ -106,6 +106,12 @@ impl<'a> Writer<'a> {
             durable_end = self.log.end_offset();
             self.log.sync()?;
         }
+        if self.rng.one_in(40) {
+            let end = self.log.end_offset();
+            if self.log.raw().advance_resume_point()? {
+                durable_end = durable_end.max(end);
+            }
+        }
         let promises = Promises { durable_end, deleted_end: deleted_end(self.log) };
         if self.probe.has_power() && promises != Promises::default() {
             Event::Promised(self.kind, promises).print();
