@@ -167,7 +167,7 @@ xflags::xflags! {
             /// Skips the parts that need a broker, and uses the committed disk.
             optional --no-broker
             /// Runs one part: `lock`, `written`, `rounds`, `cleaning`, `salvaged`, `indexed`,
-            /// `layouts`, `brokers`, `dump-log` or `disk`. `docs/reference/ci.md` describes them.
+            /// `layouts`, `brokers`, `resumed`, `dump-log` or `disk`. See `docs/reference/ci.md`.
             optional --only part: String
         }
         /// Measures startup time, memory and file descriptors with 10,000 partitions, and with

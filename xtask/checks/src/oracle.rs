@@ -11,6 +11,7 @@ mod lock;
 mod modes;
 mod ours;
 mod plan;
+mod resumed;
 mod rounds;
 mod salvaged;
 mod scenarios;
@@ -44,6 +45,9 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
     }
     if wanted("written") {
         written::check(&kafka, &work.join("written"), &mut tally)?;
+    }
+    if wanted("resumed") {
+        resumed::check(&kafka, &work.join("resumed"), &mut tally)?;
     }
     if wanted("rounds") && !flags.no_broker {
         rounds::check(&kafka, &work.join("rounds"), &mut tally)?;

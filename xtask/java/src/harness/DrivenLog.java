@@ -31,10 +31,15 @@ final class DrivenLog {
   UnifiedLog log;
 
   DrivenLog(File dir, Map<String, String> config) throws IOException {
+    this(dir, config, true, START_MS);
+  }
+
+  DrivenLog(File dir, Map<String, String> config, boolean clean, long nowMs) throws IOException {
+    clock.ms = nowMs;
     this.dir = dir;
     this.config = config;
     Files.createDirectories(dir.toPath());
-    start(true, 0, 0);
+    start(clean, 0, 0);
   }
 
   /** Shuts down cleanly and restarts. */
