@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -20,8 +21,8 @@ pub(crate) const MARKS: &str = "marks";
 pub(super) struct Marks {
     file: File,
     root: PathBuf,
-    /// The last reported contents of each index file.
-    shown: BTreeMap<PathBuf, Vec<u8>>,
+    /// The last reported inode and contents of each index file. Compaction replaces the inode.
+    shown: BTreeMap<PathBuf, (u64, Vec<u8>)>,
 }
 
 impl Marks {
@@ -58,14 +59,14 @@ impl Marks {
             if !name.contains(".index") && !name.contains(".timeindex") {
                 continue;
             }
-            let bytes = fs::read(&path)?;
-            if self.shown.get(&path) != Some(&bytes) {
+            let file = (fs::metadata(&path)?.ino(), fs::read(&path)?);
+            if self.shown.get(&path) != Some(&file) {
                 let mut hex = String::new();
-                for byte in &bytes {
+                for byte in &file.1 {
                     write!(hex, "{byte:02x}")?;
                 }
                 self.emit(&format!("mapped {} {hex}", path.display()))?;
-                self.shown.insert(path, bytes);
+                self.shown.insert(path, file);
             }
         }
         Ok(())

@@ -259,13 +259,14 @@ fn place_mapped(events: Vec<Event>) -> Vec<Event> {
     let mut since = 0;
     for event in events {
         match event {
-            Event::Mapped { ref path, .. } => {
-                let earlier = names_before(&placed[since..], path);
+            Event::Mapped { path, bytes } => {
+                let earlier = names_before(&placed[since..], &path);
                 let sync = placed[since..].iter().enumerate().position(
                     |(at, other)| matches!(other, Event::Sync { path } if *path == earlier[at]),
                 );
                 let at = sync.map_or(placed.len(), |sync| since + sync);
-                placed.insert(at, event);
+                let path = sync.map_or(path, |sync| earlier[sync].clone());
+                placed.insert(at, Event::Mapped { path, bytes });
             }
             Event::Mark(ref text) if text == DONE => since = placed.len(),
             other => placed.push(other),
