@@ -14,6 +14,9 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
+        with:
+          # Some checks build a released commit.
+          fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the toolchain in rust-toolchain.toml
         run: rustup toolchain install

@@ -60,7 +60,8 @@ fn quarantined(store: &Store, dir: &str) -> Vec<Vec<u8>> {
 
 #[test]
 fn a_replay_restores_whatever_a_power_failure_takes() {
-    let (_dir, store, _log) = filled(Config::compacted());
+    // On a slow machine, the cleaner would run between two copies.
+    let (_dir, store, _log) = filled(Config::compacted().set("min.compaction.lag.ms", i64::MAX));
     let losses: [(Loss<'_>, _); 6] = [
         (&|_| {}, None),
         (&|dir| edit(segment(dir, 8), |bytes| bytes.truncate(5000)), Some((9, 10))),
