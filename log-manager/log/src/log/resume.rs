@@ -5,6 +5,7 @@ mod pacer;
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use alluvium_platform::file::write_back;
 use alluvium_record_format::Offset;
@@ -23,6 +24,7 @@ const MIN_BYTES: u64 = 256 << 10;
 const LONG_SCAN_BYTES: u64 = 64 << 20;
 /// The bytes that the pacer has in the device's queue at a time.
 const WRITEBACK_STEP_BYTES: u64 = 4 << 20;
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The bytes of one log that are past its resume point.
 #[derive(Debug)]
@@ -67,7 +69,7 @@ pub(super) fn bytes_past(
 
 /// # Restart time
 impl Log {
-    /// Returns an upper bound on the bytes that recovery would scan after a crash now.
+    /// Returns an estimate of the bytes that recovery would scan after a crash now.
     #[must_use]
     pub fn recovery_bytes(&self) -> u64 {
         let (backlog, segments) = (&self.shared.backlog, self.shared.segments.load());
@@ -104,28 +106,36 @@ impl Shared {
 
     /// Hands the log to its directory's pacer, once its backlog is worth a point.
     pub(super) fn queue_resume_point(self: &Arc<Self>) {
+        self.queue_after(Duration::ZERO);
+    }
+
+    fn queue_after(self: &Arc<Self>, delay: Duration) {
         let backlog = &self.backlog;
-        if !backlog.exceeds(MIN_BYTES)
-            || backlog.is_queued.load(Ordering::SeqCst)
-            || backlog.is_queued.swap(true, Ordering::SeqCst)
+        if backlog.exceeds(MIN_BYTES)
+            && !backlog.is_queued.load(Ordering::SeqCst)
+            && !backlog.is_queued.swap(true, Ordering::SeqCst)
         {
-            return;
-        }
-        let work = |shared: &Arc<Self>| {
-            let is_done = !shared.backlog.exceeds(MIN_BYTES) || {
-                shared.write_back_in_steps();
-                shared.warn_unstored(shared.advance_resume_point())
-            };
-            shared.backlog.is_queued.store(false, Ordering::SeqCst);
-            // After a failure, the next append queues the log again.
-            if is_done {
-                shared.queue_resume_point();
+            let task = task_of(self, "advance the resume point", Self::advance_queued);
+            if !pacer::add(self.health.dir(), backlog, task, delay) {
+                backlog.is_queued.store(false, Ordering::SeqCst);
             }
-        };
-        if !pacer::add(self.health.dir(), backlog, task_of(self, "advance the resume point", work))
-        {
-            backlog.is_queued.store(false, Ordering::SeqCst);
         }
+    }
+
+    fn advance_queued(self: &Arc<Self>) {
+        let mut stored = Ok(true);
+        if self.backlog.exceeds(MIN_BYTES) {
+            self.write_back_in_steps();
+            stored = self.advance_resume_point();
+        }
+        self.backlog.is_queued.store(false, Ordering::SeqCst);
+        match stored {
+            Ok(true) => self.queue_resume_point(),
+            Err(_) if self.check_open().is_ok() => self.queue_after(RETRY_DELAY),
+            // Only an append makes a point possible, and that queues the log again.
+            _ => {}
+        }
+        self.warn_unstored(stored);
     }
 
     /// Restarts the count after a truncation, which has deleted the point.
@@ -152,7 +162,7 @@ impl Shared {
     }
 
     /// Writes the backlog of the active segment without holding a lock or filling the device's
-    /// queue. An append that waits for the file system's journal would wait for that whole queue.
+    /// queue. An append that needs the disk would wait for that whole queue.
     fn write_back_in_steps(&self) {
         let segment = Arc::clone(self.segments.load().active());
         // A separate descriptor leaves a writeback error for the flush to report.
@@ -162,7 +172,9 @@ impl Shared {
         };
         let size = || u64::from(segment.size_bytes());
         let mut step = size().saturating_sub(self.backlog.bytes()) / WRITEBACK_STEP_BYTES;
-        while (step + 1) * WRITEBACK_STEP_BYTES <= size()
+        // Following a writer that outruns the disk would starve the other logs.
+        let limit = size() + self.backlog.bytes();
+        while (step + 1) * WRITEBACK_STEP_BYTES <= size().min(limit)
             && self.check_open().is_ok()
             && write_back(&file, step * WRITEBACK_STEP_BYTES, WRITEBACK_STEP_BYTES).is_ok()
         {
@@ -171,6 +183,16 @@ impl Shared {
     }
 
     fn advance_resume_point(&self) -> Result<bool, LogError> {
+        loop {
+            // A move or a deletion can rename the directory concurrently.
+            let (path, stored) = (self.dir.path(), self.flush_and_store_point());
+            if self.dir.path() == path {
+                return stored;
+            }
+        }
+    }
+
+    fn flush_and_store_point(&self) -> Result<bool, LogError> {
         let _no_truncation = self.layout.lock();
         let writer = self.writer.lock();
         self.check_open()?;
@@ -225,14 +247,13 @@ impl Shared {
         Ok(removed.map(|()| is_stored)?)
     }
 
-    /// Returns whether a point was stored. Its absence only makes recovery scan more.
-    fn warn_unstored(&self, stored: Result<bool, LogError>) -> bool {
-        stored.unwrap_or_else(|error| {
-            if self.check_open().is_ok() {
-                let error: &dyn std::error::Error = &error;
-                trace::warn!(log = self.name(), error, "cannot advance the resume point");
-            }
-            false
-        })
+    /// Logs a failure. A missing point only makes recovery scan more.
+    fn warn_unstored(&self, stored: Result<bool, LogError>) {
+        if let Err(error) = stored
+            && self.check_open().is_ok()
+        {
+            let error: &dyn std::error::Error = &error;
+            trace::warn!(log = self.name(), error, "cannot advance the resume point");
+        }
     }
 }

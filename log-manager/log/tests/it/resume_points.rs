@@ -157,3 +157,15 @@ fn the_budget_and_a_clean_shutdown_advance_the_point() {
     append(&log, &large);
     assert_eq!((skipped_after_kill(&log), log.recovery_bytes()), (closed_at, large.len() as u64));
 }
+
+#[test]
+fn an_idle_log_gets_its_point_after_a_full_disk() {
+    let disk = Disk::with(|it| it.internal_segment_bytes(None));
+    let log = disk.options().recovery_budget_bytes(Some(0)).open(disk.dir()).unwrap();
+    append(&log, &batch(&[(None, 1)]));
+    log.flush(true).unwrap();
+    disk.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "tmp"));
+    append(&log, &batch(&[(Some(&vec![7; 300_000]), 1)]));
+    eventually(|| log.recovery_bytes() == 0);
+    assert_eq!(skipped_after_kill(&log), log.size_bytes());
+}

@@ -27,14 +27,15 @@ static ARRIVALS: Mutex<BTreeMap<PathBuf, Vec<Queued>>> = Mutex::new(BTreeMap::ne
 struct Queued {
     backlog: Weak<Backlog>,
     advance: Task,
+    not_before: Instant,
     budget_bytes: u64,
     bytes: u64,
     /// The backlog and the time when the log was last seen in a burst.
     busy: (u64, Instant),
 }
 
-/// Queues a log. Returns `false` if no thread can be started.
-pub(super) fn add(dir: &Path, backlog: &Arc<Backlog>, advance: Task) -> bool {
+/// Queues a log, which is not due before `delay` has passed. Returns `false` if no thread can be started.
+pub(super) fn add(dir: &Path, backlog: &Arc<Backlog>, advance: Task, delay: Duration) -> bool {
     let mut arrivals = ARRIVALS.lock();
     if !arrivals.contains_key(dir) {
         let (dir, thread) = (dir.to_owned(), thread::Builder::new().name("log-resume".into()));
@@ -42,7 +43,10 @@ pub(super) fn add(dir: &Path, backlog: &Arc<Backlog>, advance: Task) -> bool {
             return false;
         }
     }
-    arrivals.entry(dir.into()).or_default().push(Queued::new(backlog, advance));
+    arrivals
+        .entry(dir.into())
+        .or_default()
+        .push(Queued { not_before: Instant::now() + delay, ..Queued::new(backlog, advance) });
     true
 }
 
@@ -77,7 +81,9 @@ fn next(logs: &[Queued], now: Instant) -> Option<usize> {
     // The other half is for the appends that arrive while points advance.
     let is_tight = logs.iter().map(|it| it.bytes).sum::<u64>() > budget / 2;
     let due = logs.iter().enumerate().filter(|(_, it)| is_tight || now - it.busy.1 >= QUIET);
-    due.max_by_key(|(_, it)| it.bytes).map(|(index, _)| index)
+    due.filter(|(_, it)| it.not_before <= now)
+        .max_by_key(|(_, it)| it.bytes)
+        .map(|(index, _)| index)
 }
 
 impl Queued {
@@ -86,6 +92,7 @@ impl Queued {
         Self {
             backlog: Arc::downgrade(backlog),
             advance,
+            not_before: Instant::now(),
             budget_bytes,
             bytes,
             busy: (bytes, Instant::now()),
