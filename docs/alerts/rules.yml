@@ -17,6 +17,11 @@ groups:
         for: 0m
         labels: { severity: page }
         annotations: { summary: "Startup has loaded no log for 15 minutes" }
+      - alert: RestartWouldBeSlow
+        expr: log_recovery_bytes > 8e9
+        for: 30m
+        labels: { severity: warn }
+        annotations: { summary: "A restart after a crash would scan more than 8 GB" }
       - alert: FlushIsSlow
         expr: log_flush_seconds{quantile="0.99"} > 1
         for: 10m

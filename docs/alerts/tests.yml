@@ -8,6 +8,7 @@ tests:
       - { series: 'log_offline_dirs{instance="LogDirOffline"}', values: 1+0x600 }
       - { series: 'log_offline_count{instance="LogsAreOffline"}', values: 1+0x600 }
       - { series: 'log_remaining_to_load{instance="LoadTakesLong"}', values: 3+0x600 }
+      - { series: 'log_recovery_bytes{instance="RestartWouldBeSlow"}', values: 9e9+0x600 }
       - { series: 'log_flush_seconds{instance="FlushIsSlow",quantile="0.99"}', values: 2+0x600 }
       - { series: 'log_bytes_in_total{instance="NothingIsAppended"}', values: 0+1x400 400+0x199 }
       - { series: 'log_bytes_in_total{instance="NothingIsRead"}', values: 0+1x600 }
@@ -70,6 +71,7 @@ tests:
           - { labels: '{alertname="LogDirOffline",instance="LogDirOffline"}', value: 1 }
           - { labels: '{alertname="LogsAreOffline",instance="LogsAreOffline"}', value: 1 }
           - { labels: '{alertname="LoadTakesLong",instance="LoadTakesLong"}', value: 1 }
+          - { labels: '{alertname="RestartWouldBeSlow",instance="RestartWouldBeSlow"}', value: 1 }
           - { labels: '{alertname="FlushIsSlow",instance="FlushIsSlow"}', value: 1 }
           - { labels: '{alertname="NothingIsAppended",instance="NothingIsAppended"}', value: 1 }
           - { labels: '{alertname="NothingIsRead",instance="NothingIsRead"}', value: 1 }
@@ -128,6 +130,7 @@ tests:
       - { series: 'log_offline_dirs{instance="busy"}', values: 0+0x600 }
       - { series: 'log_offline_count{instance="busy"}', values: 0+0x600 }
       - { series: 'log_remaining_to_load{instance="busy"}', values: 0+0x600 }
+      - { series: 'log_recovery_bytes{instance="busy"}', values: 2e8+0x600 }
       - { series: 'log_flush_seconds{instance="busy",quantile="0.99"}', values: 0.01+0x600 }
       - { series: 'log_bytes_in_total{instance="busy"}', values: 0+1e9x600 }
       - { series: 'log_bytes_out_total{instance="busy"}', values: 0+1e9x600 }

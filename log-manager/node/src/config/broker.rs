@@ -398,7 +398,7 @@ mod tests {
         let others: BTreeSet<&str> = BrokerConfig::OTHER_KEYS.iter().copied().collect();
         assert!(ours.is_disjoint(&others));
         // The number of keys in Kafka 4.4.0's `KafkaConfig.configDef`.
-        assert_eq!(ours.len() + others.len(), 379);
+        assert_eq!(ours.union(&others).filter(|it| !it.starts_with("alluvium.")).count(), 379);
     }
 
     #[test]

@@ -34,7 +34,7 @@ struct Queued {
     busy: (u64, Instant),
 }
 
-/// Queues a log, which is not due before `delay` has passed. Returns `false` if no thread can be started.
+/// Queues a log, which is not due before `delay`. Returns `false` if no thread can be started.
 pub(super) fn add(dir: &Path, backlog: &Arc<Backlog>, advance: Task, delay: Duration) -> bool {
     let mut arrivals = ARRIVALS.lock();
     if !arrivals.contains_key(dir) {
