@@ -7,7 +7,9 @@ use std::path::Path;
 use std::{fs, io};
 
 /// The lock of a log directory.
-pub const LOCK: &str = alluvium_sparse_index::DirClaim::LOCK_FILE;
+pub const LOCK: &str = ".lock";
+// An index probes the same file.
+const _: () = assert!(matches!(alluvium_sparse_index::DirClaim::LOCK_FILE.as_bytes(), b".lock"));
 /// The cluster, node and directory IDs of a log directory.
 pub const META_PROPERTIES: &str = "meta.properties";
 /// The clean-shutdown marker of a log directory.

@@ -23,6 +23,9 @@ pub(crate) struct Truncations {
     lowest: Mutex<Vec<(u32, u32)>>,
 }
 
+// A slice is unwind safe, because no panic can interrupt a change to the list.
+impl std::panic::RefUnwindSafe for Truncations {}
+
 impl Truncations {
     /// Returns the record of a file.
     pub(crate) fn of(file: &Metadata) -> Arc<Self> {
