@@ -77,6 +77,10 @@ impl Log {
         {
             return Err(error);
         }
+        // Every waiter of a group commit publishes the same offset.
+        if offset <= shared.high_watermark.load().offset {
+            return Ok(None);
+        }
         let mut writer = shared.lock_writer();
         shared.check_open()?;
         check()?;
