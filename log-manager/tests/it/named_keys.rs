@@ -151,3 +151,17 @@ fn a_topic_keeps_its_config_after_a_failed_deletion_and_for_a_standalone_partiti
     drop(manager);
     assert_eq!(limits(&Log::options().open(dir.path().join("t-1")).unwrap()).0, None);
 }
+
+#[test]
+fn a_limit_deletes_nothing_after_an_interrupted_change_to_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let (manager, _) = start(dir.path(), None);
+    fill(&create(&manager, 1));
+    manager.alter_topic_config("t", [("cleanup.policy", Some("compact"))]).unwrap();
+    manager.stop(None).unwrap();
+    drop(manager);
+    std::fs::remove_file(dir.path().join("t-1/alluvium-config.properties")).unwrap();
+    let (manager, _) = start(dir.path(), None);
+    manager.alter_topic_config("t", [("retention.bytes", Some("0"))]).unwrap();
+    assert!(!create(&manager, 1).config().cleanup_policy().deletes());
+}

@@ -199,11 +199,7 @@ fn keeping_siblings(
     let Some(sibling) = sibling.map_err(|it| LogError::directory(dir, it))?.flatten() else {
         return Ok(found.clone());
     };
-    let mut base = found.keeping(&sibling).to_builder();
-    if !sibling.cleanup_policy().deletes() {
-        base = base.cleanup_policy(sibling.cleanup_policy());
-    }
-    Ok(given.layered_over(&base.build()?)?.complete())
+    Ok(given.layered_over(&found.keeping(&sibling))?.complete())
 }
 
 fn find(partition: &PartitionPath) -> Result<TopicConfig, LogError> {

@@ -34,16 +34,9 @@ impl LogConfig {
         if self.is_complete() {
             return Ok(self.clone());
         }
-        let others = if !self.0.named.resets_others {
-            base.to_builder()
-        } else if self.has_limit() && !base.cleanup_policy().deletes() {
-            // The default policy would put the named limit in effect.
-            self.keeping(base).to_builder().cleanup_policy(base.cleanup_policy())
-        } else {
-            self.keeping(base).to_builder()
-        };
+        let others = if self.0.named.resets_others { &self.keeping(base) } else { base };
         let mut named = topic_keys().filter(|key| self.names(key));
-        named.try_fold(others, |config, key| config.copy(key, self))?.build()
+        named.try_fold(others.to_builder(), |config, key| config.copy(key, self))?.build()
     }
 
     /// Builds the config that sets and unsets single keys, as Kafka's `IncrementalAlterConfigs`
@@ -105,6 +98,9 @@ impl LogConfig {
     }
 
     /// Returns a copy that deletes no record that `other` keeps.
+    ///
+    /// The policy has `delete` only if both have it. Otherwise a retention limit that is named
+    /// later would take effect.
     #[must_use]
     pub fn keeping(&self, other: &Self) -> Self {
         let longer = |limit: fn(&Self) -> Option<u64>| {
@@ -113,9 +109,12 @@ impl LogConfig {
             Some(own?.max(other?))
         };
         self.edited(|it| {
-            if it.cleanup_policy.compacts() && !other.cleanup_policy().compacts() {
-                it.cleanup_policy = CleanupPolicy::DELETE;
-            }
+            it.cleanup_policy = match (it.cleanup_policy, other.cleanup_policy()) {
+                (own, other) if own.deletes() && !other.deletes() => other,
+                (own, other) if other.compacts() => own,
+                (own, _) if own.deletes() => CleanupPolicy::DELETE,
+                _ => CleanupPolicy::NONE,
+            };
             it.retention_ms = longer(Self::retention_ms);
             it.retention_bytes = longer(Self::retention_bytes);
             it.delete_retention_ms = it.delete_retention_ms.max(other.delete_retention_ms());
@@ -128,11 +127,6 @@ impl LogConfig {
     #[must_use]
     pub fn has_explicit_retention(&self) -> bool {
         self.names(POLICY) || LIMITS.iter().any(|key| self.names(key))
-    }
-
-    fn has_limit(&self) -> bool {
-        self.retention_bytes().is_some()
-            || (self.names(RETENTION_MS) && self.retention_ms().is_some())
     }
 
     /// Returns the keys of the retention limits that are copies of a default. A higher default

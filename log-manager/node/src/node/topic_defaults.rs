@@ -54,7 +54,7 @@ impl TopicDefaults {
         for dir in dirs.iter().map(LogDir::path) {
             match StoredConfig::read(&Io::new(), dir) {
                 Ok(None) => {}
-                Ok(Some(stored)) => match over_stored(&defaults, &stored) {
+                Ok(Some(stored)) => match defaults.layered_over(&stored) {
                     Ok(layered) => defaults = layered,
                     Err(source) => errors.push(invalid(source)),
                 },
@@ -134,14 +134,4 @@ impl TopicDefaults {
         self.errors.extend(self.values.apply(origin, broker.into_iter().chain(topic)));
         misspelled
     }
-}
-
-/// Layers defaults over stored ones. A stored policy without `delete` stays unless the caller names
-/// another, because `delete` would put a later retention limit in effect.
-fn over_stored(defaults: &LogConfig, stored: &LogConfig) -> Result<LogConfig, crate::ConfigError> {
-    let mut layered = defaults.layered_over(stored)?.to_builder();
-    if !defaults.names("cleanup.policy") && !stored.cleanup_policy().deletes() {
-        layered = layered.cleanup_policy(stored.cleanup_policy());
-    }
-    layered.build()
 }
