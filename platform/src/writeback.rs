@@ -5,6 +5,7 @@
 //! a page from a durable one, so this module compares the page cache with the disk.
 
 mod direct;
+mod parallel;
 
 use std::fs::File;
 use std::io;
@@ -27,7 +28,8 @@ use crate::{Shortage, sync};
 /// Waits for the file's dirty pages, then reads its cached pages from the disk again. Where the
 /// cache cannot be bypassed, as on tmpfs, FUSE and macOS, it writes them again as a precaution. A
 /// full copy-on-write disk refuses that, which is an error only if there is evidence of a lost
-/// write. With 4 KiB pages, the call holds 4 MiB and one byte for each page.
+/// write. With 4 KiB pages, the call holds 8 MiB and one byte for each page. It compares a large
+/// file on four threads.
 ///
 /// # Errors
 ///
@@ -46,6 +48,9 @@ pub fn repeat_lost_writes(file: &File, from: u64) -> io::Result<bool> {
     let count = pages((before.len() - start).div_ceil(page_bytes()))?;
     let mut suspects = cached_pages(file, kind, start, count);
     suspects[..pages((from - start) / page_bytes())?].fill(false);
+    if kind != FileSystem::Fuse {
+        parallel::clear_stored(file, start, &mut suspects);
+    }
     let mut chunk =
         Chunk { file, kind, has_failed, file_bytes: before.len(), buffers: Default::default() };
     let mut was_lost = false;
@@ -178,7 +183,7 @@ fn unless_full(written: io::Result<()>) -> io::Result<()> {
 
 #[test]
 fn the_content_and_the_modification_time_stay_the_same() {
-    let content: Vec<u8> = (0..=250).collect::<Vec<_>>().repeat(chunk_bytes() / 100);
+    let content: Vec<u8> = (0..=250).collect::<Vec<_>>().repeat(chunk_bytes() / 40);
     let (file, time) = (tempfile::tempfile().unwrap(), std::time::UNIX_EPOCH);
     file.write_all_at(&content, 10_000).unwrap();
     file.set_modified(time).unwrap();
