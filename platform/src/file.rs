@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use crate::file_system::FileSystem;
@@ -35,6 +36,27 @@ pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
         total_files: stat.f_files,
         free_files: stat.f_favail,
     })
+}
+
+/// Returns a position in `range` from which the rest of the range is a hole, or else its end.
+///
+/// A search for data can stop there, and so skip preallocated space. Moves the file's cursor.
+#[must_use]
+pub fn end_of_data(file: &File, range: Range<u64>) -> u64 {
+    return_on_linux!({
+        use rustix::fs::{SeekFrom, seek};
+
+        let mut end = range.start;
+        while end < range.end {
+            match seek(file, SeekFrom::Data(end)).and_then(|at| seek(file, SeekFrom::Hole(at))) {
+                Ok(hole) if hole > end => end = hole,
+                Err(rustix::io::Errno::NXIO) => return end,
+                _ => break,
+            }
+        }
+        range.end
+    });
+    range.end
 }
 
 /// Allocates disk blocks without changing the file's length or content.
@@ -169,5 +191,18 @@ impl MappedWrites {
             FileSystem::Overlay if is_conventional() => Self::Prefaulted,
             _ => Self::CopyOnWrite,
         }
+    }
+}
+
+#[test]
+fn the_end_of_data_is_past_every_written_byte() {
+    use std::os::unix::fs::FileExt;
+
+    let (file, len) = (tempfile::tempfile().unwrap(), 64 << 20);
+    file.set_len(len).unwrap();
+    for position in [0, 9 << 20, len - 1] {
+        file.write_all_at(&[1], position).unwrap();
+        let end = end_of_data(&file, 0..len);
+        assert!(end > position && (crate::is_portable() || end < position + (4 << 20)), "{end}");
     }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 use alluvium_record_format::{Offset, crc32c};
 use alluvium_segment::{Io, files};
 
-use crate::FileError;
-use crate::durable::{read_start, remove, write_file};
+use crate::durable::{read_start, write_file};
+use crate::{FileAction, FileError};
 
 /// The size of the file: the offset and its CRC-32C, both big-endian.
 const FILE_BYTES: usize = 12;
@@ -65,12 +65,7 @@ impl DurableOffset {
     /// Returns [`FileError::Io`] if the file cannot be synced or deleted.
     pub fn remove(io: &Io, partition_dir: &Path) -> Result<(), FileError> {
         let path = partition_dir.join(Self::FILE_NAME);
-        if matches!(path.try_exists(), Ok(false)) {
-            return Ok(());
-        }
-        // Emptied and synced, so that a file that reappears after a power failure holds no offset.
-        write_file(io, &path, &[], true)?;
-        remove(io, &path)
+        io.discard(&path).map_err(|e| FileError::io(&path, FileAction::Remove, e))
     }
 }
 

@@ -24,6 +24,10 @@ const CRC_START: u32 = 21;
 pub(crate) fn can_be_torn(file: &LogFile, range: &CorruptRange) -> Result<bool, FileError> {
     let Some(header) = range.header else { return Ok(true) };
     let start = range.start.get();
+    let bytes = read(file, start, BatchHeader::LEN)?;
+    if is_zero(&bytes) {
+        return Ok(true);
+    }
     let declared_end = header.end.filter(|end| *end <= range.end);
     let end = declared_end.unwrap_or(range.end).get();
     if has_valid_crc(file, start, range.end.get(), None)? || has_valid_crc(file, start, end, None)?
@@ -37,10 +41,10 @@ pub(crate) fn can_be_torn(file: &LogFile, range: &CorruptRange) -> Result<bool, 
     {
         return Ok(true);
     }
-    Ok(has_zero_prefix(file, range)? || has_zero_sector(file, start, end)? || {
-        let bytes = read(file, start, BatchHeader::LEN)?;
-        is_zero(bytes.get(MAGIC_AT..).unwrap_or_default()) || has_zero_end(file, start, end)?
-    })
+    Ok(has_zero_prefix(file, range)?
+        || has_zero_sector(file, start, end)?
+        || is_zero(bytes.get(MAGIC_AT..).unwrap_or_default())
+        || has_zero_end(file, start, end)?)
 }
 
 /// Returns whether one flipped bit explains the CRC mismatch of the first batch in `range`, and a

@@ -43,7 +43,7 @@ impl BatchWalker {
         let end = self.source.end;
         let mut budget = u64::from(end.saturating_sub(from.get())) * 4 + (16 << 20);
         let (mut window, mut result) = (Window::default(), Resync::Zeros);
-        for start in (from.get()..end).step_by(STRIDE) {
+        for start in (from.get()..self.source.end_of_data(from.get())).step_by(STRIDE) {
             let block = window.bytes(&self.source, start, ZEROS.len(), 0)?;
             if ZEROS.starts_with(block) {
                 continue;

@@ -45,6 +45,13 @@ impl Source {
         read.map_err(|source| SegmentError::io(IoOp::Read, &*self.path, position, source))
     }
 
+    /// Returns a position from which the range has only zeros, at least `from`.
+    pub(super) fn end_of_data(&self, from: u32) -> u32 {
+        let range = self.origin + u64::from(from)..self.origin + u64::from(self.end);
+        let end = alluvium_platform::file::end_of_data(&self.file, range);
+        u32::try_from(end - self.origin).unwrap_or(self.end)
+    }
+
     /// Returns the number of bytes from `position` to the end of the range.
     #[inline]
     pub(super) fn left(&self, position: u32) -> usize {
