@@ -195,12 +195,14 @@ impl Cleaner {
         let Some(latest) = summary.latest else { return Ok(report) };
         bounds::flush(segments, options).map_err(CleanError::segment)?;
         recorded::prepare_rewrite(segments, options)?;
+        let guard = host.guard();
         let rewrite = Rewrite {
             rules: Rules {
                 map: &self.map,
                 status: &status,
                 latest,
                 options,
+                guard: guard.as_deref(),
                 defers_tombstones: false,
             },
             scratch: &mut self.scratch,

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_platform::file::DiskSpace;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::replace::{FileStep, Replacement};
@@ -70,6 +71,11 @@ pub trait CleanHost {
     ///
     /// The default does nothing.
     fn reclaim_space(&mut self) {}
+
+    /// Returns the guard to ask before an expired tombstone is removed. The default is `None`.
+    fn guard(&self) -> Option<Arc<dyn CompactionGuard>> {
+        None
+    }
 }
 
 /// The I/O done since the previous call to [`CleanHost::progress`].

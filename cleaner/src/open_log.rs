@@ -1,5 +1,8 @@
 //! Compaction of a log that is serving reads and appends.
 
+use std::sync::Arc;
+
+use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_log_manager::{CleaningView, Log, Shortage};
 use alluvium_platform::file::{DiskSpace, disk_space};
 use alluvium_record_format::Timestamp;
@@ -28,7 +31,7 @@ pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
             return Err(crate::bounds::not_compacted(log.dir()));
         }
         let options =
-            CleanOptions::of_log(log, &view, &DirtyRange::of(&view, checkpoint, now)?, now)?;
+            CleanOptions::of_log(log, &view, &DirtyRange::of(log, &view, checkpoint, now)?, now)?;
         let report = cleaner.clean(&view.segments, &options, &mut OpenLog(log))?;
         if !report.is_map_full || checkpoint >= Some(report.next_dirty_offset) {
             return Ok(report);
@@ -73,6 +76,10 @@ impl CleanHost for OpenLog<'_> {
             // Some file systems do not support the query. A failing disk also fails the writes.
             space => Ok(space.ok()),
         }
+    }
+
+    fn guard(&self) -> Option<Arc<dyn CompactionGuard>> {
+        self.0.compaction_guard()
     }
 
     fn reclaim_space(&mut self) {

@@ -1,5 +1,6 @@
 //! Decides which batches and records are retained.
 
+use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_record_format::{Batch, BatchHeader, Corruption, LegacyEntry, Offset, Timestamp};
 
 use crate::bits::Bits;
@@ -49,6 +50,7 @@ pub(crate) struct Rules<'a> {
     pub(crate) status: &'a StatusBitmaps,
     pub(crate) latest: Offset,
     pub(crate) options: &'a CleanOptions,
+    pub(crate) guard: Option<&'a dyn CompactionGuard>,
     /// Whether the run skipped a segment that has records to remove. Later tombstones are then
     /// retained, and get no delete horizon.
     pub(crate) defers_tombstones: bool,
@@ -97,9 +99,49 @@ impl Rules<'_> {
         retained: &mut Retained,
     ) -> Result<(), Corruption> {
         let header = batch.header();
+        let is_expired = !self.defers_tombstones
+            && header.delete_horizon().is_some_and(|horizon| horizon <= self.options.now);
+        self.guarded(
+            is_expired,
+            (header.last_offset(), batch.bytes().len()),
+            retained,
+            |keep, it| self.pick_records(reader, batch, drops_records, keep, it),
+        )
+    }
+
+    /// Runs `pick`, whose argument says whether tombstones are retained. Expired ones are removed
+    /// only if the guard agrees.
+    fn guarded(
+        &self,
+        is_expired: bool,
+        (last_offset, bytes): (Offset, usize),
+        retained: &mut Retained,
+        mut pick: impl FnMut(bool, &mut Retained) -> Result<(), Corruption>,
+    ) -> Result<(), Corruption> {
+        let Some(guard) = self.guard.filter(|_| is_expired) else {
+            return pick(!is_expired, retained);
+        };
+        pick(false, retained)?;
+        let values = retained.count;
+        pick(true, retained)?;
+        let tombstones = retained.count - values;
+        let share = || (bytes as u64 * tombstones).div_ceil(retained.seen);
+        if tombstones > 0 && guard.may_remove_tombstones(last_offset, share()) {
+            return pick(false, retained);
+        }
+        Ok(())
+    }
+
+    fn pick_records(
+        &self,
+        reader: &mut Reader,
+        batch: &Batch<'_>,
+        drops_records: bool,
+        retain_tombstones: bool,
+        retained: &mut Retained,
+    ) -> Result<(), Corruption> {
+        let header = batch.header();
         let is_control = header.attributes().is_control();
-        let retain_tombstones = self.defers_tombstones
-            || header.delete_horizon().is_none_or(|horizon| self.options.now < horizon);
         retained.begin();
         reader.next_batch();
         if drops_records || is_control {
@@ -133,13 +175,20 @@ impl Rules<'_> {
         retain_tombstones: bool,
         retained: &mut Retained,
     ) -> Result<(), Corruption> {
-        retained.begin();
-        reader.legacy_keys(entry, |key| {
-            self.enqueue(key, retain_tombstones, retained);
-            true
-        })?;
-        self.decide(retain_tombstones, retained);
-        Ok(())
+        self.guarded(
+            !retain_tombstones,
+            (entry.offset(), entry.bytes().len()),
+            retained,
+            |keep, it| {
+                it.begin();
+                reader.legacy_keys(entry, |key| {
+                    self.enqueue(key, keep, it);
+                    true
+                })?;
+                self.decide(keep, it);
+                Ok(())
+            },
+        )
     }
 
     /// Queues a record, and evaluates the queue once it is full.

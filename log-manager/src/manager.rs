@@ -129,6 +129,7 @@ struct Shared {
     unknown_configs: DashMap<TopicPartition, UnknownConfig>,
     stores_configs: bool,
     detects_tiering: bool,
+    caller_owns_cleanup: bool,
     records_copies: bool,
     has_unstored_configs: AtomicBool,
     /// Background tasks of offline logs, which hold their directory's lock until they finish.

@@ -74,6 +74,7 @@ impl DirtyRange {
     ///
     /// Source: `LogCleanerManager.cleanableOffsets` in Kafka; `docs/format/compaction.md#range`.
     pub(crate) fn of(
+        open: &Log,
         view: &CleaningView,
         checkpoint: Option<Offset>,
         now: Timestamp,
@@ -89,6 +90,9 @@ impl DirtyRange {
         let mut bound = view.last_stable_offset.min(view.high_watermark).min(active);
         if let Some(young) = lags.first_young {
             bound = bound.min(young);
+        }
+        if let Some(guard) = open.compaction_guard() {
+            bound = bound.min(guard.compactable_below(first_dirty));
         }
         let sizes: Vec<_> =
             segments.iter().map(|it| (it.base_offset(), u64::from(it.size_bytes()))).collect();

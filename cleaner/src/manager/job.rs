@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Instant;
 
+use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
 use alluvium_platform::file::DiskSpace;
 use alluvium_record_format::Timestamp;
@@ -151,6 +152,10 @@ impl CleanHost for OpenLogHost<'_> {
 
     fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {
         OpenLog(self.log).disk_space()
+    }
+
+    fn guard(&self) -> Option<Arc<dyn CompactionGuard>> {
+        OpenLog(self.log).guard()
     }
 
     fn reclaim_space(&mut self) {

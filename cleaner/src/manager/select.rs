@@ -17,7 +17,7 @@ impl Shared {
         self.prune_marks();
         self.delete_leftovers();
         let (partition, outcome) = self.clean_dirtiest(thread);
-        let segments_deleted = self.retention();
+        let segments_deleted = if self.logs.caller_owns_cleanup() { 0 } else { self.retention() };
         self.gauge();
         Round { partition, outcome, segments_deleted }
     }
@@ -145,11 +145,12 @@ impl Shared {
             }
             Err(_) => return Ok(None),
         };
-        if !view.config.cleanup_policy().compacts() {
+        let awaits_guard = self.logs.caller_owns_cleanup() && log.compaction_guard().is_none();
+        if awaits_guard || !view.config.cleanup_policy().compacts() {
             return Ok(None);
         }
         let Ok(checkpoint) = self.logs.cleaner_checkpoint(partition) else { return Ok(None) };
-        let range = DirtyRange::of(&view, checkpoint, now);
+        let range = DirtyRange::of(&log, &view, checkpoint, now);
         let range = range.map_err(|error| disk_failed(&log, error))?;
         Ok(Some(Candidate { partition: partition.clone(), log, view, range }))
     }

@@ -212,7 +212,7 @@ impl Shared {
         let Ok(log) = self.logs.log(partition) else { return 0 };
         let Ok(view) = log.cleaning_view() else { return 0 };
         let Ok(checkpoint) = self.logs.cleaner_checkpoint(partition) else { return 0 };
-        let range = catch_panic(|| DirtyRange::of(&view, checkpoint, now));
+        let range = catch_panic(|| DirtyRange::of(&log, &view, checkpoint, now));
         range.map_or(0, |range| range.cleanable_bytes)
     }
 }

@@ -7,6 +7,7 @@
 //! | Hands a log to its callers | [`Log::set_host`], [`Log::unhosted`] |
 //! | Stores a config | [`Log::effective_config`], [`Log::prepare_config_change`] |
 //! | Writes checkpoints | [`Log::recovery_point`], [`Log::log_start_to_checkpoint`] |
+//! | Keeps records for its readers | [`Log::set_compaction_guard`] |
 //! | Promotes a future replica | [`Log::freeze`], [`Log::take_name`] |
 //! | Deletes a log | [`Log::abandon_as`] |
 //! | Loses a disk | [`DirHealth::fail`], [`Log::detach_tasks`], [`Log::abandon_at_once`] |
@@ -23,8 +24,8 @@ pub use alluvium_tasks::{Lease, backoff_ms, parallel_map, process_default};
 use crate::LogError;
 pub use crate::gaps::DirGaps;
 pub use crate::log::{
-    CommitJournal, GroupCommit, InFlight, JournalMember, LogHost, Running, SharedSync, WeakLog,
-    check_truncation,
+    CommitJournal, CompactionGuard, GroupCommit, InFlight, JournalMember, LogHost, Running,
+    SharedSync, WeakLog, check_truncation,
 };
 pub use crate::reader::last_match;
 #[cfg(doc)]

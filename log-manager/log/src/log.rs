@@ -6,6 +6,7 @@ mod async_commit;
 mod buffers;
 mod close;
 mod commit;
+mod compaction_guard;
 mod configure;
 mod durable_offset;
 mod effects;
@@ -39,6 +40,7 @@ mod shared_sync;
 mod state;
 mod status;
 mod tiering;
+mod trim;
 mod truncate;
 mod wait;
 mod watermark;
@@ -64,6 +66,7 @@ pub use async_commit::Committed;
 pub use buffers::FetchedBytes;
 pub use close::Closed;
 pub use commit::Durability;
+pub use compaction_guard::CompactionGuard;
 pub use error::{AppendError, LogError};
 pub use group_commit::GroupCommit;
 pub use health::{DirHealth, ShortagePolicy};
@@ -192,6 +195,7 @@ pub(crate) struct Shared {
     clock: Arc<dyn Clock>,
     background: Lease,
     host: OnceLock<Box<dyn LogHost>>,
+    compaction_guard: OnceLock<std::sync::Weak<dyn CompactionGuard>>,
     /// Held by a compaction and by a truncation. Taken before every other lock.
     cleaning: Mutex<()>,
     /// `None` once the log is closed.
@@ -207,6 +211,8 @@ pub(crate) struct Shared {
     log_start: AtomicI64,
     /// Upper bound for the checkpointed log start offset while a truncation is in progress.
     log_start_limit: AtomicI64,
+    /// The log start offset that is being stored before it takes effect, or 0.
+    pending_log_start: AtomicI64,
     log_end: AtomicI64,
     high_watermark: ArcSwap<LogPosition>,
     first_unstable: ArcSwapOption<LogPosition>,
@@ -309,12 +315,13 @@ impl Log {
         if self.shared.is_tiered() { config.tiered() } else { config }
     }
 
-    /// Returns the log start offset to checkpoint, allowing for a truncation in progress.
+    /// Returns the log start offset to checkpoint, allowing for a change in progress.
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
-        // Load the limit first: a truncation moves the log start offset before it lifts the limit.
+        // Load the bounds first: the log start offset moves before either is lifted.
         let limit = self.shared.log_start_limit.load(Ordering::Acquire);
-        let start = self.shared.log_start().min(Offset::new(limit));
+        let pending = Offset::new(self.shared.pending_log_start.load(Ordering::Acquire));
+        let start = self.shared.log_start().min(Offset::new(limit)).max(pending);
         self.shared.needs_log_start_entry(start).then_some(start)
     }
 

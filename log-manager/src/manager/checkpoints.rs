@@ -1,6 +1,7 @@
 //! Writes the offset checkpoints of each log directory.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use alluvium_log::{Log, LogError, TaskKind};
 use alluvium_record_format::Offset;
@@ -34,8 +35,18 @@ impl LogManager {
         self.shared.dirs.iter().try_for_each(write)
     }
 
-    /// Durably stores the log start offset of one log. With a commit journal and more than 16
-    /// logs, appends it to the [`RaisedStarts`](alluvium_recovery::RaisedStarts).
+    /// Sets whether a change to one log leaves the checkpoint files to the periodic task, so that
+    /// its cost does not grow with the number of logs. Defaults to `false`.
+    ///
+    /// Log start offsets are then added to the [`RaisedStarts`](alluvium_recovery::RaisedStarts),
+    /// which Kafka does not read after a crash.
+    pub fn defer_checkpoints(&self, defer: bool) {
+        for dir in &self.shared.dirs {
+            dir.defers_checkpoints.store(defer, Ordering::Release);
+        }
+    }
+
+    /// Durably stores the log start offset of one log.
     ///
     /// # Errors
     ///

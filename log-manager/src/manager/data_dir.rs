@@ -19,9 +19,6 @@ use super::ManagerError;
 use super::cached_checkpoint::CachedCheckpoint;
 use super::options::StartJournal;
 
-/// Up to this many logs, rewriting a checkpoint costs about as much as changing one entry.
-const FEW_LOGS: usize = 16;
-
 /// One log directory.
 #[derive(Debug)]
 pub(super) struct DataDir {
@@ -38,6 +35,7 @@ pub(super) struct DataDir {
     pub(super) journal: OnceLock<Arc<dyn CommitJournal>>,
     /// The number of logs, including future replicas.
     pub(super) log_count: AtomicUsize,
+    pub(super) defers_checkpoints: AtomicBool,
     retired: AtomicBool,
     /// Serializes the calls to [`removal`].
     pub(super) removing: Mutex<()>,
@@ -62,6 +60,7 @@ impl DataDir {
             copies: OnceLock::new(),
             journal: OnceLock::new(),
             log_count: AtomicUsize::new(0),
+            defers_checkpoints: AtomicBool::new(false),
             retired: AtomicBool::new(false),
             removing: Mutex::default(),
             strays: Mutex::default(),
@@ -250,10 +249,9 @@ impl DataDir {
         std::mem::take(&mut *self.strays.lock())
     }
 
-    /// Returns whether this is a store's directory, in which a change to one log must not rewrite
-    /// the checkpoint entries of the others.
+    /// Returns whether a change to one log must not rewrite the checkpoint entries of the others.
     pub(super) fn defers_checkpoints(&self) -> bool {
-        self.journal.get().is_some() && self.log_count() > FEW_LOGS
+        self.defers_checkpoints.load(Ordering::Acquire)
     }
 
     pub(super) fn log_count(&self) -> usize {

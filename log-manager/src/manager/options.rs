@@ -59,11 +59,13 @@ impl fmt::Debug for AllOffline {
 /// Options for starting a manager, created by [`LogManager::options`](crate::LogManager::options).
 #[derive(Clone)]
 #[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct ManagerOptions {
     pub(super) config: BrokerConfig,
     pub(super) topics: HashMap<String, LogConfig>,
     pub(super) stores_configs: bool,
     pub(super) detects_tiering: bool,
+    pub(super) caller_owns_cleanup: bool,
     pub(super) journal: Option<Arc<StartJournal>>,
     pub(super) copies: Option<Copies>,
     pub(super) records_copies: bool,
@@ -94,6 +96,7 @@ impl ManagerOptions {
             topics: HashMap::new(),
             stores_configs: true,
             detects_tiering: true,
+            caller_owns_cleanup: false,
             journal: None,
             copies: None,
             records_copies: false,
@@ -135,6 +138,15 @@ impl ManagerOptions {
     /// Disable this only if `remote.storage.enable` comes from the cluster's current metadata.
     pub fn detect_tiering(mut self, detect: bool) -> Self {
         self.detects_tiering = detect;
+        self
+    }
+
+    /// Sets whether only the caller decides what a log may delete. Defaults to `false`.
+    ///
+    /// Neither the manager nor a cleaner then applies retention, and a cleaner skips a log until it
+    /// has a [`CompactionGuard`](alluvium_log::hosting::CompactionGuard).
+    pub fn caller_owns_cleanup(mut self, owns: bool) -> Self {
+        self.caller_owns_cleanup = owns;
         self
     }
 

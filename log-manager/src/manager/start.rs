@@ -182,6 +182,7 @@ impl ManagerOptions {
                 stored_configs: DashMap::new(),
                 unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,
+                caller_owns_cleanup: self.caller_owns_cleanup,
                 detects_tiering: self.detects_tiering,
                 records_copies: self.records_copies,
                 has_unstored_configs: AtomicBool::new(false),

@@ -87,6 +87,12 @@ impl LogManager {
         self.shared.tick()
     }
 
+    /// Returns whether [the caller owns cleanup](super::ManagerOptions::caller_owns_cleanup).
+    #[must_use]
+    pub fn caller_owns_cleanup(&self) -> bool {
+        self.shared.caller_owns_cleanup
+    }
+
     /// Calls [`tick`](Self::tick) every `every_ms` milliseconds on the background executor, until
     /// the manager is stopped or dropped.
     pub fn tick_in_background(&self, every_ms: u64) {
@@ -158,6 +164,7 @@ impl Shared {
     /// Runs a task. Returns `false` if it scheduled a retry.
     fn run(&self, task: Periodic) -> bool {
         match task {
+            Periodic::Retention if self.caller_owns_cleanup => true,
             Periodic::Retention => self.for_each_log(task, |log| {
                 if log.config().cleanup_policy().compacts() && self.gate.runs_retention() {
                     return Ok(());

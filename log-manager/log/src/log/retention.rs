@@ -166,7 +166,7 @@ impl Log {
 }
 
 impl Writer {
-    fn increment_log_start(
+    pub(super) fn increment_log_start(
         &mut self,
         shared: &Shared,
         offset: Offset,

@@ -213,7 +213,8 @@ impl Shared {
     /// Lowers the stored log start offset to `start` ahead of a truncation.
     fn lower_log_start(&self, start: Offset) -> Result<Option<LogStartLimit<'_>>, LogError> {
         self.check_open()?;
-        if !self.is_below_log_start(start) {
+        // A failed `commit_log_start_offset` can have left a higher offset with the host.
+        if !self.is_below_log_start(start) && self.host.get().is_none() {
             return Ok(None);
         }
         // Set the cap first, so that a concurrent checkpoint cannot restore the old value.

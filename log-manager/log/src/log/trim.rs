@@ -1,0 +1,53 @@
+//! Raises the log start offset only once it is stored.
+
+use std::sync::atomic::Ordering;
+
+use alluvium_platform::Shortage;
+use alluvium_record_format::Offset;
+
+use super::{Effects, Log, LogError, Shared};
+
+impl Log {
+    /// Like [`increment_log_start_offset`](Self::increment_log_start_offset), but a managed log
+    /// first stores the offset. Neither readers nor retention see an offset that a crash can undo.
+    ///
+    /// The records below `offset` must be durable.
+    ///
+    /// # Errors
+    ///
+    /// Also returns the shortage that prevents storing the offset. The log start offset is then
+    /// unchanged, but can still move if the process crashes before the next checkpoint.
+    pub fn commit_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
+        let shared = &self.shared;
+        if shared.host.get().is_none() {
+            return self.increment_log_start_offset(offset);
+        }
+        let mut effects = Effects::default();
+        let moved = shared.lock_layout(&mut effects).and_then(|_no_truncation| {
+            let moved = shared.store_and_raise(offset, &mut effects);
+            shared.pending_log_start.store(0, Ordering::Release);
+            moved
+        });
+        effects.run(shared);
+        shared.notifier.notify();
+        moved
+    }
+}
+
+impl Shared {
+    fn store_and_raise(&self, offset: Offset, effects: &mut Effects) -> Result<bool, LogError> {
+        self.check_open()?;
+        let (min, max) = (self.log_start(), self.high_watermark.load().offset);
+        if offset > max {
+            return Err(LogError::OffsetOutOfRange { offset, min, max });
+        }
+        let start = offset.max(min);
+        self.pending_log_start.store(start.get(), Ordering::Release);
+        if let Some(keeper) = self.keeper.as_ref().filter(|_| self.needs_log_start_entry(start))
+            && !keeper.keep_log_start(start).map_err(|error| self.failed(error))?
+        {
+            return Err(LogError::directory(&self.dir.path(), Shortage::Space));
+        }
+        self.writer.lock().increment_log_start(self, offset, effects)
+    }
+}
