@@ -1,51 +1,12 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
-mod atomic;
-mod backup;
-mod commit_queue;
-mod compaction;
-mod config;
-mod consumer;
-mod cursor;
-mod deferred;
-mod directory;
-mod drop_oldest;
-mod encode;
-mod engine;
-mod error;
-mod health;
-mod idle;
-mod journal;
-mod keys;
-mod limits;
+mod commit;
+mod disk;
+mod handles;
 mod log;
-mod maintenance;
-mod merge;
-mod missing;
-mod options;
-mod point_read;
-mod producers;
-mod read;
-mod read_only;
-mod record;
-mod record_gaps;
-mod reserve;
-mod room;
-mod state_log;
-mod store;
-mod stored_record;
-#[cfg(feature = "tokio")]
-mod stream;
-mod tail;
-mod tiering;
-mod transaction;
-mod trim;
-mod truncate;
-#[cfg(feature = "tokio")]
-mod unblocked;
-mod units;
-mod visibility;
+mod services;
+mod values;
 
 /// The layer below this crate. See [`Log::raw`].
 pub use alluvium_log_manager as log_manager;
@@ -53,25 +14,26 @@ pub use alluvium_log_manager::{Shortage, TaskFailure, TaskKind, TaskStatus};
 /// The batch format and the unit types that [`log_manager`] uses.
 pub use alluvium_record_format as record_format;
 pub use alluvium_record_format::{Codec, Header, Headers};
-pub use atomic::AtomicWrite;
-pub use config::Config;
-pub use consumer::Consumer;
-pub use deferred::PendingAppend;
-pub use error::{Error, ErrorKind, Result};
-pub use health::{ConsumerStatus, DiskUse, Health, LogStatus};
-pub use keys::KeyRecords;
-pub use limits::WhenFull;
-pub use log::Log;
-pub use options::{Durability, Options, set_max_open_files};
-pub use read::{Records, read_partition};
-pub use read_only::{ReadOnlyLog, ReadOnlyStore};
-pub use record::{IntoBytes, Record};
-pub use store::Store;
-pub use stored_record::{RecordRef, StoredRecord};
+pub use handles::atomic::AtomicWrite;
+pub use handles::consumer::Consumer;
+pub use handles::deferred::PendingAppend;
+pub use handles::key_records::KeyRecords;
+pub use handles::log::Log;
+pub use handles::read::{Records, read_partition};
+pub use handles::read_only::{ReadOnlyLog, ReadOnlyStore};
+pub use handles::store::Store;
 #[cfg(feature = "tokio")]
-pub use stream::RecordStream;
-pub use tail::Tail;
-pub use transaction::Transaction;
+pub use handles::stream::RecordStream;
+pub use handles::tail::Tail;
+pub use handles::transaction::Transaction;
+pub use services::health::log_status::{ConsumerStatus, LogStatus};
+pub use services::health::{DiskUse, Health};
+pub use values::config::Config;
+pub use values::error::{Error, ErrorKind, Result};
+pub use values::limits::WhenFull;
+pub use values::options::{Durability, Options, set_max_open_files};
+pub use values::record::{IntoBytes, Record};
+pub use values::stored_record::{RecordRef, StoredRecord};
 
 /// Runs the code in the guides. The files are symlinks, which `cargo package` resolves.
 #[cfg(doctest)]

@@ -58,6 +58,7 @@ pub(crate) fn run() -> Result<()> {
         }
     }
     check_releases(&mut findings)?;
+    check_store(&mut findings)?;
     for finding in &findings {
         println!("{finding}");
     }
@@ -65,6 +66,31 @@ pub(crate) fn run() -> Result<()> {
         bail!("{} manifest violations; see ARCHITECTURE.md and CONTRIBUTING.md", findings.len());
     }
     println!("layers: {} crates, dependencies point down, versions are compatible", packages.len());
+    Ok(())
+}
+
+/// Checks that no folder of the store names a higher one, or an item of the crate root.
+fn check_store(findings: &mut Vec<String>) -> Result<()> {
+    const FOLDERS: [&str; 6] = ["handles", "services", "commit", "log", "disk", "values"];
+    let source = workspace::root().join("store/src");
+    for (level, folder) in FOLDERS.iter().enumerate() {
+        let mut paths = vec![source.join(folder), source.join(folder).with_extension("rs")];
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                paths.extend(workspace::entries(&path)?);
+            } else if !path.ends_with("tests.rs") {
+                let text = fs_err::read_to_string(&path)?;
+                let lines = text.lines().take_while(|it| *it != "mod tests {");
+                let code = lines.filter(|it| !it.trim_start().starts_with("//"));
+                let is_upward =
+                    |used: &&str| !FOLDERS[level..].iter().any(|it| used.starts_with(it));
+                let upward = code.flat_map(|it| it.split("crate::").skip(1)).filter(is_upward);
+                findings.extend(
+                    upward.map(|it| format!("{}: `crate::{it}` points up", path.display())),
+                );
+            }
+        }
+    }
     Ok(())
 }
 

@@ -309,3 +309,13 @@ fn a_reader_of_the_directory_counts_no_deleted_record_as_lag() {
     let (_, listed) = Store::open_read_only(&dir).unwrap().consumers().unwrap().remove(0);
     assert_eq!((listed[0].lag, listed), (6, status(&store, "log").consumers));
 }
+
+#[cfg(feature = "tokio")]
+#[tokio::test]
+async fn an_async_requeue_that_would_wait_for_itself_fails() {
+    let (_dir, store, _) = open();
+    let queue = full_queue(&store, "queue");
+    queue.consumer("c").unwrap().records().next().unwrap().unwrap();
+    while queue.append(job()).is_ok() {}
+    assert_eq!(kind(queue.append_async(job()).await), ErrorKind::Full);
+}

@@ -33,6 +33,7 @@ mod records;
 mod remote_losses;
 mod size_cap;
 mod support;
+mod tables;
 mod tailing;
 #[cfg(feature = "tiered")]
 mod tiered;

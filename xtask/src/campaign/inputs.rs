@@ -203,7 +203,11 @@ mod tests {
             ("broker/src/server.rs", "fn f() {}", "broker"),
             ("cli/src/app.rs", "fn f() {}", "kafka backup properties"),
             ("cli/src/new.rs", "use rustix::fs;", "kafka backup properties packaging"),
-            ("store/src/backup.rs", "fn f() {}", "durability consistency kafka backup properties"),
+            (
+                "store/src/services/backup.rs",
+                "fn f() {}",
+                "durability consistency kafka backup properties",
+            ),
             ("store/guides/embedding.md", "text", "packaging"),
             ("docs/alerts/rules.yml", "#", "broker"),
             ("docs/guides/backup.md", "text", "backup"),

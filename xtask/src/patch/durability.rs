@@ -149,14 +149,14 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
     Fault {
         name: "stale-journal-lap",
         description: "a released lap keeps its header, so its entries are replayed",
-        file: "store/src/journal/file.rs",
+        file: "store/src/disk/journal/file.rs",
         old: "self.aligned(0, BLOCK_BYTES).fill(0);",
         new: "if $on { return Ok(true); } $old",
     },
     Fault {
         name: "stale-journal-entry",
         description: "records are removed while the journal has them",
-        file: "store/src/journal/member.rs",
+        file: "store/src/disk/journal/member.rs",
         old: "let laps = self.coverage.lock().laps;",
         new: "if $on { return Ok(()); } $old",
     },
@@ -167,14 +167,14 @@ pub const ATOMIC_FAULTS: &[Fault] = &[
     Fault {
         name: "early-decision",
         description: "the decision of an atomic write counts without its batches",
-        file: "store/src/atomic/round.rs",
+        file: "store/src/commit/round.rs",
         old: "(key::tentative(key), value.clone())",
         new: "if $on { (key.clone(), value.clone()) } else { $old }",
     },
     Fault {
         name: "unsynced-output",
         description: "an atomic write does not sync the batches that bypass the journal",
-        file: "store/src/atomic/output.rs",
+        file: "store/src/commit/output.rs",
         old: "commit_below(&self.log.raw, to_offset(self.next)).map(drop)",
         new: "if $on { return Ok(()); } $old",
     },
@@ -192,8 +192,8 @@ pub const STORE_FAULTS: &[Fault] = &[
     Fault {
         name: "unsaved-kept-batch",
         description: "a batch is split before the part that stays is saved",
-        file: "store/src/truncate.rs",
-        old: "core.commit_state(|_| Ok(vec![(key::kept_batch(name), Some(kept.clone()))]))?;",
+        file: "store/src/log/truncate.rs",
+        old: "self.disk.commit_state(|_| Ok(vec![(key::kept_batch(name), Some(kept.clone()))]))?;",
         new: "if !$on { $old }",
     },
 ];

@@ -1,0 +1,50 @@
+//! Finding and accepting lost records.
+
+use std::ops::Range;
+
+use alluvium_recovery::TopicPartition;
+
+use super::log::Log;
+use crate::values::error::Result;
+use crate::values::units::to_offset;
+
+impl Log {
+    /// Returns the offset ranges that missing, emptied or truncated segment files have left.
+    ///
+    /// Reads the end of every segment, and checks that the bucket has the objects of each remote
+    /// one. Gaps that compaction left are not included.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log is closed, or if it or its bucket cannot be read.
+    pub fn missing_offsets(&self) -> Result<Vec<Range<u64>>> {
+        self.open.missing_offsets()
+    }
+
+    /// Durably accepts the loss of any records in `offsets`. Reads, backups and compaction then
+    /// skip the gap.
+    ///
+    /// Deletes nothing. If a transaction's marker was lost, its earlier records take the outcome of
+    /// a later transaction.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log is closed or the decision cannot be stored.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let log = alluvium_store::Store::open(&dir)?.log("events")?;
+    /// for lost in log.missing_offsets()? {
+    ///     eprintln!("giving up on offsets {lost:?}");
+    ///     log.accept_missing(lost)?;
+    /// }
+    /// # Ok::<(), alluvium_store::Error>(())
+    /// ```
+    pub fn accept_missing(&self, offsets: Range<u64>) -> Result<()> {
+        self.open.raw.accept_missing(to_offset(offsets.start)..to_offset(offsets.end))?;
+        self.engine.maintenance.cleaner.clear_uncleanable(&TopicPartition::new(self.name(), 0));
+        Ok(())
+    }
+}

@@ -1,0 +1,268 @@
+//! The forward read that iterators, scans and tails share.
+
+pub(crate) mod backward;
+pub(crate) mod scan;
+
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+
+use alluvium_log_manager::{OwnedRecords, RecordReader};
+use alluvium_record_format::Timestamp;
+
+use super::OpenLog;
+use super::consumers::delivery::Delivery;
+use super::deletion::holds::{Hold, overtaken};
+use crate::disk::source::Source;
+use crate::values::error::{Error, ErrorKind, Result, truncated};
+use crate::values::stored_record::{RecordRef, StoredRecord};
+use crate::values::units::{committed, from_offset};
+
+/// Reads committed records, and notices a truncation before it returns a buffered one.
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    pub(crate) source: Source,
+    /// The log, if it can be truncated during the read.
+    pub(crate) log: Option<Arc<OpenLog>>,
+    /// Keeps compaction from removing what the rest of the read needs.
+    hold: Option<Arc<Hold>>,
+    /// Opened on demand, and again after a truncation or a skipped corruption.
+    records: Option<OwnedRecords>,
+    /// The offset after the last record returned, or `None` for wherever the log starts.
+    next: Option<u64>,
+    end: Option<u64>,
+    /// The error that follows the last record.
+    last: Option<Error>,
+    /// The source's epoch that `records` and `end` are valid for.
+    epoch: u64,
+    /// The consumer's record of what its readers have returned.
+    pub(crate) delivered: Option<Delivery>,
+    skips_corrupt: bool,
+    is_finished: bool,
+}
+
+impl Cursor {
+    /// Creates a cursor without any I/O. Without an `end`, it also returns later appends.
+    pub(crate) fn new(source: Source, next: Option<u64>, end: Option<u64>) -> Self {
+        let (log, hold, records, last, epoch, delivered, skips_corrupt, is_finished) =
+            Default::default();
+        Self {
+            source,
+            log,
+            hold,
+            records,
+            next,
+            end,
+            last,
+            epoch,
+            delivered,
+            skips_corrupt,
+            is_finished,
+        }
+    }
+
+    /// Creates a cursor that notices the truncations of `log`.
+    pub(crate) fn of(log: &Arc<OpenLog>, next: Option<u64>, end: Option<u64>) -> Self {
+        // A running truncation counts as a later one.
+        let epoch = log.history.epoch() & !1;
+        Self { log: Some(Arc::clone(log)), epoch, ..Self::new(log.source(), next, end) }
+    }
+
+    pub(super) fn holding(self, hold: Arc<Hold>) -> Self {
+        Self { hold: Some(hold), ..self }
+    }
+
+    /// Makes this a consumer's cursor, which first returns `missed`.
+    pub(super) fn delivering(self, delivery: Delivery, missed: Option<Error>) -> Self {
+        if missed.is_some() {
+            return Self { end: Some(0), last: missed, hold: None, ..self };
+        }
+        self.hold.iter().for_each(|it| it.need_all_tombstones());
+        Self { delivered: Some(delivery), ..self }
+    }
+
+    /// Sets the error that follows the last record, and the epoch in which `end` was chosen.
+    pub(crate) fn ending_with(self, last: Option<Error>, epoch: u64) -> Self {
+        Self { last, epoch, ..self }
+    }
+
+    /// Opens the reader now, so that the caller gets that failure.
+    pub(crate) fn opened(self) -> Result<Self> {
+        Ok(Self { records: self.open()?.map(RecordReader::into_iter), ..self })
+    }
+
+    /// Reads the batch before the cursor's offset, so that the reader of a directory notices if
+    /// it is replaced. A failure is left for the first read.
+    pub(crate) fn anchored(self) -> Self {
+        let anchored = || {
+            let mut reader = self.source.reader(committed(&(self.next?.checked_sub(1)?..))).ok()?;
+            reader.next_batch().ok()?;
+            (reader.position().map(from_offset) == self.next).then(|| reader.into_iter())
+        };
+        Self { records: anchored(), ..self }
+    }
+
+    pub(crate) const fn skip_corrupt(&mut self) {
+        self.skips_corrupt = true;
+    }
+
+    pub(crate) const fn is_finished(&self) -> bool {
+        self.is_finished
+    }
+
+    /// Returns whether [`next`](Self::next) needs no I/O.
+    pub(crate) fn is_ready(&self) -> bool {
+        let is_buffered = self.records.as_ref().is_some_and(|it| it.buffered() > 0);
+        self.is_finished || (is_buffered && !self.is_outdated())
+    }
+
+    /// Returns the next offset to read, if it is known.
+    pub(crate) fn position(&self) -> Option<u64> {
+        self.records.as_ref().and_then(OwnedRecords::next_offset).map(from_offset).or(self.next)
+    }
+
+    /// Returns the next record, or `None` if there is none now or the cursor is finished.
+    #[inline]
+    pub(crate) fn next(&mut self) -> Option<Result<StoredRecord>> {
+        while !self.is_finished {
+            let item = match &mut self.records {
+                Some(records) => records.next().map(|it| it.map_err(Error::from)),
+                None => match self.open() {
+                    Ok(Some(reader)) => {
+                        self.records = Some(reader.into_iter());
+                        continue;
+                    }
+                    other => other.err().map(Err),
+                },
+            };
+
+            let error = match item {
+                _ if self.is_outdated() => match self.follow_truncation() {
+                    Ok(()) => continue,
+                    Err(error) => error,
+                },
+                _ if self.is_overtaken() => overtaken(),
+                Some(Ok(record)) => {
+                    let record = StoredRecord::new(record);
+                    self.next = Some(record.offset + 1);
+                    self.hold.iter().for_each(|it| it.advance(record.offset + 1));
+                    self.delivered.iter_mut().for_each(|it| it.note(self.epoch, record.offset));
+                    return Some(Ok(record));
+                }
+                Some(Err(error)) if error.kind() == ErrorKind::OutOfRange && self.resume() => {
+                    continue;
+                }
+                Some(Err(error)) => self.located(error, self.position()),
+                None => self.last.take()?,
+            };
+            return Some(Err(self.fail(error)));
+        }
+        None
+    }
+
+    /// Passes the records to `visit` without copying them, until it breaks.
+    pub(crate) fn visit<B>(
+        mut self,
+        mut visit: impl FnMut(RecordRef<'_>) -> ControlFlow<B>,
+    ) -> Result<Option<B>> {
+        loop {
+            let mut reader = self.open()?;
+            let (log, epoch, next) = (&self.log, self.epoch, &mut self.next);
+            let checked = |record: alluvium_log_manager::RecordRef<'_>| {
+                if log.as_ref().is_some_and(|it| it.history.epoch() != epoch) {
+                    return ControlFlow::Break(None);
+                }
+                let offset = from_offset(record.offset);
+                *next = Some(offset + 1);
+                self.hold.iter().for_each(|it| it.advance(offset + 1));
+                self.delivered.iter_mut().for_each(|it| it.note(epoch, offset));
+                let timestamp_ms = record.timestamp.map(Timestamp::get);
+                let (key, value, headers) = (record.key, record.value, record.headers);
+                visit(RecordRef { offset, timestamp_ms, key, value, headers }).map_break(Some)
+            };
+            let visited = reader.as_mut().map_or(Ok(None), |reader| reader.visit(checked));
+            let position = reader.and_then(|it| it.position()).map(from_offset);
+            match visited {
+                _ if self.is_overtaken() => return Err(overtaken()),
+                Ok(Some(Some(value))) => return Ok(Some(value)),
+                _ if self.is_outdated() => self.follow_truncation()?,
+                Ok(_) => return self.last.map_or(Ok(None), Err),
+                Err(error) => return Err(self.located(error.into(), position)),
+            }
+        }
+    }
+
+    /// Returns a reader of the remaining offsets, if there are any.
+    fn open(&self) -> Result<Option<RecordReader>> {
+        if self.end.is_some_and(|end| self.next.unwrap_or(0) >= end) {
+            return Ok(None);
+        }
+        let start = self.next.map_or(Bound::Unbounded, Bound::Included);
+        let end = self.end.map_or(Bound::Unbounded, Bound::Excluded);
+        self.source.reader(committed(&(start, end))).map(Some)
+    }
+
+    #[inline]
+    fn is_outdated(&self) -> bool {
+        self.log.as_ref().is_some_and(|it| it.history.epoch() != self.epoch)
+    }
+
+    #[inline]
+    fn is_overtaken(&self) -> bool {
+        self.hold.as_ref().is_some_and(|it| it.is_revoked())
+    }
+
+    fn settled_epoch(&self) -> Result<u64> {
+        self.log.as_ref().map_or(Ok(0), |it| it.settled_epoch())
+    }
+
+    /// Returns the lowest offset at which the log was truncated since `epoch`.
+    fn truncated_since(&self, epoch: u64) -> Option<u64> {
+        self.log.as_ref().filter(|it| it.history.epoch() != epoch)?.history.lowest_since(epoch)
+    }
+
+    /// Moves a consumer's cursor past deleted offsets, if the consumer has lost no record in them.
+    #[cold]
+    fn resume(&mut self) -> bool {
+        let (Some(log), Some(delivery), Some(next)) = (&self.log, &self.delivered, self.next)
+        else {
+            return false;
+        };
+        let Some(next) = delivery.resume(log, next) else { return false };
+        (self.next, self.records) = (Some(next), None);
+        true
+    }
+
+    /// Drops the buffered records. Fails if a returned record no longer exists.
+    #[cold]
+    fn follow_truncation(&mut self) -> Result<()> {
+        let epoch = self.settled_epoch()?;
+        let lowest = self.truncated_since(self.epoch).unwrap_or(u64::MAX);
+        (self.epoch, self.records) = (epoch, None);
+        if self.next.is_some_and(|next| next > lowest) {
+            return Err(truncated(lowest));
+        }
+        if self.end.is_some_and(|end| end > lowest) {
+            (self.end, self.last) = (Some(lowest), Some(truncated(lowest)));
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn located(&self, error: Error, position: Option<u64>) -> Error {
+        match position.or_else(|| self.source.start_offset().ok()) {
+            Some(position) => self.source.locate(error, position),
+            None => error,
+        }
+    }
+
+    /// Finishes the cursor, or moves it past a corruption.
+    #[cold]
+    fn fail(&mut self, error: Error) -> Error {
+        let position = self.position();
+        let resume = error.unreadable_offsets().map(|it| it.end);
+        let resume = resume.filter(|end| self.skips_corrupt && Some(*end) > position);
+        (self.is_finished, self.records, self.next) = (resume.is_none(), None, resume.or(position));
+        self.hold.take_if(|_| self.is_finished);
+        error
+    }
+}

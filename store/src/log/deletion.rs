@@ -1,0 +1,162 @@
+//! Decides what a log may delete: `ARCHITECTURE.md#what-a-log-may-delete`.
+//!
+//! Every deletion takes a [`Permit`]. The cleaner asks [`holds`] instead.
+
+pub(crate) mod holds;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::OpenLog;
+use super::consumers::slowest;
+use super::cursor::Cursor;
+use super::record_gaps::skip;
+use crate::disk::deletion_locks::Shared;
+use crate::disk::source::Source;
+use crate::values::error::Result;
+use crate::values::units::from_offset;
+
+/// Why the store deletes records by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// Every consumer of a queue has acknowledged them.
+    Acknowledged,
+    /// A `DropOldest` log needs room.
+    SizeCap,
+    Retention,
+}
+
+/// Serializes the deletions of one log. The fields are in lock order.
+#[derive(Debug, Default)]
+pub(super) struct Deleting {
+    /// The end offset at the last drop on a full disk, and the number of drops at that offset.
+    futile_drops: Mutex<(u64, u8)>,
+    start: Mutex<Option<u64>>,
+}
+
+/// Held while the start offset rises or a consumer moves back. Holds a queue's slowest position if
+/// a record is known to follow it.
+pub(super) type Start<'a> = MutexGuard<'a, Option<u64>>;
+
+impl Deleting {
+    pub(super) fn lock(&self) -> Start<'_> {
+        self.start.lock()
+    }
+
+    /// Lets one writer at a time free a full disk. Precedes every other lock.
+    pub(super) fn begin_freeing(&self) -> MutexGuard<'_, (u64, u8)> {
+        self.futile_drops.lock()
+    }
+}
+
+/// The right to delete records of one log.
+pub(super) struct Permit<'a> {
+    /// The offset from which records must stay.
+    pub(super) below: u64,
+    pub(super) start: Start<'a>,
+    _store: [Option<Shared<'a>>; 2],
+}
+
+impl OpenLog {
+    /// Returns whether the log's limits call for deletions of this kind.
+    pub(super) fn allows(&self, cause: Cause) -> bool {
+        // A limit or a consumer can be among the lost entries.
+        let is_known = || self.disk.state.entries().check_complete().is_ok();
+        match cause {
+            Cause::Acknowledged => self.usage.limits().is_queue && is_known(),
+            Cause::SizeCap => self.usage.drops_oldest() && is_known(),
+            Cause::Retention => true,
+        }
+    }
+
+    /// Permits a deletion that the application has asked for. Waits for the records below `end` to
+    /// become readable.
+    pub(super) fn permit_request(&self, end: Option<u64>) -> Result<Permit<'_>> {
+        let locks = &self.disk.deletions;
+        // A backup cannot preserve remote segments.
+        let store = [
+            self.raw.config().remote_storage().then(|| locks.exclude_backup()),
+            Some(locks.admit()),
+        ];
+        let start = self.deleting.lock();
+        self.settle()?;
+        let mut below = u64::MAX;
+        if end.is_some() {
+            self.sync()?;
+            let (readable, error) = self.readable_below(None, end);
+            below = error.map_or(Ok(readable), Err)?;
+        }
+        Ok(Permit { below, start, _store: store })
+    }
+
+    /// Permits a deletion for `cause`, unless nothing may be deleted now.
+    pub(super) fn permit(&self, cause: Cause) -> Result<Option<Permit<'_>>> {
+        let locks = &self.disk.deletions;
+        let store = match cause {
+            _ if !self.allows(cause) => return Ok(None),
+            Cause::Retention => match [locks.try_exclude_backup(), locks.try_admit()] {
+                both @ [Some(_), Some(_)] => both,
+                _ => return Ok(None),
+            },
+            Cause::Acknowledged | Cause::SizeCap => [None, Some(locks.admit_nested())],
+        };
+        self.permit_with(cause, store)
+    }
+
+    /// Like [`permit`](Self::permit), for a log that is being opened. No backup has it yet.
+    pub(super) fn permit_at_open(&self, cause: Cause) -> Result<Option<Permit<'_>>> {
+        self.permit_with(cause, [None, None])
+    }
+
+    fn permit_with<'a>(
+        &'a self,
+        cause: Cause,
+        store: [Option<Shared<'a>>; 2],
+    ) -> Result<Option<Permit<'a>>> {
+        let mut start = self.deleting.lock();
+        let below = match cause {
+            _ if !self.allows(cause) => None,
+            Cause::Acknowledged => {
+                self.settle().and_then(|()| self.acknowledged_below(&mut start))?
+            }
+            Cause::SizeCap => {
+                self.settle().map(|()| Some(from_offset(self.raw.last_stable_offset())))?
+            }
+            Cause::Retention => {
+                // Retention must free a full disk regardless.
+                drop(self.note_retention_gaps(&start));
+                Some(from_offset(self.raw.high_watermark()))
+            }
+        };
+        Ok(below.map(|below| Permit { below, start, _store: store }))
+    }
+
+    /// Prepares for the retention of the tiering thread, which a backup pauses.
+    pub(crate) fn permit_remote_retention(&self) {
+        drop(self.permit(Cause::Retention));
+    }
+
+    /// Excludes deletions, truncations and a backup's snapshot, unless one is running.
+    pub(super) fn try_keep_segments(&self) -> Option<impl Sized + '_> {
+        let guards = (self.disk.deletions.try_admit()?, self.deleting.start.try_lock()?);
+        (!self.history.is_truncating()).then_some(guards)
+    }
+
+    /// Returns the offset below which every consumer has acknowledged every record.
+    fn acknowledged_below(&self, unread: &mut Start<'_>) -> Result<Option<u64>> {
+        let Some(mut slowest) = slowest(&self.disk.state.entries(), self.name()) else {
+            return Ok(None);
+        };
+        let end = from_offset(self.raw.last_stable_offset());
+        if slowest < end && **unread != Some(slowest) {
+            let mut rest = Cursor::new(Source::Raw(self.raw.clone()), Some(slowest), Some(end));
+            if rest.next().is_some() {
+                **unread = Some(slowest);
+            } else {
+                // Only markers and aborted records are left, which no consumer acknowledges.
+                self.note_gap(unread, end)?;
+                slowest = skip(&self.disk.state.entries(), self.name(), slowest, end);
+            }
+        }
+        Ok(Some(slowest.min(end)))
+    }
+}

@@ -1,0 +1,210 @@
+//! Keeps the records that readers, consumers and a backup still need from compaction.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use alluvium_log_manager::hosting::CompactionGuard;
+use alluvium_platform::file::disk_space;
+use alluvium_record_format::Offset;
+use parking_lot::Mutex;
+
+use crate::disk::entries::{Entries, key, set};
+use crate::log::OpenLog;
+use crate::log::backup_copy::{LogCopy, Threat};
+use crate::values::error::{Error, ErrorKind, Result};
+use crate::values::units::from_offset;
+
+/// The bytes that a reader may keep from compaction, if the disk has as many free.
+const MAX_HELD_BYTES: u64 = 256 << 20;
+
+/// What one iterator or tail needs.
+#[derive(Debug)]
+pub(crate) struct Hold {
+    /// A record at or after this offset is outside the read, and must not supersede one inside it.
+    end: Offset,
+    position: AtomicU64,
+    /// A tombstone below this offset deletes no value that the reader can have seen.
+    first_tombstone: AtomicU64,
+    is_revoked: AtomicBool,
+}
+
+impl Hold {
+    #[inline]
+    pub(crate) fn advance(&self, position: u64) {
+        self.position.store(position, Ordering::Relaxed);
+    }
+
+    /// Records that the reader continues an earlier read.
+    pub(crate) fn need_all_tombstones(&self) {
+        self.first_tombstone.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns whether compaction no longer respects the hold. Call this after each read.
+    #[inline]
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::SeqCst)
+    }
+
+    fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::SeqCst);
+    }
+
+    fn tombstones_from(&self) -> u64 {
+        self.position.load(Ordering::Relaxed).max(self.first_tombstone.load(Ordering::Relaxed))
+    }
+}
+
+/// The readers and the backup of one log.
+#[derive(Debug, Default)]
+pub(crate) struct Holds(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    readers: Vec<Weak<Hold>>,
+    backup: Weak<LogCopy>,
+    /// An offset below which each key has at most one record.
+    first_dirty: u64,
+    /// The last batch whose expired tombstones this run has kept, and the size of all of those.
+    kept: (u64, u64),
+}
+
+impl Holds {
+    pub(crate) fn set_backup(&self, copy: &Arc<LogCopy>) {
+        self.0.lock().backup = Arc::downgrade(copy);
+    }
+
+    /// Keeps the bytes that a running backup has yet to copy.
+    pub(crate) fn preserve(&self, threat: Threat) {
+        let copy = self.0.lock().backup.upgrade();
+        copy.inspect(|copy| copy.preserve(threat));
+    }
+
+    pub(crate) fn truncated(&self) {
+        self.0.lock().first_dirty = 0;
+    }
+
+    /// Returns whether compaction can become due without a change to the log.
+    pub(crate) fn delays_compaction(&self) -> bool {
+        self.readers().iter().any(|it| it.end < Offset::MAX)
+    }
+
+    fn readers(&self) -> Vec<Arc<Hold>> {
+        self.0
+            .lock()
+            .readers
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|it| !it.is_revoked())
+            .collect()
+    }
+
+    /// Adds a batch to the kept tombstones, and returns their size. A run's offsets ascend.
+    fn count_kept(&self, offset: u64, bytes: u64) -> u64 {
+        let kept = &mut self.0.lock().kept;
+        *kept = (offset, if offset > kept.0 { kept.1 + bytes } else { bytes });
+        kept.1
+    }
+}
+
+impl OpenLog {
+    /// Registers a reader that begins at `from`. With `has_end`, it returns no later appends.
+    pub(crate) fn hold(&self, from: Option<u64>, has_end: bool) -> Arc<Hold> {
+        let is_fresh = from.is_none_or(|it| it <= from_offset(self.raw.log_start_offset()));
+        let state = &mut *self.holds.0.lock();
+        let hold = Arc::new(Hold {
+            end: if has_end { self.raw.last_stable_offset() } else { Offset::MAX },
+            position: from.unwrap_or(0).into(),
+            first_tombstone: if is_fresh { state.first_dirty } else { 0 }.into(),
+            is_revoked: false.into(),
+        });
+        if state.readers.len() == state.readers.capacity() {
+            state.readers.retain(|it| it.strong_count() > 0);
+            state.readers.reserve(state.readers.len());
+        }
+        state.readers.push(Arc::downgrade(&hold));
+        hold
+    }
+
+    /// Returns whether a reader may keep `bytes`. It may always keep `allowance`, if there is room.
+    fn may_hold(&self, bytes: u64, allowance: u64) -> bool {
+        // Some file systems, such as ramfs, report no capacity.
+        let lacks_room = || {
+            disk_space(&self.raw.dir().path())
+                .is_ok_and(|it| it.total_bytes > 0 && it.free_bytes < bytes)
+        };
+        bytes == 0 || (bytes <= MAX_HELD_BYTES.max(allowance) && !lacks_room())
+    }
+
+    /// Returns the keys and positions of the consumers that have missed no tombstone.
+    fn protected_consumers(&self, entries: &Entries) -> Vec<(String, u64)> {
+        let all = entries.offsets(key::consumer(self.name(), ""));
+        all.filter(|it| entries.get(&key::missed_delete(it.0)).is_none())
+            .map(|(key, position)| (key.clone(), position))
+            .collect()
+    }
+
+    /// Returns the offset from which a consumer or a reader needs the tombstones.
+    fn tombstones_needed_from(&self) -> Result<Option<u64>> {
+        let mut needed: Vec<_> =
+            self.holds.readers().iter().map(|it| it.tombstones_from()).collect();
+        if self.disk.state.exists() {
+            let entries = self.disk.state.entries();
+            entries.check_complete()?;
+            needed.extend(self.protected_consumers(&entries).into_iter().map(|it| it.1));
+        }
+        Ok(needed.into_iter().min())
+    }
+
+    /// Revokes the slowest readers of the tombstones at `offset` if they keep too much. Returns
+    /// whether none is left.
+    fn release_tombstones(&self, offset: u64, bytes: u64) -> Result<bool> {
+        let state = &self.disk.state;
+        while let Some(slowest) = self.tombstones_needed_from()?.filter(|it| *it <= offset) {
+            if self.may_hold(self.holds.count_kept(offset, bytes), 0) {
+                return Ok(false);
+            }
+            self.holds
+                .readers()
+                .iter()
+                .filter(|it| it.tombstones_from() <= slowest)
+                .for_each(|it| it.revoke());
+            if state.exists() {
+                // The reserve admits no write while it is lent to this compaction.
+                state.write(&|entries| {
+                    let behind =
+                        self.protected_consumers(entries).into_iter().filter(|it| it.1 <= slowest);
+                    Ok(behind.map(|it| set(key::missed_delete(&it.0), offset)).collect())
+                })?;
+            }
+        }
+        // A power failure must undo neither a mark nor an acknowledgement.
+        state.sync().map(|()| true)
+    }
+}
+
+impl CompactionGuard for OpenLog {
+    fn compactable_below(&self, first_dirty: Offset) -> Offset {
+        self.holds.0.lock().first_dirty = from_offset(first_dirty);
+        let (segments, mut below) = (self.raw.segments(), Offset::MAX);
+        for hold in self.holds.readers() {
+            let [read, later] =
+                <[_; 2]>::from(segments.split_at(segments.partition_point(|it| it.0 <= hold.end)))
+                    .map(|part| part.iter().map(|it| u64::from(it.1)).sum());
+            if self.may_hold(later, read) {
+                below = below.min(hold.end);
+            } else {
+                hold.revoke();
+            }
+        }
+        below
+    }
+
+    fn may_remove_tombstones(&self, last_offset: Offset, bytes: u64) -> bool {
+        self.release_tombstones(from_offset(last_offset), bytes).unwrap_or(false)
+    }
+}
+
+/// Returns the error of a reader whose hold is revoked.
+pub(crate) fn overtaken() -> Error {
+    Error::new(ErrorKind::OutOfRange, "compaction has overtaken a slow reader; read the log again")
+}

@@ -1,0 +1,130 @@
+//! The maintenance of one log: its steps, and when each is due.
+
+use std::collections::BTreeSet;
+
+use alluvium_cleaner::LogCleaner;
+use alluvium_log_manager::{Shortage, TaskKind};
+
+use super::OpenLog;
+use super::consumers::slowest;
+use super::missing::lost_active_segment;
+use crate::disk::Disk;
+use crate::disk::deletion_locks::Shared;
+use crate::disk::partition::free_space;
+use crate::values::deadlines::NEVER;
+use crate::values::error::Result;
+use crate::values::units::from_offset;
+
+/// One step of a log's maintenance.
+#[derive(Clone, Copy)]
+enum Duty {
+    Retention,
+    Unlink,
+    LostSegment,
+    Flush,
+    Interrupted,
+    Acknowledged,
+    Room,
+}
+
+/// The steps that free space come first.
+const DUTIES: [Duty; 7] = [
+    Duty::Retention,
+    Duty::Unlink,
+    Duty::LostSegment,
+    Duty::Flush,
+    Duty::Interrupted,
+    Duty::Acknowledged,
+    Duty::Room,
+];
+
+/// What one maintenance pass knows about all logs.
+pub(crate) struct Pass<'a> {
+    is_retention_due: bool,
+    /// The logs whose retention has met a shortage.
+    retried: BTreeSet<String>,
+    /// The logs whose flush has met a full disk.
+    unflushed: BTreeSet<String>,
+    pub(crate) admitted: Shared<'a>,
+}
+
+impl<'a> Pass<'a> {
+    pub(crate) fn begin(disk: &'a Disk, is_retention_due: bool) -> Self {
+        let failing = |kind, is_cause: fn(Shortage) -> bool| {
+            let status = disk.manager.tasks().status(kind);
+            let shortage = status.last_failure.and_then(|failure| failure.shortage);
+            if shortage.is_some_and(is_cause) { status.failing } else { BTreeSet::new() }
+        };
+        Self {
+            admitted: disk.deletions.admit(),
+            is_retention_due,
+            retried: failing(TaskKind::Retention, |_| true),
+            unflushed: failing(TaskKind::Flush, Shortage::is_storage),
+        }
+    }
+}
+
+impl OpenLog {
+    /// Runs every step, and returns the first failure.
+    pub(crate) fn maintain(&self, pass: &Pass<'_>) -> Result<()> {
+        DUTIES.map(|it| it.run(self, pass)).into_iter().collect()
+    }
+
+    /// Returns when [`maintain`](Self::maintain) or the cleaner has work on an unchanged log.
+    pub(crate) fn deadline(&self, cleaner: &LogCleaner) -> i64 {
+        let is_settled =
+            || !self.holds.delays_compaction() && cleaner.is_settled(&self.partition());
+        if self.raw.config().cleanup_policy().compacts() && !is_settled() {
+            return 0;
+        }
+        DUTIES.iter().map(|it| it.deadline(self)).fold(NEVER, i64::min)
+    }
+}
+
+impl Duty {
+    fn run(self, log: &OpenLog, pass: &Pass<'_>) -> Result<()> {
+        let (raw, name) = (&log.raw, log.raw.name());
+        match self {
+            Self::Retention if pass.is_retention_due || pass.retried.contains(name) => {
+                log.retain()?
+            }
+            Self::Unlink => free_space(raw)?,
+            // Appends to a deleted file would be lost too. Once it is sealed, reads report it.
+            Self::LostSegment if lost_active_segment(raw, Some(log)).is_some() => drop(raw.roll()),
+            // A flush also writes the index entries that readers of a full disk wait for.
+            Self::Flush if pass.unflushed.contains(name) => {
+                drop(log.disk.reserve.retry_if_full(|| Ok(raw.flush(false)?)))
+            }
+            Self::Retention | Self::LostSegment | Self::Flush => {}
+            Self::Interrupted => log.finish_interrupted().inspect_err(|error| {
+                tracing::warn!(log = name, %error, "cannot end a transaction; will retry");
+            })?,
+            Self::Acknowledged => log.delete_acknowledged(0).inspect_err(|error| {
+                raw.tasks().failed(TaskKind::Retention, name, error.get_ref())
+            })?,
+            Self::Room => log.usage.remeasure(raw),
+        }
+        Ok(())
+    }
+
+    fn deadline(self, log: &OpenLog) -> i64 {
+        let raw = &log.raw;
+        let is_due = match self {
+            Self::Retention => return log.retention_deadline(),
+            // Only a change or a failure causes this work, and either keeps the log active.
+            Self::Unlink | Self::LostSegment | Self::Flush => false,
+            Self::Interrupted => {
+                log.producers.has_abandoned()
+                    || log.history.is_truncating()
+                    || raw.last_stable_offset() < raw.log_end_offset()
+            }
+            Self::Acknowledged => {
+                log.usage.limits().is_queue
+                    && slowest(&log.disk.state.entries(), log.name())
+                        > Some(from_offset(raw.log_start_offset()))
+            }
+            Self::Room => log.usage.blocked().0 > 0,
+        };
+        if is_due { 0 } else { NEVER }
+    }
+}

@@ -1,0 +1,7 @@
+//! Reads and conditions by key. The indexes are in `docs/format/key-index.md`.
+
+pub(crate) mod condition;
+pub(crate) mod indexes;
+pub(crate) mod part;
+pub(crate) mod search;
+pub(crate) mod summary;

@@ -1,0 +1,56 @@
+//! Finds lost records.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use alluvium_log_manager::Log as RawLog;
+use alluvium_segment::{FileKind, SegmentFileName};
+
+use super::OpenLog;
+use crate::disk::tiering::Tiering;
+use crate::values::error::{Result, range_of};
+use crate::values::units::from_offset;
+
+impl OpenLog {
+    /// See [`Log::missing_offsets`](crate::Log::missing_offsets).
+    pub(crate) fn missing_offsets(&self) -> Result<Vec<Range<u64>>> {
+        // The local segments first, so that one that is uploaded meanwhile is still searched.
+        let mut found = self.raw.missing_offsets()?;
+        if let Some(tiering) = self.disk.tiering() {
+            found.extend(tiering.missing_offsets(&self.raw)?);
+        }
+        Ok(merged(found.iter().map(range_of).collect()))
+    }
+}
+
+/// Returns the lost offsets, and the corrupt ones that recovery found. Sends no request.
+pub(crate) fn unreadable(log: &RawLog, tiering: Option<&Tiering>) -> Vec<Range<u64>> {
+    let missing = log.missing_offsets().unwrap_or_else(|_| log.missing_at_open().to_vec());
+    let missing = missing.into_iter().map(|it| it.offsets);
+    let remote = tiering.into_iter().flat_map(|it| it.known_missing(log));
+    let found = (missing.chain(remote).chain(log.load_report().unreadable()))
+        .filter(|it| it.end >= log.log_start_offset() && !log.is_gap_accepted(it.clone()))
+        .filter(|it| it.end > log.log_start_offset() || log.missing_start().is_some())
+        .map(|it| from_offset(it.start)..from_offset(it.end));
+    merged(found.collect())
+}
+
+/// Returns the path of the active segment if the file has been deleted.
+pub(crate) fn lost_active_segment(log: &RawLog, state: Option<&OpenLog>) -> Option<PathBuf> {
+    let path = || {
+        let (base, _) = *log.segments().last()?;
+        Some(log.dir().file_path(SegmentFileName::new(base, FileKind::Log)))
+    };
+    // Between two calls, the segment can be sealed and expire, or its log can be deleted.
+    let lost =
+        path().filter(|it| matches!(it.try_exists(), Ok(false)) && path().as_ref() == Some(it));
+    // An interrupted truncation has deleted the segment, and will create the next one.
+    lost.filter(|_| state.is_none_or(|it| !it.history.is_truncating()))
+}
+
+/// Sorts `ranges`, and drops those that an earlier one contains.
+fn merged(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    ranges.sort_by_key(|it| it.start);
+    ranges.dedup_by(|later, earlier| later.end <= earlier.end);
+    ranges
+}

@@ -1,0 +1,152 @@
+//! Compaction keeps what the readers and consumers of a table still need.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use alluvium_store::log_manager::{ManualClock, Timestamp};
+use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Result, Store, StoredRecord};
+
+use crate::support::{kind, small_segments};
+
+const DAY_MS: i64 = 86_400_000;
+const ROWS: u8 = 100;
+
+struct Table {
+    clock: Arc<ManualClock>,
+    store: Store,
+    log: Log,
+}
+
+impl Table {
+    fn open(dir: &Path, config: Config) -> Self {
+        let clock = Arc::new(ManualClock::new(Timestamp::new(DAY_MS)));
+        let options =
+            Store::options().durability(Durability::Buffered).clock(Arc::clone(&clock) as _);
+        let store = options.maintenance_interval(Duration::MAX).open(dir).unwrap();
+        let log = store.log_with("log", config.set("min.cleanable.dirty.ratio", 0)).unwrap();
+        Self { clock, store, log }
+    }
+
+    fn small(dir: &Path) -> Self {
+        Self::open(dir, small_segments(Config::compacted()))
+    }
+
+    fn update_all(&self) {
+        for key in 0..ROWS {
+            self.log.append([Record::new([key], [0; 1000])]).unwrap();
+        }
+    }
+
+    /// Compacts twice, so that the tombstones expire.
+    fn compact(&self) {
+        for _ in 0..2 {
+            self.clock.advance_ms(2 * DAY_MS);
+            self.log.append([Record::new("busy", "")]).unwrap();
+            self.log.raw().roll().unwrap();
+            self.store.run_maintenance().unwrap();
+        }
+    }
+}
+
+fn tombstones(records: impl Iterator<Item = Result<StoredRecord>>) -> usize {
+    records.filter(|it| it.as_ref().unwrap().value.is_none()).count()
+}
+
+#[test]
+fn every_kind_of_scan_lists_each_row_of_a_table_that_is_rewritten() {
+    for way in ["forward", "backward", "visitor", "consumer"] {
+        let dir = tempfile::tempdir().unwrap();
+        let (table, mut keys) = (Table::small(dir.path()), BTreeSet::new());
+        table.update_all();
+        let mut visit = |key: Option<&[u8]>| {
+            if keys.is_empty() {
+                table.update_all();
+                table.compact();
+            }
+            keys.insert(key.unwrap()[0]);
+        };
+        let each = |it: Result<StoredRecord>| visit(it.unwrap().key.as_deref());
+        match way {
+            "forward" => table.log.records(..).for_each(each),
+            "backward" => table.log.records(..).rev().for_each(each),
+            "consumer" => table.log.consumer("mirror").unwrap().records().for_each(each),
+            _ => table.log.scan(.., |it| visit(it.key)).unwrap(),
+        }
+        assert_eq!(keys.len(), usize::from(ROWS), "{way}");
+        table.compact();
+        assert_eq!(table.log.records(..).count(), keys.len() + 1, "{way}");
+    }
+}
+
+#[test]
+fn a_read_only_scan_lists_each_row_or_fails() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.update_all();
+    let log = Store::open_read_only(&dir).unwrap().log("log").unwrap();
+    let (mut forward, mut backward) =
+        (log.records(..).peekable(), log.records(..).rev().peekable());
+    assert!(forward.peek().is_some() && backward.peek().is_some());
+    table.update_all();
+    table.compact();
+    assert_eq!(
+        forward.map(|it| it.unwrap().key).collect::<BTreeSet<_>>().len(),
+        usize::from(ROWS) + 1
+    );
+    assert_eq!(kind(backward.last().unwrap()), ErrorKind::OutOfRange);
+}
+
+#[test]
+fn a_tombstone_stays_until_each_consumer_and_tail_has_passed_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.update_all();
+    table.log.consumer("mirror").unwrap().ack(0).unwrap();
+    let offset = table.log.append([Record::tombstone([0])]).unwrap();
+    drop(table);
+    let table = Table::small(dir.path());
+    table.compact();
+    let (mirror, mut tail) = (table.log.consumer("mirror").unwrap(), table.log.tail(offset));
+    assert_eq!(tombstones(mirror.records()), 1);
+    mirror.ack(offset).unwrap();
+    table.compact();
+    assert_eq!(tombstones(tail.by_ref().take(1)), 1);
+    table.compact();
+    assert_eq!(tombstones(table.log.records(..)), 0);
+    assert!(table.store.health().is_healthy());
+}
+
+#[test]
+fn forgotten_readers_fail_at_the_bound() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::open(dir.path(), Config::compacted().segment_bytes(16 << 20));
+    table.update_all();
+    let (mut scan, mirror) = (table.log.records(..), table.log.consumer("mirror").unwrap());
+    for key in 0..70 {
+        table.log.append([Record::tombstone(vec![key; 4 << 20])]).unwrap();
+    }
+    table.compact();
+    assert_eq!(kind(scan.next().unwrap()), ErrorKind::OutOfRange);
+    drop((scan, mirror, table));
+    let table = Table::open(dir.path(), Config::compacted());
+    let mirror = table.log.consumer("mirror").unwrap();
+    assert!(table.log.size_bytes() < 257 << 20);
+    assert_eq!(kind(mirror.records().next().unwrap()), ErrorKind::OutOfRange);
+    assert_eq!(kind(mirror.tail().next().unwrap()), ErrorKind::OutOfRange);
+    assert!(table.store.health().to_string().contains("consumer `mirror` has lost records"));
+    mirror.seek(0).unwrap();
+    assert!(mirror.records().next().unwrap().is_ok() && table.store.health().is_healthy());
+}
+
+#[test]
+fn health_reports_a_consumer_that_retention_has_overtaken() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::open(dir.path(), Config::compacted().retention(Duration::from_secs(1)));
+    let mirror = table.log.consumer("mirror").unwrap();
+    table.compact();
+    assert!(table.store.health().logs[0].consumers[0].has_lost_records);
+    mirror.seek(table.log.start_offset()).unwrap();
+    assert!(table.store.health().is_healthy());
+}
