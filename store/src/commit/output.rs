@@ -45,7 +45,7 @@ pub(super) struct Output<'a> {
     accepted: (usize, u64, Sequence),
     /// Set if a write of the round has a condition on a key.
     keys: Option<Keys<'a>>,
-    _gate: Exclusive<'a>,
+    gate: Exclusive<'a>,
 }
 
 /// The last record of each key that the round appends.
@@ -62,7 +62,7 @@ impl<'a> Output<'a> {
         let raw = &log.raw;
         raw.check_open()?;
         let gate = log.exclude_writers()?;
-        log.write_markers()?;
+        log.write_markers(&gate)?;
         if log.disk.durability == Durability::Buffered {
             raw.prepare_commit()?;
         }
@@ -87,7 +87,7 @@ impl<'a> Output<'a> {
             next: start,
             accepted: (0, start, producer.sequence),
             keys,
-            _gate: gate,
+            gate,
         })
     }
 
@@ -204,7 +204,7 @@ impl<'a> Output<'a> {
         self.is_producer_reusable = is_commit;
         if self.next > self.start && end > self.start {
             log.producers.abandon(self.producer, outcome);
-            let is_marked = log.write_markers().is_ok();
+            let is_marked = log.write_markers(&self.gate).is_ok();
             self.is_producer_reusable &= is_marked;
             if is_commit {
                 let end = log.visibility.reveal(end + 1);

@@ -44,6 +44,11 @@ impl DeletionLocks {
         self.segments.read_recursive()
     }
 
+    /// Admits a deletion unless a backup or another exclusive user runs or waits.
+    pub(crate) fn try_admit_fairly(&self) -> [Option<Shared<'_>>; 2] {
+        [self.backup.try_read(), self.segments.try_read()]
+    }
+
     pub(crate) fn try_admit(&self) -> Option<Shared<'_>> {
         self.segments.try_read_recursive()
     }

@@ -1,6 +1,6 @@
 //! Writes batches and transaction markers, and publishes them.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use parking_lot::{MutexGuard, RwLockWriteGuard};
 
@@ -76,8 +76,7 @@ impl OpenLog {
         self.settle()?;
         let has_abandoned = self.producers.has_abandoned();
         if has_abandoned {
-            let _gate = self.gate.read();
-            self.write_markers()?;
+            self.write_markers(&self.gate.read())?;
         }
         Ok(has_abandoned)
     }
@@ -102,8 +101,11 @@ impl OpenLog {
         }
     }
 
-    /// Writes the missing markers, if necessary with the reserve. The caller holds the gate.
-    pub(crate) fn write_markers(&self) -> Result<()> {
+    /// Writes the missing markers, if necessary with the reserve.
+    pub(crate) fn write_markers(
+        &self,
+        _gate: &impl Deref<Target = Option<Truncation>>,
+    ) -> Result<()> {
         let write = || self.end_abandoned();
         let admitted = self.disk.reserve.admit_append();
         let first = write();
@@ -144,7 +146,7 @@ impl OpenLog {
 
     fn write_once(&self, batch: &mut [u8], condition: Condition<'_>) -> Result<Range<u64>> {
         let expected = if let Condition::At(offset) = condition { Some(offset) } else { None };
-        let _gate = loop {
+        let (_shared, exclusive) = loop {
             self.settle()?;
             let gate = match condition {
                 Condition::Anywhere | Condition::Marker => (Some(self.gate.read()), None),
@@ -155,9 +157,9 @@ impl OpenLog {
             }
         };
         let mut no_trim = None;
-        if let Condition::Latest(condition) = condition {
-            no_trim = Some(self.keys.exclude_trims());
-            self.write_markers()?;
+        if let (Condition::Latest(condition), Some(gate)) = (condition, &exclusive) {
+            no_trim = Some(self.exclude_trims(gate));
+            self.write_markers(gate)?;
             condition.check(self)?;
         }
         let _writing = self.disk.reserve.admit_append();

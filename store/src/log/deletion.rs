@@ -22,7 +22,10 @@ pub(super) enum Cause {
     Acknowledged,
     /// A `DropOldest` log needs room.
     SizeCap,
+    /// A maintenance pass applies retention.
     Retention,
+    /// An append has let a segment exceed `retention.bytes`.
+    RetentionBytes,
 }
 
 /// Serializes the deletions of one log. The fields are in lock order.
@@ -64,7 +67,7 @@ impl OpenLog {
         match cause {
             Cause::Acknowledged => self.usage.limits().is_queue && is_known(),
             Cause::SizeCap => self.usage.drops_oldest() && is_known(),
-            Cause::Retention => true,
+            Cause::Retention | Cause::RetentionBytes => true,
         }
     }
 
@@ -93,12 +96,16 @@ impl OpenLog {
         let locks = &self.disk.deletions;
         let store = match cause {
             _ if !self.allows(cause) => return Ok(None),
-            Cause::Retention => match [locks.try_exclude_backup(), locks.try_admit()] {
-                both @ [Some(_), Some(_)] => both,
-                _ => return Ok(None),
-            },
-            Cause::Acknowledged | Cause::SizeCap => [None, Some(locks.admit_nested())],
+            Cause::Acknowledged | Cause::SizeCap => {
+                return self.permit_with(cause, [None, Some(locks.admit_nested())]);
+            }
+            Cause::Retention => [locks.try_exclude_backup(), locks.try_admit()],
+            // The appends of many logs could otherwise delay a backup forever.
+            Cause::RetentionBytes => locks.try_admit_fairly(),
         };
+        if store.iter().any(Option::is_none) {
+            return Ok(None);
+        }
         self.permit_with(cause, store)
     }
 
@@ -121,7 +128,7 @@ impl OpenLog {
             Cause::SizeCap => {
                 self.settle().map(|()| Some(from_offset(self.raw.last_stable_offset())))?
             }
-            Cause::Retention => {
+            Cause::Retention | Cause::RetentionBytes => {
                 // Retention must free a full disk regardless.
                 drop(self.note_retention_gaps(&start));
                 Some(from_offset(self.raw.high_watermark()))

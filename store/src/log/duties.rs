@@ -7,6 +7,7 @@ use alluvium_log_manager::{Shortage, TaskKind};
 
 use super::OpenLog;
 use super::consumers::slowest;
+use super::deletion::Cause;
 use super::missing::lost_active_segment;
 use crate::disk::Disk;
 use crate::disk::deletion_locks::Shared;
@@ -86,21 +87,21 @@ impl Duty {
         let (raw, name) = (&log.raw, log.raw.name());
         match self {
             Self::Retention if pass.is_retention_due || pass.retried.contains(name) => {
-                log.retain()?
+                log.retain(Cause::Retention)?;
             }
             Self::Unlink => free_space(raw)?,
             // Appends to a deleted file would be lost too. Once it is sealed, reads report it.
             Self::LostSegment if lost_active_segment(raw, Some(log)).is_some() => drop(raw.roll()),
             // A flush also writes the index entries that readers of a full disk wait for.
             Self::Flush if pass.unflushed.contains(name) => {
-                drop(log.disk.reserve.retry_if_full(|| Ok(raw.flush(false)?)))
+                drop(log.disk.reserve.retry_if_full(|| Ok(raw.flush(false)?)));
             }
             Self::Retention | Self::LostSegment | Self::Flush => {}
             Self::Interrupted => log.finish_interrupted().inspect_err(|error| {
                 tracing::warn!(log = name, %error, "cannot end a transaction; will retry");
             })?,
             Self::Acknowledged => log.delete_acknowledged(0).inspect_err(|error| {
-                raw.tasks().failed(TaskKind::Retention, name, error.get_ref())
+                raw.tasks().failed(TaskKind::Retention, name, error.get_ref());
             })?,
             Self::Room => log.usage.remeasure(raw),
         }

@@ -36,8 +36,8 @@ impl SizeCheck {
 
 impl OpenLog {
     /// Applies retention and frees the space, unless a backup is running.
-    pub(super) fn retain(&self) -> Result<()> {
-        let Some(_permit) = self.permit(Cause::Retention)? else { return Ok(()) };
+    pub(super) fn retain(&self, cause: Cause) -> Result<()> {
+        let Some(_permit) = self.permit(cause)? else { return Ok(()) };
         let log = &self.raw;
         // The tiering thread reports a failure.
         drop(self.disk.tiering().map(|it| it.expire(log)));
@@ -79,7 +79,7 @@ impl OpenLog {
         }
         if self.bytes_until_expiry() == 0 {
             // The append has succeeded. The log records a failure, and maintenance repeats this.
-            drop(self.retain());
+            drop(self.retain(Cause::RetentionBytes));
         }
         let room = signed(
             self.bytes_until_expiry()

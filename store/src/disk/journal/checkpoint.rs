@@ -118,7 +118,8 @@ impl Journal {
         let is_too_small = lap.started.elapsed() < LONG_LAP && lap.free_bytes < slot.len / 2;
         let end = state.next_sequence;
         drop(state);
-        let _span = tracing::debug_span!(target: TARGET, "journal_checkpoint", number, logs = members.len()).entered();
+        let _span =
+            tracing::debug_span!(target: TARGET, "journal_checkpoint", number, logs = members.len()).entered();
         // Afterwards, no leader writes to this file.
         self.commit(end)?;
         // A log that is gone was deleted, or its creation failed.
