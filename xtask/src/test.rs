@@ -9,6 +9,9 @@ use xtask::{flags, workspace};
 /// The variables that seed the property tests, the store's model test and the simulation.
 pub(crate) const SEED_VARIABLES: [&str; 3] = ["PROPTEST_RNG_SEED", "MODEL_SEED", "SIMULATION_SEED"];
 
+/// `--all-features` would also select another LZ4 decoder, and recompile every crate above it.
+const CLOUD_FEATURES: &str = "--features=alluvium/s3,alluvium/gcs,alluvium/azure";
+
 /// Runs one group.
 pub(crate) fn run(flags: &flags::Test) -> Result<()> {
     let seed = flags.seed.unwrap_or(1).to_string();
@@ -19,7 +22,7 @@ pub(crate) fn run(flags: &flags::Test) -> Result<()> {
     };
     match flags.group.as_deref().unwrap_or("product") {
         "product" => cargo_test(&[]),
-        "cloud" => cargo_test(&["--workspace", "--all-features", "--test=cloud"]),
+        "cloud" => cargo_test(&["--workspace", CLOUD_FEATURES, "--test=cloud"]),
         "all-features" => cargo_test(&["--workspace", "--all-features"]),
         "tools" => tools(),
         "random" => {
@@ -79,6 +82,22 @@ fn module_filter(path: &str) -> Option<String> {
     let (_, file) = path.split_once("/src/").or_else(|| path.split_once("/tests/it/"))?;
     let module = file.strip_suffix(".rs").filter(|it| !matches!(*it, "lib" | "main"))?;
     Some(format!("{}::", module.replace('/', "::")))
+}
+
+/// Otherwise the gate compiles the affected crates and their tests twice.
+#[test]
+fn the_tooling_enables_no_feature_that_the_product_tests_lack() {
+    let features = |selection: &[&str]| {
+        let mut tree = workspace::cargo();
+        tree.args(["tree", "--prefix=none", "--format={p} {f}"]).args(selection);
+        let text = String::from_utf8(workspace::output(&mut tree).unwrap()).unwrap();
+        text.lines().map(|it| it.replace(" (*)", "")).collect::<std::collections::BTreeSet<_>>()
+    };
+    let changed = &features(&[]) - &features(&["--workspace"]);
+    assert!(
+        changed.is_empty(),
+        "enable the tooling's features of {changed:?} in broker/Cargo.toml"
+    );
 }
 
 #[test]
