@@ -213,6 +213,8 @@ struct Explorer<'a> {
     nested_schedule: Option<Schedule>,
     /// A checksum of the crash points, and of the file sizes in each state.
     digest: u32,
+    /// Whether an earlier run has recovered these states, so that this one only derives them.
+    is_repeat: bool,
     kafka_loader: Option<KafkaLoader>,
     crash_points: CrashPoints,
 }
@@ -233,6 +235,7 @@ impl<'a> Explorer<'a> {
             nested,
             nested_schedule,
             digest: 0,
+            is_repeat: false,
             kafka_loader,
             crash_points,
         })
@@ -307,9 +310,10 @@ impl<'a> Explorer<'a> {
         let Some(schedule) = self.nested_schedule.filter(|_| self.rng.one_in(NESTED)) else {
             return Ok(None);
         };
-        let scratch = self.scratch.join("disk");
-        let check_state =
-            |state: &State, history: &History| checker::check(state, history, &scratch);
+        let (scratch, is_repeat) = (self.scratch.join("disk"), self.is_repeat);
+        let check_state = |state: &State, history: &History| {
+            if is_repeat { Ok(()) } else { checker::check(state, history, &scratch) }
+        };
         for restart in
             [Restart::after_power_cut(&state), Restart::after_failed_sync(disk, &mut self.rng)]
         {
@@ -324,6 +328,9 @@ impl<'a> Explorer<'a> {
     }
 
     fn check_state(&self, state: &State, history: &History) -> Result<()> {
+        if self.is_repeat {
+            return Ok(());
+        }
         checker::check(state, history, &self.scratch.join("disk"))
     }
 

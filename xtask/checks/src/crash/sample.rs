@@ -18,14 +18,14 @@ struct Sample {
     digest: u32,
 }
 
-/// Explores `traces` traces. With `twice`, fails unless a second run covers the same states.
+/// Explores `traces` traces. With `twice`, fails unless a second run derives the same states.
 pub(super) fn run(first_seed: u64, traces: u64, twice: bool) -> Result<()> {
     let mut total = 0;
     for seed in (0..traces).map(|count| first_seed.wrapping_add(count)) {
-        let sample @ Sample { events, states, digest } = explore(seed)?;
+        let sample @ Sample { events, states, digest } = explore(seed, false)?;
         println!("  seed {seed}: {states} states from {events} events, digest {digest:08x}");
         if twice {
-            let second = explore(seed)?;
+            let second = explore(seed, true)?;
             ensure!(second == sample, "seed {seed} is not repeatable: {sample:?}, then {second:?}");
         }
         total += states;
@@ -35,10 +35,11 @@ pub(super) fn run(first_seed: u64, traces: u64, twice: bool) -> Result<()> {
     Ok(())
 }
 
-fn explore(seed: u64) -> Result<Sample> {
+fn explore(seed: u64, is_repeat: bool) -> Result<Sample> {
     let events = recorded_by(&env::current_exe()?, seed, None, Schedule::Fixed)?;
     let mut explorer = Explorer::new(&events, seed)?;
     explorer.nested_schedule = Some(Schedule::Fixed);
+    explorer.is_repeat = is_repeat;
     if let Some(failure) = explorer.check_at_least(STATES)? {
         return Err(explorer.keep(failure));
     }
