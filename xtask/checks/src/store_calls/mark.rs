@@ -61,7 +61,12 @@ pub(crate) fn observe(store: &Store) -> Result<Contents> {
     let journal = &store.recovery_report().dirs[0].journal;
     let is_plain = journal.findings.iter().all(|it| it.outcome == JournalOutcome::Restored);
     ensure!(is_plain && journal.corrupt_files.is_empty(), "the replay reports {journal:?}");
-    let health = store.health();
+    let mut health = store.health();
+    for log in health.logs.iter_mut().filter(|it| !it.consumers.is_empty()) {
+        // The workload trims past its consumers. The model checks both offsets.
+        let start = store.log(&log.name)?.start_offset();
+        log.consumers.retain(|it| it.position >= start);
+    }
     ensure!(health.is_healthy(), "{health}");
     let read = |name: String| {
         let found = read(&store.log(&name)?).with_context(|| format!("log {name}"))?;
