@@ -45,7 +45,7 @@ const TESTS: &[Stage] = &[
     stage("inject", "inject --calls 40 --seed 1", &[Strace]),
     // This seed selects standalone logs.
     stage("inject", "inject --calls 40 --seed 2", &[Strace]),
-    stage("histories", "histories --count 40 --seed 1", &[]),
+    stage("histories", "histories --count 56 --seed 1", &[]),
 ];
 
 /// The phases of the gate. A failure ends the run after its phase.

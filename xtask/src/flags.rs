@@ -246,7 +246,7 @@ xflags::xflags! {
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64
-            /// Checks that the wrong results of release de766fc0 are found.
+            /// Checks that the wrong results of releases de766fc0 and d5596a08 are found.
             optional --release
         }
         /// Fails the system calls of a running store for lack of space, descriptors or memory.
@@ -341,7 +341,7 @@ xflags::xflags! {
             optional --budget seconds: u64
             /// Explores a fixed sample from this many traces instead of stopping by the clock.
             optional --traces count: u64
-            /// With `--traces`: explores each trace twice, and fails if the samples differ.
+            /// With `--traces`: records each trace twice, and fails if the samples differ.
             optional --twice
             /// Random seed; default 1.
             optional --seed seed: u64
@@ -349,6 +349,8 @@ xflags::xflags! {
             optional --mutants
             /// Explores a store and its commit journal instead of Kafka's log directories.
             optional --store
+            /// With `--store`: explores only the table workload, whose configs are generated.
+            optional --tables
             /// Also compares this many states with Kafka's loader.
             optional --kafka states: u64
             /// Internal: recovers the logs in this directory.

@@ -4,6 +4,7 @@ use anyhow::{Result, bail};
 use xtask::tools::Tool;
 use xtask::{flags, workspace};
 
+use crate::histories::LINEARIZER;
 use crate::lint::RAFT_EXAMPLE;
 
 /// Formats the repository. With `--check`, only reports differences.
@@ -27,7 +28,8 @@ pub(crate) fn run(flags: &flags::Fmt) -> Result<()> {
 }
 
 fn rustfmt(check: bool) -> Result<()> {
-    for selection in ["--all", &format!("--manifest-path={RAFT_EXAMPLE}/Cargo.toml")] {
+    let manifest = |dir| format!("--manifest-path={dir}/Cargo.toml");
+    for selection in ["--all", &manifest(RAFT_EXAMPLE), &manifest(LINEARIZER)] {
         workspace::run(
             workspace::cargo().args(["fmt", selection]).args(check.then_some("--check")),
         )?;

@@ -1,45 +1,70 @@
 //! `histories`: checks concurrent calls on a store against its consistency contract.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use fs_err as fs;
 use xtask::{flags, release, workspace};
 
-/// The checker's workspace.
-pub(crate) const DIR: &str = "xtask/histories";
+const DIR: &str = "xtask/histories";
+const PACKAGE: &str = "xtask-histories";
 
-/// The release whose wrong results the checker must find.
+/// The workspace that uses `porcupine-rs`.
+pub(crate) const LINEARIZER: &str = "xtask/histories/linearizer";
+
+/// The release whose calls are not linearizable.
 pub(crate) const FAULTY_RELEASE: &str = "de766fc0";
+
+/// Each release with wrong results, the features that it supports, and the mode that finds them.
+const SEARCHES: [(&str, &str, &str); 2] =
+    [("d5596a08", "keys", "find-tables"), (FAULTY_RELEASE, "", "find-calls")];
 
 /// Builds and runs the checker.
 pub(crate) fn run(flags: &flags::Histories) -> Result<()> {
     let home = workspace::root().join(workspace::target()).join("histories");
-    let (mut tree, mut mode) = (workspace::root().to_path_buf(), "check");
+    let (linearizer, count) = (build_linearizer(&home)?, flags.count.unwrap_or(10_000));
+    let run = |program: PathBuf, mode| {
+        let numbers = [flags.seed.unwrap_or(1), count].map(|it| it.to_string());
+        workspace::run(workspace::command(program).arg(mode).args(numbers).arg(&linearizer))
+    };
     if flags.release {
-        (tree, mode) = (home.join(FAULTY_RELEASE), "find");
-        check_out(&home, &tree)?;
+        let search = |(commit, features, mode)| run(build_release(&home, commit, features)?, mode);
+        return SEARCHES.into_iter().try_for_each(search);
     }
-    let mut cargo = workspace::cargo();
-    cargo.current_dir(tree.join(DIR)).env("CARGO_TARGET_DIR", home.join(mode));
-    let numbers = [flags.seed.unwrap_or(1), flags.count.unwrap_or(10_000)];
     // Only a long search repays an optimized build.
-    let profile = if numbers[1] > 1000 && !flags.release { "long" } else { "dev" };
-    workspace::run(
-        cargo
-            .args(["run", "--quiet", "--profile", profile])
-            .args(flags.release.then_some("--no-default-features"))
-            .args(["--", mode])
-            .args(numbers.map(|it| it.to_string())),
-    )
+    let program =
+        if count > 1000 { build_optimized(&home) } else { workspace::build_executable(PACKAGE) };
+    run(program?, "check")
 }
 
-/// Extracts the release, and adds the current checker.
-fn check_out(home: &Path, tree: &Path) -> Result<()> {
-    release::check_out(FAULTY_RELEASE, home, tree)?;
-    fs::create_dir_all(tree.join(DIR).join("src"))?;
+fn build_linearizer(home: &Path) -> Result<PathBuf> {
+    let (mut cargo, target) = (workspace::cargo(), home.join("check"));
+    cargo.current_dir(workspace::root().join(LINEARIZER)).env("CARGO_TARGET_DIR", &target);
+    workspace::run(cargo.args(["build", "--quiet"])).map(|()| target.join("debug/linearizer"))
+}
+
+/// Builds the checker with optimizations and debug assertions.
+fn build_optimized(home: &Path) -> Result<PathBuf> {
+    let (mut cargo, target) = (workspace::cargo(), home.join("long"));
+    cargo.env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_DEV_OPT_LEVEL", "2");
+    workspace::run(cargo.args(["build", "--quiet", "--package", PACKAGE]))?;
+    Ok(target.join("debug").join(PACKAGE))
+}
+
+/// Builds the current checker in the workspace of a release.
+fn build_release(home: &Path, commit: &str, features: &str) -> Result<PathBuf> {
+    let tree = home.join(commit);
+    release::check_out(commit, home, &tree)?;
+    workspace::empty_dir(&tree.join(DIR))?;
     for file in workspace::files()?.iter().filter(|it| it.starts_with(DIR)) {
+        fs::create_dir_all(tree.join(file).with_file_name(""))?;
         fs::copy(workspace::root().join(file), tree.join(file))?;
     }
-    Ok(())
+    let (manifest, members) = (tree.join("Cargo.toml"), "\nmembers = [");
+    let text = fs::read_to_string(&manifest)?.replace(members, &format!("{members}{DIR:?},"));
+    fs::write(manifest, text)?;
+    let mut cargo = workspace::cargo_in_copy(&tree);
+    cargo.args(["build", "--quiet", "--package", PACKAGE, "--no-default-features"]);
+    workspace::run(cargo.args(["--features", features]))?;
+    Ok(tree.join("target/debug").join(PACKAGE))
 }

@@ -38,8 +38,15 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PROGRAM: &str = "alluvium";
 
 /// The crates that may use any library. The runner and the rig in `xtask` use none.
-const EXECUTABLES: [&str; 6] =
-    [PROGRAM, "quickstart", "long-poll", "alluvium-broker", "xtask-bench", "xtask-checks"];
+const EXECUTABLES: [&str; 7] = [
+    PROGRAM,
+    "quickstart",
+    "long-poll",
+    "alluvium-broker",
+    "xtask-bench",
+    "xtask-checks",
+    "xtask-histories",
+];
 
 /// Checks every crate and prints each violation.
 pub(crate) fn run() -> Result<()> {

@@ -27,7 +27,7 @@ pub(crate) fn tools() -> Result<()> {
         "xtask/report",
         RAFT_EXAMPLE,
     ];
-    dirs.into_iter().chain([crate::histories::DIR]).try_for_each(separate_workspace)
+    dirs.into_iter().chain([crate::histories::LINEARIZER]).try_for_each(separate_workspace)
 }
 
 /// Runs clippy on the workspace in `dir`.
@@ -37,6 +37,8 @@ pub(crate) fn separate_workspace(dir: &str) -> Result<()> {
     let targets = if dir.ends_with("no-std") { "--lib" } else { "--all-targets" };
     clippy.args(["clippy", "--quiet", targets, &format!("--manifest-path={dir}/Cargo.toml")]);
     clippy.arg("--target-dir").arg(workspace::target().join("lint-tools"));
+    // With one profile, the workspaces share the dependencies that have the same features.
+    clippy.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_PROFILE_DEV_INCREMENTAL", "false");
     workspace::skip_host_c_libraries(&mut clippy)?;
     // Clippy links nothing, so any existing file can replace libFuzzer.
     clippy.env("CUSTOM_LIBFUZZER_PATH", workspace::root().join("Cargo.toml"));

@@ -58,8 +58,10 @@ const NESTED: u64 = 100;
 /// A failing state is saved in a directory that the error names.
 pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     let seed = flags.seed.unwrap_or(1);
+    ensure!(flags.store || !flags.tables, "`--tables` requires `--store`");
     if let Some(dir) = &flags.workload {
         let run = match (flags.store, flags.goes_on) {
+            _ if flags.tables => store::tables::run,
             (true, _) => store::workload,
             (_, true) => workload::run_with_faults,
             _ => workload::run,
@@ -67,6 +69,9 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         return run(dir, seed);
     }
     if let Some(dir) = &flags.recover {
+        if flags.tables {
+            return store::tables::recover(dir, seed);
+        }
         return if flags.store { store::recover(dir) } else { nested::recover(dir) };
     }
     if let Some(reason) = tools::missing_for_tracing() {
@@ -86,7 +91,7 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         return mutants::explore(seed);
     }
     if flags.store {
-        return store::run(seed, budget);
+        return store::run(seed, budget, flags.tables);
     }
     let mut kafka_loader = flags.kafka.map(KafkaLoader::start).transpose()?;
     let start = Instant::now();

@@ -4,8 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 use std::{panic, process, thread};
 
-use alluvium_store::{Config, Durability, Result, Store};
+use anyhow::Result;
 use fastrand::Rng;
+use xtask_histories::clock::Clock;
+use xtask_histories::setup::{Limits, Setup};
+use xtask_histories::tables;
 
 use crate::client::{Client, unique};
 use crate::history::{Call, Event, LOGS, Outcome};
@@ -24,17 +27,32 @@ pub(crate) enum Kind {
     Kill,
     Shortages,
     FullQueues,
+    /// Compaction and retention during the slow reads of the table workload.
+    Tables,
+    TablesKill,
 }
 
 impl Kind {
     pub(crate) const fn of(seed: u64) -> Self {
-        match seed % 10 {
+        match seed % 14 {
             0 => Self::FullQueues,
             1..4 => Self::Cancellations,
             4..7 => Self::Kill,
-            _ => Self::Shortages,
+            7..10 => Self::Shortages,
+            10..12 => Self::Tables,
+            _ => Self::TablesKill,
         }
     }
+
+    pub(crate) const fn has_tables(self) -> bool {
+        matches!(self, Self::Tables | Self::TablesKill)
+    }
+}
+
+/// Generates the configs of a history. In the sequential model, only trims move a start offset.
+pub(crate) fn setup(seed: u64) -> Setup {
+    let limits = if Kind::of(seed).has_tables() { Limits::Reached } else { Limits::Unreached };
+    Setup::generate(seed, limits)
 }
 
 pub(crate) fn run(dir: &Path, seed: u64) -> Result<()> {
@@ -48,22 +66,27 @@ pub(crate) fn run(dir: &Path, seed: u64) -> Result<()> {
     });
     let (kind, mut rng) = (Kind::of(seed), Rng::with_seed(seed));
     // Even while disarmed, it switches threads at each file operation, which widens every race.
-    let injector = (kind != Kind::FullQueues).then(Injector::install);
+    let injector = (!matches!(kind, Kind::FullQueues | Kind::Tables)).then(Injector::install);
+    let (setup, clock) = (setup(seed), Clock::default());
+    if kind.has_tables() {
+        let print = |mark| Ok(serde_json::to_string(&mark).map(|line| println!("{line}"))?);
+        return tables::run(dir, &setup, seed, &print);
+    }
     let runtime = &tokio::runtime::Builder::new_multi_thread().worker_threads(TASKS).build()?;
-    let durability = if rng.u8(..3) == 0 { Durability::Buffered } else { Durability::Synced };
-    let store = Store::options().durability(durability).open(dir)?;
-    let Some(injector) = injector else { return crate::queue::run(&store, runtime, seed) };
-    for name in LOGS {
-        store.log_with(name, Config::new().set("internal.segment.bytes", rng.u32(600..6_000)))?;
+    let store = setup.open(dir, &clock)?;
+    let Some(injector) = injector else { return Ok(crate::queue::run(&store, runtime, seed)?) };
+    for (name, log) in LOGS.into_iter().zip(&setup.logs) {
+        store.log_with(name, log.config.clone())?;
     }
     // With many logs, a trim appends its start offset instead of rewriting the checkpoint.
     for index in 0..if rng.u8(..4) == 0 { 16 } else { 0 } {
         store.log(&format!("idle{index}"))?;
     }
-    let template = Client::new(store.clone())?;
-    if kind == Kind::Shortages {
+    let template = Client::new(store.clone(), clock)?;
+    let compacted = (0..LOGS.len()).filter(|it| setup.logs[*it].is_compacted).map(Call::Compacted);
+    for call in compacted.chain((kind == Kind::Shortages).then_some(Call::Fault)) {
         let id = unique();
-        Event::Called(id, Call::Fault).print();
+        Event::Called(id, call).print();
         Event::Returned(id, Outcome::Done).print();
     }
     thread::scope(|scope| {
@@ -71,6 +94,7 @@ pub(crate) fn run(dir: &Path, seed: u64) -> Result<()> {
             let mut client = template.clone();
             (client.rng, client.is_task) = (rng.fork(), index < TASKS);
             client.may_cancel = client.is_task && kind != Kind::Shortages;
+            client.may_maintain = kind != Kind::Shortages;
             scope.spawn(move || {
                 if client.is_task {
                     return runtime.block_on(runtime.spawn(client.run())).expect("no panic");
@@ -87,5 +111,5 @@ pub(crate) fn run(dir: &Path, seed: u64) -> Result<()> {
             thread::sleep(Duration::from_micros(rng.u64(..3_000)));
         }
     });
-    store.close()
+    Ok(store.close()?)
 }

@@ -8,6 +8,7 @@ use std::task::Poll;
 
 use alluvium_store::{Consumer, ErrorKind, Log, Record, Result, Store, StoredRecord};
 use fastrand::Rng;
+use xtask_histories::clock::Clock;
 
 use crate::history::{Batch, CONSUMER, Call, Event, KEYS, LOGS, Outcome, is_tombstone};
 
@@ -21,23 +22,38 @@ pub(crate) fn unique() -> u64 {
 #[derive(Clone)]
 pub(crate) struct Client {
     store: Store,
+    clock: Clock,
     logs: [Log; 2],
     consumer: Consumer,
     pub(crate) rng: Rng,
     pub(crate) is_task: bool,
     /// A task cancels at most one call, because each one multiplies the orders to search.
     pub(crate) may_cancel: bool,
+    /// During shortages, only the store's threads run maintenance, because they retry it.
+    pub(crate) may_maintain: bool,
 }
 
 impl Client {
-    pub(crate) fn new(store: Store) -> Result<Self> {
+    pub(crate) fn new(store: Store, clock: Clock) -> Result<Self> {
         let logs = [store.log(LOGS[0])?, store.log(LOGS[1])?];
         let (consumer, rng) = (logs[0].consumer(CONSUMER)?, Rng::with_seed(0));
-        Ok(Self { store, logs, consumer, rng, is_task: false, may_cancel: false })
+        Ok(Self {
+            store,
+            clock,
+            logs,
+            consumer,
+            rng,
+            is_task: false,
+            may_cancel: false,
+            may_maintain: false,
+        })
     }
 
     pub(crate) async fn run(mut self) {
         for _ in 0..TURNS {
+            if self.rng.u8(..12) == 0 {
+                self.call(Call::Maintain).await;
+            }
             if let Some(call) = self.choose().await {
                 self.call(call).await;
             }
@@ -177,12 +193,18 @@ impl Client {
                 Some(from) => logs[log].key_records_from(key.to_string(), from),
                 None => logs[log].key_records(key.to_string()),
             }),
+            #[cfg(not(feature = "keys"))]
+            Call::KeyRecords { .. } => unreachable!("no client chooses this call"),
             Call::Last { log, count } => found(logs[log].last(count)?.into_iter().map(Ok)),
             Call::Poll(count) => found(consumer.records().take(count)),
             Call::Start(log) => Ok(Outcome::Offset(logs[log].start_offset())),
             Call::End(log) => Ok(Outcome::Offset(logs[log].end_offset())),
             Call::Position => Ok(Outcome::Offset(consumer.position())),
-            Call::Fault => Ok(Outcome::Done),
+            Call::Maintain => {
+                self.clock.advance(2);
+                if self.may_maintain { self.store.run_maintenance() } else { Ok(()) }.map(done)
+            }
+            Call::Fault | Call::Compacted(_) => Ok(Outcome::Done),
         }
     }
 

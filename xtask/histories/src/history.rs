@@ -46,7 +46,6 @@ pub(crate) enum Call {
         log: usize,
         key: u64,
     },
-    #[cfg(feature = "keys")]
     KeyRecords {
         log: usize,
         key: u64,
@@ -63,6 +62,10 @@ pub(crate) enum Call {
     Position,
     /// A shortage or a kill, after which failed writes may have used up offsets.
     Fault,
+    /// Declares a log compacted, so that its reads may omit superseded records.
+    Compacted(usize),
+    /// Advances the clock, and runs the uploads and the compaction that are due.
+    Maintain,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -91,7 +94,7 @@ impl Event {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) began: i64,
     pub(crate) ended: i64,

@@ -20,7 +20,7 @@ pub(crate) fn run(store: &Store, runtime: &Runtime, seed: u64) -> Result<()> {
         for (index, queue) in (0..).zip(&logs[..2]) {
             scope
                 .spawn(move || runtime.block_on(produce(store, queue, index)).expect("a producer"));
-            for worker in 0..=seed / 10 % 2 {
+            for worker in 0..=seed / 14 % 2 {
                 scope.spawn(move || work(store, queue, logs, seed + worker).expect("a worker"));
             }
         }

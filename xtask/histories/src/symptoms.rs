@@ -22,6 +22,12 @@ fn written(steps: &[Step]) -> impl Iterator<Item = (&Step, usize, u64, Option<u6
     writes.flatten()
 }
 
+/// Returns the written batches that compaction cannot remove.
+fn uncompacted(steps: &[Step]) -> impl Iterator<Item = (&Step, usize, u64, Option<u64>)> {
+    let compacts = |step: &Step, log| matches!(step.call, Call::Compacted(it) if it == log);
+    written(steps).filter(move |it| !steps.iter().any(|step| compacts(step, it.1)))
+}
+
 fn omits(read: &Step, written_log: usize, offset: u64) -> bool {
     let (Call::Read { log, from, to }, Outcome::Records(found)) = (&read.call, &read.outcome)
     else {
@@ -33,7 +39,7 @@ fn omits(read: &Step, written_log: usize, offset: u64) -> bool {
 }
 
 fn hides_write(steps: &[Step]) -> bool {
-    written(steps).any(|(write, log, offset, _)| {
+    uncompacted(steps).any(|(write, log, offset, _)| {
         steps.iter().any(|read| write.ended < read.began && omits(read, log, offset))
     })
 }
@@ -42,7 +48,7 @@ fn counts_unread_write(steps: &[Step]) -> bool {
     steps.iter().any(|read| {
         let Call::Read { log, to: to @ Some(_), .. } = read.call else { return false };
         written(steps).any(|it| (it.1, it.3) == (log, to) && read.ended < it.0.began)
-            && written(steps).any(|it| omits(read, it.1, it.2))
+            && uncompacted(steps).any(|it| omits(read, it.1, it.2))
     })
 }
 

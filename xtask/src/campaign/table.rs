@@ -45,6 +45,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             ),
             Paths(CHECKS, &["crash", "inject", "kill", "power_cut", "store_calls", "test_data"]),
             Paths(CHECKS, &["file_systems"]),
+            Paths("xtask/histories/src", &["clock", "setup", "tables"]),
             Paths(RUNNER, &["raft_example", "schedules.rs", "schedules/rustc.sh", "shortages"]),
             RIG,
         ],
@@ -53,7 +54,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         name: "consistency",
         stages: &[stage("histories", "histories --seed {n}", &[])],
         inputs: &[
-            Crates(&["store", "log-manager/log"]),
+            Crates(&["store", "log-manager/log", "cleaner", "distributed/tiered"]),
             Paths("xtask", &["histories", "src/histories"]),
         ],
     },

@@ -103,7 +103,8 @@ fn explore_in_mutant(program: &Path, seed: u64, fault: &str) -> Result<Result<()
 }
 
 fn explore_store(program: &Path, seed: u64, fault: &str) -> Result<Result<()>> {
-    Ok(store::explore(program, seed, Some(fault))?.map(drop))
+    let subject = store::Subject { program, seed, mutant: Some(fault), has_tables: false };
+    Ok(store::explore(subject)?.map(drop))
 }
 
 /// Builds the mutant executable, reusing the compiled third-party crates.

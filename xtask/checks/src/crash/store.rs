@@ -1,10 +1,11 @@
 //! Explores the states that a power failure leaves of a store and its commit journal.
 //!
 //! Even seeds run the workload of `store_calls`. Odd ones alternate between one for the journal
-//! and concurrent transfers.
+//! and concurrent transfers. Every seed also has a table workload with generated configs.
 
 mod calls;
 mod model;
+pub(super) mod tables;
 mod workload;
 
 use std::path::Path;
@@ -37,15 +38,28 @@ pub(super) const fn selects_transfers(seed: u64) -> bool {
     seed % 4 == 3
 }
 
+/// The program and the workload of one trace.
+#[derive(Clone, Copy)]
+pub(super) struct Subject<'a> {
+    pub(super) program: &'a Path,
+    pub(super) seed: u64,
+    pub(super) mutant: Option<&'a str>,
+    pub(super) has_tables: bool,
+}
+
 /// The model of each workload.
 enum Model {
     Transfers(transfers::Committed),
     Journal(model::Model),
     Calls(store_calls::Model),
+    Tables(Box<xtask_histories::tables::Model>),
 }
 
 impl Model {
-    fn new(seed: u64) -> Self {
+    fn new(Subject { seed, has_tables, .. }: Subject<'_>) -> Self {
+        if has_tables {
+            return Self::Tables(tables::model(seed).into());
+        }
         if selects_transfers(seed) {
             return Self::Transfers(transfers::Committed::default());
         }
@@ -63,29 +77,43 @@ impl Model {
             }
             Self::Journal(model) => model.take(mark),
             Self::Calls(model) => model.take(calls::parse(mark)?),
+            Self::Tables(model) => model.take(calls::parse(mark)?),
         }
     }
 
-    fn check(&self, store: &Store) -> Result<()> {
+    fn check(&self, state: &State, root: &Path) -> Result<()> {
+        let open = || state.write(root).and_then(|()| Ok(Store::open(root.join(STORE))?));
         match self {
-            Self::Transfers(model) => model.check(store),
-            Self::Journal(model) => model.check(store),
-            Self::Calls(model) => model.check(&store_calls::observe(store)?),
+            Self::Transfers(model) => model.check(&open()?),
+            Self::Journal(model) => model.check(&open()?),
+            Self::Calls(model) => model.check(&store_calls::observe(&open()?)?),
+            Self::Tables(model) => {
+                without_zero_times(state).write(root).and_then(|()| model.check(root))
+            }
         }
     }
 }
 
+/// Explores the fixed configs and then the generated ones, each for `budget`.
+pub(super) fn run(seed: u64, budget: Duration, only_tables: bool) -> Result<()> {
+    if !only_tables {
+        explore_for(seed, budget, false)?;
+        resumed::report()?;
+    }
+    explore_for(seed, budget, true).context("repeat this with `--store --tables` and its seed")
+}
+
 /// Explores traces until the budget is used, and prints the totals.
-pub(super) fn run(seed: u64, budget: Duration) -> Result<()> {
-    let (program, start) = (std::env::current_exe()?, Instant::now());
+fn explore_for(seed: u64, budget: Duration, has_tables: bool) -> Result<()> {
+    let (program, start) = (&std::env::current_exe()?, Instant::now());
     let (mut states, mut traces) = (0, 0);
     // The transfers advance no resume point, so their trace is never the only one.
-    while start.elapsed() < budget || (traces == 1 && selects_transfers(seed)) {
-        states += explore(&program, seed + traces, None)??;
+    while start.elapsed() < budget || (traces == 1 && !has_tables && selects_transfers(seed)) {
+        states += explore(Subject { program, seed: seed + traces, mutant: None, has_tables })??;
         traces += 1;
     }
-    resumed::report()?;
-    println!("crash: recovered {states} states of a store in {traces} traces; seed {seed}");
+    let store = if has_tables { "a store with generated configs" } else { "a store" };
+    println!("crash: recovered {states} states of {store} in {traces} traces; seed {seed}");
     Ok(())
 }
 
@@ -108,27 +136,28 @@ pub(super) fn recover(root: &Path) -> Result<()> {
     Ok(Store::open(root.join(STORE))?.close()?)
 }
 
-/// Explores one trace of `program`. The inner result is the state count, or the first wrong state.
-pub(super) fn explore(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Result<u64>> {
-    let events = record(program, &State::default(), ("--workload", seed), mutant)?;
+/// Explores one trace. The inner result is the state count, or the first wrong state.
+pub(super) fn explore(subject @ Subject { seed, mutant, .. }: Subject<'_>) -> Result<Result<u64>> {
+    let events = record(subject, &State::default(), "--workload")?;
+    if let Err(error) = check_marks(&events, Model::new(subject)) {
+        return Ok(Err(error.context(format!("with seed {seed}"))));
+    }
     let (points, mut rng, mut states) = (CrashPoints::of(&events), Rng::new(seed), 0);
-    let (mut disk, mut model) = (Disk::new(), Model::new(seed));
+    let (mut disk, mut model) = (Disk::new(), Model::new(subject));
     for (at, event) in events.iter().enumerate() {
         disk.apply(event).with_context(|| format!("event {at}: {event:.200?}"))?;
-        if let Event::Mark(mark) = event
-            && let Err(error) = model.take(mark)
-        {
-            return Ok(Err(error.context(format!("at event {at} with seed {seed}"))));
+        if let Event::Mark(mark) = event {
+            model.take(mark)?;
         }
         for _ in 0..points.samples(at, STATES_PER_TRACE, &mut rng) {
             let mut all = vec![(disk.after_power_cut(&mut rng), String::new())];
             if mutant.is_none() && rng.one_in(NESTED.0) {
                 let restart = Restart::after_power_cut(&all[0].0);
-                all.extend(cut_during_recovery(program, restart, None, &mut rng)?);
+                all.extend(cut_during_recovery(subject, restart, &mut rng)?);
             }
             if rng.one_in(NESTED.0) {
                 let restart = Restart::after_failed_sync(&disk, &mut rng);
-                all.extend(cut_during_recovery(program, restart, mutant, &mut rng)?);
+                all.extend(cut_during_recovery(subject, restart, &mut rng)?);
             }
             for (state, story) in all {
                 states += 1;
@@ -146,14 +175,21 @@ pub(super) fn explore(program: &Path, seed: u64, mutant: Option<&str>) -> Result
     Ok(Ok(states))
 }
 
+/// Checks the results that the workload saw without a crash.
+fn check_marks(events: &[Event], mut model: Model) -> Result<()> {
+    events.iter().enumerate().try_for_each(|(at, event)| match event {
+        Event::Mark(mark) => model.take(mark).with_context(|| format!("at event {at}")),
+        _ => Ok(()),
+    })
+}
+
 /// Returns states from a reopen and from its end, each with its history for an error message.
 fn cut_during_recovery(
-    program: &Path,
+    subject: Subject<'_>,
     Restart { cached, mut disk, cause }: Restart,
-    mutant: Option<&str>,
     rng: &mut Rng,
 ) -> Result<Vec<(State, String)>> {
-    let events = record(program, &cached, ("--recover", 0), mutant)?;
+    let events = record(subject, &cached, "--recover")?;
     let points: Vec<_> = (0..NESTED.1).map(|_| rng.index(events.len())).collect();
     let mut states = Vec::new();
     for (at, event) in events.iter().enumerate() {
@@ -166,30 +202,33 @@ fn cut_during_recovery(
     Ok(states)
 }
 
-/// Traces `program` on a directory that holds `state`.
-fn record(
-    program: &Path,
-    state: &State,
-    (flag, seed): (&str, u64),
-    mutant: Option<&str>,
-) -> Result<Vec<Event>> {
+/// Traces the program on a directory that holds `state`.
+fn record(subject: Subject<'_>, state: &State, flag: &str) -> Result<Vec<Event>> {
     let dir = thread_dir("store-trace");
     let root = dir.join("disk");
     workspace::empty_dir(&root)?;
     state.write(&root)?;
-    traced(&dir, program, &["--store", "--seed", &seed.to_string(), flag], mutant, Schedule::Random)
+    let seed = subject.seed.to_string();
+    let mut args = Vec::from_iter(subject.has_tables.then_some("--tables"));
+    args.extend(["--store", "--seed", &seed, flag]);
+    traced(&dir, subject.program, &args, subject.mutant, Schedule::Random)
 }
 
-/// Compares both recoveries in a manager, because opening a store also appends and compacts.
-fn compare_with_full_scan(state: &State) -> Result<()> {
+/// Empties each time index that lacks its final entry, because a trace omits that mapped write.
+/// Zeros would pass for the entry, whereas a lookup scans a segment whose index is empty.
+fn without_zero_times(state: &State) -> State {
     let mut state = state.clone();
-    // The trace lacks the mapped write of a time index's final entry. Zeros would pass for that
-    // entry, whereas a lookup scans a segment whose index is empty.
     for (path, bytes) in &mut state.files {
         if path.extension().is_some_and(|it| it == "timeindex") && bytes.ends_with(&[0; 12]) {
             bytes.clear();
         }
     }
+    state
+}
+
+/// Compares both recoveries in a manager, because opening a store also appends and compacts.
+fn compare_with_full_scan(state: &State) -> Result<()> {
+    let state = without_zero_times(state);
     let copies = [tempfile::tempdir_in(tmpfs())?, tempfile::tempdir_in(tmpfs())?];
     let recover = |root: &Path, full_scan| {
         state.write(root).and_then(|()| resumed::recover(&root.join(STORE), full_scan))
@@ -204,8 +243,7 @@ fn check(state: &State, model: &Model) -> Result<()> {
     }
     let root = thread_dir("store-state");
     workspace::empty_dir(&root)?;
-    state.write(&root)?;
-    let checked = Store::open(root.join(STORE)).map_err(Into::into).and_then(|it| model.check(&it));
+    let checked = model.check(state, &root);
     fs::remove_dir_all(&root)?;
     checked
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use alluvium_store::Durability;
 use anyhow::{Context, Result};
+use serde::de::DeserializeOwned;
 use xtask_rig::rng::Rng;
 
 use super::STORE;
@@ -45,7 +46,7 @@ pub(super) fn run(root: &Path, durability: Durability, seed: u64) -> Result<()> 
     Ok(())
 }
 
-pub(super) fn parse(mark: &str) -> Result<Mark> {
+pub(super) fn parse<T: DeserializeOwned>(mark: &str) -> Result<T> {
     let (_, json) = mark.split_once(' ').with_context(|| format!("malformed mark `{mark}`"))?;
     Ok(serde_json::from_str(json)?)
 }

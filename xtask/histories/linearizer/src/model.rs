@@ -11,7 +11,8 @@ use crate::history::{Batch, Call, KEYS, Outcome, Records, Step, is_tombstone};
 struct Log {
     start: u64,
     end: u64,
-    /// Includes the trimmed records.
+    is_compacted: bool,
+    /// Includes the trimmed and the compacted records.
     records: Records,
 }
 
@@ -54,7 +55,9 @@ pub(crate) fn check(steps: &[Step]) -> CheckResult {
         matches!(step.call, Call::Poll(_))
             && trims.any(|it| it.began < step.ended && step.began < it.ended)
     };
-    let checked = steps.iter().filter(|it| it.outcome != Outcome::Shortage && !is_overtaken(it));
+    let checked = steps.iter().filter(|it| {
+        it.outcome != Outcome::Shortage && !matches!(it.call, Call::Maintain) && !is_overtaken(it)
+    });
     let operations = checked.map(|step| Operation::<Store> {
         client_id: None,
         call_time: step.began,
@@ -76,6 +79,21 @@ impl Log {
 
     fn last_of(&self, key: u64) -> Option<(u64, u64)> {
         self.kept().into_iter().rfind(|it| it.1 % KEYS == key)
+    }
+
+    /// Returns whether `found` has the first `count` of the records that compaction may leave.
+    fn shows(&self, found: &[(u64, u64)], all: &[(u64, u64)], count: usize) -> bool {
+        let is_superseded = |(offset, id): &(u64, u64)| {
+            self.records.iter().any(|it| it.0 > *offset && it.1 % KEYS == id % KEYS)
+        };
+        let left =
+            all.iter().filter(|it| !self.is_compacted || found.contains(it) || !is_superseded(it));
+        left.take(count).eq(found)
+    }
+
+    /// Returns whether a range can be without records.
+    fn may_be_empty(&self, from: u64, to: u64) -> bool {
+        self.shows(&[], &self.between(from, to), usize::MAX)
     }
 
     fn has_latest(&self, batch: &Batch) -> bool {
@@ -102,6 +120,7 @@ impl State {
                 return self.logs[log].ends_at(end, self.has_fault);
             }
             (Call::Fault, _) => self.has_fault = true,
+            (&Call::Compacted(log), _) => self.logs[log].is_compacted = true,
             (Call::Ack(offset), Outcome::Done | Outcome::Unknown) => {
                 self.position = self.position.max(offset + 1);
             }
@@ -152,13 +171,13 @@ impl State {
             (&Call::Read { log, from, .. }, Outcome::OutOfRange) => from < self.logs[log].start,
             (&Call::Read { log, from, to }, Outcome::Records(found)) => {
                 let (log, to) = (&self.logs[log], to.unwrap_or(u64::MAX));
-                (from >= log.start || from >= to) && *found == log.between(from, to)
+                (from >= log.start || from >= to)
+                    && log.shows(found, &log.between(from, to), usize::MAX)
             }
             (&Call::Latest { log, key }, Outcome::Records(found)) => {
                 found.first().copied()
                     == self.logs[log].last_of(key).filter(|it| !is_tombstone(it.1))
             }
-            #[cfg(feature = "keys")]
             (&Call::KeyRecords { log, key, from }, _) => {
                 let log = &self.logs[log];
                 let mut own = log.between(from.unwrap_or(log.start), u64::MAX);
@@ -168,21 +187,25 @@ impl State {
                     .next()
                     .unwrap_or_default();
                 let is_trimmed = from.is_some_and(|it| it < log.start);
-                *outcome
-                    == if is_trimmed { Outcome::OutOfRange } else { Outcome::Records(live.into()) }
+                match outcome {
+                    Outcome::Records(found) => !is_trimmed && log.shows(found, live, usize::MAX),
+                    _ => is_trimmed && *outcome == Outcome::OutOfRange,
+                }
             }
             (&Call::Last { log, count }, Outcome::Records(found)) => {
-                found.iter().rev().eq(self.logs[log].kept().iter().rev().take(count))
+                let reversed = |it: &Records| it.iter().rev().copied().collect::<Records>();
+                self.logs[log].shows(&reversed(found), &reversed(&self.logs[log].kept()), count)
             }
             (Call::Poll(_), Outcome::OutOfRange) => has_loss,
             (&Call::Poll(count), Outcome::Records(found)) => {
-                !has_loss && found.iter().eq(input.between(position, u64::MAX).iter().take(count))
+                let unread = input.between(position.max(input.start), u64::MAX);
+                input.may_be_empty(position, input.start) && input.shows(found, &unread, count)
             }
             (&Call::Start(log), &Outcome::Offset(start)) => start == self.logs[log].start,
             // A position can pass deleted markers.
             (Call::Position, &Outcome::Offset(found)) => {
                 (position..=position.max(input.start)).contains(&found)
-                    && input.between(position, found).is_empty()
+                    && input.may_be_empty(position, found)
             }
             _ => false,
         }
