@@ -12,7 +12,7 @@ use alluvium_record_format::{
 use crate::file::{MAX_ENTRIES, encode};
 use crate::hit::{Entry, UNDECIDED};
 use crate::reader::{MAX_BATCH_BYTES, invalid, visit_records};
-use crate::{Hit, KeyFilter, KeyHash, ReadAt, SegmentStamp};
+use crate::{Hit, KeyFilter, KeyHash, KeyIndex, ReadAt, SegmentStamp};
 
 const CHUNK_BYTES: u32 = 256 << 10;
 /// Ends a chain of nodes.
@@ -27,6 +27,8 @@ pub struct KeyIndexBuilder {
     end: Offset,
     indexed_bytes: u32,
     is_stopped: bool,
+    /// The most nodes, so that a merged file stays within the limit on entries.
+    max_nodes: u32,
     /// The position and header of the last indexed batch, which a truncation removes first.
     last: Option<(u32, BatchHeader)>,
     /// In the order of their batches. An aborted entry has size 0.
@@ -54,11 +56,40 @@ impl KeyIndexBuilder {
             end: base,
             indexed_bytes: 0,
             is_stopped: false,
+            max_nodes: MAX_ENTRIES,
             last: None,
             nodes,
             heads,
             undecided,
         }
+    }
+
+    /// Creates an empty index of the batches that follow those of `earlier`.
+    ///
+    /// Use it with [`merge`](Self::merge) to index a segment in bounded memory. A transaction that
+    /// is open at the end of `earlier` stays [undecided](Hit::is_committed) there.
+    #[must_use]
+    pub fn after(earlier: &KeyIndex) -> Self {
+        Self {
+            end: earlier.end_offset(),
+            indexed_bytes: earlier.indexed_bytes(),
+            max_nodes: MAX_ENTRIES - earlier.entry_count(),
+            ..Self::new(earlier.base_offset())
+        }
+    }
+
+    /// Returns the approximate heap size of the entries.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        // A table has a control byte for each slot, and keeps one slot in eight free.
+        let heads = self.heads.capacity() * (size_of::<(u32, u32)>() + 1) / 7 * 8;
+        self.nodes.capacity() * size_of::<Node>() + heads
+    }
+
+    /// Returns whether [`extend`](Self::extend) has stopped permanently.
+    #[must_use]
+    pub const fn is_stopped(&self) -> bool {
+        self.is_stopped
     }
 
     /// Returns the offset below which every record is indexed. Scan the segment from there on.
@@ -116,7 +147,28 @@ impl KeyIndexBuilder {
     /// Returns the content of the index file. `stamp` must describe the bytes that were indexed.
     #[must_use]
     pub fn encode(&self, stamp: SegmentStamp) -> Vec<u8> {
-        let mut entries = Vec::with_capacity(self.nodes.len());
+        self.encode_with(stamp, Vec::with_capacity(self.nodes.len()))
+    }
+
+    /// Encodes like [`encode`](Self::encode), and includes the entries of the index that this
+    /// builder was created [`after`](Self::after).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`KeyIndex::open`].
+    pub fn merge(
+        &self,
+        stamp: SegmentStamp,
+        earlier: &KeyIndex,
+        file: &dyn ReadAt,
+    ) -> io::Result<Vec<u8>> {
+        let mut entries = Vec::with_capacity(earlier.entry_count() as usize + self.nodes.len());
+        earlier.for_each_entry(file, |it| entries.push(it))?;
+        entries.retain(|it| it.position.get() < self.indexed_bytes);
+        Ok(self.encode_with(stamp, entries))
+    }
+
+    fn encode_with(&self, stamp: SegmentStamp, mut entries: Vec<Entry>) -> Vec<u8> {
         entries.extend(self.nodes.iter().filter(|it| self.is_live(it)).map(|it| it.entry));
         entries.sort_unstable_by_key(|it| {
             u64::from(it.hash.get()) << 32 | u64::from(it.position.get())
@@ -124,12 +176,9 @@ impl KeyIndexBuilder {
         // The entries are relative to this base offset, so another segment's stamp must not match.
         let mut stamp = stamp.0;
         stamp.base = self.base.get().into();
-        encode(
-            stamp,
-            (self.end, self.indexed_bytes),
-            &entries,
-            &KeyFilter::new(self.heads.keys().copied()),
-        )
+        let hashes = || entries.chunk_by(|a, b| a.hash == b.hash).map(|it| it[0].hash.get());
+        let filter = KeyFilter::new(hashes().count(), hashes());
+        encode(stamp, (self.end, self.indexed_bytes), &entries, &filter)
     }
 
     fn check_current(&self, segment: &dyn ReadAt) -> io::Result<()> {
@@ -213,7 +262,7 @@ impl KeyIndexBuilder {
     }
 
     fn add_key(&mut self, key: &[u8], offset: Offset, size: u32) -> Option<()> {
-        let index = u32::try_from(self.nodes.len()).ok().filter(|it| *it < MAX_ENTRIES)?;
+        let index = u32::try_from(self.nodes.len()).ok().filter(|it| *it < self.max_nodes)?;
         let offset = u32::try_from(offset.get().checked_sub(self.base.get())?).ok()?.into();
         let (hash, position) = (KeyHash::of(key).value, self.indexed_bytes.into());
         let head = self.heads.entry(hash).or_insert(NONE);

@@ -85,6 +85,24 @@ impl KeyIndex {
         u64::from(self.header.indexed_bytes.get()) == self.header.stamp.size.get()
     }
 
+    /// Returns the position after the last indexed batch.
+    #[must_use]
+    pub fn indexed_bytes(&self) -> u32 {
+        self.header.indexed_bytes.get()
+    }
+
+    /// Returns the heap size.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.fences.as_bytes().len()
+    }
+
+    /// Returns the heap size of the [`filter`](Self::filter), without reading it.
+    #[must_use]
+    pub fn filter_bytes(&self) -> usize {
+        self.header.words.get() as usize * size_of::<u64>()
+    }
+
     /// Reads the filter.
     ///
     /// # Errors
@@ -99,7 +117,7 @@ impl KeyIndex {
     ///
     /// The iterator reads one block at a time. It fails like [`open`](Self::open), and then ends.
     pub fn hits(&self, file: &dyn ReadAt, hash: KeyHash) -> impl Iterator<Item = io::Result<Hit>> {
-        let base = Offset::new(self.header.stamp.base.get());
+        let base = self.base_offset();
         let mut block = self.fences.partition_point(|it| it.get() <= hash.value);
         let mut entries = Vec::<Entry>::new();
         iter::from_fn(move || {
@@ -118,13 +136,21 @@ impl KeyIndex {
         })
     }
 
-    pub(crate) fn for_each_hash(
+    pub(crate) fn base_offset(&self) -> Offset {
+        Offset::new(self.header.stamp.base.get())
+    }
+
+    pub(crate) fn entry_count(&self) -> u32 {
+        self.header.entries.get()
+    }
+
+    pub(crate) fn for_each_entry(
         &self,
         file: &dyn ReadAt,
-        mut visit: impl FnMut(u32),
+        mut visit: impl FnMut(Entry),
     ) -> io::Result<()> {
         for index in 0..self.fences.len() {
-            self.block(file, index)?.iter().for_each(|it| visit(it.hash.get()));
+            self.block(file, index)?.into_iter().for_each(&mut visit);
         }
         Ok(())
     }
@@ -139,7 +165,7 @@ impl KeyIndex {
     }
 
     fn block_at(&self, index: usize) -> usize {
-        let filter_bytes = self.header.words.get() as usize * size_of::<u64>() + CRC_BYTES;
+        let filter_bytes = self.filter_bytes() + CRC_BYTES;
         self.filter_at() + filter_bytes + index * BLOCK_BYTES
     }
 

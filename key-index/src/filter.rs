@@ -43,8 +43,8 @@ impl KeyHash {
 pub struct KeyFilter(pub(crate) Box<[u64]>);
 
 impl KeyFilter {
-    pub(crate) fn new(hashes: impl ExactSizeIterator<Item = u32>) -> Self {
-        let count = (hashes.len() * 3 / 8).max(1);
+    pub(crate) fn new(len: usize, hashes: impl Iterator<Item = u32>) -> Self {
+        let count = (len * 3 / 8).max(1);
         let mut words = vec![0; count];
         for hash in hashes.map(KeyHash::new) {
             words[hash.word(count)] |= hash.mask;
@@ -72,6 +72,12 @@ impl KeySummary {
         Self(vec![0; (words * 7 / 24).max(1)].into())
     }
 
+    /// Returns the heap size.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(&*self.0)
+    }
+
     /// Adds the hashes of an index, whose file it reads whole.
     ///
     /// # Errors
@@ -79,7 +85,8 @@ impl KeySummary {
     /// Fails like [`KeyIndex::open`].
     pub fn with(mut self, index: &KeyIndex, file: &dyn ReadAt) -> io::Result<Self> {
         let count = self.0.len();
-        index.for_each_hash(file, |it| {
+        index.for_each_entry(file, |entry| {
+            let it = entry.hash.get();
             self.0[KeyHash::new(it).word(count)] |= mask(it, SUMMARY_BITS_PER_HASH);
         })?;
         Ok(self)

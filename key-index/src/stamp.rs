@@ -52,4 +52,17 @@ impl SegmentStamp {
             sample: sample.into(),
         }))
     }
+
+    /// Returns the stamp of an immutable segment with a unique `id`. It matches no file's stamp.
+    #[must_use]
+    pub fn of_object(base: Offset, size_bytes: u32, id: [u8; 16]) -> Self {
+        Self(Fields {
+            base: base.get().into(),
+            size: u64::from(size_bytes).into(),
+            inode: U64::from_bytes(std::array::from_fn(|it| id[it])),
+            seconds: I64::from_bytes(std::array::from_fn(|it| id[8 + it])),
+            nanoseconds: u32::MAX.into(),
+            sample: 0.into(),
+        })
+    }
 }
