@@ -96,13 +96,30 @@ impl TieredLog {
     ///
     /// Returns the first error of the log, the bucket or the catalog. Another call resumes.
     pub fn run_leader(&self, is_leader: &dyn Fn() -> bool) -> Result<()> {
+        self.run_leader_with(is_leader, &|| {})
+    }
+
+    /// Runs like [`run_leader`](Self::run_leader), and calls `before_local_retention` each time
+    /// before it may delete uploaded segments from the disk.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `run_leader`.
+    pub fn run_leader_with(
+        &self,
+        is_leader: &dyn Fn() -> bool,
+        before_local_retention: &dyn Fn(),
+    ) -> Result<()> {
         self.check_bucket()?;
         // A bucket that refuses deletions must not stop uploads.
         let expired = self.expire(is_leader);
         // Nor must a lost object, which only stops local retention.
-        let free = || match self.apply_local_retention() {
-            Err(error @ TieredError::Inconsistent { .. }) => Ok(Some(error)),
-            freed => freed.map(|_| None),
+        let free = || {
+            before_local_retention();
+            match self.apply_local_retention() {
+                Err(error @ TieredError::Inconsistent { .. }) => Ok(Some(error)),
+                freed => freed.map(|_| None),
+            }
         };
         let mut lost = free()?;
         for _ in 1..self.log.segment_count() {
