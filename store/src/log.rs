@@ -79,7 +79,7 @@ pub(crate) struct OpenLog {
 
 impl OpenLog {
     fn open(registry: &Arc<Registry>, raw: RawLog, name: &str) -> Result<Arc<Self>> {
-        let log = Arc::new(Self {
+        let log = Arc::new_cyclic(|log| Self {
             name: name.to_owned(),
             end_at_open: from_offset(raw.log_end_offset()),
             raw,
@@ -88,7 +88,7 @@ impl OpenLog {
             deleting: Deleting::default(),
             gate: RwLock::default(),
             history: History::default(),
-            keys: KeyIndexes::default(),
+            keys: KeyIndexes::new(Weak::clone(log), Arc::clone(&registry.key_budget)),
             activity: Activity::default(),
             consumers: Consumers::default(),
             visibility: Visibility::default(),

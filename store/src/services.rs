@@ -5,5 +5,6 @@ pub(crate) mod compaction;
 pub(crate) mod engine;
 pub(crate) mod health;
 pub(crate) mod idle;
+pub(crate) mod indexing;
 pub(crate) mod logs;
 pub(crate) mod maintenance;

@@ -1,5 +1,6 @@
 //! The commit thread, which writes async appends in order and commits them together.
 
+pub(crate) mod searches;
 pub(crate) mod worker;
 
 use std::collections::BTreeMap;
@@ -40,7 +41,7 @@ pub(crate) enum Work {
     /// Like `Append`, but only if the log ends at this offset.
     AppendAt(Vec<u8>, u64),
     /// Like `Append`, but only if the condition holds.
-    AppendIfLatest(Vec<u8>, Box<KeyCondition>),
+    AppendIfLatest(Vec<u8>, Arc<KeyCondition>),
     /// Writes the acknowledgement, and replies once that is committed.
     Ack(Ack),
     /// Commits the write, which then holds its outcome.
@@ -61,6 +62,8 @@ struct Job {
     reply: Reply,
     /// The offsets to commit, once the job is written.
     offsets: Option<Range<u64>>,
+    /// The result of a slow search for its key conditions.
+    searched: Option<Result<()>>,
     /// Whether the job waits for room in its log.
     is_parked: bool,
     waiter: Option<Waiter>,
@@ -77,6 +80,7 @@ impl Job {
             caller,
             reply,
             offsets: None,
+            searched: None,
             is_parked: false,
             waiter: None,
             stalled: None,
@@ -91,6 +95,14 @@ impl Job {
             | Work::AppendDeferred(batch) => Some(batch),
             Work::Atomic(_) | Work::Ack(..) | Work::Sync(_) | Work::Commit => None,
         }
+    }
+
+    fn size_bytes(&self) -> usize {
+        JOB_BYTES
+            + match &self.work {
+                Work::Atomic(write) => write.size_bound(),
+                _ => self.batch().map_or(0, <[u8]>::len),
+            }
     }
 
     /// Returns whether the job must follow the earlier appends to its log.
@@ -203,7 +215,7 @@ impl Wake for Queue {
 }
 
 impl Queue {
-    /// Makes the thread look at the jobs that wait for room in a log.
+    /// Makes the thread look at the jobs that wait for room in a log, or for a search.
     pub(crate) fn retry_parked(&self) {
         self.jobs.lock().is_retry_due = true;
         self.has_work.notify_one();
@@ -225,11 +237,7 @@ struct Jobs {
 
 impl Jobs {
     fn admit(&mut self, job: Job) {
-        self.admitted_bytes += JOB_BYTES
-            + match &job.work {
-                Work::Atomic(write) => write.size_bound(),
-                _ => job.batch().map_or(0, <[u8]>::len),
-            };
+        self.admitted_bytes += job.size_bytes();
         self.admitted.push(job);
     }
 

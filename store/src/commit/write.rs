@@ -23,7 +23,7 @@ pub(crate) struct Write {
 pub(crate) struct Append {
     pub(crate) log: Arc<OpenLog>,
     pub(crate) expected: Option<u64>,
-    pub(crate) latest: Option<KeyCondition>,
+    pub(crate) latest: Option<Arc<KeyCondition>>,
     pub(crate) records: Vec<Record<'static>>,
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod disabled;
 pub(crate) mod download;
 #[cfg(feature = "tiered")]
 pub(crate) mod enabled;
+pub(crate) mod uploaded;
 #[cfg(feature = "tiered")]
 pub(crate) mod worker;
 
@@ -23,7 +24,7 @@ pub(crate) use disabled::Tiering;
 #[cfg(feature = "tiered")]
 pub(crate) use enabled::Tiering;
 
-/// Prepares the log of this name for the expiry of its remote segments.
+/// Prepares the log of this name for the deletion of its remote or uploaded segments.
 pub(crate) type BeforeRetention = dyn Fn(&str) + Send + Sync;
 
 const ADVICE: &str = "pass the bucket's URL to `Options::tiered_storage` (feature `tiered`)";

@@ -150,6 +150,7 @@ impl AtomicWrite {
         records: impl IntoIterator<Item = Record<'a>>,
     ) -> Self {
         let (log, records) = (self.target(log), records.into_iter().map(Record::into_owned));
+        let latest = latest.map(Arc::new);
         self.write.appends.push(Append { log, expected, latest, records: records.collect() });
         self
     }

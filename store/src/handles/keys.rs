@@ -1,5 +1,7 @@
 //! Reads and conditional appends by key.
 
+use std::sync::Arc;
+
 use super::deferred::Boxed;
 use super::log::Log;
 use crate::commit::queue::Work;
@@ -14,8 +16,8 @@ impl Log {
     /// Returns the latest committed record with `key`, or `None` if it is absent or a tombstone.
     ///
     /// Reads one batch, which a key index finds. The first call builds the indexes that it needs,
-    /// and the store maintains them from then on. Remote segments have no index: for a key that is
-    /// not on the disk, the call reads the bucket backwards, and all of it if the key is absent.
+    /// and the store maintains them from then on. A remote segment keeps its index on the local
+    /// disk. The indexes of all logs share 256 MiB of memory.
     ///
     /// # Errors
     ///
@@ -68,7 +70,7 @@ impl Log {
     }
 
     /// The async form of [`append_if_latest`](Self::append_if_latest). It is queued like
-    /// [`append_async`](Self::append_async), and the store's other async writes wait for its check.
+    /// [`append_async`](Self::append_async), and later async writes to this log wait for its check.
     ///
     /// # Errors
     ///
@@ -79,7 +81,7 @@ impl Log {
         expected: Option<u64>,
         records: I,
     ) -> Boxed<u64> {
-        let condition = Box::new(KeyCondition::new(key.as_ref(), expected));
+        let condition = Arc::new(KeyCondition::new(key.as_ref(), expected));
         let (log, batch) = (self.clone(), self.encode(records));
         Box::pin(
             async move { Ok(log.submit(Work::AppendIfLatest(batch?, condition)).await?.start) },

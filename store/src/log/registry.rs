@@ -10,6 +10,7 @@ use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::OpenLog;
+use super::keys::budget::Budget;
 use crate::disk::Disk;
 use crate::disk::entries::key;
 use crate::disk::idle_list::{Entry, stamp};
@@ -28,6 +29,7 @@ pub(crate) struct Registry {
     pub(crate) disk: Arc<Disk>,
     /// Woken when a full log may have room.
     pub(super) commit_thread: Waker,
+    pub(crate) key_budget: Arc<Budget>,
     logs: Mutex<Logs>,
     deadlines: Mutex<Deadlines>,
 }
@@ -108,7 +110,13 @@ impl Locked<'_> {
 
 impl Registry {
     pub(crate) fn new(disk: Arc<Disk>, commit_thread: Waker) -> Arc<Self> {
-        Arc::new(Self { disk, commit_thread, logs: Mutex::default(), deadlines: Mutex::default() })
+        Arc::new(Self {
+            disk,
+            commit_thread,
+            key_budget: Arc::default(),
+            logs: Mutex::default(),
+            deadlines: Mutex::default(),
+        })
     }
 
     pub(crate) fn lock(self: &Arc<Self>) -> Locked<'_> {

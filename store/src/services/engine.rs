@@ -100,7 +100,7 @@ impl Engine {
         let registry = Arc::downgrade(&logs);
         let before_retention = move |name: &str| {
             let log = registry.upgrade().and_then(|it| it.lock().get(name).cloned());
-            log.inspect(|it| it.permit_remote_retention());
+            log.inspect(|it| it.permit_remote_retention()).inspect(|it| it.follow_uploads());
         };
         // Before any append.
         if let Some(tiering) =
@@ -111,6 +111,9 @@ impl Engine {
         crate::commit::recovery::recover(&disk)?;
         logs.register_logs(report.dirs.iter().all(|it| it.was_clean))?;
         disk.reserve.try_refill();
+        for log in logs.open_logs().iter().filter(|it| !it.raw.load_report().recovered.is_empty()) {
+            log.finish_indexing();
+        }
         let config = LogCleanerConfig::of(disk.manager.config());
         let cleaner = LogCleaner::with_clock(
             disk.manager.clone(),

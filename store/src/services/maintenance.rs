@@ -8,6 +8,7 @@ use std::time::Duration;
 use alluvium_cleaner::LogCleaner;
 
 use super::compaction::Attempts;
+use super::indexing::Indexing;
 use crate::disk::Disk;
 use crate::disk::partition::free_space;
 use crate::disk::tiering::Tiering;
@@ -34,7 +35,7 @@ impl Timer {
         let ((sender, stopped), mut retained_ms) =
             (mpsc::channel(), work.disk.clock.monotonic_ms());
         let thread = thread::Builder::new().name("store-maintenance".into()).spawn(move || {
-            let mut attempts = Attempts::default();
+            let (mut attempts, mut indexing) = (Attempts::default(), Indexing::default());
             while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
                 let now_ms = work.disk.clock.monotonic_ms();
                 let is_due = now_ms.abs_diff(retained_ms) >= interval_ms.unsigned_abs();
@@ -43,7 +44,7 @@ impl Timer {
                 }
                 // Each step has reported its own failure.
                 let (logs, _) = work.run_pass(&Pass::begin(&work.disk, is_due));
-                logs.iter().filter(|it| it.continue_indexing()).for_each(|it| it.touch());
+                indexing.start(&work.logs, &logs, interval_ms);
                 let Some(_no_backup) = work.disk.deletions.try_exclude_backup() else { continue };
                 let admitted = work.disk.deletions.admit();
                 work.compact_with_reserve(&admitted, &mut attempts);

@@ -30,6 +30,8 @@ mod ranges;
 mod read_only;
 mod records;
 #[cfg(feature = "tiered")]
+mod remote_keys;
+#[cfg(feature = "tiered")]
 mod remote_losses;
 mod size_cap;
 mod support;

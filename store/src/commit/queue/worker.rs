@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset};
 
+use super::searches::Searches;
 use super::{Job, Jobs, MAX_STALL, Queue, Work};
 use crate::commit::rooms::Rooms;
 use crate::commit::round::Rounds;
@@ -78,8 +79,8 @@ impl Worker {
     pub(super) fn run(&self) {
         let _guard = Closing(&self.queue);
         let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-        let mut parked = Parked::default();
-        while let Some(mut jobs) = self.next_round(&mut parked) {
+        let (mut parked, mut searches) = (Parked::default(), Searches::default());
+        while let Some(mut jobs) = self.next_round(&mut parked, &mut searches) {
             // An atomic write that has waited precedes the newer appends, which could starve it.
             let waited = jobs
                 .iter()
@@ -166,20 +167,23 @@ impl Worker {
     }
 
     /// Returns the new jobs, after the parked ones if those may have room.
-    fn next_round(&self, parked: &mut Parked) -> Option<Vec<Job>> {
+    fn next_round(&self, parked: &mut Parked, searches: &mut Searches) -> Option<Vec<Job>> {
         let mut jobs = self.queue.jobs.lock();
-        let is_idle = |it: &mut Jobs| it.admitted.is_empty() && !it.is_closed && !it.is_retry_due;
+        let may_end = |it: &Jobs| it.is_closed && searches.is_empty();
+        let is_idle = |it: &mut Jobs| it.admitted.is_empty() && !may_end(it) && !it.is_retry_due;
         if let Some(deadline) = parked.deadline {
             self.queue.has_work.wait_while_until(&mut jobs, is_idle, deadline);
             jobs.is_retry_due |= deadline <= Instant::now();
         } else {
             self.queue.has_work.wait_while(&mut jobs, is_idle);
         }
-        let new = Some(jobs.take()).filter(|it| !(it.is_empty() && jobs.is_closed))?;
-        if !mem::take(&mut jobs.is_retry_due) {
+        let new = Some(jobs.take()).filter(|it| !(it.is_empty() && may_end(&jobs)))?;
+        let is_retry_due = mem::take(&mut jobs.is_retry_due);
+        drop(jobs);
+        let new = searches.admit(new, &self.queue);
+        if !is_retry_due {
             return Some(new);
         }
-        drop(jobs);
         Some(mem::take(parked).jobs.into_iter().filter(Job::is_awaited).chain(new).collect())
     }
 

@@ -9,6 +9,7 @@ use alluvium_log_manager::{
 use alluvium_recovery::TopicPartition;
 use parking_lot::MutexGuard;
 
+use super::uploaded::Uploaded;
 use crate::values::error::Result;
 
 pub(crate) enum Tiering {}
@@ -43,6 +44,10 @@ impl Tiering {
     }
 
     pub(crate) fn known_missing(&self, _: &RawLog) -> Vec<Range<Offset>> {
+        match *self {}
+    }
+
+    pub(crate) fn uploaded(&self, _: &RawLog, _: u64) -> Vec<Uploaded> {
         match *self {}
     }
 

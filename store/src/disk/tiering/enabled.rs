@@ -1,5 +1,6 @@
 //! Connects the store's logs to a bucket, and owns the thread that waits for it.
 
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -7,20 +8,23 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use alluvium_key_index::{ReadAt, SegmentStamp};
 use alluvium_log_manager::{
     CleaningView, Log as RawLog, LogConfig, LogManager, MissingOffsets, Offset, ReadOptions,
     RecordReader, StoredConfig,
 };
 use alluvium_recovery::TopicPartition;
-use alluvium_tiered::{Bucket, Catalog, LocalCatalog, TieredError};
+use alluvium_tiered::{Bucket, Catalog, LocalCatalog, RemoteSegment, Span, TieredError};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::BeforeRetention;
 use super::catalogs::{ConfigChange, Deletion, topic_config};
 use super::download::download;
+use super::uploaded::Uploaded;
 use super::worker::Worker;
 use crate::values::error::{Error, ErrorKind, Result};
 use crate::values::options::Options;
+use crate::values::units::from_offset;
 
 /// How long opening a store waits for the bucket check. After that it continues in the background.
 const CHECK_WAIT: Duration = Duration::from_secs(10);
@@ -105,6 +109,26 @@ impl Tiering {
         }
     }
 
+    /// Returns the remote segments that end after the offset `from`, in order. Sends no request.
+    pub(crate) fn uploaded(&self, log: &RawLog, from: u64) -> Vec<Uploaded> {
+        let lineage = self.worker.find(log.name(), log.dir()).and_then(|it| it.lineage().ok());
+        let spans = lineage.as_ref().map_or(&[][..], |it| it.spans());
+        let describe = |Span { segment, .. }: &Span| {
+            let (key, size_bytes) = (&segment.key, segment.size_bytes);
+            Uploaded {
+                base: from_offset(key.start_offset),
+                last: from_offset(segment.end_offset),
+                size_bytes,
+                stamp: SegmentStamp::of_object(key.start_offset, size_bytes, key.id.into_bytes()),
+                batches: Arc::new(Object(self.worker.bucket.clone(), Arc::clone(segment))),
+            }
+        };
+        spans[spans.partition_point(|it| from_offset(it.end) <= from)..]
+            .iter()
+            .map(describe)
+            .collect()
+    }
+
     /// Returns the losses below a log's local segments.
     pub(crate) fn missing_offsets(&self, log: &RawLog) -> Result<Vec<MissingOffsets>> {
         let tiered = self.worker.find(log.name(), log.dir());
@@ -171,6 +195,18 @@ impl Tiering {
 impl Drop for Tiering {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+/// The batches of a remote segment.
+struct Object(Bucket, Arc<RemoteSegment>);
+
+impl ReadAt for Object {
+    fn fill_at(&self, buffer: &mut [u8], position: u64) -> io::Result<()> {
+        let narrow = |it| u32::try_from(it).map_err(io::Error::other);
+        let range = narrow(position)?..narrow(position + buffer.len() as u64)?;
+        let bytes = self.0.read_range(&self.1.key, range).map_err(io::Error::other)?;
+        io::Read::read_exact(&mut &bytes[..], buffer)
     }
 }
 

@@ -120,7 +120,9 @@ impl Worker {
         let mut check_bucket = || {
             if !is_checked {
                 // One log's segments also identify the bucket for the logs that have none yet.
-                self.explain(self.check_bucket()).inspect_err(|error| self.fail_all(error))?;
+                // A log is due until it has passed the check, so the idle ones need none.
+                let checked = entries.iter().try_for_each(|(log, _)| log.check_bucket());
+                self.explain(checked).inspect_err(|error| self.fail_all(error))?;
                 is_checked = true;
             }
             Ok::<_, Error>(())
@@ -177,7 +179,8 @@ impl Worker {
         let (log, before) = (tiered.log(), catalog.segments()?);
 
         // Local retention can still free space during an outage, so the pass runs regardless.
-        let passed = tiered.run_leader(&|| true);
+        let prepare = || (self.before_retention)(&catalog.partition().topic);
+        let passed = tiered.run_leader_with(&|| true, &prepare);
         if matches!(passed, Err(TieredError::Log(LogError::Closed { .. }))) {
             self.detach_if_deleted(log);
         }

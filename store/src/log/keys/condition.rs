@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 
+use super::effort::Effort;
 use super::search::{Found, Search};
 use crate::log::OpenLog;
 use crate::values::error::{Error, ErrorKind, Result};
@@ -9,6 +10,8 @@ use crate::values::stored_record::Text;
 
 /// An error shows at most this much of a key.
 const SHOWN_KEY_BYTES: usize = 100;
+/// How often a slow search is continued, because the log has grown meanwhile.
+const MAX_CATCH_UPS: usize = 3;
 
 /// The last record of a key.
 #[derive(Clone, Copy, Debug)]
@@ -33,21 +36,29 @@ impl KeyCondition {
     /// Searches before the other writers are excluded, which can take long. Fails if the key is
     /// already past the expected record, so that the write neither waits for room nor deletes.
     pub(crate) fn check_early(&self, log: &OpenLog) -> Result<()> {
-        let end = || {
-            log.visibility.await_atomic_write();
-            Ok(log.visibility.end(&log.raw))
-        };
-        match self.last(log, &end) {
-            Ok(last) if last.map(|it| it.offset) > self.expected => self.compare(log, last),
-            Err(error) if error.kind() != ErrorKind::Conflict => Err(error),
-            // A missing marker or an earlier write can still change the result.
+        match self.prepare(log)? {
+            last if last.map(|it| it.offset) > self.expected => self.compare(log, last),
+            // An earlier write can still change the result.
             _ => Ok(()),
         }
     }
 
+    /// Searches until a check has little left to read. Returns the last record, if it is decided.
+    pub(crate) fn prepare(&self, log: &OpenLog) -> Result<Option<Last>> {
+        match self.last(log, &|| Ok(settled_end(log)), MAX_CATCH_UPS) {
+            Err(error) if error.kind() == ErrorKind::Conflict => Ok(None),
+            last => last,
+        }
+    }
+
+    /// Prepares the condition if a quick search can, and returns whether it did.
+    pub(crate) fn try_prepare(&self, log: &OpenLog) -> bool {
+        self.search(log, &|| Ok(settled_end(log)), Effort::quick()).is_ok()
+    }
+
     /// Checks the condition. The caller holds the log's gate exclusively, and its condition lock.
     pub(crate) fn check(&self, log: &OpenLog) -> Result<()> {
-        self.compare(log, self.last(log, &|| Ok(log.visibility.end(&log.raw)))?)
+        self.compare(log, self.last(log, &|| Ok(log.visibility.end(&log.raw)), 0)?)
     }
 
     /// Fails unless `last` is the expected record. Later reads then include it.
@@ -69,22 +80,50 @@ impl KeyCondition {
         })
     }
 
-    fn last(&self, log: &OpenLog, end: &dyn Fn() -> Result<u64>) -> Result<Option<Last>> {
-        let (search, mut known) = (Search::new(log, &self.key), self.known.lock());
+    /// Prefers a quick search, which leaves sealing and eviction to other threads.
+    fn last(
+        &self,
+        log: &OpenLog,
+        end: &dyn Fn() -> Result<u64>,
+        catch_ups: usize,
+    ) -> Result<Option<Last>> {
+        self.search(log, end, Effort::quick()).or_else(|_| {
+            let last = self.search(log, end, Effort::default())?;
+            catch_ups.checked_sub(1).map_or(Ok(last), |left| self.last(log, end, left))
+        })
+    }
+
+    fn search(
+        &self,
+        log: &OpenLog,
+        end: &dyn Fn() -> Result<u64>,
+        effort: Effort,
+    ) -> Result<Option<Last>> {
+        let (search, mut known) = (Search::within(log, &self.key, effort), self.known.lock());
         loop {
-            let earlier = known.take();
+            let earlier = *known;
             let Found { value, start, end, epoch, list_id } =
                 search.newest(earlier.map(|it| it.end), end)?;
-            // Compaction can remove a newer record together with its tombstone.
-            let may_be_compacted =
-                |id| id != list_id && log.raw.config().cleanup_policy().compacts();
-            if earlier.is_none_or(|it| it.epoch == epoch && !may_be_compacted(it.list_id)) {
+            // Compaction can remove a newer record together with its tombstone, once it is sealed.
+            let may_be_compacted = |it: Found<_>| {
+                it.list_id != list_id
+                    && log.raw.config().cleanup_policy().compacts()
+                    && log.view().parts.last().is_none_or(|active| it.end < active.base)
+            };
+            if earlier.is_none_or(|it| it.epoch == epoch && !may_be_compacted(it)) {
                 let newer =
                     value.map(|it| Last { offset: it.offset, is_tombstone: it.value.is_none() });
                 let value = newer.or_else(|| earlier?.value).filter(|it| it.offset >= start);
                 *known = Some(Found { value, start, end, epoch, list_id });
                 return Ok(value);
             }
+            *known = None;
         }
     }
+}
+
+/// Returns the end offset after a running atomic write.
+fn settled_end(log: &OpenLog) -> u64 {
+    log.visibility.await_atomic_write();
+    log.visibility.end(&log.raw)
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use alluvium_key_index::{Hit, KeyHash};
 use alluvium_log_manager::Isolation;
 
+use super::effort::Effort;
 use super::indexes::View;
 use super::part::{Context, Extent, Part};
 use crate::disk::partition::start_offset;
@@ -23,11 +24,14 @@ const MAX_ATTEMPTS: usize = 1000;
 const FIRST_HITS: usize = 16;
 /// A batch with more bytes of one key is scanned in windows.
 const MAX_MATCHED_BYTES: usize = 32 << 20;
+/// The effort of scanning one offset.
+const OFFSET_BYTES: u64 = 128;
 
 pub(crate) struct Search<'a> {
     log: &'a OpenLog,
     key: &'a [u8],
     hash: KeyHash,
+    effort: Effort,
 }
 
 /// The result of a search, and the state of the log for which it holds.
@@ -59,7 +63,13 @@ type Visit<'a> = &'a mut dyn FnMut(StoredRecord) -> Step;
 
 impl<'a> Search<'a> {
     pub(crate) fn new(log: &'a OpenLog, key: &'a [u8]) -> Self {
-        Self { log, key, hash: KeyHash::of(key) }
+        Self::within(log, key, Effort::default())
+    }
+
+    /// Creates a search that fails if it needs more than `effort`.
+    pub(super) fn within(log: &'a OpenLog, key: &'a [u8], effort: Effort) -> Self {
+        log.keys.note_use();
+        Self { log, key, hash: KeyHash::of(key), effort }
     }
 
     /// Returns the newest record, which may be a tombstone. See [`fold`](Self::fold).
@@ -103,6 +113,9 @@ impl<'a> Search<'a> {
                 is_empty = false;
                 add(&mut value, record).then_some(()).ok_or(Stop::Satisfied)
             });
+            if !self.effort.is_quick() {
+                self.log.keys.budget.enforce();
+            }
             match searched {
                 _ if self.log.history.epoch() != *epoch => {}
                 Ok(()) | Err(Stop::Satisfied) => {
@@ -127,7 +140,7 @@ impl<'a> Search<'a> {
     }
 
     fn search(&self, view: &View, range: Range<u64>, visit: Visit<'_>) -> Step {
-        let context = Context { log: self.log, epoch: view.epoch };
+        let context = Context { log: self.log, epoch: view.epoch, effort: &self.effort };
         let (parts, active) = (&view.parts[..], view.parts.len() - 1);
         let excluded = if range.start < parts[active].base {
             view.summary.excluded(parts, self.hash)
@@ -140,7 +153,7 @@ impl<'a> Search<'a> {
             if end <= range.start {
                 return Ok(());
             }
-            if part.base < end && part.filter.get().is_none_or(|it| it.may_contain(self.hash)) {
+            if part.base < end && part.filter().is_none_or(|it| it.may_contain(self.hash)) {
                 let extent = next.map_or(Extent::Active(end), Extent::Sealed);
                 self.search_part(context, part, extent, range.start.max(part.base)..end, visit)?;
             }
@@ -148,7 +161,7 @@ impl<'a> Search<'a> {
         if excluded.is_empty() && view.summary.count_search(parts) {
             self.log.touch();
         }
-        // These offsets are remote or lost.
+        // These offsets are lost, or their catalog is not loaded.
         self.scan(range.start..range.end.min(parts[0].base), visit).map(drop)
     }
 
@@ -163,11 +176,13 @@ impl<'a> Search<'a> {
         // Everything from `end` on has been searched.
         let (Range { start, mut end }, mut count, mut last_read) = (range, FIRST_HITS, None);
         while let Some((indexed, hits)) = part.lookup(context, extent, self.hash, count) {
-            if indexed < end && !part.is_rest_empty.load(Ordering::Relaxed) {
+            if indexed < end.min(part.empty_from.load(Ordering::Relaxed)) {
                 let is_empty = self.scan_part(part, indexed.max(start)..end, visit)?;
                 let is_whole =
                     start <= indexed && matches!(extent, Extent::Sealed(next) if next == end);
-                part.is_rest_empty.fetch_or(is_empty && is_whole, Ordering::Relaxed);
+                if is_empty && is_whole {
+                    part.empty_from.fetch_min(indexed, Ordering::Relaxed);
+                }
                 end = indexed;
             }
             for hit in hits.iter().filter(|it| last_read.is_none_or(|last| it.position < last)) {
@@ -198,8 +213,10 @@ impl<'a> Search<'a> {
 
     /// Returns the key's records in the batch of `hit`, oldest first.
     fn read(&self, part: &Part, hit: Hit, range: Range<u64>) -> Option<Vec<StoredRecord>> {
-        let (file, mut records, mut bytes) =
-            (part.segment.upgrade()?.log_file().ok()?, Vec::new(), 0);
+        if part.origin.is_remote() && self.effort.is_quick() {
+            return None;
+        }
+        let (file, mut records, mut bytes) = (part.origin.batches()?, Vec::new(), 0);
         let read = with_reader(|reader| {
             reader.find(&*file, hit, self.key, |record| {
                 if bytes <= MAX_MATCHED_BYTES && range.contains(&from_offset(record.offset())) {
@@ -220,14 +237,14 @@ impl<'a> Search<'a> {
         range: Range<u64>,
         visit: Visit<'_>,
     ) -> std::result::Result<bool, Stop> {
+        let check_current = || {
+            let view = self.log.view();
+            let current = view.parts.get(view.parts.partition_point(|it| it.base < part.base));
+            current.filter(|it| it.origin == part.origin).map(drop).ok_or(Stop::Overtaken)
+        };
+        check_current()?;
         let scanned = self.scan(range, visit);
-        let view = self.log.view();
-        let current = view.parts.get(view.parts.partition_point(|it| it.base < part.base));
-        if current.is_some_and(|it| it.segment.ptr_eq(&part.segment)) {
-            scanned
-        } else {
-            Err(Stop::Overtaken)
-        }
+        check_current().and(scanned)
     }
 
     /// Reads `range` backwards. Returns whether it is known to have no record of any key.
@@ -235,17 +252,26 @@ impl<'a> Search<'a> {
         if range.is_empty() {
             return Ok(true);
         }
+        let is_remote = range.start < from_offset(self.log.raw.local_log_start_offset());
+        let offsets = if is_remote { u64::MAX } else { range.end - range.start };
+        self.spend(offsets.saturating_mul(OFFSET_BYTES))?;
         let source = self.log.source();
         let end = self.decided_until(range.clone())?;
         let mut is_empty = end == range.end;
         for record in Scan::new(Cursor::new(source, Some(range.start), Some(end))).rev() {
             let record = record?;
+            self.spend(record.value.as_ref().map_or(0, |it| it.len() as u64))?;
             is_empty = false;
             if record.key.as_deref() == Some(self.key) {
                 visit(record)?;
             }
         }
         Ok(is_empty)
+    }
+
+    fn spend(&self, bytes: u64) -> Result<()> {
+        let exceeded = || Error::new(ErrorKind::Storage, "the quick search has reached its limit");
+        self.effort.spend(bytes).ok_or_else(exceeded)
     }
 
     /// Returns the readable end of `range`. Fails if an open transaction hides the key after it.

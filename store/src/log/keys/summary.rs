@@ -6,9 +6,11 @@ use std::sync::{Arc, OnceLock};
 
 use alluvium_key_index::{KeyHash, KeySummary};
 
+use super::budget::Charge;
 use super::part::Part;
+use crate::log::OpenLog;
 
-/// Fewer segments gain nothing. More would keep the maintenance thread busy for seconds.
+/// Fewer segments gain nothing. More would keep the index thread busy for seconds.
 const SEGMENTS: Range<usize> = 8..128;
 /// The searches of all segments, per segment, that justify reading their indexes.
 const SEARCHES_PER_SEGMENT: usize = 100;
@@ -28,6 +30,7 @@ struct Built {
     keys: KeySummary,
     offsets: Range<u64>,
     segment_count: usize,
+    _charge: Charge,
 }
 
 impl Summary {
@@ -59,22 +62,28 @@ impl Summary {
             && self.searches.fetch_add(1, Ordering::Relaxed) == SEARCHES_PER_SEGMENT * parts.len()
     }
 
-    /// Summarizes the newest sealed parts, if that is due.
-    pub(super) fn build(&self, parts: &[Arc<Part>]) {
-        if self.searches.load(Ordering::Relaxed) <= SEARCHES_PER_SEGMENT * parts.len() {
+    pub(super) fn is_due(&self, parts: &[Arc<Part>]) -> bool {
+        self.searches.load(Ordering::Relaxed) > SEARCHES_PER_SEGMENT * parts.len()
+    }
+
+    /// Summarizes the newest sealed parts, if that is due and the budget has room.
+    pub(super) fn build(&self, log: &OpenLog, parts: &[Arc<Part>]) {
+        if !self.is_due(parts) {
             return;
         }
         let Some((active, sealed)) = parts.split_last() else { return };
         // Only a part that is indexed whole has a filter.
         let filters: Vec<_> =
-            sealed.iter().rev().map_while(|it| it.filter.get()).take(SEGMENTS.end).collect();
+            sealed.iter().rev().map_while(|it| it.filter()).take(SEGMENTS.end).collect();
         let covered = &sealed[sealed.len() - filters.len()..];
+        let empty = KeySummary::sized_for(filters);
         if let Some(first) = covered.first()
-            && let Some(keys) =
-                covered.iter().try_fold(KeySummary::sized_for(filters), |all, it| it.add_to(all))
+            && let Some(charge) = log.keys.budget.charge_filter(empty.memory_bytes())
+            && let Some(keys) = covered.iter().try_fold(empty, |all, it| it.add_to(log, all))
         {
             let (offsets, segment_count) = (first.base..active.base, covered.len());
-            self.built.get_or_init(|| Arc::new(Built { keys, offsets, segment_count }));
+            self.built
+                .get_or_init(|| Arc::new(Built { keys, offsets, segment_count, _charge: charge }));
         }
         self.searches.store(0, Ordering::Relaxed);
     }
