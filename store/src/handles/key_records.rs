@@ -16,8 +16,8 @@ const MAX_SKIPPED_OFFSETS: u64 = 128;
 
 /// An iterator over the committed records of one key, oldest first. It ends after the first error.
 ///
-/// Creating it reads each batch that has the key. It keeps the newest 4 MiB of records, and up to 16
-/// bytes for each older one.
+/// Creating it reads each batch that has the key. It keeps the newest 4 MiB of records, and up to
+/// 16 bytes for each older one.
 #[derive(Debug)]
 #[must_use = "errors are reported by the iterator"]
 pub struct KeyRecords {

@@ -133,7 +133,8 @@ impl OpenLog {
         let context = Context { log: self, epoch: view.epoch, effort: &Effort::default() };
         for copy in self.uploaded(self.keys.copied_until.load(Ordering::Relaxed)) {
             self.keys.copied_until.store(copy.last + 1, Ordering::Relaxed);
-            if let [part, next, ..] = &view.parts[view.parts.partition_point(|it| it.base < copy.base)..]
+            let index = view.parts.partition_point(|it| it.base < copy.base);
+            if let [part, next, ..] = &view.parts[index..]
                 && !part.origin.is_remote()
                 && (part.base, part.origin.size_bytes()) == (copy.base, Some(copy.size_bytes))
                 && !remote_path(self, &copy).exists()
