@@ -235,7 +235,7 @@ pub enum LockHolder {
 }
 
 impl LockHolder {
-    fn of(holder: Holder) -> Self {
+    pub(crate) fn of(holder: Holder) -> Self {
         match holder.pid {
             Some(pid) if pid == std::process::id() => Self::ThisProcess,
             Some(pid) => Self::Process(pid),

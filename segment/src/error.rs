@@ -103,6 +103,8 @@ pub enum SegmentError {
     Busy {
         /// The directory or file.
         path: PathBuf,
+        /// The holder of the partition directory's lock, if that lock is the obstacle.
+        holder: Option<crate::LockHolder>,
     },
     /// The partition directory was opened read-only.
     #[error("{} is open read-only", path.display())]
@@ -249,7 +251,7 @@ impl SegmentError {
     }
 
     pub(crate) fn busy(path: impl Into<PathBuf>) -> Self {
-        Self::Busy { path: path.into() }
+        Self::Busy { path: path.into(), holder: None }
     }
 
     pub(crate) const fn index(source: IndexError) -> Self {

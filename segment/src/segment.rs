@@ -377,7 +377,7 @@ impl Segment {
     ) -> Result<T, SegmentError> {
         let _maintenance = self.maintenance.lock();
         if !self.claim_held() {
-            return Err(SegmentError::Busy { path: self.path(FileKind::Log) });
+            return Err(SegmentError::busy(self.path(FileKind::Log)));
         }
         let changed = change();
         self.release();

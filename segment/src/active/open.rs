@@ -153,7 +153,7 @@ impl ActiveSegment {
         birth: Birth,
     ) -> Result<Self, SegmentError> {
         if !segment.claim() {
-            return Err(SegmentError::Busy { path: segment.path(FileKind::Log) });
+            return Err(SegmentError::busy(segment.path(FileKind::Log)));
         }
         segment.set_config(config);
         segment.set_birth(birth);

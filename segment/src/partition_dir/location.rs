@@ -71,14 +71,17 @@ impl Claim {
         if let Some(other) = target.parent().filter(|parent| *parent != lock.dir())
             && let Ok(Some(LockHolder::Process(_) | LockHolder::Unknown)) = DirLock::holder(other)
         {
-            return Err(SegmentError::Busy { path: target });
+            return Err(SegmentError::busy(target));
         }
         let target = DirClaim::acquire(target).ok_or_else(|| SegmentError::busy(path))?;
         let mut claim = Self { target: Mutex::new(target), lock: None };
         if lock.is_by_partition() {
             let locked = fs::File::open(&listed).and_then(Lock::directory);
             let locked = locked.map_err(|source| SegmentError::file(IoOp::Open, path, source))?;
-            claim.lock = Some(locked.map_err(|_holder| SegmentError::busy(path))?);
+            claim.lock = Some(locked.map_err(|holder| SegmentError::Busy {
+                path: path.into(),
+                holder: Some(LockHolder::of(holder)),
+            })?);
         }
         Ok((claim, listed))
     }

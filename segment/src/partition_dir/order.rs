@@ -68,13 +68,17 @@ impl PartitionDir {
         candidates.take_while(|it| *it <= last).find(|it| self.has_log(*it))
     }
 
-    /// Returns whether the segment at `base` exists, and otherwise forgets it.
-    pub(crate) fn has_log(&self, base: Offset) -> bool {
-        let exists = self.file_path(SegmentFileName::new(base, FileKind::Log)).is_file();
-        if !exists {
+    /// Returns whether the known segment at `base` exists, and otherwise forgets it.
+    fn has_log(&self, base: Offset) -> bool {
+        self.forget_if_deleted(base);
+        self.bases.lock().contains(&base)
+    }
+
+    /// Forgets `base`, unless a segment has its name, as the output of a compaction does.
+    pub(crate) fn forget_if_deleted(&self, base: Offset) {
+        if !self.file_path(SegmentFileName::new(base, FileKind::Log)).is_file() {
             self.bases.lock().remove(&base);
         }
-        exists
     }
 
     /// Records that a segment has the name of `base`.

@@ -201,7 +201,7 @@ impl Segment {
         }
         self.deleted.store(true, Ordering::Release);
         if !self.dir.has_owner() {
-            self.dir.has_log(self.base);
+            self.dir.forget_if_deleted(self.base);
         }
         Ok(())
     }

@@ -12,7 +12,8 @@ use alluvium_recovery::{
 };
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{
-    Birth, DirLock, FilePool, Io, LockError, LockHolder, PartitionDir, PartitionDirName, ownership,
+    Birth, DirLock, FilePool, Io, LockError, LockHolder, PartitionDir, PartitionDirName,
+    SegmentError, ownership,
 };
 
 use super::gap_state::Gaps;
@@ -320,8 +321,8 @@ fn open_partition(
     lock: &DirLock,
     pool: &Arc<FilePool>,
 ) -> Result<Arc<PartitionDir>, LogError> {
-    PartitionDir::open(path, lock, pool).map_err(|error| match DirLock::holder(path) {
-        Ok(Some(holder @ LockHolder::Process(_))) => {
+    PartitionDir::open(path, lock, pool).map_err(|error| match error {
+        SegmentError::Busy { holder: Some(holder @ LockHolder::Process(_)), .. } => {
             LogError::Lock { source: LockError::held(path, holder) }
         }
         _ => error.into(),
