@@ -29,6 +29,7 @@ mod corrupt_marker;
 mod durable_offset;
 mod fingerprint;
 mod ledger;
+mod manifest;
 mod offsets;
 mod recorded;
 mod resume_point;
@@ -46,6 +47,7 @@ pub(crate) use corrupt_marker::{marker_name, parse_marker};
 pub use durable_offset::DurableOffset;
 pub use fingerprint::infer_recovery_point;
 pub use ledger::Ledger;
+pub use manifest::{Manifest, ManifestEntry};
 pub use offsets::StoredOffsets;
 pub use recorded::Recorded;
 pub(crate) use resume_point::Prefix;
@@ -136,7 +138,7 @@ impl Evidence {
 mod tests {
     use super::*;
 
-    const TORN: Option<StartFile> = Some(StartFile { start: None });
+    const TORN: Option<StartFile> = Some(StartFile::TORN);
 
     fn at(offset: Option<i64>) -> Option<Offset> {
         offset.map(Offset::new)

@@ -219,6 +219,10 @@ impl DataDir {
         let state = LogState::resolve(io, path, entry, is_clean)?;
         let file = path.join(LogState::FILE_NAME);
         if !file.exists() {
+            if entry(CheckpointKind::LogStart) > Some(state.log_start_offset) {
+                // The start file has refuted the entry, which a startup after a crash would trust.
+                self.log_starts.lower(io, self.path(), partition, state.log_start_offset)?;
+            }
             return Ok(state);
         }
         for kind in LogState::WRITE_ORDER {

@@ -6,10 +6,15 @@ use std::path::Path;
 use alluvium_record_format::Offset;
 use alluvium_segment::{Io, files};
 
+use super::Manifest;
 use super::checksummed::{self, Stored};
 use crate::{FileError, replace_file, stage_file};
 
-const KEYS: [&str; 3] = ["compacted.below", "accepted", "lost.start"];
+const KEYS: [&str; 5] = ["compacted.below", "accepted", "lost.start", "cleaned.below", "segments"];
+
+/// The `lost.start` of a ledger with a manifest and no such loss. A release that does not maintain
+/// the manifest clears this value when it opens the log, and so rewrites the file without both.
+const NO_LOST_START: &str = "-1..-1";
 
 /// Above this number, the two oldest ranges are merged.
 const MAX_RANGES: usize = 256;
@@ -24,6 +29,8 @@ pub struct Ledger {
     accepted: Vec<Range<Offset>>,
     /// The offsets that were lost before the first segment.
     pub lost_start: Option<Range<Offset>>,
+    /// The segments below `compacted_below`.
+    pub manifest: Manifest,
 }
 
 impl Ledger {
@@ -42,10 +49,11 @@ impl Ledger {
             Stored::Invalid => {
                 tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file");
             }
-            Stored::Values([compacted_below, accepted, lost_start]) => {
+            Stored::Values([compacted_below, accepted, lost_start, cleaned, segments]) => {
                 ledger.compacted_below = Offset::new(compacted_below.parse().unwrap_or(0));
                 accepted.split(',').filter_map(parse_range).for_each(|range| ledger.accept(range));
-                ledger.lost_start = parse_range(&lost_start);
+                ledger.lost_start = parse_range(&lost_start).filter(|it| !it.is_empty());
+                ledger.manifest = Manifest::parse(&cleaned, &segments);
             }
         }
         Ok(ledger)
@@ -77,8 +85,14 @@ impl Ledger {
                 .collect::<Vec<_>>()
                 .join(",")
         };
-        let (accepted, lost_start) = (list(&self.accepted), list(self.lost_start.as_slice()));
-        checksummed::encode(KEYS, &[self.compacted_below.to_string(), accepted, lost_start], 10)
+        let (accepted, mut lost_start) = (list(&self.accepted), list(self.lost_start.as_slice()));
+        let segments = self.manifest.encode_entries();
+        if lost_start.is_empty() && !segments.is_empty() {
+            lost_start.push_str(NO_LOST_START);
+        }
+        let [compacted, cleaned] =
+            [self.compacted_below, self.manifest.cleaned_below].map(|it| it.to_string());
+        checksummed::encode(KEYS, &[compacted, accepted, lost_start, cleaned, segments], 10)
     }
 
     /// Records that gaps in `range` are valid.
@@ -108,15 +122,23 @@ impl Ledger {
             !range.is_empty()
         });
         self.lost_start.take_if(|lost| lost.end > end);
+        self.manifest.remove(end..Offset::MAX);
+        self.manifest.cleaned_below = self.manifest.cleaned_below.min(end);
     }
 
     /// Returns the first part of `gap` that is not accepted and ends after `offset`.
     #[must_use]
     pub fn unaccepted(&self, gap: Range<Offset>, offset: Offset) -> Option<Range<Offset>> {
+        self.unaccepted_parts(gap).find(|part| part.end > offset)
+    }
+
+    /// Returns the parts of `gap` that are not accepted, in order.
+    pub fn unaccepted_parts(&self, gap: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
         let starts = [gap.start].into_iter().chain(self.accepted.iter().map(|it| it.end));
         let ends = self.accepted.iter().map(|it| it.start).chain([gap.end]);
-        let mut parts = starts.zip(ends).map(|(start, end)| start.max(gap.start)..end.min(gap.end));
-        parts.find(|part| !part.is_empty() && part.end > offset)
+        let parts =
+            starts.zip(ends).map(move |(start, end)| start.max(gap.start)..end.min(gap.end));
+        parts.filter(|part| !part.is_empty())
     }
 
     /// Returns the offset from which neither compaction nor an accepted range explains a gap.
@@ -166,6 +188,9 @@ mod tests {
         gaps().for_each(|gap| ledger.accept(gap));
         assert_eq!(ledger.accepted.len(), MAX_RANGES);
         assert!(gaps().all(|gap| ledger.explains(gap)));
+        let wide = |at: i64| range((1 << 62) + (at << 31), (1 << 62) + ((at + 1) << 31));
+        let entry = |at| crate::evidence::ManifestEntry::new(wide(at), u32::MAX, wide(at).end);
+        ledger.manifest.add((0..2000).map(entry).collect());
         ledger.write(&Io::new(), dir.path()).unwrap();
         assert_eq!(Ledger::read(&Io::new(), dir.path()).unwrap(), ledger);
         let path = dir.path().join(Ledger::FILE_NAME);

@@ -5,8 +5,8 @@ use std::path::Path;
 use alluvium_record_format::Offset;
 use alluvium_segment::{Io, files};
 
-use super::StateFile;
 use super::recorded::dir_name;
+use super::{StartFile, StateFile};
 use crate::durable::exists;
 use crate::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
 
@@ -26,7 +26,7 @@ pub struct StoredOffsets {
 
 impl StoredOffsets {
     /// Merges a partition's checkpoint entries and its log directory's clean-shutdown marker with
-    /// the state file in `dir`.
+    /// the state file or the start file in `dir`.
     ///
     /// # Errors
     ///
@@ -44,7 +44,10 @@ impl StoredOffsets {
             high_watermark: entry(CheckpointKind::HighWatermark),
             clean: has_marker,
         };
-        let Some(own) = StateFile::read(io, dir)?.map(Self::from) else { return Ok(listed) };
+        let Some(own) = StateFile::read(io, dir)?.map(Self::from) else {
+            let start = StartFile::confirm_log_start(io, dir, listed.log_start_offset, has_marker)?;
+            return Ok(Self { log_start_offset: start, ..listed });
+        };
         let log_start_offset = own.log_start_offset.max(listed.log_start_offset);
         let high_watermark = listed.high_watermark.or(own.high_watermark);
         // A standalone log keeps existing checkpoints current, so an entry that differs means

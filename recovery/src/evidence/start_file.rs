@@ -1,14 +1,14 @@
-//! The file that records where a log's first segment starts.
+//! The file that records where a log and its first segment start.
 
 use std::path::Path;
 
 use alluvium_record_format::Offset;
-use alluvium_segment::{Io, files};
+use alluvium_segment::{FileKind, Io, Listing, Suffix, files};
 
 use super::checksummed::{self, Stored};
-use crate::{FileAction, FileError};
+use crate::{FileAction, FileError, read_epochs};
 
-const KEYS: [&str; 1] = ["start"];
+const KEYS: [&str; 3] = ["start", "log.start", "gapless.from"];
 
 /// The base offset of the first segment, which Kafka's checkpoints omit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,13 +16,19 @@ const KEYS: [&str; 1] = ["start"];
 pub struct StartFile {
     /// The first segment of the intact log does not start above this. `None` if the file is torn.
     pub start: Option<Offset>,
+    /// A checksummed copy of the log start offset, which can lag the checkpoint after a crash.
+    pub log_start: Option<Offset>,
+    /// The offset from which the ledger also has every valid gap inside a segment.
+    pub gapless_from: Option<Offset>,
 }
 
 impl StartFile {
+    pub(super) const TORN: Self = Self { start: None, log_start: None, gapless_from: None };
+
     /// Returns the content of an intact file.
     #[must_use]
     pub const fn at(start: Offset) -> Self {
-        Self { start: Some(start) }
+        Self { start: Some(start), ..Self::TORN }
     }
 
     /// The name of the file in a partition directory.
@@ -42,9 +48,43 @@ impl StartFile {
     pub fn read(io: &Io, dir: &Path) -> Result<Option<Self>, FileError> {
         Ok(match checksummed::read(io, &dir.join(Self::FILE_NAME), KEYS)? {
             Stored::Absent => None,
-            Stored::Invalid => Some(Self { start: None }),
-            Stored::Values([start]) => Some(Self { start: start.parse().ok().map(Offset::new) }),
+            Stored::Invalid => Some(Self::TORN),
+            Stored::Values(values) => {
+                let [start, log_start, gapless_from] =
+                    values.map(|it| it.parse().ok().map(Offset::new));
+                Some(Self { start, log_start, gapless_from })
+            }
         })
+    }
+
+    /// Returns the log start offset of the log in `dir`, whose checkpoint entry is `listed`.
+    ///
+    /// The checkpoint has no checksum, and other programs ignore this file. If the two differ, the
+    /// first leader epoch decides, because every program moves it with the log start offset.
+    pub(super) fn confirm_log_start(
+        io: &Io,
+        dir: &Path,
+        listed: Offset,
+        is_clean: bool,
+    ) -> Result<Offset, FileError> {
+        let file = Self::read(io, dir)?.unwrap_or(Self::TORN);
+        let Some(own) = file.log_start.filter(|it| *it != listed) else { return Ok(listed) };
+        let listing = Listing::read(dir).map_err(|e| FileError::io(dir, FileAction::List, e))?;
+        let logs = listing.names(FileKind::Log).filter(|it| it.suffix == Suffix::None);
+        if logs.map(|it| it.offset).min() == Some(own.max(listed)) {
+            return Ok(listed);
+        }
+        let epoch = match read_epochs(io, dir) {
+            Err(error) if error.damage().is_some() => None,
+            read => read?.first().map(|entry| entry.start_offset),
+        };
+        let is_confirmed = if own > listed {
+            // An empty log has no leader epoch.
+            epoch.or(file.start) >= Some(own)
+        } else {
+            is_clean && epoch == Some(own)
+        };
+        Ok(if is_confirmed { own } else { listed })
     }
 
     /// Overwrites the file in place. Its size is fixed, so this needs no free space.
@@ -53,8 +93,19 @@ impl StartFile {
     ///
     /// Returns [`FileError::Io`] if a system call fails.
     pub fn write(io: &Io, dir: &Path, start: Offset, sync: bool) -> Result<(), FileError> {
+        Self::at(start).store(io, dir, sync)
+    }
+
+    /// Like [`write`](Self::write), with all entries.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
+    pub fn store(self, io: &Io, dir: &Path, sync: bool) -> Result<(), FileError> {
         let path = &dir.join(Self::FILE_NAME);
-        let text = checksummed::encode(KEYS, &[format!("{:020}", start.get())], 10);
+        let values = [self.start, self.log_start, self.gapless_from]
+            .map(|it| it.map_or_else(|| "-".repeat(20), |it| format!("{:020}", it.get())));
+        let text = checksummed::encode(KEYS, &values, 10);
         let failed = |action| move |error| FileError::io(path, action, error);
         let name = || path.clone();
         let file = io.open_or_create(path).map_err(failed(FileAction::Open))?;
