@@ -3,7 +3,8 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use alluvium_log_manager::hosting::CompactionGuard;
+use alluvium_log_manager::PartitionPath;
+use alluvium_log_manager::hosting::{CompactionGuard, DirGaps};
 use alluvium_platform::file::DiskSpace;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::replace::{FileStep, Replacement};
@@ -138,9 +139,16 @@ impl CleanHost for LeaveOld {
 /// Swaps in the new segments and renames the old files to `.deleted`.
 fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
     let checked = replacement.check().map_err(CleanError::segment);
+    let (old, failed) = (replacement.old_segments(), |source| CleanError::Log { source });
+    let gaps = old.first().map(|it| DirGaps::new(PartitionPath::listed(it.dir().path()), None));
+    let checked =
+        checked.and_then(|()| gaps.iter().try_for_each(|it| it.begin_swap(old)).map_err(failed));
     checked.and_then(|()| note_gap(replacement)).inspect_err(|_| replacement.discard())?;
     replacement.to_swap().map_err(CleanError::segment)?;
-    replacement.retire().map_err(CleanError::segment)
+    replacement.retire().map_err(CleanError::segment)?;
+    // After a failure, the next startup lists the new segments.
+    drop(gaps.map(|it| it.finish_swap()));
+    Ok(())
 }
 
 /// Records that compaction explains a gap after the new segments, which a log would take for a

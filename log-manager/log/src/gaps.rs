@@ -2,6 +2,7 @@
 
 mod decision;
 mod dir;
+mod inventory;
 mod scan;
 
 use std::fmt;
@@ -9,12 +10,13 @@ use std::ops::Range;
 
 use alluvium_record_format::Offset;
 
-pub(crate) use alluvium_recovery::evidence::{Evidence, Ledger, StartFile};
+pub(crate) use alluvium_recovery::evidence::{Evidence, Ledger, Manifest, StartFile};
 pub(crate) use decision::{GapCheck, StartCheck, flushed_offset, read_cleaner_checkpoint};
 pub use dir::DirGaps;
+pub(crate) use inventory::{ALL, sorted};
 pub(crate) use scan::{Scan, has_sparse_batch};
 
-/// A range of offsets whose records are lost, because a segment file is missing or too short.
+/// A range of offsets whose records are lost, because a segment file is missing or changed.
 ///
 /// Gaps that compaction, an import, a salvage, a follower append or a truncation left are not
 /// reported.
@@ -33,6 +35,8 @@ pub struct MissingOffsets {
     pub lost_marker: Option<Range<Offset>>,
     /// The URL of the missing or incomplete object, if the records were in remote storage.
     pub object: Option<String>,
+    /// Whether two segments cover the offsets, so that a read could return outdated records.
+    pub is_overlap: bool,
 }
 
 impl MissingOffsets {
@@ -43,7 +47,14 @@ impl MissingOffsets {
     #[must_use]
     pub fn new(partition: &str, offsets: Range<Offset>) -> Self {
         let partition = partition.to_owned();
-        Self { partition, offsets, was_flushed: true, lost_marker: None, object: None }
+        Self {
+            partition,
+            offsets,
+            was_flushed: true,
+            lost_marker: None,
+            object: None,
+            is_overlap: false,
+        }
     }
 
     /// Returns the error for a transactional batch whose marker may have been in this range.
@@ -61,6 +72,11 @@ impl fmt::Display for MissingOffsets {
             write!(f, ", so the outcome of the transaction at offsets {start}..{end} is unknown")?;
         } else if let Some(object) = &self.object {
             write!(f, ": object {object} is missing or incomplete")?;
+        } else if self.is_overlap {
+            return write!(
+                f,
+                ": segments overlap; move the stale files away, or resume at offset {end}"
+            );
         } else if self.was_flushed {
             f.write_str(": a segment file was lost or truncated")?;
         } else {

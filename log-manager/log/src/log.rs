@@ -171,7 +171,8 @@ use state::StateStore;
 /// - **Handle lost records:** [`Log::missing_offsets`], [`Log::missing_at_open`],
 ///   [`Log::missing_start`], [`Log::missing_in_remote_gap`], [`Log::accept_missing`],
 ///   [`Log::is_gap_accepted`], [`Log::accepted_until`], [`Log::track_start`],
-///   [`Log::copy_gap_evidence`].
+///   [`Log::copy_gap_evidence`], [`Log::check_segments`], [`Log::known_loss`],
+///   [`Log::note_corrupt`], [`Log::corrupt_offsets`].
 /// - **Host many logs:** [`Log::abandon`], [`Log::is_synced`], [`Log::close_unused_files`],
 ///   [`Log::journal_creation`], and the calls listed in [`hosting`](crate::hosting).
 #[doc(alias = "UnifiedLog", alias = "LocalLog")]

@@ -257,7 +257,7 @@ impl RecordReader {
 
     /// Consumes the entry at the cursor. Returns its first wanted offset, unless it is skipped.
     fn take_entry(&mut self) -> Result<Option<Offset>, Corruption> {
-        let Chunk { bytes, position, aborted, .. } = &mut self.chunk;
+        let Chunk { bytes, position, aborted, gapless_from, .. } = &mut self.chunk;
         let rest = &bytes[self.cursor..];
         let entry = Entry::parse(rest, position.saturating_add_len(self.cursor))?;
         entry.verify_crc()?;
@@ -270,6 +270,11 @@ impl RecordReader {
         };
         if meta.last_offset < from || (meta.base_offset > from && overlaps_next()) {
             return Err(CorruptKind::out_of_range(meta.last_offset.get()).at(entry.position()));
+        }
+        if meta.base_offset > from && self.cursor > 0 && gapless_from.is_some_and(|it| it <= from) {
+            // A fetch at the gap checks it.
+            (self.cursor, self.fetch_bytes) = (bytes.len(), FIRST_FETCH_BYTES);
+            return Ok(None);
         }
         let header = if let Entry::Batch(batch) = &entry { Some(batch.header()) } else { None };
         let is_hidden = header
@@ -326,6 +331,7 @@ impl RecordReader {
         let ReadOptions { isolation, uncached, .. } = self.options;
         let fetched = loop {
             self.chunk.aborted.clear();
+            (self.chunk.loss, self.chunk.gapless_from) = (None, None);
             let request = FetchRequest { offset, max_bytes, isolation, uncached };
             match self.source.fetch(request, &mut self.chunk) {
                 Err(ReadError::OutOfRange { start, .. })

@@ -71,14 +71,15 @@ impl GapCheck<'_> {
     }
 
     /// Returns the first part of `gap` that ends after `offset` and has no valid explanation.
-    ///
-    /// `gap` must extend to the base offset of a segment.
     pub(crate) fn decide(
         &self,
         gap: Range<Offset>,
         offset: Offset,
         is_explained: impl FnOnce(&Ledger) -> Result<bool, LogError>,
     ) -> Result<Option<MissingOffsets>, LogError> {
+        // Compaction does not explain the loss of the first segment after the manifest.
+        let listed = self.ledger.manifest.end_offset().filter(|end| gap.contains(end));
+        let gap = listed.unwrap_or(gap.start)..gap.end;
         let unaccepted = self.ledger.unaccepted(gap, offset);
         let Some(gap) = unaccepted.filter(|gap| !self.ledger.explains(gap.clone())) else {
             return Ok(None);

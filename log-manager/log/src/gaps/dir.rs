@@ -1,13 +1,17 @@
 //! Finds the losses in a partition directory that another process may own.
 
-use std::sync::OnceLock;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
 use alluvium_node::{LogConfig, LogDir, Node, PartitionPath, TopicConfig};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileAction, FileError, read_epochs};
-use alluvium_segment::{Io, Listing, SegmentFileName};
+use alluvium_segment::{FileKind, Io, Listing, Segment, SegmentFileName, Suffix};
 
-use super::{Evidence, GapCheck, MissingOffsets, Scan, StartCheck, StartFile, flushed_offset};
+use super::{
+    ALL, Evidence, GapCheck, Ledger, MissingOffsets, Scan, StartCheck, StartFile, flushed_offset,
+    read_cleaner_checkpoint, sorted,
+};
 use crate::{LogError, LogState};
 
 /// Finds the losses in a partition directory without opening its log.
@@ -48,7 +52,92 @@ impl DirGaps {
         let Some(&first) = bases.first() else { return Ok(Vec::new()) };
         let scan = self.scan(bases);
         let between = self.with_evidence(|it, start| it.missing_from(&scan, start))?;
-        Ok(self.missing_start(first)?.into_iter().chain(between).collect())
+        let found = self.missing_start(first)?.into_iter().chain(between);
+        Ok(sorted(found.chain(self.mismatches(ALL)?).collect()))
+    }
+
+    /// Returns the batches that are missing inside the segments of a store's log. Reads each batch
+    /// header in `offsets` that compaction has not reached.
+    pub fn missing_batches(&self, offsets: Range<Offset>) -> Result<Vec<MissingOffsets>, LogError> {
+        let Some(from) = self.stored_gapless_from()? else { return Ok(Vec::new()) };
+        self.confirmed(|check, scan, start| {
+            check.missing_batches(scan, offsets.start.max(start).max(from)..offsets.end)
+        })
+    }
+
+    /// Prepares the ledger of a closed store's log for a swap of the `old` segments.
+    /// Returns `Missing` if the swap would hide a loss. Ignores other logs.
+    pub fn begin_swap(&self, old: &[Arc<Segment>]) -> Result<(), LogError> {
+        let Some((first, last)) = old.first().zip(old.last()).filter(|_| self.is_tracked()) else {
+            return Ok(());
+        };
+        let (first, written, last) = (first.base_offset(), last.next_offset()?, last.base_offset());
+        let (io, dir, bases) = (&Io::new(), self.partition.path(), self.bases()?);
+        let end = bases.iter().copied().find(|it| *it > last).unwrap_or(written);
+        let scan = self.scan(bases);
+        let mut found = self.with_evidence(|it, start| it.missing_from(&scan, start.max(first)))?;
+        found.extend(self.mismatches(first..end)?);
+        found.extend(self.missing_batches(first..end)?);
+        if let Some(lost) = found.into_iter().find(|it| it.was_flushed) {
+            return Err(LogError::Missing { source: lost.into() });
+        }
+        let is_outdated = self.with_evidence(|it, _| it.is_manifest_outdated(&scan))?;
+        let mut ledger = Ledger::read(io, dir)?;
+        ledger.manifest.remove(if is_outdated { ALL } else { first..end });
+        ledger.compacted_below = ledger.compacted_below.max(end);
+        ledger.manifest.cleaned_below = ledger.manifest.cleaned_below.max(end);
+        Ok(ledger.write(io, dir)?)
+    }
+
+    /// Adds the segments that a swap has left to the manifest.
+    pub fn finish_swap(&self) -> Result<(), LogError> {
+        if self.stored_gapless_from()?.is_none() {
+            return Ok(());
+        }
+        let (io, dir) = (&Io::new(), self.partition.path());
+        let mut ledger = Ledger::read(io, dir)?;
+        let end = ledger.manifest.cleaned_below;
+        ledger.manifest = self.scan(self.bases()?).completed(&ledger.manifest, end)?;
+        Ok(ledger.write(io, dir)?)
+    }
+
+    /// Returns the ranges in which the segments of `offsets` differ from the manifest.
+    pub(crate) fn mismatches(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<MissingOffsets>, LogError> {
+        if !self.is_tracked() {
+            return Ok(Vec::new());
+        }
+        self.confirmed(|check, scan, start| {
+            let found = check.mismatches(scan, offsets.start.max(start)..offsets.end)?;
+            Ok(if found.is_empty() || check.is_manifest_outdated(scan)? {
+                Vec::new()
+            } else {
+                found
+            })
+        })
+    }
+
+    /// Returns whether the segments of `offsets` match a `ledger` that was read earlier.
+    pub(crate) fn matches(
+        &self,
+        ledger: &Ledger,
+        bases: Vec<Offset>,
+        offsets: Range<Offset>,
+    ) -> Result<bool, LogError> {
+        let (io, partition, flushed) = (&Io::new(), &self.partition, Offset::MAX);
+        let check = GapCheck { io, partition, ledger, flushed, compacts: &|| Ok(false) };
+        Ok(check.mismatches(&self.scan(bases), offsets)?.is_empty())
+    }
+
+    /// Returns the ledger of a store's log, and the offset from which an inner gap can be a loss.
+    pub(crate) fn inventory(&self) -> Result<Option<(Ledger, Offset)>, FileError> {
+        let Some(from) = self.stored_gapless_from()? else { return Ok(None) };
+        let ledger = Ledger::read(&Io::new(), self.partition.path())?;
+        let cleaned = read_cleaner_checkpoint(&Io::new(), &self.partition)?;
+        let from = from.max(cleaned).max(ledger.compacted_below);
+        Ok(Some((ledger, from)))
     }
 
     /// Returns the synced offsets past the `end` of a store's log. The store leaves that gap when
@@ -98,6 +187,43 @@ impl DirGaps {
         let may_be_remote =
             missing.as_ref().is_some_and(|it| state.log_start_offset < it.offsets.end);
         Ok(if may_be_remote && self.config()?.0.remote_storage() { None } else { missing })
+    }
+
+    /// Returns the losses that two searches find while the owner leaves the ledger and the first
+    /// segment unchanged. `search` also receives the log start offset.
+    fn confirmed(
+        &self,
+        search: impl Fn(&GapCheck<'_>, &Scan<'_>, Offset) -> Result<Vec<MissingOffsets>, LogError>,
+    ) -> Result<Vec<MissingOffsets>, LogError> {
+        let attempt = || {
+            self.with_evidence(|check, start| {
+                let scan = self.scan(self.bases()?);
+                let mut found = search(check, &scan, start)?;
+                let now = Evidence::read(check.io, self.partition.path())?;
+                found.retain(|it| {
+                    now.ledger == *check.ledger && Some(it.offsets.end) > now.recorded_start()
+                });
+                Ok(found)
+            })
+        };
+        let mut found = attempt()?;
+        if !found.is_empty() {
+            let again = attempt()?;
+            found.retain(|it| again.contains(it));
+        }
+        Ok(found)
+    }
+
+    fn stored_gapless_from(&self) -> Result<Option<Offset>, FileError> {
+        Ok(StartFile::read(&Io::new(), self.partition.path())?.and_then(|it| it.gapless_from))
+    }
+
+    fn bases(&self) -> Result<Vec<Offset>, FileError> {
+        let names = self.files_below(Offset::MAX)?.into_iter();
+        let logs = names.filter(|it| it.kind == FileKind::Log && it.suffix == Suffix::None);
+        let mut bases: Vec<_> = logs.map(|it| it.offset).collect();
+        bases.sort_unstable();
+        Ok(bases)
     }
 
     fn scan(&self, bases: Vec<Offset>) -> Scan<'_> {

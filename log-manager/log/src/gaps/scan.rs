@@ -34,7 +34,7 @@ pub(crate) struct Scan<'a> {
 impl Scan<'_> {
     /// Returns the gap that contains `offset`, if it extends to the base offset of a segment.
     ///
-    /// A lost, emptied or truncated file always leaves such a gap. Other gaps are valid.
+    /// A lost, emptied or truncated file always leaves such a gap.
     pub(crate) fn gap_at(&self, offset: Offset) -> Result<Option<Range<Offset>>, LogError> {
         let Some(index) = self.floor(offset) else { return Ok(None) };
         let Some(mut start) = self.end_of(index)?.filter(|end| *end <= offset) else {
@@ -89,7 +89,11 @@ impl Scan<'_> {
 
     /// Returns whether batches near `gap` skip offsets in a way that `ledger` does not explain. A
     /// lost file cannot cause that, so the log has been compacted, imported or salvaged.
-    fn is_sparse_near(&self, gap: &Range<Offset>, ledger: &Ledger) -> Result<bool, LogError> {
+    pub(super) fn is_sparse_near(
+        &self,
+        gap: &Range<Offset>,
+        ledger: &Ledger,
+    ) -> Result<bool, LogError> {
         let [before, next] = [gap.start, gap.end].map(|offset| self.floor(offset).unwrap_or(0));
         let earlier = (0..=before).rev().take(NEIGHBOURS);
         for index in (next..self.bases.len()).take(NEIGHBOURS).chain(earlier) {
@@ -124,13 +128,87 @@ impl Scan<'_> {
         Ok(markers)
     }
 
+    /// Returns the gaps that overlap `offsets` and precede a batch of one segment. Stops at
+    /// corruption, which can resemble a gap.
+    pub(super) fn inner_gaps(
+        &self,
+        index: usize,
+        offsets: &Range<Offset>,
+    ) -> Result<Vec<Range<Offset>>, LogError> {
+        let (mut gaps, mut end, mut previous) = (Vec::new(), self.bases[index], None);
+        let Some(mut walker) = self.walk(index)? else { return Ok(gaps) };
+        let limit = self.bases.get(index + 1).copied().unwrap_or(Offset::MAX);
+        if let Some(hint) = SegmentFile::at(end).index_floor(self.dir, offsets.start)
+            && hint.position < walker.end()
+        {
+            walker.seek(hint.position);
+            match walker.step()? {
+                WalkStep::Entry(head) if head.last_offset == hint.offset => {
+                    (end, previous) = (after(head.last_offset), Some(head));
+                }
+                _ => walker.seek(Position::new(0)),
+            }
+        }
+        while end < offsets.end
+            && let WalkStep::Entry(head) = walker.step()?
+            && (end..limit).contains(&head.last_offset)
+        {
+            if head.header.is_some() && head.base_offset > end.max(offsets.start) {
+                let next = walker.position();
+                // The CRC does not cover the base offset.
+                if matches!(walker.step()?, WalkStep::Entry(it) if it.base_offset <= head.last_offset)
+                {
+                    break;
+                }
+                for batch in previous.iter().chain([&head]) {
+                    if walker.check_crc(batch)?.is_err() {
+                        return Ok(gaps);
+                    }
+                }
+                walker.seek(next);
+                gaps.push(end..head.base_offset);
+            }
+            (end, previous) = (after(head.last_offset), Some(head));
+        }
+        Ok(gaps)
+    }
+
+    /// Returns the offsets that a segment has past the base offset of its successor.
+    pub(super) fn overlap(&self, index: usize) -> Result<Option<Range<Offset>>, LogError> {
+        let Some(end) = self.end_of(index)?.filter(|end| *end > self.bases[index + 1]) else {
+            return Ok(None);
+        };
+        let Some(mut walker) = self.walk(index)? else { return Ok(None) };
+        let mut expected = self.bases[index];
+        while let WalkStep::Entry(head) = walker.step()? {
+            if after(head.last_offset) == end {
+                // Otherwise the header of the last batch is corrupt.
+                let is_valid = head.base_offset == expected && walker.check_crc(&head)?.is_ok();
+                return Ok(is_valid.then(|| self.bases[index + 1]..end));
+            }
+            expected = after(head.last_offset);
+        }
+        Ok(None)
+    }
+
+    /// Returns the indexes of the segments that overlap `offsets`.
+    pub(super) fn indexes(&self, offsets: Range<Offset>) -> Range<usize> {
+        let end = self.bases.partition_point(|base| *base < offsets.end && !offsets.is_empty());
+        self.floor(offsets.start).unwrap_or(0)..end
+    }
+
+    /// Returns the size of a segment's file, if it exists.
+    pub(super) fn size_of(&self, index: usize) -> Result<Option<u32>, LogError> {
+        Ok(self.walk(index)?.map(|walker| walker.end().get()))
+    }
+
     fn floor(&self, offset: Offset) -> Option<usize> {
         self.bases.partition_point(|base| *base <= offset).checked_sub(1)
     }
 
     /// Returns the offset after the last batch of a sealed segment. Returns `None` if the segment
     /// is active, being deleted or corrupt. Corruption is reported by the read that reaches it.
-    fn end_of(&self, index: usize) -> Result<Option<Offset>, LogError> {
+    pub(super) fn end_of(&self, index: usize) -> Result<Option<Offset>, LogError> {
         if index + 1 >= self.bases.len() {
             return Ok(None);
         }

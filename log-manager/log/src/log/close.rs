@@ -66,6 +66,7 @@ impl Log {
             writer.seal_for_close(shared)
         };
         shared.settle_layout();
+        shared.note_log_start();
         shared.pending_deletions.release();
         shared.resolve_commits();
         shared.in_flight.refuse_and_wait();

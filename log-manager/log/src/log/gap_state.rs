@@ -1,19 +1,20 @@
 //! Keeps the gap ledger and the start file of an open log current.
 //!
-//! A failed write fails only a compaction, or a roll at the end of a gap.
-//! The next flush repeats it.
+//! A failed write fails only a compaction, a truncation of compacted segments, or a roll at the
+//! end of a gap. The next flush repeats it.
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use alluvium_node::PartitionPath;
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Entries, Entry, Offset, Position};
 use alluvium_recovery::{FileError, read_epochs};
 use alluvium_segment::{FileKind, Io, Listing, Suffix};
 
 use super::{LogOptions, LogState, Shared};
 use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset};
+use crate::reader::after;
 use crate::sync::Mutex;
 use crate::{MissingOffsets, trace};
 
@@ -37,6 +38,14 @@ pub(super) struct Current {
     pub(super) ledger: Ledger,
     /// The offset that belongs in the start file, or `None` if the log has none.
     pub(super) start: Option<Offset>,
+    /// The start file's copy of the log start offset.
+    pub(super) log_start: Option<Offset>,
+    /// See [`StartFile::gapless_from`]. Set only in an only copy with a start file.
+    pub(super) gapless_from: Option<Offset>,
+    /// The sorted losses that segment checks have found.
+    pub(super) found: Vec<MissingOffsets>,
+    /// The ranges that reads have found corrupt.
+    pub(super) corrupt: Vec<Range<Offset>>,
     /// The result of the last search of the whole log.
     pub(super) known: Option<Arc<[MissingOffsets]>>,
 }
@@ -46,6 +55,18 @@ impl Current {
     pub(super) fn set_start(&mut self, first: Offset) {
         let lost = self.ledger.lost_start.as_ref().filter(|lost| lost.end == first);
         self.start = Some(lost.map_or(first, |lost| lost.start));
+    }
+
+    /// Sets the copy of the log start offset, unless restoring a lost segment would lower it.
+    pub(super) fn set_log_start(&mut self, offset: Offset) {
+        let is_kept = self.gapless_from.is_some() && self.ledger.lost_start.is_none();
+        self.log_start = is_kept.then_some(offset);
+    }
+
+    fn start_file(&self) -> Option<StartFile> {
+        let mut file = StartFile::at(self.start?);
+        (file.log_start, file.gapless_from) = (self.log_start, self.gapless_from);
+        Some(file)
     }
 }
 
@@ -115,6 +136,20 @@ impl Shared {
         }
     }
 
+    /// Records the gaps between the batches of one follower append, if they would count as lost.
+    pub(super) fn note_inner_gaps(&self, batches: &[u8]) {
+        if !self.copies.is_sole() || self.gaps.current.lock().gapless_from.is_none() {
+            return;
+        }
+        let mut end = Offset::MAX;
+        for entry in Entries::new(batches, Position::new(0)).map_while(Result::ok) {
+            if let Entry::Batch(batch) = &entry {
+                self.note_skipped(end..batch.header().base_offset());
+            }
+            end = after(entry.last_offset());
+        }
+    }
+
     /// Records that the segments below `end` may be compacted. The record is durable after the next
     /// directory fsync, which a swap performs before it deletes a segment.
     pub(super) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
@@ -127,16 +162,50 @@ impl Shared {
         ledger.map_or(Ok(()), |ledger| ledger.stage(self.dir.io(), &self.dir.path()))
     }
 
+    /// Durably allows a swap to change the segments of `offsets`.
+    pub(super) fn note_swap(&self, offsets: Range<Offset>) -> Result<(), FileError> {
+        let mut current = self.gaps.current.lock();
+        if current.gapless_from.is_some() {
+            let cleaned = &mut current.ledger.manifest.cleaned_below;
+            *cleaned = offsets.end.max(*cleaned);
+        }
+        drop(current);
+        self.unlist_segments(offsets)
+    }
+
     /// Durably records that the first `count` segments are about to be deleted.
     pub(super) fn note_deletion(&self, count: usize) {
         let next = self.segments.load().all().nth(count).map(|next| next.base_offset());
         // Local retention does not move the log start offset of a tiered log.
         self.gaps.current.lock().ledger.lost_start.take_if(|lost| lost.end != self.log_start());
+        self.note_log_start();
         self.raise_start(next.unwrap_or_default());
     }
 
+    /// Copies the log start offset for the next write of the start file. Performs no I/O.
+    pub(super) fn note_log_start(&self) {
+        self.gaps.current.lock().set_log_start(self.log_start());
+    }
+
+    /// Sets the entries of the start file, given the `stored` gapless offset. Performs no I/O.
+    pub(super) fn track(&self, stored: Option<Offset>) {
+        let (current, end) = (&mut *self.gaps.current.lock(), self.log_end());
+        let from = current.gapless_from.or(stored).map_or(end, |it| it.min(end));
+        current.gapless_from = self.copies.is_sole().then_some(from);
+        current.set_start(self.segments.load().first().base_offset());
+        current.set_log_start(self.log_start());
+    }
+
+    /// Durably allows a truncation after which the log spans at least `offsets`.
+    pub(super) fn allow_truncation(&self, offsets: Range<Offset>) -> Result<(), FileError> {
+        self.unlist_segments(offsets.end..Offset::MAX)?;
+        self.gaps.current.lock().log_start.take_if(|it| *it > offsets.start);
+        self.raise_start(offsets.end);
+        Ok(())
+    }
+
     /// Durably allows the first segment to start at `offset`.
-    pub(super) fn raise_start(&self, offset: Offset) {
+    fn raise_start(&self, offset: Offset) {
         let mut current = self.gaps.current.lock();
         current.start = current.start.map(|start| start.max(offset));
         drop(current);
@@ -155,6 +224,11 @@ impl Shared {
         current.ledger.accept(written..end);
         current.ledger.lost_start.take_if(|lost| lost.end != first);
         current.known = None;
+        current.found.retain_mut(|it| {
+            it.offsets.end = it.offsets.end.min(end);
+            !it.offsets.is_empty()
+        });
+        current.corrupt.retain(|it| it.start < end);
         if current.start.is_some() {
             current.set_start(first);
         }
@@ -181,15 +255,15 @@ impl Shared {
         let current = self.gaps.current.lock();
         let ledger = (current.ledger != saved.ledger).then(|| current.ledger.clone());
         let stored = saved.file.and_then(|file| file.start);
-        let start = current.start.filter(|start| Some(*start) != stored);
+        let file = current.start_file().filter(|file| Some(*file) != saved.file);
         drop(current);
         let io = self.dir.io();
-        let start_saved = start.map_or(Ok(()), |start| {
+        let start_saved = file.map_or(Ok(()), |file| {
             // A stale start would report a loss, or misplace a log that has no segment.
-            let (is_raised, dir) = (stored.is_some_and(|old| old < start), self.dir.path());
-            let written = StartFile::write(io, &dir, start, stored.is_some());
+            let (is_raised, dir) = (stored.is_some() && stored < file.start, self.dir.path());
+            let written = file.store(io, &dir, stored.is_some());
             if written.is_ok() {
-                saved.file = Some(StartFile::at(start));
+                saved.file = Some(file);
             } else if is_raised && StartFile::remove(io, &dir).is_ok() {
                 saved.file = None;
             }

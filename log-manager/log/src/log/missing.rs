@@ -1,5 +1,7 @@
 //! Finding and accepting the lost offsets of an open log.
 
+mod inventory;
+
 use std::collections::HashMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,8 +14,10 @@ use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 
 use super::{CleaningView, Log, LogError, LogState, Shared};
 use crate::gaps::{
-    Evidence, GapCheck, Ledger, Scan, StartCheck, has_sparse_batch, read_cleaner_checkpoint,
+    ALL, Evidence, GapCheck, Ledger, Scan, StartCheck, has_sparse_batch, read_cleaner_checkpoint,
+    sorted,
 };
+use crate::reader::after;
 use crate::{Copies, MissingOffsets, trace};
 
 impl Log {
@@ -34,7 +38,10 @@ impl Log {
             })
         };
         let between = if shared.may_be_compacted() { Vec::new() } else { confirmed(search)? };
-        Ok(self.missing_start().into_iter().chain(between).collect())
+        shared.find_mismatches(ALL)?;
+        shared.find_overlaps(ALL)?;
+        let found = self.missing_start().into_iter().chain(between);
+        Ok(sorted(found.chain(shared.known_losses(ALL)).collect()))
     }
 
     /// Returns the losses that were evident when the log was opened, including unflushed records.
@@ -120,7 +127,12 @@ impl Log {
                 return;
             }
         }
-        shared.gaps.current.lock().set_start(shared.segments.load().first().base_offset());
+        let is_new = shared.gaps.current.lock().start.is_none();
+        shared.track(None);
+        if is_new {
+            // The next startup repeats this.
+            drop(shared.take_inventory(self.recovery_point()));
+        }
         drop(layout);
         shared.save_gaps();
     }
@@ -141,6 +153,8 @@ impl Log {
             .max(active.map(|active| active.base_offset()).unwrap_or_default());
         ledger.lost_start.take_if(|lost| lost.end != view.log_start_offset);
         ledger.truncate(view.log_end_offset);
+        // The manifest can be newer than the view. The copy lists its own segments.
+        ledger.manifest.remove(ALL);
         if ledger != Ledger::default() {
             ledger.write(io, dir)?;
         }
@@ -169,6 +183,9 @@ impl Log {
         let shared = &*self.shared;
         if offset < shared.local_log_start() {
             return Ok(self.missing_start().filter(|lost| lost.offsets.contains(&offset)));
+        }
+        if let Some(known) = self.known_loss(offset..after(offset)) {
+            return Ok(Some(known));
         }
         if offset >= shared.segments.load().active().base_offset() || shared.may_be_compacted() {
             return Ok(None);
@@ -257,18 +274,20 @@ impl Shared {
             // The crash interrupted retention. After a clean shutdown this would look like a loss.
             ledger.accept(stale..first);
         }
-        let mut current = self.gaps.current.lock();
-        current.ledger = ledger;
-        if file.is_some() {
-            current.set_start(first);
+        // An offline truncation can have made a listed segment the active one.
+        ledger.manifest.remove(self.active_base()..Offset::MAX);
+        self.gaps.current.lock().ledger = ledger;
+        if let Some(file) = file {
+            self.track(file.gapless_from);
+            self.take_inventory(if state.clean { Offset::MAX } else { state.recovery_point })?;
         }
-        drop(current);
         let suspects = self.suspects();
         if !suspects.is_empty() && !self.may_be_compacted() {
             self.with_evidence(self.gaps.flushed, |evidence, scan| {
                 evidence.add_missing_at(scan, &suspects, &mut found)
             })?;
         }
+        let found = sorted([found, self.known_losses(ALL)].concat());
         let mut current = self.gaps.current.lock();
         for missing in &found {
             trace::warn!(log = self.name(), "{missing}");
@@ -317,7 +336,8 @@ impl Shared {
         }
         let search = || {
             self.with_evidence(Offset::MAX, |evidence, scan| {
-                let found: Arc<[_]> = evidence.missing_from(scan, self.log_start())?.into();
+                let between = evidence.missing_from(scan, self.log_start())?;
+                let found: Arc<[_]> = sorted([between, self.known_losses(ALL)].concat()).into();
                 let mut current = self.gaps.current.lock();
                 current.known = (current.ledger == *evidence.ledger).then(|| Arc::clone(&found));
                 Ok(found)
@@ -331,6 +351,13 @@ impl Shared {
         let current = self.gaps.current.lock();
         let (is_tracked, compacted) = (current.start.is_some(), current.ledger.compacted_below);
         drop(current);
+        if compacted < end {
+            self.find_overlaps(compacted..end)?;
+        }
+        self.find_losses(compacted..end)?;
+        if let Some(lost) = self.known_losses(ALL).into_iter().next() {
+            return Err(LogError::Missing { source: lost.into() });
+        }
         if !is_tracked || compacted >= end {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use alluvium_node::LogConfig;
 use alluvium_record_format::Offset;
@@ -161,8 +162,14 @@ impl Shared {
             let last = replacement.old_segments().iter().map(|it| it.base_offset()).max();
             self.release_journal(last.unwrap_or_default())?;
             let end = self.active_base();
+            let first = replacement.old_segments().first().map_or(end, |it| it.base_offset());
+            let after =
+                self.segments.load().all().map(|it| it.base_offset()).find(|it| Some(*it) > last);
+            let offsets = first..after.unwrap_or(end);
+            self.find_mismatches(offsets.clone())?;
             self.refuse_missing_below(end)?;
             self.note_compaction(end).map_err(|source| self.failed(LogError::File { source }))?;
+            self.note_swap(offsets).map_err(|source| self.failed(LogError::File { source }))?;
             Ok(layout)
         });
         let mut layout = ready.inspect_err(|error| {
@@ -177,6 +184,9 @@ impl Shared {
     /// Performs or resumes the swap. The caller holds the layout lock.
     pub(super) fn swap(&self, swap: &mut Swap, effects: &mut Effects) -> Result<(), LogError> {
         self.rename_and_publish(swap).map_err(|error| self.failed(error))?;
+        if self.list_segments(Offset::new(self.flushed.load(Ordering::Acquire))) {
+            self.save_gaps();
+        }
         let delay_ms = self.config.load().file_delete_delay_ms();
         let snapshots = std::mem::take(&mut swap.renamed_snapshots);
         effects.delete(delay_ms, swap.replacement.old_segments().to_vec(), snapshots);

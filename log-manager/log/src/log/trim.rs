@@ -48,6 +48,12 @@ impl Shared {
         {
             return Err(LogError::directory(&self.dir.path(), Shortage::Space));
         }
-        self.writer.lock().increment_log_start(self, offset, effects)
+        let moved = self.writer.lock().increment_log_start(self, offset, effects)?;
+        // Otherwise the deletion of the first segment writes the start file.
+        if self.segments.load().all().nth(1).is_none_or(|it| it.base_offset() > start) {
+            self.note_log_start();
+            self.save_gaps();
+        }
+        Ok(moved)
     }
 }

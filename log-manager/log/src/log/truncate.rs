@@ -186,7 +186,7 @@ impl Shared {
             let Range { start, end: offset } = truncation.offsets;
             self.lower_durable_offset(offset)?;
             self.lower_state(offset, start)?;
-            self.raise_start(offset);
+            self.allow_truncation(start..offset).map_err(|source| self.failed(source))?;
             let limit = self.lower_log_start(start)?;
             self.lower_recovery_point(offset)?;
             let mut writer = self.writer.lock();

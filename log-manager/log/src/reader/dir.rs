@@ -96,6 +96,7 @@ impl RecordSource for DirSource {
             self.segments.read_checkpoints()?;
         }
         self.segments.fetch(request.offset, request.max_bytes, chunk)?;
+        self.segments.check(request.offset, chunk)?;
         if self.uses_checkpoint || request.isolation == Isolation::TxnCommitted {
             self.markers.revalidate(&mut self.segments, request.offset)?;
             self.isolate(request.isolation, chunk)?;

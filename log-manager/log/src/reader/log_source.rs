@@ -121,7 +121,11 @@ impl Local<'_> {
         read.map_err(ReadError::corrupt(&chunk.path))?;
         let end = u64::from(slice.position().get()) + u64::from(slice.len());
         if let Some(next) = self.0.base_after(slice.segment_base(), end) {
+            let len = chunk.bytes.len();
             chunk.end_before(next).map_err(ReadError::corrupt(&chunk.path))?;
+            if chunk.bytes.len() < len {
+                self.0.check_segments(request.offset..next)?;
+            }
         }
         for txn in fetched.aborted.into_iter().flatten() {
             chunk.aborted.insert(txn.producer_id, txn.first_offset..=Offset::MAX);
@@ -186,7 +190,16 @@ impl RecordSource for LogSource {
     }
 
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let visible = self.log.visible_end_offset(request.isolation);
         Local(&self.log).fetch_visible(request, chunk)?;
+        chunk.gapless_from = self.log.gapless_from();
+        if chunk.gapless_from.is_some() {
+            let skipped = chunk.skipped(request.offset).unwrap_or(request.offset..visible);
+            if !skipped.is_empty() {
+                self.log.check_segments(skipped.clone())?;
+            }
+            chunk.loss = self.log.known_loss(skipped.start..after(skipped.end));
+        }
         if request.isolation == Isolation::TxnCommitted {
             self.confirm_aborts(request.offset, chunk)?;
         }

@@ -23,6 +23,9 @@ impl RecordReader {
             let missing = is_local.then(|| self.source.missing_at(offset).ok().flatten()).flatten();
             return Err(missing.map_or(error, ReadError::Missing));
         }
+        if let Some(loss) = self.chunk.loss.take().filter(|it| it.offsets.start < self.end) {
+            return Err(ReadError::Missing(loss));
+        }
         let first = self.chunk.entry(0).ok().map(|entry| BatchMeta::of(&entry));
         // The lost records count as older than the batch that follows them.
         let time = self.since.max(self.options.times.map(|(first, _)| first));

@@ -1,6 +1,7 @@
 //! The interface between a reader and its storage.
 
 use std::fmt::Debug;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use alluvium_record_format::{
@@ -86,6 +87,7 @@ pub struct FetchRequest {
 /// Consecutive batches from one segment. The reader reuses it for every fetch.
 #[derive(Debug, Default)]
 #[non_exhaustive]
+#[expect(clippy::partial_pub_fields, reason = "only local segments have a manifest")]
 pub struct Chunk {
     /// The batches. The last one may be partial.
     pub bytes: Vec<u8>,
@@ -95,6 +97,10 @@ pub struct Chunk {
     pub position: Position,
     /// The aborted transactions, for [`Isolation::TxnCommitted`]. Empty before each fetch.
     pub aborted: AbortFilter,
+    /// The loss that the fetch has skipped, or that makes its segment unreliable.
+    pub(super) loss: Option<MissingOffsets>,
+    /// The offset from which a gap between two batches can be a loss.
+    pub(super) gapless_from: Option<Offset>,
 }
 
 impl Chunk {
@@ -102,6 +108,11 @@ impl Chunk {
     #[inline]
     pub(super) fn entry(&self, index: usize) -> Result<Entry<'_>, Corruption> {
         Entry::parse(&self.bytes[index..], self.position.saturating_add_len(index))
+    }
+
+    /// Returns the offsets that a fetch at `offset` has skipped, if it has found a batch.
+    pub(super) fn skipped(&self, offset: Offset) -> Option<Range<Offset>> {
+        Some(offset..BatchMeta::of(&self.entry(0).ok()?).base_offset.max(offset))
     }
 
     /// Ends the chunk before a batch that overlaps the next segment, and fails if it is the first.

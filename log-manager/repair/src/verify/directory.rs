@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
+use alluvium_log::hosting::DirGaps;
 use alluvium_node::MetadataLog;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
@@ -26,7 +27,9 @@ pub(super) fn partition(
     findings: &mut Findings,
 ) -> Result<(), RepairError> {
     names(partition, findings);
-    for missing in partition.missing_offsets(None)? {
+    let inner =
+        DirGaps::new(partition.location.clone(), None).missing_batches(Offset::new(0)..end)?;
+    for missing in partition.missing_offsets(None)?.into_iter().chain(inner) {
         let kind = match missing.was_flushed {
             true => FindingKind::OffsetsMissing,
             // A running broker records a follower's gaps when it flushes.

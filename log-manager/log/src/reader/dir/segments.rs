@@ -13,7 +13,7 @@ use alluvium_record_format::{
 use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, WalkStep};
 
 use super::files::{SegmentFile, list};
-use crate::gaps::DirGaps;
+use crate::gaps::{DirGaps, Ledger};
 use crate::reader::error::ReadError;
 use crate::reader::options::after;
 use crate::reader::source::Chunk;
@@ -40,6 +40,8 @@ pub(super) struct Segments {
     /// The file whose tail is known to be preallocated, so that polling does not rescan it.
     preallocated: Option<SegmentFile>,
     gaps: DirGaps,
+    /// See [`DirGaps::inventory`].
+    inventory: Option<(Ledger, Offset)>,
 }
 
 /// A buffer for the batches found, and its size limit.
@@ -56,8 +58,9 @@ impl Segments {
     pub(super) fn open(partition: PartitionPath, uncached: bool) -> Result<Self, ReadError> {
         let (files, state) = (list(partition.path())?, LogState::default());
         let (hints, gaps) = (Vec::new(), DirGaps::new(partition.clone(), None));
+        let inventory = gaps.inventory()?;
         let mut segments =
-            Self { partition, uncached, files, state, hints, preallocated: None, gaps };
+            Self { partition, uncached, files, state, hints, preallocated: None, gaps, inventory };
         segments.read_checkpoints()?;
         // A listing can miss a file that is being renamed, which would raise the start offset.
         for _ in 0..MAX_ATTEMPTS {
@@ -101,6 +104,28 @@ impl Segments {
         }
         let bases = self.files.iter().map(|file| file.base).collect();
         Ok(self.gaps.missing_at(bases, offset)?.filter(|missing| missing.was_flushed))
+    }
+
+    /// Notes in `chunk` the loss that its fetch at `offset` has met in a store's log.
+    pub(super) fn check(&mut self, offset: Offset, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let Some((ledger, gapless_from)) = &self.inventory else { return Ok(()) };
+        chunk.gapless_from = Some(*gapless_from);
+        let skipped = chunk.skipped(offset);
+        let touched = offset..skipped.as_ref().map_or(Offset::MAX, |it| after(it.end));
+        let bases = self.files.iter().map(|file| file.base).collect();
+        let found = if !self.gaps.matches(ledger, bases, touched.clone())? {
+            self.gaps.mismatches(touched.clone())?
+        } else if let Some(gap) = skipped.filter(|it| it.end > offset.max(*gapless_from)) {
+            self.gaps.missing_batches(gap)?
+        } else {
+            return Ok(());
+        };
+        chunk.loss = found
+            .into_iter()
+            .find(|it| it.was_flushed && it.offsets.end > offset && it.offsets.start < touched.end);
+        // The owner may have compacted the log.
+        self.inventory = self.gaps.inventory()?;
+        Ok(())
     }
 
     pub(super) const fn high_watermark(&self) -> Option<Offset> {
