@@ -9,6 +9,7 @@ use std::{fs, io};
 use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, Plan};
 use alluvium_log_manager::{Inline, Log, LogConfig, Node, Offset, Uuid};
 use alluvium_platform::sync::sync_all;
+use alluvium_recovery::evidence::Ledger;
 use alluvium_recovery::{LeaderEpochCache, encode_epochs, replace_file};
 use alluvium_segment::{
     DirLock, FileKind, Io, PartitionDirName, SegmentFileName, files, ownership,
@@ -249,13 +250,18 @@ fn recover(
     let epochs =
         encode_epochs(&log.epochs[..log.epochs.partition_point(|it| it.start_offset < end)]);
     replace_file(&Io::new(), &staged.join(LeaderEpochCache::FILE_NAME), epochs.as_bytes())?;
+    // The restored log has no cleaner checkpoint to explain the gaps of its source.
+    if config.cleanup_policy().compacts() {
+        let mut ledger = Ledger::read(&Io::new(), staged)?;
+        ledger.compacted_below = end;
+        ledger.write(&Io::new(), staged)?;
+    }
     let options = Log::options().config(config.clone()).background(Arc::new(Inline::default()));
     let options = options.clean(false).log_start_offset(start).high_watermark(end);
     let opened = options.lock(DirLock::acquire(work)?).open(staged)?;
     let (valid, reached) = (opened.size_bytes(), opened.log_end_offset());
-    // The restored log has no cleaner checkpoint to explain the gaps of its source.
     if config.cleanup_policy().compacts() {
-        opened.accept_missing(start..end)?;
+        opened.accept_missing(start..opened.local_log_start_offset())?;
     }
     for missing in opened.missing_offsets()? {
         if log.checked.contains(&missing.offsets.start) {
