@@ -1,7 +1,7 @@
 //! The in-memory index of a segment that may still grow.
 
 use std::collections::HashMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::{io, iter};
 
 use alluvium_record_format::{
@@ -29,6 +29,7 @@ pub struct KeyIndexBuilder {
     is_stopped: bool,
     /// The most nodes, so that a merged file stays within the limit on entries.
     max_nodes: u32,
+    gaps: Option<Range<Offset>>,
     /// The position and header of the last indexed batch, which a truncation removes first.
     last: Option<(u32, BatchHeader)>,
     /// In the order of their batches. An aborted entry has size 0.
@@ -57,6 +58,7 @@ impl KeyIndexBuilder {
             indexed_bytes: 0,
             is_stopped: false,
             max_nodes: MAX_ENTRIES,
+            gaps: None,
             last: None,
             nodes,
             heads,
@@ -96,6 +98,12 @@ impl KeyIndexBuilder {
     #[must_use]
     pub const fn end_offset(&self) -> Offset {
         self.end
+    }
+
+    /// Returns a range that covers the offset gaps before the batches indexed since the last call.
+    /// The index cannot tell whether compaction or a lost batch has left them.
+    pub const fn take_gaps(&mut self) -> Option<Range<Offset>> {
+        self.gaps.take()
     }
 
     /// Returns the position after the last indexed batch.
@@ -254,6 +262,9 @@ impl KeyIndexBuilder {
                 self.undecided.entry(producer).or_default().push((first_node, self.nodes.len()));
             }
             _ => {}
+        }
+        if header.base_offset() > self.end {
+            self.gaps.get_or_insert(self.end..self.end).end = header.base_offset();
         }
         self.end = header.last_offset().checked_add(1)?;
         self.last = Some((self.indexed_bytes, *header));
