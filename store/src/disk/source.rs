@@ -104,10 +104,12 @@ impl Source {
         if error.kind() != ErrorKind::Corrupt || error.unreadable_offsets().is_some() {
             return error;
         }
-        match self.corrupt_until(position) {
-            Ok(end) if end > position => error.at_offsets(position..end),
-            _ => error,
+        let end = self.corrupt_until(position).unwrap_or(position);
+        let offsets = to_offset(position)..to_offset(end.max(position + 1));
+        if let Some(log) = self.raw().filter(|it| it.local_log_start_offset() <= offsets.start) {
+            log.note_corrupt(offsets);
         }
+        if end > position { error.at_offsets(position..end) } else { error }
     }
 
     /// Returns the first offset from `position` on whose read does not fail in the same way.

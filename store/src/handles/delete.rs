@@ -8,7 +8,7 @@ impl Log {
     ///
     /// Frees every segment that holds no later record, including the last one. The bucket's
     /// segments are deleted in the background. An `offset` below the start offset changes nothing.
-    /// Costs two syncs, and up to six more if it frees a segment.
+    /// Costs three syncs, and up to five more if it frees a segment.
     ///
     /// Readers below `offset`, and consumers that lose a record, get `OutOfRange`.
     ///

@@ -86,6 +86,7 @@ impl LogCopy {
 
     /// Copies what is left, and syncs the files.
     pub(crate) fn finish(&self) -> Result<Snapshot> {
+        self.log.check_segments(self.view.log_start_offset..self.view.log_end_offset)?;
         refuse_missing(self.log.missing_offsets()?)?;
         let (mut progress, mut buffer) = (self.progress.lock(), Vec::new());
         self.prepare(&mut progress)?;

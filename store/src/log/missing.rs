@@ -28,7 +28,7 @@ pub(crate) fn unreadable(log: &RawLog, tiering: Option<&Tiering>) -> Vec<Range<u
     let missing = log.missing_offsets().unwrap_or_else(|_| log.missing_at_open().to_vec());
     let missing = missing.into_iter().map(|it| it.offsets);
     let remote = tiering.into_iter().flat_map(|it| it.known_missing(log));
-    let found = (missing.chain(remote).chain(log.load_report().unreadable()))
+    let found = (missing.chain(remote).chain(log.corrupt_offsets()))
         .filter(|it| it.end >= log.log_start_offset() && !log.is_gap_accepted(it.clone()))
         .filter(|it| it.end > log.log_start_offset() || log.missing_start().is_some())
         .map(|it| from_offset(it.start)..from_offset(it.end));

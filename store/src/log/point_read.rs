@@ -30,6 +30,9 @@ impl OpenLog {
         if epoch % 2 == 1 || offset >= self.readable_end_offset() {
             return None;
         }
+        if self.raw.known_loss(wanted..to_offset(offset + 1)).is_some() {
+            return None;
+        }
         let fetch = |isolation| self.raw.read(wanted, 1, isolation, true).ok();
         let slice = fetch(Isolation::LogEnd)?.slice?;
         let found = with_reader(|reader| {

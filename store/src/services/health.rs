@@ -28,7 +28,7 @@ pub struct Health {
     /// The logs whose stored config is unusable, each with the reason. Retention and compaction
     /// skip them until [`Store::log_with`] supplies a config.
     pub unknown_configs: Vec<(String, String)>,
-    /// The offsets that are lost or that recovery found corrupt, each with its log. A range leaves
+    /// The offsets that are lost or known to be corrupt, each with its log. A range leaves
     /// this list when it is [accepted](crate::Log::accept_missing) or deleted. A loss in the bucket
     /// is listed once a read or [`Log::missing_offsets`](crate::Log::missing_offsets) has found it.
     pub unreadable_offsets: Vec<(String, Range<u64>)>,

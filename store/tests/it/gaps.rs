@@ -53,7 +53,7 @@ pub(crate) fn remove(dir: impl AsRef<Path>, base: u64) {
 }
 
 /// Keeps `quarters` of a segment's four batches.
-fn shorten(dir: impl AsRef<Path>, base: u64, quarters: u64) {
+pub(crate) fn shorten(dir: impl AsRef<Path>, base: u64, quarters: u64) {
     let file = fs::File::options().write(true).open(segment(dir, base)).unwrap();
     file.set_len(file.metadata().unwrap().len() / 4 * quarters).unwrap();
 }
@@ -67,7 +67,7 @@ fn remove_new_files(dir: impl AsRef<Path>) {
 
 /// Copies an open store, which gives the state after a kill that follows a checkpoint. Before that,
 /// the journal would restore lost records.
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     testkit::copy_dir(from, to, |name| name != ".lock" && name != "alluvium-reserve");
     alluvium_recovery::journal::replay(&alluvium_recovery::Io::new(), to).unwrap();
 }
@@ -79,7 +79,7 @@ pub(crate) fn killed(store: &Store) -> TempDir {
 }
 
 #[track_caller]
-fn lost(error: &Error) -> Range<u64> {
+pub(crate) fn lost(error: &Error) -> Range<u64> {
     assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
     let range = error.missing_offsets().unwrap_or_else(|| panic!("{error}"));
     assert!(error.to_string().contains(&format!("resume at offset {}", range.end)), "{error}");
@@ -107,7 +107,7 @@ pub(crate) fn survey_log(log: &Log) -> (Vec<u64>, Vec<(u64, u64)>) {
     survey(|from| from.map_or_else(|| log.records(..), |from| log.records(from..)))
 }
 
-fn survey_dir(dir: impl AsRef<Path>) -> (Vec<u64>, Vec<(u64, u64)>) {
+pub(crate) fn survey_dir(dir: impl AsRef<Path>) -> (Vec<u64>, Vec<(u64, u64)>) {
     let dir = dir.as_ref().join("log-0");
     survey(|from| {
         from.map_or_else(|| read_partition(&dir, ..), |from| read_partition(&dir, from..)).unwrap()
@@ -116,7 +116,7 @@ fn survey_dir(dir: impl AsRef<Path>) -> (Vec<u64>, Vec<(u64, u64)>) {
 
 /// Checks that every way of reading reports exactly `losses`, also after a second reopen.
 #[track_caller]
-fn expect_losses(dir: &TempDir, start: u64, losses: &[(u64, u64)]) {
+pub(crate) fn expect_losses(dir: &TempDir, start: u64, losses: &[(u64, u64)]) {
     let is_kept = |offset: &u64| losses.iter().all(|(from, to)| !(from..to).contains(&offset));
     for end in [18, 19] {
         let expected = ((start..end).filter(is_kept).collect::<Vec<_>>(), losses.to_vec());

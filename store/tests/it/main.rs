@@ -24,6 +24,7 @@ mod key_model;
 mod keys;
 mod kill;
 mod lifecycle;
+mod manifest;
 mod memory;
 mod model;
 mod ranges;

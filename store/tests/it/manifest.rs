@@ -1,0 +1,86 @@
+//! A store knows which compacted segments it should have.
+
+use std::fs;
+use std::path::Path;
+
+use alluvium_cleaner::{CleanOptions, Cleaner, CleanerConfig, Offline};
+use alluvium_record_format::{Offset, Timestamp};
+use alluvium_segment::{DirLock, FilePool, PartitionDir, Segment, SegmentConfig};
+use alluvium_store::{Config, Log, Record, Store};
+use tempfile::TempDir;
+
+use crate::gaps::{
+    copy, expect_losses, killed, lost, record, remove, reopen, segment, shorten, survey_dir,
+    survey_log,
+};
+
+/// Returns a store whose log has compacted segments at 0, 4, 8 and 12, and ends at 18.
+fn compacted() -> (TempDir, Store, Log) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir).unwrap();
+    let log = store.log_with("log", Config::compacted().segment_bytes(1 << 20)).unwrap();
+    for key in 0..18 {
+        log.append([Record::new(key.to_string(), vec![7; 250_000])]).unwrap();
+    }
+    store.run_maintenance().unwrap();
+    (dir, store, log)
+}
+
+#[test]
+fn a_compacted_segment_can_be_restored_or_given_up() {
+    let (dir, store, log) = compacted();
+    let crashed = killed(&store);
+    drop((store, log));
+    let bytes = fs::read(segment(&dir, 4)).unwrap();
+    for dir in [&dir, &crashed] {
+        remove(dir, 4);
+        assert_eq!(survey_dir(dir).1, [(4, 8)]);
+        let (store, log) = reopen(dir);
+        assert_eq!(store.health().to_string(), "log `log`: offsets 4..8 cannot be read");
+        assert_eq!(lost(&log.append_if_latest("5", None, [record(5)]).unwrap_err()), 4..8);
+    }
+    fs::write(segment(&dir, 4), bytes).unwrap();
+    expect_losses(&dir, 0, &[]);
+    reopen(&crashed).1.accept_missing(4..8).unwrap();
+    assert_eq!(survey_log(&reopen(&crashed).1), ((0..4).chain(8..18).collect(), vec![]));
+}
+
+#[test]
+fn truncating_compacted_segments_raises_no_alarm() {
+    let (_dir, store, log) = compacted();
+    log.raw().truncate_to(Offset::new(6)).unwrap();
+    for key in (6..18).step_by(3) {
+        log.append((key..key + 3).map(record)).unwrap();
+    }
+    log.raw().roll().unwrap();
+    assert!(store.health().is_healthy());
+    expect_losses(&killed(&store), 0, &[]);
+}
+
+#[test]
+fn offline_compaction_raises_no_alarm_and_hides_no_loss() {
+    let compact = |store: &Path| {
+        let (lock, pool) = (DirLock::acquire(store).unwrap(), FilePool::for_this_process());
+        let dir = PartitionDir::open(&store.join("log-0"), &lock, &pool).unwrap();
+        let open = |base| Segment::open(&dir, base, SegmentConfig::default()).unwrap();
+        let segments: Vec<_> = dir.base_offsets().unwrap().into_iter().map(open).collect();
+        let options = CleanOptions::new(Offset::new(0), Offset::new(21), Timestamp::new(1 << 50));
+        Cleaner::new(CleanerConfig::new()).clean(&segments, &options.compacted(true), &mut Offline)
+    };
+    let (dir, store, log) = compacted();
+    store.log_with("log", Config::new()).unwrap();
+    for key in [5, 15, 20] {
+        log.append([record(key)]).unwrap();
+    }
+    log.raw().roll().unwrap();
+    drop((store, log));
+    let harmed = tempfile::tempdir().unwrap();
+    copy(dir.path(), harmed.path());
+    shorten(&harmed, 8, 3);
+    compact(harmed.path()).unwrap_err();
+    assert_eq!(survey_log(&reopen(&harmed).1).1, [(8, 12)]);
+    compact(dir.path()).unwrap();
+    let expected = ((0..21).filter(|it| it % 10 != 5).collect(), vec![]);
+    assert_eq!(survey_dir(&dir), expected);
+    assert_eq!(survey_log(&reopen(&dir).1), expected);
+}
