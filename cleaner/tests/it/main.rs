@@ -12,6 +12,7 @@ mod invalid_batches;
 mod log_moves;
 mod log_selection;
 mod managed_calls;
+mod manifest;
 mod map;
 mod model;
 mod observability;

@@ -156,7 +156,8 @@ impl Scan<'_> {
             if head.header.is_some() && head.base_offset > end.max(offsets.start) {
                 let next = walker.position();
                 // The CRC does not cover the base offset.
-                if matches!(walker.step()?, WalkStep::Entry(it) if it.base_offset <= head.last_offset)
+                if let WalkStep::Entry(following) = walker.step()?
+                    && following.base_offset <= head.last_offset
                 {
                     break;
                 }
