@@ -12,6 +12,7 @@ mod corruption;
 mod deferred;
 mod draining;
 mod examples;
+mod file_sweep;
 mod footprint;
 mod full_disk;
 mod gaps;

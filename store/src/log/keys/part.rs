@@ -288,6 +288,10 @@ impl Part {
             Extent::Sealed(next) => next,
             Extent::Active(_) => from_offset(log.raw.log_end_offset()),
         };
+        // An index would call the keys of lost records absent, whereas a scan reports the loss.
+        if log.raw.known_loss(to_offset(self.base)..to_offset(end)).is_some() {
+            return None;
+        }
         let size = self.origin.size_bytes()?;
         loop {
             log.keys.note_use();
@@ -353,6 +357,10 @@ impl Part {
         let seals = is_sealed && !effort.is_quick();
         let stamp = if seals { Some(self.origin.stamp()?) } else { None };
         let extended = self.origin.extend(builder, position, end);
+        if builder.take_gaps().is_some_and(|it| !matches!(log.raw.check_segments(it), Ok(None))) {
+            index.clear();
+            return None;
+        }
         let position = if builder.is_stopped() { size } else { position };
         if builder.indexed_bytes() < before {
             // The builder has found offsets out of order, which discredits the earlier entries.
