@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use fs_err as fs;
 use xtask::{flags, release, workspace};
 
@@ -62,7 +62,10 @@ fn build_release(home: &Path, commit: &str, features: &str) -> Result<PathBuf> {
     }
     let (manifest, members) = (tree.join("Cargo.toml"), "\nmembers = [");
     let text = fs::read_to_string(&manifest)?.replace(members, &format!("{members}{DIR:?},"));
-    fs::write(manifest, text)?;
+    // With the current profiles, the build reuses the compiled third-party crates.
+    let ours = fs::read_to_string(workspace::root().join("Cargo.toml"))?;
+    let profiles = |text: &str| text.find("\n[profile.").context("a manifest has no profile");
+    fs::write(manifest, [&text[..profiles(&text)?], &ours[profiles(&ours)?..]].concat())?;
     let mut cargo = workspace::cargo_in_copy(&tree);
     cargo.args(["build", "--quiet", "--package", PACKAGE, "--no-default-features"]);
     workspace::run(cargo.args(["--features", features]))?;
