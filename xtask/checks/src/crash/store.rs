@@ -30,6 +30,8 @@ use crate::store_calls::{self, transfers};
 /// The store's directory within the traced one.
 const STORE: &str = "store";
 const STATES_PER_TRACE: u64 = 150;
+/// Each of these traces has other configs, so more traces find more than more states.
+const STATES_PER_TABLE_TRACE: u64 = 30;
 /// One state in this many is also cut during its replay, this many times. As many crash points get
 /// a failed sync, a reopen and such power cuts.
 const NESTED: (u64, usize) = (25, 8);
@@ -144,12 +146,13 @@ pub(super) fn explore(subject @ Subject { seed, mutant, .. }: Subject<'_>) -> Re
     }
     let (points, mut rng, mut states) = (CrashPoints::of(&events), Rng::new(seed), 0);
     let (mut disk, mut model) = (Disk::new(), Model::new(subject));
+    let count = if subject.has_tables { STATES_PER_TABLE_TRACE } else { STATES_PER_TRACE };
     for (at, event) in events.iter().enumerate() {
         disk.apply(event).with_context(|| format!("event {at}: {event:.200?}"))?;
         if let Event::Mark(mark) = event {
             model.take(mark)?;
         }
-        for _ in 0..points.samples(at, STATES_PER_TRACE, &mut rng) {
+        for _ in 0..points.samples(at, count, &mut rng) {
             let mut all = vec![(disk.after_power_cut(&mut rng), String::new())];
             if mutant.is_none() && rng.one_in(NESTED.0) {
                 let restart = Restart::after_power_cut(&all[0].0);
