@@ -145,7 +145,10 @@ impl Scanner<'_, '_> {
         // A scan expires no producer.
         self.state.load(point.offset(), prefix.producers.iter().cloned(), i64::MIN.into());
         self.epoch = prefix.last_batch.leader_epoch();
-        self.loader.last_batches.push(prefix.last_batch);
+        // A full scan fills an empty epoch checkpoint, but adds nothing before an existing entry.
+        if self.loader.epochs.earliest().is_none() {
+            self.loader.last_batches.push(prefix.last_batch);
+        }
         self.found.aborted.clone_from(&prefix.aborted);
         (self.found.resumed_at, self.found.next_offset) = (Some(point), point.offset());
     }

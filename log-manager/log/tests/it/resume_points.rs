@@ -84,6 +84,23 @@ fn a_resumed_recovery_leaves_the_files_of_a_full_scan() {
     }
 }
 
+/// The checkpoint starts at the end offset if a crash undoes the deletion of every record.
+#[test]
+fn a_resumed_recovery_finds_the_leader_epochs_of_a_full_scan() {
+    let (_disk, log, position) = with_point();
+    let (epoch, end) = (log.latest_epoch().unwrap().get(), log.log_end_offset());
+    for checkpoint in ["0\n0\n".to_owned(), format!("0\n1\n{epoch} {end}\n")] {
+        let [resumed, scanned] = [(false, position), (true, 0)].map(|(is_full, expected)| {
+            let killed = Killed::of(&log);
+            fs::write(killed.path("leader-epoch-checkpoint"), &checkpoint).unwrap();
+            let log = killed.open(Log::options().full_scan(is_full));
+            assert_eq!(skipped(&log), expected);
+            log.leader_epochs()
+        });
+        assert_eq!(resumed, scanned, "{checkpoint:?}");
+    }
+}
+
 #[test]
 fn a_point_is_ignored_after_a_change_to_any_of_its_files() {
     let (disk, log, _) = with_point();
