@@ -146,7 +146,11 @@ impl State {
                 let may_differ = |it: &Batch| {
                     it.expected.is_some_and(|end| self.has_fault || end != self.logs[it.log].end)
                 };
-                return is_refused || batches.iter().any(may_differ);
+                // Another worker can acknowledge a record that compaction hid from this one's read.
+                let moved = self.position.checked_sub(1).zip(acked);
+                let is_moved =
+                    moved.is_some_and(|(last, it)| self.logs[0].may_be_empty(last, it.0));
+                return is_refused || is_moved || batches.iter().any(may_differ);
             }
             Outcome::Offsets(offsets) => offsets.clone(),
             Outcome::Unknown => batches.iter().map(|it| self.logs[it.log].end).collect(),
