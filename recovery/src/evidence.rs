@@ -43,7 +43,8 @@ use alluvium_record_format::Offset;
 use alluvium_segment::Io;
 
 pub use copies::Copies;
-pub(crate) use corrupt_marker::{marker_name, parse_marker};
+pub use corrupt_marker::marker_name;
+pub(crate) use corrupt_marker::parse_marker;
 pub use durable_offset::DurableOffset;
 pub use fingerprint::infer_recovery_point;
 pub use ledger::Ledger;

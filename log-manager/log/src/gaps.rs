@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::Range;
 
 use alluvium_record_format::Offset;
+use alluvium_segment::{FileKind, SegmentFileName};
 
 pub(crate) use alluvium_recovery::evidence::{Evidence, Ledger, Manifest, StartFile};
 pub(crate) use decision::{GapCheck, StartCheck, flushed_offset, read_cleaner_checkpoint};
@@ -22,6 +23,7 @@ pub(crate) use scan::{Scan, has_sparse_batch};
 /// reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::partial_pub_fields, reason = "only the message names the surplus file")]
 pub struct MissingOffsets {
     /// The name of the partition directory.
     pub partition: String,
@@ -37,6 +39,8 @@ pub struct MissingOffsets {
     pub object: Option<String>,
     /// Whether two segments cover the offsets, so that a read could return outdated records.
     pub is_overlap: bool,
+    /// The base offset of the segment that starts inside another one, if `is_overlap` is set.
+    pub(crate) surplus_base: Offset,
 }
 
 impl MissingOffsets {
@@ -54,6 +58,7 @@ impl MissingOffsets {
             lost_marker: None,
             object: None,
             is_overlap: false,
+            surplus_base: Offset::default(),
         }
     }
 
@@ -73,9 +78,11 @@ impl fmt::Display for MissingOffsets {
         } else if let Some(object) = &self.object {
             write!(f, ": object {object} is missing or incomplete")?;
         } else if self.is_overlap {
+            let file = SegmentFileName::new(self.surplus_base, FileKind::Log);
             return write!(
                 f,
-                ": segments overlap; move the stale files away, or resume at offset {end}"
+                ": segments overlap, because {file} starts inside an earlier one; \
+                 move the stale files away, or resume at offset {end}"
             );
         } else if self.was_flushed {
             f.write_str(": a segment file was lost or truncated")?;

@@ -4,6 +4,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use alluvium_node::LogConfig;
+use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{Segment, SegmentError};
 
@@ -82,7 +83,8 @@ pub enum RetentionFinding {
     /// The values compared by [`RetentionRule::LogStart`].
     #[non_exhaustive]
     Starts {
-        /// The base offset of the next segment; `None` for the active one.
+        /// The base offset of the next segment; `None` for the active one. If an overlap hides
+        /// records at or after the log start offset, this is the offset after them.
         next: Option<Offset>,
         /// The log start offset.
         log_start: Offset,
@@ -171,6 +173,7 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         }
         Ok(match self.rule {
             RetentionRule::LogStart => {
+                let next = next.map(|next| self.end_of(segment, next)).transpose()?;
                 RetentionFinding::Starts { next, log_start: self.state.log_start_offset }
             }
             RetentionRule::Size => match self.config.retention_bytes() {
@@ -185,6 +188,20 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
                 Some(keep_ms) => self.age(segment, keep_ms)?,
             },
         })
+    }
+
+    /// Returns `next`, unless that base offset hides records at or after the log start offset.
+    fn end_of(&self, segment: &Segment, next: Offset) -> Result<Offset, SegmentError> {
+        let RetentionState { log_start_offset, log_end_offset, .. } = self.state;
+        if next > log_start_offset {
+            return Ok(next);
+        }
+        match segment.next_offset() {
+            Ok(end) if end > log_start_offset && end <= log_end_offset => Ok(end),
+            Err(error) if Shortage::of(&error).is_some() => Err(error),
+            // A trim must be able to delete a corrupt or missing segment.
+            _ => Ok(next),
+        }
     }
 
     fn age(&self, segment: &Segment, keep_ms: u64) -> Result<RetentionFinding, SegmentError> {

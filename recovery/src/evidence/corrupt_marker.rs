@@ -5,7 +5,8 @@ use alluvium_record_format::Offset;
 use alluvium_segment::files;
 
 /// Returns the name of the corruption marker of the segment at `base`. Kafka ignores such a file.
-pub(crate) fn marker_name(base: Offset) -> String {
+#[must_use]
+pub fn marker_name(base: Offset) -> String {
     format!("{}{:020}", files::CORRUPT_PREFIX, base.get())
 }
 

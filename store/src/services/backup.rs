@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_log_manager::{CleaningGate, Copies, LogManager, Shortage, ShortagePolicy};
+use alluvium_recovery::evidence::StartFile;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
 use parking_lot::Mutex;
@@ -149,6 +150,10 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
         logs.iter().map(|log| (log.partition.clone(), log.view.log_start_offset)).collect();
     starts.write(&Io::new(), CheckpointKind::LogStart, dir)?;
     Copies::Sole.record(&Io::new(), dir)?;
+    let mut start_files = Vec::new();
+    for path in logs.iter().map(|log| dir.join(log.partition.to_string())) {
+        start_files.extend(StartFile::read(&Io::new(), &path)?.map(|file| (path, file)));
+    }
     // A replica's recovery truncates at the first invalid batch, which the sizes then reveal.
     let options =
         LogManager::options(broker_config(dir, &Options::default())?).keep_corruption(false);
@@ -166,6 +171,23 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
         // The copy has no recovery point, so its startup accepts the gaps that it finds.
         refuse_missing(manager.log(partition)?.missing_at_open().to_vec())?;
         refuse_missing(manager.log(partition)?.missing_offsets()?)?;
+    }
+    stop_manager(&manager)?;
+    drop(manager);
+    // A replica's startup clears the gapless offset.
+    for (path, file) in start_files {
+        file.store(&Io::new(), &path, true)?;
+    }
+    record_evidence(logs, dir)
+}
+
+/// Opens the verified copy as a store does, which completes its start files and manifests.
+fn record_evidence(logs: &[Snapshot], dir: &Path) -> Result<()> {
+    let options =
+        LogManager::options(broker_config(dir, &Options::default())?).keep_corruption(true);
+    let (manager, _) = options.shortage_policy(ShortagePolicy::Retry).start()?;
+    for log in logs {
+        manager.log(&log.partition)?.track_start();
     }
     stop_manager(&manager)
 }

@@ -73,6 +73,40 @@ fn neither_a_backup_nor_compaction_hides_a_harmed_segment() {
 }
 
 #[test]
+fn a_new_backup_detects_a_changed_segment_or_start_checkpoint() {
+    let (source, backup) = (write(&history().1), write(&Files::new()));
+    open(source.path()).unwrap().backup(&backup).unwrap();
+    let files = read(&backup);
+    let (right, mut harms) = (right_answers(&files), harms(&Files::new(), &files));
+    harms.retain(|it| is_segment(&it.0) || it.0.ends_with("log-start-offset-checkpoint"));
+    sweep(&harms, |path, content| {
+        let dir = write(&files);
+        apply(&dir.path().join(path), content);
+        let reopen = |()| open(dir.path()).map(|it| check(&it, &right)).unwrap_or_default();
+        [(); 2].map(reopen).concat()
+    });
+}
+
+#[test]
+fn the_cleaner_checkpoint_does_not_explain_a_lost_tail() {
+    let (old, mut files) = history();
+    files.retain(|path, _| !path.starts_with("table-0"));
+    files.extend(old.into_iter().filter(|it| it.0.starts_with("table-0")));
+    let dir = write(&files);
+    for _ in 0..3 {
+        let read_only = Store::open_read_only(&dir).and_then(|it| it.log("table"));
+        assert_eq!(read_only.ok().and_then(|it| list(it.records(..))), None);
+        let store = open(dir.path()).unwrap();
+        assert!(!store.health().is_healthy());
+        let table = store.log_with("table", table_config(0)).unwrap();
+        assert_eq!(table.latest("0").unwrap_err().missing_offsets(), Some(14..35));
+        drop(store.run_maintenance());
+    }
+    open(dir.path()).unwrap().log("table").unwrap().accept_missing(14..35).unwrap();
+    assert!(open(dir.path()).unwrap().health().is_healthy());
+}
+
+#[test]
 fn a_store_that_is_copied_over_its_older_copy_changes_no_answer() {
     let (mut merged, new) = history();
     merged.extend(new.clone());
@@ -131,12 +165,16 @@ fn history() -> (Files, Files) {
         plain.trim(start).unwrap();
         table.latest("absent").unwrap();
         store.close().unwrap();
-        let files = testkit::files_below(dir.path()).into_iter().map(|it| dir.path().join(it));
-        let files = files.filter(|it| !it.ends_with("alluvium-reserve"));
-        files.map(|it| (it.strip_prefix(&dir).unwrap().into(), fs::read(it).unwrap())).collect()
+        read(&dir)
     };
     let old = session(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11], &[], 2);
     (old, session(&[0, 1, 3, 4, 6, 7, 11, 12, 12, 12, 12, 12, 12], &[13, 14, 15, 16, 0, 9], 14))
+}
+
+fn read(dir: &TempDir) -> Files {
+    let files = testkit::files_below(dir.path()).into_iter().map(|it| dir.path().join(it));
+    let files = files.filter(|it| !it.ends_with("alluvium-reserve"));
+    files.map(|it| (it.strip_prefix(dir).unwrap().into(), fs::read(it).unwrap())).collect()
 }
 
 fn small(config: Config) -> Config {

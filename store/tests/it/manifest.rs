@@ -45,6 +45,42 @@ fn a_compacted_segment_can_be_restored_or_given_up() {
     assert_eq!(survey_log(&reopen(&crashed).1), ((0..4).chain(8..18).collect(), vec![]));
 }
 
+/// Returns a closed store that starts at 3, and has a surplus segment inside the one at 0.
+fn with_surplus_below_start() -> TempDir {
+    let (dir, store, log) = compacted();
+    log.trim(3).unwrap();
+    drop((store, log));
+    let bytes = fs::read(segment(&dir, 0)).unwrap();
+    fs::write(segment(&dir, 2), bytes.chunks(bytes.len() / 4).nth(2).unwrap()).unwrap();
+    dir
+}
+
+#[test]
+fn a_surplus_segment_below_the_start_deletes_no_record() {
+    let dir = with_surplus_below_start();
+    for _ in 0..2 {
+        let (store, log) = reopen(&dir);
+        drop(store.run_maintenance());
+        assert_eq!(log.raw().delete_old_segments().unwrap(), 0);
+        let error = log.get(3).unwrap_err().to_string();
+        assert!(error.contains("00000000000000000002.log"), "{error}");
+        assert!(!store.health().is_healthy());
+    }
+    remove(&dir, 2);
+    assert_eq!(survey_log(&reopen(&dir).1), ((3..18).collect(), vec![]));
+}
+
+#[test]
+fn a_surplus_segment_does_not_replace_a_lost_first_segment() {
+    let dir = with_surplus_below_start();
+    remove(&dir, 0);
+    for _ in 0..2 {
+        let (store, log) = reopen(&dir);
+        assert!(!store.health().is_healthy());
+        assert_eq!(lost(&log.latest("3").unwrap_err()).end, 4);
+    }
+}
+
 #[test]
 fn truncating_compacted_segments_raises_no_alarm() {
     let (_dir, store, log) = compacted();

@@ -30,7 +30,7 @@ impl GapCheck<'_> {
         offset: Offset,
     ) -> Result<Option<MissingOffsets>, LogError> {
         let Some(gap) = scan.gap_at(offset)? else { return Ok(None) };
-        self.decide(gap.clone(), offset, |ledger| scan.explains(&gap, ledger))
+        self.decide_between(scan, &gap, offset)
     }
 
     /// Appends the losses at the sorted `offsets` to `found`, each one once.
@@ -60,8 +60,7 @@ impl GapCheck<'_> {
             let Some(gap) = (base > done).then(|| scan.gap_at(last)).transpose()?.flatten() else {
                 continue;
             };
-            let is_explained = |ledger: &Ledger| scan.explains(&gap, ledger);
-            while let Some(missing) = self.decide(gap.clone(), done, is_explained)? {
+            while let Some(missing) = self.decide_between(scan, &gap, done)? {
                 done = missing.offsets.end;
                 found.push(missing);
             }
@@ -77,6 +76,32 @@ impl GapCheck<'_> {
         offset: Offset,
         is_explained: impl FnOnce(&Ledger) -> Result<bool, LogError>,
     ) -> Result<Option<MissingOffsets>, LogError> {
+        self.first_loss(gap, offset, |ledger, part| {
+            Ok(ledger.explains(part) || is_explained(ledger)?)
+        })
+    }
+
+    /// Returns the first loss in a `gap` between segments that ends after `offset`.
+    fn decide_between(
+        &self,
+        scan: &Scan<'_>,
+        gap: &Range<Offset>,
+        offset: Offset,
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        self.first_loss(gap.clone(), offset, |ledger, part| {
+            // The cleaner checkpoint outlives a lost tail, so it does not explain one.
+            Ok((ledger.explains(part) && !scan.is_lost_tail(gap)) || scan.explains(gap, ledger)?)
+        })
+    }
+
+    /// Passes the first part of `gap` that the ledger does not explain to `is_explained`, with a
+    /// ledger that includes the cleaner checkpoint.
+    fn first_loss(
+        &self,
+        gap: Range<Offset>,
+        offset: Offset,
+        is_explained: impl FnOnce(&Ledger, Range<Offset>) -> Result<bool, LogError>,
+    ) -> Result<Option<MissingOffsets>, LogError> {
         // Compaction does not explain the loss of the first segment after the manifest.
         let listed = self.ledger.manifest.end_offset().filter(|end| gap.contains(end));
         let gap = listed.unwrap_or(gap.start)..gap.end;
@@ -88,7 +113,7 @@ impl GapCheck<'_> {
         let mut ledger = self.ledger.clone();
         let cleaned = read_cleaner_checkpoint(self.io, self.partition)?;
         ledger.compacted_below = ledger.compacted_below.max(cleaned);
-        if ledger.explains(gap.clone()) || is_explained(&ledger)? || (self.compacts)()? {
+        if is_explained(&ledger, gap.clone())? || (self.compacts)()? {
             return Ok(None);
         }
         Ok(Some(describe(self.partition, gap, self.flushed)))

@@ -27,14 +27,14 @@ impl GapCheck<'_> {
         for entry in self.ledger.manifest.overlapping(offsets) {
             let Range { start, end } = entry.offsets;
             // The start file and the synced offset decide about both ends of the log.
-            if start < first || end > active {
+            if end <= first || end > active {
                 continue;
             }
             match scan.bases.binary_search(&start) {
                 Ok(index) if scan.matches(index, entry)? => {
                     found.extend(self.surplus(scan.bases[index + 1]..end));
                 }
-                _ => found.extend(self.unaccepted(start..end)),
+                _ => found.extend(self.unaccepted(start.max(first)..end)),
             }
         }
         Ok(found)
@@ -90,7 +90,12 @@ impl GapCheck<'_> {
     }
 
     fn surplus(&self, offsets: Range<Offset>) -> impl Iterator<Item = MissingOffsets> {
-        self.unaccepted(offsets).map(|it| MissingOffsets { is_overlap: true, ..it })
+        let surplus_base = offsets.start;
+        self.unaccepted(offsets).map(move |it| MissingOffsets {
+            is_overlap: true,
+            surplus_base,
+            ..it
+        })
     }
 
     fn unaccepted(&self, offsets: Range<Offset>) -> impl Iterator<Item = MissingOffsets> {

@@ -8,6 +8,7 @@ use alluvium_node::StoredConfig;
 use alluvium_record_format::{
     BatchHeader, CorruptKind, Entries, Entry, Offset, Position, ProducerId,
 };
+use alluvium_recovery::evidence::marker_name;
 use alluvium_recovery::read_snapshot;
 use alluvium_segment::{BatchWalker, FileKind, Io, SegmentFileName, WalkStep};
 
@@ -54,6 +55,12 @@ impl Scan<'_> {
     /// Returns whether the files around `gap` show that a log operation left it.
     pub(crate) fn explains(&self, gap: &Range<Offset>, ledger: &Ledger) -> Result<bool, LogError> {
         Ok(self.is_sparse_near(gap, ledger)? || self.is_truncated_batch(gap)?)
+    }
+
+    /// Returns whether recovery has marked a segment that ends in `gap` as incomplete or corrupt.
+    pub(super) fn is_lost_tail(&self, gap: &Range<Offset>) -> bool {
+        self.indexes(gap.clone())
+            .any(|index| self.dir.join(marker_name(self.bases[index])).exists())
     }
 
     /// Returns whether a broker truncated inside a batch and then rolled. The gap is then shorter

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use alluvium_node::PartitionPath;
 use alluvium_record_format::{Corruption, Offset, ProducerId};
 use alluvium_recovery::Change;
-use alluvium_segment::{FileKind, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, SegmentFileName, Suffix, files};
 
 use super::{CleaningView, Log, LogError, LogState, Shared};
 use crate::gaps::{
-    ALL, Evidence, GapCheck, Ledger, Scan, StartCheck, has_sparse_batch, read_cleaner_checkpoint,
-    sorted,
+    ALL, Evidence, GapCheck, Ledger, Scan, StartCheck, StartFile, has_sparse_batch,
+    read_cleaner_checkpoint, sorted,
 };
 use crate::reader::after;
 use crate::{Copies, MissingOffsets, trace};
@@ -146,8 +146,15 @@ impl Log {
     /// Returns `File` if a file cannot be read or written.
     pub fn copy_gap_evidence(&self, view: &CleaningView, dir: &Path) -> Result<(), LogError> {
         let (shared, io) = (&*self.shared, self.shared.dir.io());
-        let mut ledger = shared.gaps.current.lock().ledger.clone();
-        let active = view.active().filter(|_| view.config.cleanup_policy().compacts());
+        let current = shared.gaps.current.lock();
+        let (mut ledger, gapless_from) = (current.ledger.clone(), current.gapless_from);
+        drop(current);
+        // A broker does not record its gaps in the ledger.
+        let gapless_from =
+            gapless_from.filter(|_| !shared.dir.path().join(files::PARTITION_METADATA).exists());
+        let active = view
+            .active()
+            .filter(|_| gapless_from.is_none() && view.config.cleanup_policy().compacts());
         ledger.compacted_below = (ledger.compacted_below)
             .max(read_cleaner_checkpoint(io, &shared.partition_path())?)
             .max(active.map(|active| active.base_offset()).unwrap_or_default());
@@ -157,6 +164,11 @@ impl Log {
         ledger.manifest.remove(ALL);
         if ledger != Ledger::default() {
             ledger.write(io, dir)?;
+        }
+        if let Some(first) = view.segments.first().filter(|_| gapless_from.is_some()) {
+            let mut file = StartFile::at(first.base_offset());
+            file.gapless_from = gapless_from;
+            file.store(io, dir, false)?;
         }
         Ok(())
     }

@@ -82,7 +82,10 @@ impl Shared {
             if is_outdated {
                 ledger.manifest.remove(ALL);
             }
-            if cleaned <= self.active_base() {
+            // A cleaner checkpoint above a lost tail would turn the loss into a valid gap.
+            let hides_loss = (self.load_report.unreadable())
+                .any(|it| it.start < cleaned && it.end > self.log_start() && !ledger.explains(it));
+            if cleaned <= self.active_base() && !hides_loss {
                 ledger.compacted_below = ledger.compacted_below.max(cleaned);
                 ledger.manifest.cleaned_below = ledger.manifest.cleaned_below.max(cleaned);
             }
