@@ -93,6 +93,7 @@ pub struct LogManager {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 struct Shared {
     config: BrokerConfig,
     clock: Arc<dyn Clock>,

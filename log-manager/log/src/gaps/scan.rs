@@ -168,10 +168,9 @@ impl Scan<'_> {
                 {
                     break;
                 }
-                for batch in previous.iter().chain([&head]) {
-                    if walker.check_crc(batch)?.is_err() {
-                        return Ok(gaps);
-                    }
+                let earlier = previous.as_ref().map(|it| walker.check_crc(it)).transpose()?;
+                if earlier.is_some_and(|it| it.is_err()) || walker.check_crc(&head)?.is_err() {
+                    break;
                 }
                 walker.seek(next);
                 gaps.push(end..head.base_offset);
