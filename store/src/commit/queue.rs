@@ -112,9 +112,13 @@ impl Job {
 
     /// Returns whether the full queue has waited for this job's own caller for too long. A task can
     /// still acknowledge while its append is pending, so that is not certain at once.
-    fn waits_for_itself(&mut self) -> bool {
-        let (log, before) = (&self.log, self.stalled.take());
-        if log.is_blocked_by(self.caller) {
+    fn waits_for_itself(&mut self, log: &OpenLog) -> bool {
+        let is_plain = match &self.work {
+            Work::Atomic(write) => write.acks.is_empty(),
+            _ => self.batch().is_some(),
+        };
+        let before = self.stalled.take();
+        if is_plain && log.is_blocked_by(self.caller) {
             let position = slowest(&log.disk.state.entries(), log.name());
             self.stalled =
                 before.filter(|it| it.0 == position).or_else(|| Some((position, Instant::now())));

@@ -54,7 +54,10 @@ impl Write {
     fn room(&self, log: &Arc<OpenLog>, caller: Caller, blocks: bool) -> Result<Option<Room>> {
         let bytes = self.batches(log).map(|it| size_bound(&it.records)).sum();
         if self.acks.is_empty() {
-            return log.try_room_as(bytes, || caller);
+            return match log.try_room_as(bytes, || caller)? {
+                None if blocks && log.is_blocked_by(caller) => Err(waits_for_itself(log)),
+                room => Ok(room),
+            };
         }
         let usage = &log.usage;
         let is_input = self.inputs().any(|it| it.id() == log.id());

@@ -201,9 +201,10 @@ impl Log {
     pub fn last(&self, count: usize) -> Result<Vec<StoredRecord>> {
         let mut retries = 0..MAX_OVERTAKEN_READS;
         loop {
-            let (start, records) = (self.start_offset(), self.records(..).scan.newest(count)?);
-            if records.len() == count || start == self.start_offset() || retries.next().is_none() {
-                return Ok(records);
+            let (start, records) = (self.start_offset(), self.records(..).scan.newest(count));
+            let is_whole = records.as_ref().is_ok_and(|it| it.len() == count);
+            if is_whole || start == self.start_offset() || retries.next().is_none() {
+                return records;
             }
         }
     }

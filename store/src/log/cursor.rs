@@ -11,7 +11,7 @@ use alluvium_record_format::Timestamp;
 
 use super::OpenLog;
 use super::consumers::delivery::Delivery;
-use super::deletion::holds::{Hold, overtaken};
+use super::deletion::holds::Hold;
 use crate::disk::source::Source;
 use crate::values::error::{Error, ErrorKind, Result, truncated};
 use crate::values::stored_record::{RecordRef, StoredRecord};
@@ -140,7 +140,7 @@ impl Cursor {
                     Ok(()) => continue,
                     Err(error) => error,
                 },
-                _ if self.is_overtaken() => overtaken(),
+                _ if self.is_overtaken() => self.overtaken(),
                 Some(Ok(record)) => {
                     let record = StoredRecord::new(record);
                     self.next = Some(record.offset + 1);
@@ -182,7 +182,7 @@ impl Cursor {
             let visited = reader.as_mut().map_or(Ok(None), |reader| reader.visit(checked));
             let position = reader.and_then(|it| it.position()).map(from_offset);
             match visited {
-                _ if self.is_overtaken() => return Err(overtaken()),
+                _ if self.is_overtaken() => return Err(self.overtaken()),
                 Ok(Some(Some(value))) => return Ok(Some(value)),
                 _ if self.is_outdated() => self.follow_truncation()?,
                 Ok(_) => return self.last.map_or(Ok(None), Err),
@@ -209,6 +209,16 @@ impl Cursor {
     #[inline]
     fn is_overtaken(&self) -> bool {
         self.hold.as_ref().is_some_and(|it| it.is_revoked())
+    }
+
+    #[cold]
+    fn overtaken(&self) -> Error {
+        let log = self
+            .log
+            .as_ref()
+            .map_or_else(|| "a read-only log".into(), |it| format!("log `{}`", it.name()));
+        let message = format!("compaction has overtaken a slow reader of {log}; read it again");
+        Error::new(ErrorKind::OutOfRange, message)
     }
 
     fn settled_epoch(&self) -> Result<u64> {

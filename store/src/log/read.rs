@@ -74,14 +74,17 @@ impl OpenLog {
         // First, so that no compaction passes the end that is chosen below.
         let hold = self.hold(start, true);
         loop {
-            let (epoch, (end, error)) = match self.settled_epoch() {
-                Ok(epoch) => (epoch, self.readable_below(start, requested)),
+            let (epoch, first, (end, error)) = match self.settled_epoch() {
+                Ok(epoch) => (epoch, self.start_offset(), self.readable_below(start, requested)),
                 Err(error) => {
                     return Cursor::new(Source::Raw(self.raw.clone()), None, Some(0))
                         .ending_with(Some(error), 0);
                 }
             };
             if self.history.epoch() == epoch {
+                // A deleted row may have been rewritten past the end, so the read must not skip it.
+                let is_table = self.raw.config().cleanup_policy().compacts();
+                let start = start.or_else(|| is_table.then_some(first));
                 return Cursor::of(self, start, Some(end)).holding(hold).ending_with(error, epoch);
             }
         }

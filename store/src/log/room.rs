@@ -191,7 +191,7 @@ impl OpenLog {
 }
 
 pub(crate) fn waits_for_itself(log: &OpenLog) -> Error {
-    full(log, "this write would wait for itself")
+    full(log, "this write would wait for itself, so first end the job or transaction that it holds")
 }
 
 fn full(log: &OpenLog, reason: &str) -> Error {

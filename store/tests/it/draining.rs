@@ -318,4 +318,6 @@ async fn an_async_requeue_that_would_wait_for_itself_fails() {
     queue.consumer("c").unwrap().records().next().unwrap().unwrap();
     while queue.append(job()).is_ok() {}
     assert_eq!(kind(queue.append_async(job()).await), ErrorKind::Full);
+    assert_eq!(kind(store.atomic().append(&queue, job()).commit()), ErrorKind::Full);
+    assert_eq!(kind(store.atomic().append(&queue, job()).commit_async().await), ErrorKind::Full);
 }

@@ -150,3 +150,32 @@ fn health_reports_a_consumer_that_retention_has_overtaken() {
     mirror.seek(table.log.start_offset()).unwrap();
     assert!(table.store.health().is_healthy());
 }
+
+#[test]
+fn a_trim_fails_the_scans_of_a_table_instead_of_shortening_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.update_all();
+    let (mut forward, mut backward) = (table.log.records(..), table.log.records(..).rev());
+    backward.next().unwrap().unwrap();
+    table.update_all();
+    table.log.trim(ROWS.into()).unwrap();
+    assert_eq!(kind(forward.next().unwrap()), ErrorKind::OutOfRange);
+    assert_eq!(kind(backward.last().unwrap()), ErrorKind::OutOfRange);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn tombstones_that_a_consumer_has_passed_do_not_count_toward_its_bound() {
+    if !crate::tight_resources::is_on_small_disk() {
+        return;
+    }
+    let table = Table::open(Path::new("disk"), Config::compacted().segment_bytes(1 << 20));
+    let mirror = table.log.consumer("mirror").unwrap();
+    for key in 0..20 {
+        let offset = table.log.append([Record::tombstone(vec![key; 500_000])]).unwrap();
+        table.compact();
+        assert_eq!(tombstones(mirror.records()), 1);
+        mirror.ack(offset).unwrap();
+    }
+}

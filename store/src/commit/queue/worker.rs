@@ -60,8 +60,12 @@ impl Parked {
         self.full_logs.iter().find(|it| write.appends_to(it) && !self.may_pass(it, caller))
     }
 
+    /// Parks a job, or fails it if it would wait forever.
     fn park(&mut self, job: &mut Job, full: Arc<OpenLog>) {
-        job.is_parked = true;
+        job.is_parked = !job.waits_for_itself(&full);
+        if !job.is_parked {
+            return job.written(Err(waits_for_itself(&full)));
+        }
         self.callers.insert(job.caller);
         self.deadline =
             job.stalled.map(|it| it.1 + MAX_STALL).into_iter().chain(self.deadline).min();
@@ -115,10 +119,7 @@ impl Worker {
                     (false, true) => Self::write_leading(&mut rest[..1], builder),
                     (false, false) => Self::write_leading(rest, builder),
                 };
-                if rest[0].is_parked && rest[0].batch().is_some() && rest[0].waits_for_itself() {
-                    rest[0].is_parked = false;
-                    rest[0].written(Err(waits_for_itself(&rest[0].log)));
-                } else if rest[0].is_parked {
+                if rest[0].is_parked {
                     let full = Arc::clone(&rest[0].log);
                     parked.park(&mut rest[0], full);
                 }

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use super::Cursor;
-use crate::log::deletion::holds::overtaken;
 use crate::values::error::{ErrorKind, Result, truncated};
 use crate::values::stored_record::StoredRecord;
 
@@ -48,7 +47,8 @@ impl Backward {
         let lowest = self
             .original
             .and_then(|(end, epoch)| cursor.truncated_since(epoch).filter(|it| *it < end));
-        let error = lowest.map(truncated).or_else(|| cursor.is_overtaken().then(overtaken));
+        let error =
+            lowest.map(truncated).or_else(|| cursor.is_overtaken().then(|| cursor.overtaken()));
         let item = error.map(Err).or(item).filter(|_| !cursor.is_finished)?;
         if let Err(error) = &item {
             cursor.is_finished = !(cursor.skips_corrupt && error.unreadable_offsets().is_some());
@@ -97,7 +97,7 @@ impl Backward {
     fn check_uncompacted(&self, cursor: &Cursor) -> Result<()> {
         let end = self.original.map_or(0, |it| it.0);
         if self.is_open_ended && cursor.source.compacted_below()? > end {
-            Err(overtaken())
+            Err(cursor.overtaken())
         } else {
             Ok(())
         }

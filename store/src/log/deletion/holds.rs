@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::disk::entries::{Entries, key, set};
 use crate::log::OpenLog;
 use crate::log::backup_copy::{LogCopy, Threat};
-use crate::values::error::{Error, ErrorKind, Result};
+use crate::values::error::Result;
 use crate::values::units::from_offset;
 
 /// The bytes that a reader may keep from compaction, if the disk has as many free.
@@ -98,7 +98,12 @@ impl Holds {
             .collect()
     }
 
-    /// Adds a batch to the kept tombstones, and returns their size. A run's offsets ascend.
+    fn begin_run(&self, first_dirty: u64) {
+        let state = &mut *self.0.lock();
+        (state.first_dirty, state.kept) = (first_dirty, (0, 0));
+    }
+
+    /// Adds a batch to the kept tombstones, and returns their size. A repeat restarts the count.
     fn count_kept(&self, offset: u64, bytes: u64) -> u64 {
         let kept = &mut self.0.lock().kept;
         *kept = (offset, if offset > kept.0 { kept.1 + bytes } else { bytes });
@@ -184,7 +189,7 @@ impl OpenLog {
 
 impl CompactionGuard for OpenLog {
     fn compactable_below(&self, first_dirty: Offset) -> Offset {
-        self.holds.0.lock().first_dirty = from_offset(first_dirty);
+        self.holds.begin_run(from_offset(first_dirty));
         let (segments, mut below) = (self.raw.segments(), Offset::MAX);
         for hold in self.holds.readers() {
             let [read, later] =
@@ -202,9 +207,4 @@ impl CompactionGuard for OpenLog {
     fn may_remove_tombstones(&self, last_offset: Offset, bytes: u64) -> bool {
         self.release_tombstones(from_offset(last_offset), bytes).unwrap_or(false)
     }
-}
-
-/// Returns the error of a reader whose hold is revoked.
-pub(crate) fn overtaken() -> Error {
-    Error::new(ErrorKind::OutOfRange, "compaction has overtaken a slow reader; read the log again")
 }

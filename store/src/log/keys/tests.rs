@@ -1,3 +1,5 @@
+//! Key indexes under a small memory budget, and while an index is stalled.
+
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Waker};
