@@ -248,6 +248,8 @@ fn a_checkpoint_from_another_program_overrides_the_raised_offsets() {
     (1..4).for_each(|it| store.log("log0").unwrap().trim(it).unwrap());
     let copy = killed(&store);
     fs::write(copy.path().join(files::LOG_STARTS), "0\n1\nlog0 0 1\n").unwrap();
+    // Every program also moves the first leader epoch. Otherwise the checkpoint counts as corrupt.
+    fs::write(copy.path().join("log0-0").join(files::LEADER_EPOCHS), "0\n1\n0 1\n").unwrap();
     let store = Store::open(&copy).unwrap();
     (1..4).for_each(|it| store.log("log1").unwrap().trim(it).unwrap());
     let copy = killed(&store);
