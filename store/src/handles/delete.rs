@@ -1,6 +1,8 @@
 //! Trims and truncations.
 
 use super::log::Log;
+#[cfg(doc)]
+use crate::values::error::Error;
 use crate::values::error::Result;
 
 impl Log {

@@ -11,6 +11,8 @@ use crate::log::OpenLog;
 use crate::log::append::Condition;
 use crate::services::engine::Engine;
 use crate::values::encode::encode;
+#[cfg(doc)]
+use crate::values::error::Error;
 use crate::values::error::Result;
 use crate::values::record::Record;
 

@@ -45,7 +45,7 @@ impl Deleting {
         self.start.lock()
     }
 
-    /// Lets one writer at a time free a full disk. Precedes every other lock.
+    /// Lets one writer at a time free a full disk.
     pub(super) fn begin_freeing(&self) -> MutexGuard<'_, (u64, u8)> {
         self.futile_drops.lock()
     }

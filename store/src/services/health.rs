@@ -26,7 +26,7 @@ pub struct Health {
     /// The logs that could not be loaded or that need a reopen, each with the reason.
     pub unavailable_logs: Vec<(String, String)>,
     /// The logs whose stored config is unusable, each with the reason. Retention and compaction
-    /// skip them until [`Store::log_with`] supplies a config.
+    /// skip them until [`Store::log_with`](crate::Store::log_with) supplies a config.
     pub unknown_configs: Vec<(String, String)>,
     /// The offsets that are lost or known to be corrupt, each with its log. A range leaves
     /// this list when it is [accepted](crate::Log::accept_missing) or deleted. A loss in the bucket
