@@ -232,6 +232,11 @@ impl Shared {
 
     /// Stores a point below which the log is flushed, and deletes the snapshots of earlier points.
     fn store_point(&self, point: &ResumePoint, sync: bool) -> Result<bool, LogError> {
+        // A flush skips deleted records, but they return if a crash loses the log start offset.
+        let (flushing, segments) = (self.flushing.lock(), self.segments.load_full());
+        let mut trimmed = segments.all().take_while(|it| it.base_offset() < self.log_start());
+        trimmed.try_for_each(|it| self.check_sync(it.flush()))?;
+        drop(flushing);
         let is_stored = point.store(self.dir.io(), &self.dir.path(), sync)?;
         let mut writer = self.writer.lock();
         let is_inside = |offset: &Offset| {
