@@ -1,6 +1,8 @@
 //! Runs requests on a private runtime. Callers never enter it, so they may be inside another one.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock, mpsc};
+use std::time::Duration;
 use std::{future, io, thread};
 
 use parking_lot::Mutex;
@@ -19,10 +21,13 @@ impl Executor {
         thread::Builder::new().name("tiered-io".into()).spawn(move || {
             let mut builder = Builder::new_current_thread();
             builder.thread_name("tiered-io").max_blocking_threads(4).enable_all();
+            builder.thread_keep_alive(Duration::from_secs(u32::MAX.into()));
             let runtime = match builder.build() {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(sender.send(Err(error))),
             };
+            // While one blocking thread exists, tokio survives a failure to start another.
+            drop(catch_unwind(AssertUnwindSafe(|| runtime.spawn_blocking(|| {}))));
             let alive = runtime.spawn(future::pending::<()>());
             drop(sender.send(Ok((runtime.handle().clone(), alive.abort_handle()))));
             let _aborted = runtime.block_on(alive);
