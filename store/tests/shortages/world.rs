@@ -122,9 +122,18 @@ impl World {
 
     /// Returns what the background work has yet to do.
     fn problem(&self) -> Option<String> {
-        let health = self.store().health();
+        let mut health = self.store().health();
         assert!(health.failure.is_none() && health.unavailable_logs.is_empty(), "{health}");
         let logs = [LEDGER, RAFT].map(|name| self.store().log(name).unwrap());
+        // The workload trims past its own consumers, which `health` must report.
+        for it in
+            health.logs.iter_mut().filter(|it| it.name == RAFT).flat_map(|it| &mut it.consumers)
+        {
+            let is_reported = std::mem::take(&mut it.has_lost_records);
+            if is_reported != (it.position < logs[1].start_offset()) {
+                return Some(format!("{it:?} is misreported"));
+            }
+        }
         if !health.is_healthy() || health.pending_remote_deletions > 0 {
             return Some(format!("{health:?}"));
         }
