@@ -181,8 +181,10 @@ fn is_file_missing(log: &Log) -> bool {
     let missing =
         |segment: &Arc<Segment>| matches!(segment.path(FileKind::Log).try_exists(), Ok(false));
     let missing: Vec<_> = segments().into_iter().filter(missing).collect();
-    // List the segments again to exclude any that were deleted concurrently.
-    segments().iter().any(|segment| missing.iter().any(|other| Arc::ptr_eq(segment, other)))
+    // Exclude any that are deleted concurrently. Retention raises the start before it renames them.
+    let (current, start) = (segments(), log.log_start_offset());
+    let expired = current.partition_point(|it| it.base_offset() <= start).saturating_sub(1);
+    current.iter().skip(expired).any(|it| missing.iter().any(|other| Arc::ptr_eq(it, other)))
 }
 
 /// Converts a panic into an error, so that one log cannot stop compaction of the others.

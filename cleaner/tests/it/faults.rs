@@ -188,6 +188,15 @@ fn a_log_with_a_missing_file_is_marked_and_the_others_are_cleaned() {
     assert!(broker.cleaner.tick().is_idle());
 }
 
+#[test]
+fn a_file_that_a_concurrent_trim_has_renamed_does_not_mark_the_log() {
+    let (broker, log) = Broker::with_dirty_log(9);
+    log.increment_log_start_offset(2.into()).unwrap();
+    fs::remove_file(log.dir().path().join("00000000000000000001.log")).unwrap();
+    let round = broker.cleaner.tick();
+    assert!(matches!(round.outcome, Outcome::Stopped), "{round:?}");
+}
+
 /// A leftover `.cleaned` file would make recovery roll back a later swap.
 #[test]
 fn a_panic_in_the_middle_of_a_group_leaves_no_file_of_it() {
