@@ -42,8 +42,6 @@ const TESTS: &[Stage] = &[
     stage("round-trip", "oracle --only rounds", &[Java, Maven]),
     stage("round-trip", "oracle --only brokers", &[Java, Maven]),
     stage("crash", "crash --traces 3 --twice --seed 1", &[Strace]),
-    // This trace stores a resume point past a segment that is trimmed but not flushed.
-    stage("crash", "crash --traces 1 --seed 472693", &[Strace]),
     stage("inject", "inject --calls 40 --seed 1", &[Strace]),
     // This seed selects standalone logs.
     stage("inject", "inject --calls 40 --seed 2", &[Strace]),

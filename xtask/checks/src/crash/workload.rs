@@ -226,6 +226,8 @@ impl Workload {
             // Flushed records must not be lost with the new directory's entry.
             self.append(&log)?;
             self.flush(&log)?;
+            // Otherwise the action's index entries would be placed before this flush.
+            self.report_indexes()?;
         }
         if matches!(action, Action::Truncate | Action::Retain | Action::Compact)
             && self.rng.one_in(3)
