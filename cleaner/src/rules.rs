@@ -121,15 +121,18 @@ impl Rules<'_> {
         let Some(guard) = self.guard.filter(|_| is_expired) else {
             return pick(!is_expired, retained);
         };
-        pick(false, retained)?;
-        let values = retained.count;
         pick(true, retained)?;
-        let tombstones = retained.count - values;
-        let share = || (bytes as u64 * tombstones).div_ceil(retained.seen);
-        if tombstones > 0 && guard.may_remove_tombstones(last_offset, share()) {
-            return pick(false, retained);
+        if !retained.has_tombstone {
+            return Ok(());
         }
-        Ok(())
+        let with_tombstones = retained.count;
+        pick(false, retained)?;
+        let tombstones = with_tombstones - retained.count;
+        let share = || (bytes as u64 * tombstones).div_ceil(retained.seen);
+        if tombstones == 0 || guard.may_remove_tombstones(last_offset, share()) {
+            return Ok(());
+        }
+        pick(true, retained)
     }
 
     fn pick_records(
