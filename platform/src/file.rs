@@ -23,6 +23,14 @@ pub struct DiskSpace {
     pub free_files: u64,
 }
 
+impl DiskSpace {
+    /// Returns whether `bytes` are free. A file system without a size, such as ramfs, has room.
+    #[must_use]
+    pub const fn has_room(&self, bytes: u64) -> bool {
+        self.total_bytes == 0 || self.free_bytes >= bytes
+    }
+}
+
 /// Returns the capacity of the file system that contains `path`.
 ///
 /// # Errors

@@ -7,9 +7,10 @@ mod scan;
 
 use std::fmt;
 use std::ops::Range;
+use std::path::Path;
 
 use alluvium_record_format::Offset;
-use alluvium_segment::{FileKind, SegmentFileName};
+use alluvium_segment::{FileKind, SegmentFileName, files};
 
 pub(crate) use alluvium_recovery::evidence::{Evidence, Ledger, Manifest, StartFile};
 pub(crate) use decision::{GapCheck, StartCheck, flushed_offset, read_cleaner_checkpoint};
@@ -23,7 +24,6 @@ pub(crate) use scan::{Scan, has_sparse_batch};
 /// reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(clippy::partial_pub_fields, reason = "only the message names the surplus file")]
 pub struct MissingOffsets {
     /// The name of the partition directory.
     pub partition: String,
@@ -37,10 +37,8 @@ pub struct MissingOffsets {
     pub lost_marker: Option<Range<Offset>>,
     /// The URL of the missing or incomplete object, if the records were in remote storage.
     pub object: Option<String>,
-    /// Whether two segments cover the offsets, so that a read could return outdated records.
-    pub is_overlap: bool,
-    /// The base offset of the segment that starts inside another one, if `is_overlap` is set.
-    pub(crate) surplus_base: Offset,
+    /// The base offset of a segment that starts inside another one, if both cover the offsets.
+    pub surplus_segment: Option<Offset>,
 }
 
 impl MissingOffsets {
@@ -57,8 +55,7 @@ impl MissingOffsets {
             was_flushed: true,
             lost_marker: None,
             object: None,
-            is_overlap: false,
-            surplus_base: Offset::default(),
+            surplus_segment: None,
         }
     }
 
@@ -77,8 +74,8 @@ impl fmt::Display for MissingOffsets {
             write!(f, ", so the outcome of the transaction at offsets {start}..{end} is unknown")?;
         } else if let Some(object) = &self.object {
             write!(f, ": object {object} is missing or incomplete")?;
-        } else if self.is_overlap {
-            let file = SegmentFileName::new(self.surplus_base, FileKind::Log);
+        } else if let Some(base) = self.surplus_segment {
+            let file = SegmentFileName::new(base, FileKind::Log);
             return write!(
                 f,
                 ": segments overlap, because {file} starts inside an earlier one; \
@@ -94,3 +91,8 @@ impl fmt::Display for MissingOffsets {
 }
 
 impl std::error::Error for MissingOffsets {}
+
+/// Returns whether a broker has used the partition. A broker keeps no ledger or manifest.
+pub(crate) fn has_had_broker(dir: &Path) -> bool {
+    dir.join(files::PARTITION_METADATA).exists()
+}

@@ -1,6 +1,7 @@
 //! Retention decisions, shared by logs and tools. Nothing here modifies a file.
 
 use std::iter::Peekable;
+use std::ops::Range;
 use std::sync::Arc;
 
 use alluvium_node::LogConfig;
@@ -173,7 +174,8 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         }
         Ok(match self.rule {
             RetentionRule::LogStart => {
-                let next = next.map(|next| self.end_of(segment, next)).transpose()?;
+                let live = self.state.log_start_offset..self.state.log_end_offset;
+                let next = next.map(|next| end_of(segment, next, live)).transpose()?;
                 RetentionFinding::Starts { next, log_start: self.state.log_start_offset }
             }
             RetentionRule::Size => match self.config.retention_bytes() {
@@ -190,20 +192,6 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         })
     }
 
-    /// Returns `next`, unless that base offset hides records at or after the log start offset.
-    fn end_of(&self, segment: &Segment, next: Offset) -> Result<Offset, SegmentError> {
-        let RetentionState { log_start_offset, log_end_offset, .. } = self.state;
-        if next > log_start_offset {
-            return Ok(next);
-        }
-        match segment.next_offset() {
-            Ok(end) if end > log_start_offset && end <= log_end_offset => Ok(end),
-            Err(error) if Shortage::of(&error).is_some() => Err(error),
-            // A trim must be able to delete a corrupt or missing segment.
-            _ => Ok(next),
-        }
-    }
-
     fn age(&self, segment: &Segment, keep_ms: u64) -> Result<RetentionFinding, SegmentError> {
         let mut of_records = segment.max_timestamp()?.map(|entry| entry.timestamp);
         let age = of_records.map(|largest| self.state.now.get().saturating_sub(largest.get()));
@@ -216,6 +204,23 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
             _ => segment.largest_timestamp()?,
         };
         Ok(RetentionFinding::Ages { largest, is_of_file, keep_ms, now: self.state.now })
+    }
+}
+
+/// Returns `next`, the base offset after `segment`, unless it hides records in the `live` range.
+pub(crate) fn end_of(
+    segment: &Segment,
+    next: Offset,
+    live: Range<Offset>,
+) -> Result<Offset, SegmentError> {
+    if next > live.start {
+        return Ok(next);
+    }
+    match segment.next_offset() {
+        Ok(end) if end > live.start && end <= live.end => Ok(end),
+        Err(error) if Shortage::of(&error).is_some() => Err(error),
+        // A trim must be able to delete a corrupt or missing segment.
+        _ => Ok(next),
     }
 }
 

@@ -97,17 +97,12 @@ pub(crate) fn second_base(log: &RawLog) -> Option<u64> {
 
 /// Deletes the segments that a crash left below the start offset. Recovery does not repair them.
 pub(crate) fn finish_interrupted_trim(log: &RawLog) -> Result<()> {
-    if has_dead_segment(log) { delete_below_start(log) } else { Ok(()) }
+    if log.has_segment_below_start() { delete_below_start(log) } else { Ok(()) }
 }
 
 pub(crate) fn delete_below_start(log: &RawLog) -> Result<()> {
     // A call that fails can still have deleted some segments.
     log.delete_segments_below_start().map_err(Error::from).and(free_space(log))
-}
-
-/// Returns whether the first segment is entirely below the start offset.
-pub(crate) fn has_dead_segment(log: &RawLog) -> bool {
-    log.segments().get(1).is_some_and(|(base, _)| *base <= log.log_start_offset())
 }
 
 /// Makes `offset` a valid start offset, and returns it. Deletes no file.

@@ -102,8 +102,7 @@ impl Reserve {
     /// Returns whether the disk has less free space than the reserve is meant to provide.
     pub(crate) fn is_disk_full(&self) -> bool {
         disk_space(&self.dir).is_ok_and(|space| {
-            // Some file systems, such as ramfs, report no capacity.
-            (space.total_bytes > 0 && space.free_bytes < self.wanted_bytes.load(Ordering::Acquire))
+            !space.has_room(self.wanted_bytes.load(Ordering::Acquire))
                 || (space.total_files > 0 && space.free_files < MIN_FREE_FILES)
         })
     }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use super::OpenLog;
 use super::deletion::Cause;
-use crate::disk::partition::{free_space, has_dead_segment};
+use crate::disk::partition::free_space;
 use crate::values::deadlines::NEVER;
 use crate::values::error::{Error, Result};
 use crate::values::units::signed;
@@ -54,7 +54,7 @@ impl OpenLog {
         let (config, size, (_, segments)) =
             (self.raw.config(), self.raw.size_bytes(), self.raw.segment_list());
         match config.retention_ms() {
-            _ if has_dead_segment(&self.raw) => 0,
+            _ if self.raw.has_segment_below_start() => 0,
             _ if size == 0 => NEVER,
             _ if self.bytes_until_expiry() == 0 => 0,
             Some(age) => {

@@ -3,9 +3,7 @@
 use super::OpenLog;
 use super::backup_copy::Threat;
 use super::deletion::{Cause, Permit, Start};
-use crate::disk::partition::{
-    delete_below_start, finish_interrupted_trim, has_dead_segment, prepare_start,
-};
+use crate::disk::partition::{delete_below_start, finish_interrupted_trim, prepare_start};
 use crate::values::error::{Error, ErrorKind, Result};
 use crate::values::units::from_offset;
 
@@ -73,7 +71,8 @@ impl OpenLog {
 
     fn trim_queue(&self, permit: Option<Permit<'_>>) -> Result<()> {
         let start = from_offset(self.raw.log_start_offset());
-        let Some(permit) = permit.filter(|it| it.below > start || has_dead_segment(&self.raw))
+        let Some(permit) =
+            permit.filter(|it| it.below > start || self.raw.has_segment_below_start())
         else {
             return Ok(());
         };
@@ -111,9 +110,9 @@ impl OpenLog {
     /// Deletes the segments below the start offset, also during a backup.
     fn delete_trimmed(&self) -> Result<()> {
         self.holds.preserve(Threat::DeleteBelow(from_offset(self.raw.log_start_offset())));
-        let frees_segment = has_dead_segment(&self.raw);
+        let frees_segment = self.raw.has_segment_below_start();
         let deleted = self.disk.reserve.retry_if_full(|| delete_below_start(&self.raw));
-        if frees_segment && !has_dead_segment(&self.raw) {
+        if frees_segment && !self.raw.has_segment_below_start() {
             self.usage.freed();
         }
         deleted

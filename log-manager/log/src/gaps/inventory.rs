@@ -4,10 +4,11 @@ use std::ops::Range;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::ManifestEntry;
-use alluvium_segment::files;
 
 use super::decision::describe;
-use super::{GapCheck, Ledger, Manifest, MissingOffsets, Scan, read_cleaner_checkpoint};
+use super::{
+    GapCheck, Ledger, Manifest, MissingOffsets, Scan, has_had_broker, read_cleaner_checkpoint,
+};
 use crate::LogError;
 
 /// Every offset of a log.
@@ -69,7 +70,8 @@ impl GapCheck<'_> {
                 let is_explained = |ledger: &Ledger| {
                     let mut others = ledger.clone();
                     others.accept(gap.clone());
-                    Ok(self.has_had_broker() || scan.is_sparse_near(&gap, &others)?)
+                    Ok(has_had_broker(&self.partition.path())
+                        || scan.is_sparse_near(&gap, &others)?)
                 };
                 found.extend(self.decide(gap.clone(), offsets.start, is_explained)?);
             }
@@ -80,22 +82,14 @@ impl GapCheck<'_> {
     /// Returns whether a program that ignores the manifest may have compacted the log.
     pub(crate) fn is_manifest_outdated(&self, scan: &Scan<'_>) -> Result<bool, LogError> {
         let Ledger { manifest, compacted_below: end, .. } = self.ledger;
-        Ok(self.has_had_broker()
+        Ok(has_had_broker(&self.partition.path())
             || read_cleaner_checkpoint(self.io, self.partition)? > manifest.cleaned_below
             || scan.is_sparse_near(&(*end..*end), self.ledger)?)
     }
 
-    fn has_had_broker(&self) -> bool {
-        self.partition.path().join(files::PARTITION_METADATA).exists()
-    }
-
     fn surplus(&self, offsets: Range<Offset>) -> impl Iterator<Item = MissingOffsets> {
-        let surplus_base = offsets.start;
-        self.unaccepted(offsets).map(move |it| MissingOffsets {
-            is_overlap: true,
-            surplus_base,
-            ..it
-        })
+        let surplus_segment = Some(offsets.start);
+        self.unaccepted(offsets).map(move |it| MissingOffsets { surplus_segment, ..it })
     }
 
     fn unaccepted(&self, offsets: Range<Offset>) -> impl Iterator<Item = MissingOffsets> {

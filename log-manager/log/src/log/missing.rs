@@ -10,11 +10,11 @@ use std::sync::Arc;
 use alluvium_node::PartitionPath;
 use alluvium_record_format::{Corruption, Offset, ProducerId};
 use alluvium_recovery::Change;
-use alluvium_segment::{FileKind, SegmentFileName, Suffix, files};
+use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 
 use super::{CleaningView, Log, LogError, LogState, Shared};
 use crate::gaps::{
-    ALL, Evidence, GapCheck, Ledger, Scan, StartCheck, StartFile, has_sparse_batch,
+    ALL, Evidence, GapCheck, Ledger, Scan, StartCheck, StartFile, has_had_broker, has_sparse_batch,
     read_cleaner_checkpoint, sorted,
 };
 use crate::reader::after;
@@ -149,9 +149,7 @@ impl Log {
         let current = shared.gaps.current.lock();
         let (mut ledger, gapless_from) = (current.ledger.clone(), current.gapless_from);
         drop(current);
-        // A broker does not record its gaps in the ledger.
-        let gapless_from =
-            gapless_from.filter(|_| !shared.dir.path().join(files::PARTITION_METADATA).exists());
+        let gapless_from = gapless_from.filter(|_| !has_had_broker(&shared.dir.path()));
         let active = view
             .active()
             .filter(|_| gapless_from.is_none() && view.config.cleanup_policy().compacts());

@@ -6,6 +6,7 @@ use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
 
 use super::{Effects, Log, LogError, Shared};
+use crate::retention::end_of;
 
 impl Log {
     /// Like [`increment_log_start_offset`](Self::increment_log_start_offset), but a managed log
@@ -32,9 +33,23 @@ impl Log {
         shared.notifier.notify();
         moved
     }
+
+    /// Returns whether [`delete_segments_below_start`](Self::delete_segments_below_start) has work.
+    #[must_use]
+    pub fn has_segment_below_start(&self) -> bool {
+        self.shared.has_segment_below_start()
+    }
 }
 
 impl Shared {
+    fn has_segment_below_start(&self) -> bool {
+        let (segments, start) = (self.segments.load(), self.log_start());
+        let next = segments.all().nth(1).map(|it| it.base_offset());
+        // The deletion reports a shortage.
+        let end = |next| end_of(segments.first(), next, start..self.log_end()).unwrap_or(next);
+        next.is_some_and(|next| end(next) <= start)
+    }
+
     fn store_and_raise(&self, offset: Offset, effects: &mut Effects) -> Result<bool, LogError> {
         self.check_open()?;
         let (min, max) = (self.log_start(), self.high_watermark.load().offset);
@@ -50,7 +65,7 @@ impl Shared {
         }
         let moved = self.writer.lock().increment_log_start(self, offset, effects)?;
         // Otherwise the deletion of the first segment writes the start file.
-        if self.segments.load().all().nth(1).is_none_or(|it| it.base_offset() > start) {
+        if !self.has_segment_below_start() {
             self.note_log_start();
             self.save_gaps();
         }

@@ -211,10 +211,8 @@ impl Journal {
     }
 
     fn can_afford(&self, bytes: usize) -> bool {
-        disk_space(self.disk.health().dir()).is_ok_and(|space| {
-            // Some file systems, such as ramfs, report no capacity.
-            space.total_bytes == 0 || space.free_bytes / FREE_SPACE_DIVISOR >= bytes as u64
-        })
+        disk_space(self.disk.health().dir())
+            .is_ok_and(|space| space.has_room(bytes as u64 * FREE_SPACE_DIVISOR))
     }
 
     /// Takes the directory offline, unless the error is a shortage.

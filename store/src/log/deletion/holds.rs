@@ -132,11 +132,7 @@ impl OpenLog {
 
     /// Returns whether a reader may keep `bytes`. It may always keep `allowance`, if there is room.
     fn may_hold(&self, bytes: u64, allowance: u64) -> bool {
-        // Some file systems, such as ramfs, report no capacity.
-        let lacks_room = || {
-            disk_space(&self.raw.dir().path())
-                .is_ok_and(|it| it.total_bytes > 0 && it.free_bytes < bytes)
-        };
+        let lacks_room = || disk_space(&self.raw.dir().path()).is_ok_and(|it| !it.has_room(bytes));
         bytes == 0 || (bytes <= MAX_HELD_BYTES.max(allowance) && !lacks_room())
     }
 

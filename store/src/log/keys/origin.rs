@@ -99,8 +99,7 @@ impl Origin {
         let _permit = log.keys.permit_file()?;
         log.raw.check_open().ok()?;
         let (len, space) = (bytes.len() as u64, disk_space(&log.raw.dir().path()).ok()?);
-        // Some file systems, such as ramfs, report no capacity.
-        if space.total_bytes > 0 && space.free_bytes < 2 * len + MIN_FREE_BYTES {
+        if !space.has_room(2 * len + MIN_FREE_BYTES) {
             return None;
         }
         let _room = if log.usage.has_cap() {
