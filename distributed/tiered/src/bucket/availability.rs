@@ -174,6 +174,16 @@ impl Bucket {
         uploaded.and(complete.map_err(|source| self.unavailable(source)))
     }
 
+    /// Durably creates the directory of an abandoned upload. Once its deletion is recorded, the
+    /// upload looks like any other to [`expect_segments`](Self::expect_segments).
+    pub(super) fn create_partition_dir(&self, key: &SegmentKey) -> Result<()> {
+        let Some(root) = &self.0.directory else { return Ok(()) };
+        let dir = root.join(self.partition_dir(key));
+        fs::create_dir_all(&dir).map_err(TieredError::io("create", &dir))?;
+        let mut parents = dir.ancestors().skip(1).take_while(|it| it.starts_with(root));
+        parents.try_for_each(|it| Io::new().sync_dir(it).map_err(TieredError::io("sync", it)))
+    }
+
     /// Returns the root of an available directory bucket and its identity.
     pub(super) fn check_mount(&self) -> Result<Option<(&Path, String)>> {
         let Some(root) = &self.0.directory else { return Ok(None) };

@@ -176,6 +176,9 @@ impl Bucket {
         mut segment: RemoteSegment,
     ) -> Result<()> {
         self.check_mount()?;
+        if segment.state == SegmentState::CopyStarted {
+            self.create_partition_dir(&segment.key)?;
+        }
         if segment.state != SegmentState::DeleteStarted {
             segment.state = SegmentState::DeleteStarted;
             catalog.record(&segment)?;

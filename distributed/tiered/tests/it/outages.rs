@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_tiered::{
     Bucket, Catalog, LocalCatalog, ObjectKind, RemoteSegment, Result, SegmentKey, SegmentSet,
-    TieredError,
+    SegmentState, TieredError,
 };
 
 use crate::fixture::{Fixture, count_objects};
@@ -97,4 +97,19 @@ fn a_moved_catalog_keeps_its_later_changes_when_it_is_moved_back() {
         assert!(!moved.exists());
     }
     it.reopen().assert_committed(0..50);
+}
+
+#[test]
+fn deleting_a_first_upload_that_wrote_nothing_leaves_the_bucket_available() {
+    let (it, mut segment) = (Fixture::new(), (*Fixture::remote(1).segment(0)).clone());
+    let (bucket, mut seen_by_reader) = (open(&it), SegmentSet::default());
+    (segment.key.partition, segment.state) =
+        (it.catalog.partition().clone(), SegmentState::CopyStarted);
+    it.catalog.record(&segment).unwrap();
+    bucket.delete_all(&*it.catalog).unwrap();
+
+    assert!(seen_by_reader.apply(segment.clone()));
+    assert!(seen_by_reader.set_state(segment.key.id, SegmentState::DeleteStarted));
+    bucket.expect_segments(&seen_by_reader);
+    bucket.check_available().unwrap();
 }
