@@ -227,6 +227,12 @@ impl Console {
         self.damaged = true;
     }
 
+    /// Raises the exit code to at least `code` without printing.
+    pub(crate) fn raise_exit_code(&mut self, code: u8) {
+        self.damaged |= code == 1;
+        self.failed |= code > 1;
+    }
+
     /// Prints a note on standard error without affecting the exit code.
     pub(crate) fn note(
         &mut self,

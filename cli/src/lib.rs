@@ -12,6 +12,7 @@ mod data_dir;
 mod disks;
 mod each;
 mod error;
+mod findings;
 mod help;
 mod inputs;
 mod installed;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+pub(crate) use alluvium_tiered::archive::some_of;
+
 /// Displays Unix milliseconds in UTC, or as a number if out of range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Time(pub(crate) i64);
@@ -68,16 +70,6 @@ impl fmt::Display for Count {
             _ if thing.ends_with(['h', 's']) => f.pad(&format!("{count} {thing}es")),
             _ => f.pad(&format!("{count} {thing}s")),
         }
-    }
-}
-
-/// Joins the first few names, and counts the others.
-pub(crate) fn some_of(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let mut names = names.into_iter();
-    let first: Vec<_> = names.by_ref().take(6).map(|it| it.as_ref().to_owned()).collect();
-    match names.count() {
-        0 => first.join(", "),
-        rest => format!("{} and {rest} more", first.join(", ")),
     }
 }
 
