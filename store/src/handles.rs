@@ -8,6 +8,7 @@ pub(crate) mod key_records;
 pub(crate) mod keys;
 pub(crate) mod log;
 pub(crate) mod missing;
+pub(crate) mod offline;
 pub(crate) mod read;
 pub(crate) mod read_only;
 pub(crate) mod store;

@@ -19,6 +19,7 @@ pub use handles::consumer::Consumer;
 pub use handles::deferred::PendingAppend;
 pub use handles::key_records::KeyRecords;
 pub use handles::log::Log;
+pub use handles::offline::{OfflineLog, StateChange, StoreState};
 pub use handles::read::{Records, read_partition};
 pub use handles::read_only::{ReadOnlyLog, ReadOnlyStore};
 pub use handles::store::Store;

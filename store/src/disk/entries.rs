@@ -62,7 +62,7 @@ impl Entries {
         self.under(prefix).map(|(key, _)| (key.clone(), None)).collect()
     }
 
-    pub(super) fn apply(&mut self, (key, value): Change) {
+    pub(crate) fn apply(&mut self, (key, value): Change) {
         match value {
             Some(value) => self.0.insert(key, value),
             None => self.0.remove(&key),

@@ -170,6 +170,29 @@ impl ReadOnlyStore {
     }
 }
 
+/// Describes the operation on a closed log that only [`Store::open`] can complete.
+pub(super) fn interrupted(
+    entries: &Entries,
+    name: &str,
+    source: &Source,
+    offsets: &Range<u64>,
+) -> Option<&'static str> {
+    if unrestored(entries, name, offsets.end).is_some() {
+        return Some("has an interrupted truncation");
+    }
+    if entries.under(key::tentative(&key::all(name))).next().is_some() {
+        return Some("has an interrupted atomic write");
+    }
+    for (_, last) in entries.offsets(key::decision(name, "")) {
+        // Only an open transaction keeps the reader from passing its record.
+        let mut cursor = Cursor::new(source.clone(), Some(last), Some(last + 1));
+        if offsets.contains(&last) && cursor.next().is_none() && cursor.position() == Some(last) {
+            return Some("has a committed atomic write without its marker");
+        }
+    }
+    None
+}
+
 impl ReadOnlyLog {
     /// Returns the reason that a read would end early or at a wrong offset, in an idle store.
     fn unrecovered(&self) -> Result<Option<String>> {
@@ -183,21 +206,7 @@ impl ReadOnlyLog {
         {
             return Ok(Some(format!("ends at offset {}, but ended at {flushed}", offsets.end)));
         }
-        if unrestored(&entries, &self.name, offsets.end).is_some() {
-            return Ok(Some("has an interrupted truncation".into()));
-        }
-        if entries.under(key::tentative(&key::all(&self.name))).next().is_some() {
-            return Ok(Some("has an interrupted atomic write".into()));
-        }
-        for (_, last) in entries.offsets(key::decision(&self.name, "")) {
-            // Only an open transaction keeps the reader from passing its record.
-            let mut cursor = Cursor::new(self.source.clone(), Some(last), Some(last + 1));
-            if offsets.contains(&last) && cursor.next().is_none() && cursor.position() == Some(last)
-            {
-                return Ok(Some("has a committed atomic write without its marker".into()));
-            }
-        }
-        Ok(None)
+        Ok(interrupted(&entries, &self.name, &self.source, &offsets).map(Into::into))
     }
 
     /// Returns the first offset that has not been deleted.

@@ -52,13 +52,20 @@ fn addition(entries: &Entries, log: &RawLog, name: &str, new: Range<u64>) -> Vec
             || gap.end > new.end
             || (gap.end >= start && gap.start <= local_start)
     };
-    let joined = gaps(entries, name).map(|it| it.1).filter(|it| it.end >= new.start);
-    let first = joined.map(|it| it.start).fold(new.start, u64::min);
     let unused = gaps(entries, name).filter(|it| !is_needed(&it.1));
-    unused
-        .map(|(key, _)| (key.clone(), None))
-        .chain([set(key::gap(name, first), new.end)])
-        .collect()
+    unused.map(|(key, _)| (key.clone(), None)).chain([joined(entries, name, &new)]).collect()
+}
+
+/// Returns the change that stores `new` together with the gaps that it continues.
+pub(crate) fn joined(entries: &Entries, log: &str, new: &Range<u64>) -> Change {
+    let earlier = gaps(entries, log).map(|it| it.1).filter(|it| it.end >= new.start);
+    set(key::gap(log, earlier.map(|it| it.start).fold(new.start, u64::min)), new.end)
+}
+
+/// Returns the offset after the last committed record in `offsets`, or else their start.
+pub(crate) fn after_last_record(source: Source, offsets: Range<u64>) -> Result<u64> {
+    let cursor = Cursor::new(source, Some(offsets.start), Some(offsets.end));
+    Ok(Scan::new(cursor).next_back().transpose()?.map_or(offsets.start, |it| it.offset + 1))
 }
 
 impl OpenLog {
@@ -79,9 +86,8 @@ impl OpenLog {
         if end <= floor || slowest(&self.disk.state.entries(), name).is_none_or(|it| it >= end) {
             return Ok(());
         }
-        let before = Cursor::new(source, Some(floor), Some(end));
-        let start = match Scan::new(before).next_back().transpose() {
-            Ok(last) => last.map_or(floor, |record| record.offset + 1),
+        let start = match after_last_record(source, floor..end) {
+            Ok(start) => start,
             // A trim also works while the bucket is unreachable.
             Err(_) if floor < local_start => {
                 return self.note_gap_in(Source::Raw(self.raw.clone()), end);

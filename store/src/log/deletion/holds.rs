@@ -111,6 +111,14 @@ impl Holds {
     }
 }
 
+/// Returns the keys and positions of the consumers that have missed no tombstone.
+pub(crate) fn protected_consumers(entries: &Entries, log: &str) -> Vec<(String, u64)> {
+    let all = entries.offsets(key::consumer(log, ""));
+    all.filter(|it| entries.get(&key::missed_delete(it.0)).is_none())
+        .map(|(key, position)| (key.clone(), position))
+        .collect()
+}
+
 impl OpenLog {
     /// Registers a reader that begins at `from`. With `has_end`, it returns no later appends.
     pub(crate) fn hold(&self, from: Option<u64>, has_end: bool) -> Arc<Hold> {
@@ -136,14 +144,6 @@ impl OpenLog {
         bytes == 0 || (bytes <= MAX_HELD_BYTES.max(allowance) && !lacks_room())
     }
 
-    /// Returns the keys and positions of the consumers that have missed no tombstone.
-    fn protected_consumers(&self, entries: &Entries) -> Vec<(String, u64)> {
-        let all = entries.offsets(key::consumer(self.name(), ""));
-        all.filter(|it| entries.get(&key::missed_delete(it.0)).is_none())
-            .map(|(key, position)| (key.clone(), position))
-            .collect()
-    }
-
     /// Returns the offset from which a consumer or a reader needs the tombstones.
     fn tombstones_needed_from(&self) -> Result<Option<u64>> {
         let mut needed: Vec<_> =
@@ -151,7 +151,7 @@ impl OpenLog {
         if self.disk.state.exists() {
             let entries = self.disk.state.entries();
             entries.check_complete()?;
-            needed.extend(self.protected_consumers(&entries).into_iter().map(|it| it.1));
+            needed.extend(protected_consumers(&entries, self.name()).into_iter().map(|it| it.1));
         }
         Ok(needed.into_iter().min())
     }
@@ -172,8 +172,9 @@ impl OpenLog {
             if state.exists() {
                 // The reserve admits no write while it is lent to this compaction.
                 state.write(&|entries| {
-                    let behind =
-                        self.protected_consumers(entries).into_iter().filter(|it| it.1 <= slowest);
+                    let behind = protected_consumers(entries, self.name())
+                        .into_iter()
+                        .filter(|it| it.1 <= slowest);
                     Ok(behind.map(|it| set(key::missed_delete(&it.0), offset)).collect())
                 })?;
             }

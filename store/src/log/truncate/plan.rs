@@ -13,6 +13,51 @@ use crate::log::producers::SEPARATOR_ID;
 use crate::values::error::{Error, Result};
 use crate::values::units::{from_offset, to_offset};
 
+/// An open or closed log to truncate.
+pub(crate) struct Target<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) source: Source,
+    /// The local offsets.
+    pub(crate) offsets: Range<u64>,
+    pub(crate) compacted_below: u64,
+    pub(crate) has_remote_records: bool,
+}
+
+/// Fails if a truncation at `offset` would change what the earlier records mean.
+fn check(log: &Target<'_>, offset: u64) -> Result<()> {
+    let below = log.compacted_below;
+    if offset < below {
+        let reason =
+            format!("compaction may have removed the values that records below {below} replace");
+        return Err(refusal(log, offset, &reason));
+    }
+    if splits_transaction(log, offset)? {
+        let reason = "that is inside a transaction, which concurrent atomic writes share; \
+                      truncate at its first record, or after its marker";
+        return Err(refusal(log, offset, reason));
+    }
+    Ok(())
+}
+
+/// Like [`check`], for a caller that cannot split a batch.
+pub(crate) fn check_whole_batches(log: &Target<'_>, offset: u64) -> Result<()> {
+    check(log, offset)?;
+    if offset <= log.offsets.start {
+        return Ok(());
+    }
+    let mut last = reader(log, offset - 1..offset)?;
+    let Some(meta) = last.next_batch()?.map(|it| *it.meta()) else { return Ok(()) };
+    let base = from_offset(meta.base_offset).max(log.offsets.start);
+    let next = from_offset(meta.last_offset) + 1;
+    if base < offset && offset < next {
+        let reason = format!(
+            "that is inside a batch; truncate at {base} or {next}, or call `Log::truncate`"
+        );
+        return Err(refusal(log, offset, &reason));
+    }
+    Ok(())
+}
+
 /// Plans a truncation at `offset`, which is below the end offset. The caller blocks appends.
 pub(super) fn plan(log: &OpenLog, offset: u64) -> Result<Truncation> {
     let (raw, start) = (&log.raw, from_offset(log.raw.log_start_offset()));
@@ -24,19 +69,19 @@ pub(super) fn plan(log: &OpenLog, offset: u64) -> Result<Truncation> {
     } else {
         log.disk.manager.cleaner_checkpoint(&log.partition())?
     };
-    if let Some(active) = compacted.map(from_offset).filter(|it| offset < *it) {
-        let reason =
-            format!("compaction may have removed the values that records below {active} replace");
-        return Err(refusal(log, offset, &reason));
-    }
-    if splits_transaction(log, start, offset)? {
-        return Err(refusal(log, offset, "that is inside a transaction"));
-    }
+    let log = &Target {
+        name: log.name(),
+        source: Source::Raw(raw.clone()),
+        offsets: start..log.end_offset(),
+        compacted_below: compacted.map_or(0, from_offset),
+        has_remote_records: false,
+    };
+    check(log, offset)?;
     let interval = raw.config().index_interval_bytes();
     let segment = raw.segments().into_iter().rfind(|(base, _)| from_offset(*base) <= offset);
     let needs_roll = segment.is_some_and(|(_, bytes)| bytes > interval);
     let whole = Truncation { cut: Some(Cut::From(offset)), kept: None, needs_roll };
-    let mut last = reader(log, offset - 1..offset);
+    let mut last = reader(log, offset - 1..offset)?;
     let Some(batch) = last.next_batch()? else {
         return Ok(Truncation { needs_roll: true, ..whole });
     };
@@ -51,7 +96,7 @@ pub(super) fn plan(log: &OpenLog, offset: u64) -> Result<Truncation> {
     let from = base.max(start);
     let mut kept =
         BatchBuilder::new(BatchSettings::of(batch.header()).base_offset(to_offset(from)));
-    let failure = reader(log, from..offset).visit(|record| {
+    let failure = reader(log, from..offset)?.visit(|record| {
         let (mut copy, headers) = (SimpleRecord::new(), record.headers.collect::<Vec<_>>());
         copy = record.timestamp.map_or(copy, |it| copy.timestamp(it));
         copy = record.key.map_or(copy, |it| copy.key(it));
@@ -66,10 +111,11 @@ pub(super) fn plan(log: &OpenLog, offset: u64) -> Result<Truncation> {
 }
 
 /// Returns whether a transaction has records below `offset`, and its marker at or after it.
-fn splits_transaction(log: &OpenLog, start: u64, offset: u64) -> Result<bool> {
+fn splits_transaction(log: &Target<'_>, offset: u64) -> Result<bool> {
+    let start = log.offsets.start;
     let (mut seen, mut undecided) = (BTreeSet::new(), BTreeSet::<ProducerId>::new());
     let mut is_split = false;
-    for_each_transactional(log, offset..log.end_offset(), |batch, producer| {
+    for_each_transactional(log, offset..log.offsets.end, |batch, producer| {
         is_split |= from_offset(batch.base_offset) < offset;
         if seen.insert(producer) && batch.base_sequence.is_none_or(|it| it.get() != 0) {
             undecided.insert(producer);
@@ -94,16 +140,16 @@ fn splits_transaction(log: &OpenLog, start: u64, offset: u64) -> Result<bool> {
         undecided.retain(|producer| !found.contains(producer));
         (end, width) = (from, width.saturating_mul(2));
     }
-    Ok(is_split)
+    Ok(is_split || (log.has_remote_records && !undecided.is_empty()))
 }
 
 /// Visits the transactional batches and markers. Skips corrupt ones, so that they can be truncated.
 fn for_each_transactional(
-    log: &OpenLog,
+    log: &Target<'_>,
     offsets: Range<u64>,
     mut visit: impl FnMut(&BatchMeta, ProducerId),
 ) -> Result<()> {
-    let mut batches = reader(log, offsets.clone());
+    let mut batches = reader(log, offsets.clone())?;
     loop {
         let error: ReadError = match batches.next_batch() {
             Ok(Some(batch)) => {
@@ -119,16 +165,16 @@ fn for_each_transactional(
             Err(error) => error,
         };
         let position = batches.position().map_or(offsets.start, from_offset);
-        let error = Source::Raw(log.raw.clone()).locate(error.into(), position);
+        let error = log.source.locate(error.into(), position);
         batches.seek(to_offset(error.unreadable_offsets().ok_or(error)?.end));
     }
 }
 
-fn reader(log: &OpenLog, offsets: Range<u64>) -> RecordReader {
+fn reader(log: &Target<'_>, offsets: Range<u64>) -> Result<RecordReader> {
     let options = ReadOptions::new().offsets(to_offset(offsets.start)..to_offset(offsets.end));
-    log.raw.reader(options.control_records(true))
+    log.source.reader(options.control_records(true))
 }
 
-fn refusal(log: &OpenLog, offset: u64, reason: &str) -> Error {
-    Error::invalid(format!("cannot truncate log `{}` at {offset}: {reason}", log.name()))
+fn refusal(log: &Target<'_>, offset: u64, reason: &str) -> Error {
+    Error::invalid(format!("cannot truncate log `{}` at {offset}: {reason}", log.name))
 }
