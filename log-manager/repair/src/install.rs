@@ -7,13 +7,15 @@ mod adapt;
 mod commits;
 mod error;
 mod plan;
+mod remote;
+mod side_files;
 mod staging;
 mod unfinished;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_node::{LogDir, Node, NodeKind, NodeOptions, PartitionPath, StoredConfig};
+use alluvium_node::{LogDir, Node, NodeKind, NodeOptions, PartitionPath};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
     CheckpointKind, CleanShutdown, OffsetCheckpoint, PartitionMetadata, read_epochs, sync_directory,
@@ -24,6 +26,7 @@ pub(crate) use self::adapt::{append_abort, prepend_epochs};
 pub use self::commits::CommitChange;
 pub use self::error::InstallError;
 pub use self::plan::{Incoming, Plan};
+pub(crate) use self::remote::check_aborts;
 pub use self::staging::Staging;
 pub use self::unfinished::UnfinishedRestore;
 use crate::{Partition, RepairError};
@@ -101,6 +104,12 @@ impl Installer {
         Ok(Self { dir: log_dir.into(), node, locks, futures })
     }
 
+    /// Like [`open`](Self::open), for a log directory that the caller has locked.
+    pub fn with_lock(lock: DirLock, options: NodeOptions) -> Result<Self, InstallError> {
+        let installer = Self::open(lock.dir(), options, Locking::Never)?;
+        Ok(Self { locks: vec![lock], ..installer })
+    }
+
     /// Returns the node as it was when the locks were taken.
     #[must_use]
     pub const fn node(&self) -> &Node {
@@ -129,13 +138,15 @@ impl Installer {
         let epochs = read_epochs(&io, staged)?;
         let mut plan = self.plan_with(incoming, epochs.last().map(|it| it.epoch))?;
         adapt::run(incoming, &mut plan, staged)?;
+        if let Some(old) = plan.existing.as_ref().filter(|_| plan.remote_start.is_some()) {
+            check_aborts(&Partition::survey(old)?, &Partition::read(staged)?, &plan)?;
+        }
         if let Some(id) = plan.topic_id {
             PartitionMetadata::new(id).write(&io, staged)?;
         }
-        // On a Kafka disk, a stored config would contradict the metadata log.
-        if let Some(config) = incoming.config.as_ref().filter(|_| !self.is_kafka()) {
-            let config = if plan.remote_start.is_some() { &config.tiered() } else { config };
-            StoredConfig::write(&io, staged, config)?;
+        // On a Kafka disk, Alluvium's side files would contradict the metadata log.
+        if !self.is_kafka() {
+            side_files::carry_over(incoming, &plan, staged)?;
         }
         sync_directory(&io, staged)?;
         let log_dir = LogDir::new(parent(&plan.path));

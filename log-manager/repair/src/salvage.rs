@@ -19,10 +19,12 @@ use alluvium_segment::{DirLock, EntryHead, Io};
 use alluvium_sparse_index::AbortedTxn;
 
 use self::aborts::Aborts;
+pub(crate) use self::aborts::aborted_transactions;
 use self::neighbours::{Place, SegmentBounds};
+pub(crate) use self::output::copy_file;
 pub use self::scan::Loss;
 use self::scan::{Piece, Scan};
-use crate::install::{Incoming, InstallError, Installer, Plan, Staging};
+use crate::install::{Incoming, InstallError, Installer, Plan, Staging, check_aborts};
 use crate::{FileInfo, LogFile, Partition, PayloadReader, RepairError};
 
 /// A planned copy of the valid batches of a partition. The source is never modified.
@@ -137,12 +139,15 @@ impl<'a> Salvage<'a> {
         }
         incoming.start = base.max(checkpoint.filter(|_| incoming.replace).unwrap_or_default());
         (incoming.checkpoint, incoming.is_tiered) = (checkpoint, config.remote_storage());
+        incoming.has_catalog = source.location.has_catalog()?;
         incoming.epochs = Some(read_epochs(&io, &source.path).unwrap_or_default());
         // A corrupt epoch is corrected by the copy, so it must not decide the plan.
         let first = Incoming { epochs: Some(Vec::new()), ..incoming.clone() };
-        let staging = Staging::create(&installer.plan(&first)?.path)?;
+        let plan = installer.plan(&first)?;
+        let staging = Staging::create(&plan.path)?;
         let summary =
             self.run(staging.partition(), config, DirLock::acquire(staging.root())?, listener)?;
+        check_aborts(source, &Partition::read(staging.partition())?, &plan)?;
         Ok((summary, installer.install(&incoming, staging.partition())?))
     }
 
@@ -174,6 +179,9 @@ impl<'a> Salvage<'a> {
         // A higher log start offset would delete remote segments. A lower one is harmless.
         let checkpoint = || self.partition.checkpoint(CheckpointKind::LogStart).ok().flatten();
         let start = is_tiered.then(|| checkpoint().unwrap_or_default());
+        if let Some((base, _)) = self.sources.first().filter(|_| is_tiered) {
+            output::keep_open_transactions(self.partition, *base, out)?;
+        }
         let log = Log::options().config(config).clean(false).lock(lock).open(out)?;
         let payloads = PayloadReader::default();
         let aborts = Aborts::read(self.partition)?;
@@ -182,7 +190,7 @@ impl<'a> Salvage<'a> {
             let file = LogFile::open(&file.path)?;
             let next = self.sources[index..].iter().find(|(next, _)| next > base);
             let near = SegmentBounds::new(*base, next.map(|(next, file)| (*next, file)))?;
-            if copier.summary.kept == 0 && base.get() > 0 {
+            if copier.summary.kept == 0 && *base > copier.log.log_end_offset() {
                 copier.log.truncate_fully_and_start_at(*base, start.min(Some(*base)))?;
             }
             copier.segment(&file, &near)?;

@@ -34,6 +34,8 @@ pub struct Incoming {
     pub epochs: Option<Vec<EpochEntry>>,
     /// Whether the source has earlier records in remote storage.
     pub is_tiered: bool,
+    /// Whether the new partition brings the catalog of its remote segments.
+    pub has_catalog: bool,
     /// Whether the source may have continued, so that its open transactions have ended since.
     pub is_outdated: bool,
     /// Whether the partition is a spare copy, which the cluster need not know.
@@ -58,6 +60,7 @@ impl Incoming {
             checkpoint: None,
             epochs: None,
             is_tiered: false,
+            has_catalog: false,
             is_outdated: false,
             is_spare: false,
             replace: false,
@@ -97,7 +100,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    fn conflict(&self, reason: impl Into<String>) -> InstallError {
+    pub(super) fn conflict(&self, reason: impl Into<String>) -> InstallError {
         InstallError::Conflict { partition: self.name.to_string(), reason: reason.into() }
     }
 }
@@ -158,6 +161,9 @@ impl Installer {
         };
         if InternalLog::of_topic(&plan.name.topic) != Some(InternalLog::ClusterMetadata) {
             self.choose_topic_id(incoming, &mut plan)?;
+            if !self.is_kafka() {
+                super::remote::check_catalog(incoming, &mut plan)?;
+            }
             self.keep_remote_tier(incoming, &mut plan)?;
             self.check_assignment(incoming, &mut plan, last_epoch)?;
         }

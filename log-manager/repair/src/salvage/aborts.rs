@@ -13,18 +13,25 @@ use crate::{LogFile, Partition, RepairError};
 /// The source's aborted transactions that the copy has not reached, by the offset of their marker.
 pub(super) struct Aborts(BTreeMap<Offset, AbortedTxn>);
 
+/// Returns the valid entries of the transaction indexes, by the offset of their marker.
+pub(crate) fn aborted_transactions(
+    partition: &Partition,
+) -> Result<BTreeMap<Offset, AbortedTxn>, RepairError> {
+    let mut aborts = BTreeMap::new();
+    for (base, file) in
+        partition.segments.iter().filter_map(|it| Some((it.base, it.txn_index.as_ref()?)))
+    {
+        let bytes = LogFile::open(&file.path)?.read_index()?;
+        aborts.extend(
+            TransactionIndex::new(base, &bytes).iter().flatten().map(|it| (it.last_offset, it)),
+        );
+    }
+    Ok(aborts)
+}
+
 impl Aborts {
     pub(super) fn read(partition: &Partition) -> Result<Self, RepairError> {
-        let mut aborts = BTreeMap::new();
-        for (base, file) in
-            partition.segments.iter().filter_map(|it| Some((it.base, it.txn_index.as_ref()?)))
-        {
-            let bytes = LogFile::open(&file.path)?.read_index()?;
-            aborts.extend(
-                TransactionIndex::new(base, &bytes).iter().flatten().map(|it| (it.last_offset, it)),
-            );
-        }
-        Ok(Self(aborts))
+        aborted_transactions(partition).map(Self)
     }
 
     /// Returns whether the producer's open transaction was aborted.

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::Ledger;
-use alluvium_recovery::{FileError, read_epochs, sync_directory};
+use alluvium_recovery::{FileError, read_epochs, read_snapshot, sync_directory};
 use alluvium_segment::platform::sync::sync_all;
 use alluvium_segment::{FileKind, Io, SegmentFileName, files, ownership};
 
@@ -34,13 +34,33 @@ pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), 
         let is_snapshot = file.path.extension().is_some_and(|suffix| suffix == "checkpoint");
         let names = [files::STORED_CONFIG, files::REMOTE_CATALOG, files::QUORUM_STATE];
         if is_snapshot || names.iter().any(|name| file.name == *name) {
-            let to = out.join(&file.name);
-            fs::copy(&file.path, &to)
-                .and_then(|_| copy_ownership(&file.path, &to))
-                .map_err(RepairError::io("copy", &file.path))?;
+            copy_file(&file.path, &out.join(&file.name))?;
         }
     }
     sync_directory(&Io::new(), out).map_err(RepairError::File)
+}
+
+/// Copies a file with its owner and mode, and syncs the copy.
+pub(crate) fn copy_file(from: &Path, to: &Path) -> Result<(), RepairError> {
+    fs::copy(from, to).and_then(|_| copy_ownership(from, to)).map_err(RepairError::io("copy", from))
+}
+
+/// Starts the copy at `base` with the source's producer snapshot, if that one has a transaction
+/// that starts in an earlier segment.
+pub(super) fn keep_open_transactions(
+    partition: &Partition,
+    base: Offset,
+    out: &Path,
+) -> Result<(), RepairError> {
+    let Some((_, file)) = partition.snapshots.iter().find(|it| it.0 == base) else { return Ok(()) };
+    let producers = read_snapshot(&Io::new(), &file.path).unwrap_or_default();
+    if producers.iter().all(|it| it.current_txn_first_offset.is_none()) {
+        return Ok(());
+    }
+    let [snapshot, log] = [FileKind::Snapshot, FileKind::Log]
+        .map(|kind| out.join(SegmentFileName::new(base, kind).to_string()));
+    copy_file(&file.path, &snapshot)?;
+    ownership::open_or_create(&log).map(drop).map_err(RepairError::io("create", &log))
 }
 
 /// Restores the leader epochs below the first local segment of a tiered partition.
