@@ -227,6 +227,12 @@ impl Console {
         self.damaged = true;
     }
 
+    /// Resets the exit code, and returns it for [`raise_exit_code`](Self::raise_exit_code).
+    pub(crate) fn take_exit_code(&mut self) -> u8 {
+        let is_damaged = std::mem::take(&mut self.damaged);
+        if std::mem::take(&mut self.failed) { 2 } else { is_damaged.into() }
+    }
+
     /// Raises the exit code to at least `code` without printing.
     pub(crate) fn raise_exit_code(&mut self, code: u8) {
         self.damaged |= code == 1;

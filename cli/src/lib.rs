@@ -25,6 +25,7 @@ mod readable;
 mod session;
 mod settings;
 mod spool;
+mod store_state;
 mod text;
 mod values;
 

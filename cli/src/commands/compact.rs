@@ -2,6 +2,7 @@
 
 mod show;
 
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use alluvium_cleaner::{
     CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, CompactionLags,
     Offline, Progress,
 };
+use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{CleanupPolicy, ConfigSource, LogConfig, Node, UnknownConfig};
 use alluvium_record_format::Timestamp;
@@ -28,7 +30,7 @@ use crate::live;
 use crate::progress;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
-use crate::values;
+use crate::{store_state, values};
 
 /// Compact a partition offline, as the broker's log cleaner would
 ///
@@ -116,10 +118,8 @@ fn compact(
     if let Some((_, path)) = partition.suffixed.iter().find(|(name, _)| is_pending(name.suffix)) {
         return Err(CliError::InterruptedSwap { path: path.clone() });
     }
-    let keys: &[&[&str]] =
-        &[&["cleanup.policy"], &["delete.retention.ms"], &["min.compaction.lag.ms"]];
-    check_metadata_log(node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
     let config = config(args, node, partition, console)?;
+    let ControlFlow::Continue(guard) = store_guard(partition, console)? else { return Ok(()) };
     let log_start = log_start_of(partition, console)?;
     let mut ends = partition.log_end(log_start)?;
     let mut range = CleaningRange::of(partition, log_start, &ends)?;
@@ -149,7 +149,7 @@ fn compact(
         .active_producers(ends.producers.producers().collect())
         .dry_run(args.dry_run);
     let work = |console: &mut Console| {
-        let report = match clean(args, &segments, &options) {
+        let report = match clean(args, &segments, &options, guard) {
             Ok(report) => report,
             Err(error) => return damage_or_error(error, console),
         };
@@ -174,6 +174,21 @@ fn compact(
     }
 }
 
+/// Returns the guard of a store's log. Breaks after reporting a loss, which compaction would hide.
+fn store_guard(
+    partition: &Partition,
+    console: &mut Console,
+) -> Result<ControlFlow<(), Option<Arc<dyn CompactionGuard>>>, CliError> {
+    let found =
+        store_state::ask(&partition.location, |it| Ok((it.compaction_guard()?, it.verify()?)))?;
+    let (guard, lost) = found.unzip();
+    let Some(lost) = lost.filter(|it| !it.is_empty()) else {
+        return Ok(ControlFlow::Continue(guard));
+    };
+    let text = format_args!("offsets {lost:?} are corrupt or lost; run `alluvium salvage` first");
+    console.damage(&partition.path, None, text).map(ControlFlow::Break)
+}
+
 /// Returns the config to compact with, or the reason why the partition must not be compacted.
 fn config(
     args: &CompactArgs,
@@ -181,6 +196,9 @@ fn config(
     partition: &Partition,
     console: &mut Console,
 ) -> Result<LogConfig, CliError> {
+    let keys: &[&[&str]] =
+        &[&["cleanup.policy"], &["delete.retention.ms"], &["min.compaction.lag.ms"]];
+    check_metadata_log(node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
     let topic = args.topic.valid_config(node, partition)?;
     let path = partition.path.clone();
     if partition.is_metadata_log() || topic.is_tiered() {
@@ -218,9 +236,10 @@ fn clean(
     args: &CompactArgs,
     segments: &[Arc<Segment>],
     options: &CleanOptions,
+    guard: Option<Arc<dyn CompactionGuard>>,
 ) -> Result<CleanReport, CleanError> {
     let bytes: u64 = segments.iter().map(|segment| u64::from(segment.size_bytes())).sum();
-    let mut host = WithBar(progress::Progress::new(2 * bytes));
+    let mut host = WithBar(progress::Progress::new(2 * bytes), guard);
     let map_bytes = usize::try_from(args.map_bytes).unwrap_or(usize::MAX);
     let memory = CleanerConfig::new().map_bytes(map_bytes);
     let report = Cleaner::new(memory).clean(segments, options, &mut host);
@@ -242,8 +261,8 @@ pub(crate) fn open(
     partition.logs().map(|(files, _)| Segment::open(&dir, files.base, config.segment())).collect()
 }
 
-/// An offline cleaner host with a progress bar.
-struct WithBar(progress::Progress);
+/// An offline cleaner host with a progress bar, and a store's guard.
+struct WithBar(progress::Progress, Option<Arc<dyn CompactionGuard>>);
 
 impl CleanHost for WithBar {
     fn progress(&mut self, progress: Progress) -> Result<(), CleanError> {
@@ -254,6 +273,10 @@ impl CleanHost for WithBar {
 
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
         Offline.replace(replacement)
+    }
+
+    fn guard(&self) -> Option<Arc<dyn CompactionGuard>> {
+        self.1.clone()
     }
 }
 

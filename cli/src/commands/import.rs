@@ -7,12 +7,13 @@ use std::error::Error;
 use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::LogConfig;
-use alluvium_log_manager::repair::Import;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, parent};
+use alluvium_log_manager::repair::{Import, Partition};
+use alluvium_log_manager::{LogConfig, StoredConfig};
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::MetaProperties;
-use alluvium_segment::PartitionDirName;
+use alluvium_segment::{Io, PartitionDirName};
+use alluvium_store::StoreState;
 use clap::Args;
 use serde_json::json;
 
@@ -22,7 +23,7 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::Count;
 use crate::settings::NodeArgs;
-use crate::{inputs, installed, values};
+use crate::{inputs, installed, store_state, values};
 
 /// The longest line. It holds the largest record that `dump` decodes, in base64.
 const MAX_LINE_BYTES: u64 = 512 << 20;
@@ -75,8 +76,8 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     replace: bool,
 
-    /// With --replace, accept an export whose last records are missing
-    #[arg(long, requires = "replace")]
+    /// Accept an incomplete export; with --replace, also one without its last records
+    #[arg(long)]
     accept_loss: bool,
 
     #[command(flatten)]
@@ -97,21 +98,32 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
     let name = args.out.file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
     let name = name.ok_or_else(|| refuse(&args.out, "OUT must be named TOPIC-PARTITION"))?;
     let stream = inputs::open_text(&args.file).map_err(CliError::io("open", &args.file))?;
-    let mut loader = Loader { args, config: config(args)?, state: None, records: 0, next: None };
+    let mut loader = Loader {
+        args,
+        config: config(args)?,
+        state: None,
+        records: 0,
+        next: None,
+        is_complete: None,
+    };
     let parent = parent(&args.out);
     let installer = Installer::open(parent, args.node.options()?, Locking::IfLogDir)?;
     let mut incoming = Incoming::new("", 0);
     (incoming.name, incoming.log_dir) = (name, Some(parent.into()));
     (incoming.new_topic_id, incoming.replace) = (args.topic_id, args.replace);
     installer.plan(&incoming)?;
+    if args.out.exists()
+        && let Some(state) = StoreState::of_store(parent)?
+    {
+        store_state::check_replacement(&state, &args.out)?;
+    }
     loader.read(stream)?;
     let (import, header) = loader.state.ok_or_else(|| refuse(&args.file, "the input is empty"))?;
     let next = loader.next.unwrap_or(header.begin);
-    if let Some(end) = header.end.filter(|end| next < *end && args.replace && !args.accept_loss) {
-        let reason = format!(
-            "no records at offsets {next}..{end}, so the export may be truncated; if you removed \
-             them, pass --accept-loss"
-        );
+    if !args.accept_loss
+        && let Some(reason) = omission(args, &header, loader.is_complete, next)
+    {
+        let reason = format!("{reason}; to import it anyway, pass --accept-loss");
         return Err(refuse(&args.file, &reason));
     }
     incoming.topic_id = header.topic_id;
@@ -144,11 +156,39 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
     Ok(())
 }
 
+/// Returns the evidence that the export lacks records. `next` is the offset after its last one.
+fn omission(
+    args: &ImportArgs,
+    header: &Header,
+    is_complete: Option<bool>,
+    next: Offset,
+) -> Option<String> {
+    if is_complete == Some(false) {
+        return Some("the export is incomplete: `dump` found corrupt or missing records".into());
+    }
+    if let Some(end) = header.end.filter(|_| args.replace) {
+        // A `read_committed` export ends at an open transaction.
+        let old = Partition::read(&args.out).and_then(|it| it.log_end(header.begin)).ok();
+        let end = old.filter(|it| it.last_stable == end).map_or(end, |it| it.end);
+        if next < end {
+            return Some(format!(
+                "no records at offsets {next}..{end}, so the export may be truncated"
+            ));
+        }
+    }
+    let is_truncated = header.has_trailer && is_complete.is_none();
+    is_truncated.then(|| "the export is truncated: its last line is missing".into())
+}
+
 fn config(args: &ImportArgs) -> Result<LogConfig, CliError> {
     // Rolling by time would create a segment per week of record timestamps.
     let no_roll = ("segment.ms", "9223372036854775807");
     let settings = args.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-    Ok(LogConfig::from_properties([no_roll].into_iter().chain(settings))?)
+    // Retention and a size cap delete whole segments, so a replacement keeps their size.
+    let stored = StoredConfig::read(&Io::new(), &args.out).ok().flatten();
+    let bytes = stored.map(|it| it.roll_bytes().max(1 << 20).to_string());
+    let size = bytes.as_deref().map(|it| ("segment.bytes", it));
+    Ok(LogConfig::from_properties([no_roll].into_iter().chain(size).chain(settings))?)
 }
 
 /// Feeds lines to an import, which the first line creates.
@@ -159,6 +199,8 @@ struct Loader<'a> {
     records: u64,
     /// The offset after the last record or its batch.
     next: Option<Offset>,
+    /// What the trailer states.
+    is_complete: Option<bool>,
 }
 
 impl Loader<'_> {
@@ -179,6 +221,10 @@ impl Loader<'_> {
 
     fn line(&mut self, bytes: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Some(fields) = Fields::parse(bytes)? else { return Ok(()) };
+        if let Some(is_complete) = fields.trailer()? {
+            *self.is_complete.get_or_insert(true) &= is_complete;
+            return Ok(());
+        }
         let (import, header) = match &mut self.state {
             Some(_) if fields.is_header() => {
                 return Err("a second export starts here; import one partition at a time".into());

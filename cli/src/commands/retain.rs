@@ -7,8 +7,10 @@ mod show;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{Clock, SystemClock, UnknownConfig};
+use alluvium_log_manager::repair::install::Installer;
+use alluvium_log_manager::{Clock, Node, SystemClock, UnknownConfig};
 use alluvium_record_format::Timestamp;
+use alluvium_store::{OfflineLog, StoreState};
 use clap::Args;
 
 use self::decision::Decision;
@@ -19,7 +21,7 @@ use crate::each::{each_listed, each_of};
 use crate::error::CliError;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed};
-use crate::values;
+use crate::{store_state, values};
 
 /// Apply retention offline, deleting expired segments
 ///
@@ -105,6 +107,7 @@ fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
     let Some(lock) = session.lock.as_ref().filter(|_| changed > 0) else {
         return each_of(&decisions, console, show);
     };
+    let gaps: Vec<_> = decisions.iter_mut().filter_map(|it| it.gap.take()).collect();
     session.data.without_shutdown_marker(console, |data, console| {
         // On a full disk, all partitions release space before any of them needs some.
         let freed: Vec<_> = decisions.iter_mut().map(Decision::free_space).collect();
@@ -113,7 +116,33 @@ fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
             decision.apply(data, lock, changed > 1)?;
             show(decision, console)
         })
-    })
+    })?;
+    // Last, because a full disk has no room for the entries before.
+    if !gaps.is_empty() {
+        store_state::append(&Installer::with_lock(lock.clone(), Node::options())?, &gaps, console)?;
+    }
+    Ok(())
+}
+
+/// Asks a store what the deletion means for its consumers.
+fn ask_store<'a>(
+    log: Option<OfflineLog<'_>>,
+    mut decision: Decision<'a>,
+    console: &mut Console,
+) -> Result<Decision<'a>, CliError> {
+    let Some(log) = log.filter(|_| decision.count() > 0) else { return Ok(decision) };
+    let (start, end) = (decision.state.log_start_offset, decision.new_start());
+    if !decision.partition.is_live {
+        log.check_change(start..decision.state.log_end_offset)?;
+    }
+    let (behind, gap) = log.plan_deletion(start..end);
+    decision.gap = gap;
+    for name in &behind {
+        let name = crate::columns::printable(name);
+        let text = format_args!("consumer {name} loses unread records; seek it to offset {end}");
+        console.note(&decision.partition.path, None, text)?;
+    }
+    Ok(decision)
 }
 
 /// Plans all partitions before any is modified, so that a missing config stops the whole run.
@@ -125,11 +154,14 @@ fn decide<'a>(
 ) -> Result<Vec<Decision<'a>>, CliError> {
     let now = args.now.map_or_else(|| SystemClock.now(), Timestamp::new);
     let mut decisions = Vec::new();
+    let store = StoreState::of_store(&data.path)?;
     for partition in partitions {
-        if partition.is_metadata_log() {
+        let log = store.as_ref().and_then(|it| it.log(&partition.location));
+        if partition.is_metadata_log() || log.is_some_and(|it| it.is_state_log()) {
             if !args.json {
                 let name = partition.path.display();
-                console.print(format_args!("{name}: skipped, KRaft manages its retention\n"));
+                let owner = if log.is_some() { "the store" } else { "KRaft" };
+                console.print(format_args!("{name}: skipped, {owner} manages its retention\n"));
             }
             continue;
         }
@@ -166,7 +198,8 @@ fn decide<'a>(
             let keys = ["cleanup.policy", "retention.ms", "retention.bytes"];
             print_assumed(partition, &topic, &rules.config, keys, console)?;
         }
-        match Decision::new(partition, rules, data, now) {
+        let decision = Decision::new(partition, rules, data, now);
+        match decision.and_then(|it| ask_store(log, it, console)) {
             Ok(decision) => decisions.push(decision),
             Err(error) => console.failure(&error)?,
         }

@@ -2,31 +2,32 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::Node;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, parent};
 use alluvium_log_manager::repair::{Loss, Partition, Salvage, SalvageEvent, SalvageSummary};
+use alluvium_log_manager::{Node, PartitionPath};
 use alluvium_record_format::LeaderEpoch;
 use alluvium_segment::PartitionDirName;
+use alluvium_segment::files::STORE_STATE_TOPIC;
+use alluvium_store::StoreState;
 use clap::Args;
 use serde_json::json;
 
 use crate::console::Console;
 use crate::data_dir::{hold, log_dir_of, lost_tail, must_be_partition};
 use crate::error::CliError;
-use crate::installed;
 use crate::open_files::refuse_if_open;
 use crate::readable::Count;
 use crate::session::listed_path;
 use crate::settings::{TopicArgs, log_config};
+use crate::{installed, store_state};
 
 /// Copy the valid batches of a corrupt partition into a new partition
 ///
 /// Reads the segments and the quarantine files that continue them, and lists everything that it
 /// cannot copy. Offsets are preserved, so lost batches leave gaps, as compaction does. Corrects
 /// leader epochs that contradict the neighbouring batches, and rebuilds indexes and producer state.
-/// Messages of magic 0 and 1 are not copied.
 ///
 /// With --replace, the copy takes the place of DIR, which is renamed and kept. Otherwise DIR is not
 /// modified. The broker must be stopped. The command takes the broker's lock, which leaves an empty
@@ -91,7 +92,9 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
     let real = fs::canonicalize(target).ok();
     let is_same_node = node.log_dirs().iter().any(|it| fs::canonicalize(it.path()).ok() == real);
     let options = if is_same_node { args.topic.options()? } else { Node::options() };
-    let installer = Installer::open(target, options, Locking::IfLogDir)?;
+    let is_state_log = &*name.topic == STORE_STATE_TOPIC;
+    let locking = if is_state_log { Locking::Always } else { Locking::IfLogDir };
+    let installer = Installer::open(target, options, locking)?;
     let _held = if installer.lock_of(&source).is_some() { None } else { hold(&source)? };
     let partition = Partition::read(&dir)?;
     let config = log_config(&args.topic.open_checked(&dir, console)?, &partition);
@@ -113,6 +116,9 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
     let mut listener = |event: SalvageEvent<'_>| drop(show(event, args.json, console));
     let (SalvageSummary { kept, losses, corrected, end, .. }, plan) =
         salvage.install(&installer, incoming, config, &mut listener)?;
+    if is_state_log && losses > 0 {
+        mark_lost_state(&installer, &plan.path, console)?;
+    }
     installed::note(&plan, console)?;
     installed::align_commits(&installer, &[plan], &BTreeMap::new(), console)?;
     if args.json {
@@ -126,6 +132,19 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
         console.print(format_args!("{out}: {kept} up to offset {end}, {lost}{corrected}\n"));
     }
     Ok(())
+}
+
+/// Keeps a store from trusting the remaining positions and limits of a salvaged state log.
+fn mark_lost_state(
+    installer: &Installer,
+    path: &Path,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    if store_state::ask(&PartitionPath::resolve(path)?, |it| Ok(it.is_state_log()))? != Some(true) {
+        return Ok(());
+    }
+    store_state::append(installer, &[StoreState::loss_marker()], console)?;
+    console.note(path, None, "check all consumers and limits; see `Store::accept_lost_state`")
 }
 
 fn show(event: SalvageEvent<'_>, is_json: bool, console: &mut Console) -> Result<(), CliError> {

@@ -19,12 +19,16 @@ use crate::each::each;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
+use crate::store_state;
 
 /// Truncate a partition, deleting all records at or after an offset
 ///
 /// If the offset is inside a batch, deletes that whole batch. Updates indexes, leader epochs,
 /// producer snapshots and checkpoints. Only --dry-run works while the broker runs. Other replicas
 /// are unaffected and may replicate the records back.
+///
+/// In a store, refuses an offset inside a batch or a transaction, or in a segment that may be
+/// compacted or uploaded.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct TruncateArgs {
@@ -70,6 +74,12 @@ fn truncate(
     let config = log_config(node, partition);
     let load = data.plan_load(partition, &config)?;
     refuse_unrecovered(partition, &load)?;
+    let bases = || partition.logs().map(|it| it.0.base);
+    let start = load.log_start_offset().max(bases().next().unwrap_or_default());
+    let (offsets, active) = (start..load.log_end_offset(), bases().next_back().unwrap_or(start));
+    store_state::ask(&partition.location, |it| {
+        it.check_truncation(target, offsets, active, &config)
+    })?;
     if config.remote_storage() {
         check_tiered(partition, target, console)?;
     }

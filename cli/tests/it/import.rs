@@ -105,3 +105,27 @@ fn aborted_records_never_become_committed_silently() {
     export("--values utf8 d/t-0");
     assert!(host.exits(0, "import --values utf8 in out/w-0").stderr.contains("as committed"));
 }
+
+#[test]
+fn an_incomplete_export_needs_consent() {
+    let host = Host::new();
+    let export = |flags: &str| host.run(&format!("dump --json {flags} d/t-0")).text().to_owned();
+    let whole = export("--lossless");
+    let erased: Vec<_> = whole.lines().filter(|it| !it.contains(r#"{"offset":8"#)).collect();
+    host.write("in", erased.join("\n"));
+    host.exits(0, "import in out/erased-0");
+
+    host.edit(&file(6, "log"), |log| log.extend(transactional(9)));
+    host.write("in", export("--lossless --isolation read_committed"));
+    host.refuses("import in d/t-0 --replace", "9..10");
+
+    let killed = erased[..5].join("\n");
+    host.edit(&file(3, "log"), |log| log[70] ^= 1);
+    let corrupt = [export("--lossless"), export("--keys utf8 --values utf8 --to-offset 7")];
+    host.remove(&file(3, "log"));
+    for (index, text) in [killed, export("--lossless")].iter().chain(&corrupt).enumerate() {
+        host.write("in", text);
+        host.refuses(&format!("import in out/t-{index}"), "--accept-loss");
+        host.exits(0, &format!("import in out/t-{index} --accept-loss"));
+    }
+}

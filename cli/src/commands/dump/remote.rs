@@ -25,7 +25,7 @@ pub(super) fn run(url: &str, args: &DumpArgs, console: &mut Console) -> Result<(
     for id in &ids {
         let printed = args.bucket.log(&bucket, id, printer.console).and_then(|log| {
             if is_search {
-                search(log, args, &mut printer)
+                printer.with_trailer(|it| search(log, args, it))
             } else {
                 segments(log, args, printer.console)
             }
@@ -85,12 +85,13 @@ fn search(
     filter.offsets = filter.offsets.start.min(offsets.end)..filter.offsets.end.min(offsets.end);
     if args.format.is_some() {
         let spool = Spool::new(&log, None, printer.console)?;
+        printer.is_complete = Some(true);
         jsonl::header(
             &spool.dir,
             &filter.offsets,
             remote,
             printer.is_labelled,
-            &args.jsonl,
+            args,
             printer.console,
         )?;
     }

@@ -51,7 +51,7 @@ pub(super) fn run(
     let mut printer = Printer::new(args, is_labelled, console);
     let mut tails = Vec::new();
     for path in &logs {
-        match printer.log(path) {
+        match printer.with_trailer(|it| it.log(path)) {
             Ok(tail) => tails.extend(tail),
             Err(error @ CliError::Output { .. }) => return Err(error),
             Err(error) => printer.console.failure(&error)?,
@@ -103,12 +103,52 @@ pub(super) struct Printer<'a> {
     file: PathBuf,
     /// The internal topic of that segment.
     internal: Option<InternalLog>,
+    /// Whether the current export is complete so far. `None` before its first line.
+    pub(super) is_complete: Option<bool>,
 }
 
 impl<'a> Printer<'a> {
     pub(super) fn new(args: &'a DumpArgs, is_labelled: bool, console: &'a mut Console) -> Self {
         let remaining = args.filter.limit.unwrap_or(u64::MAX);
-        Self { args, console, remaining, is_labelled, file: PathBuf::new(), internal: None }
+        Self {
+            args,
+            console,
+            remaining,
+            is_labelled,
+            file: PathBuf::new(),
+            internal: None,
+            is_complete: None,
+        }
+    }
+
+    /// Prints one log, and then whether any problem has made its export incomplete.
+    pub(super) fn with_trailer<T>(
+        &mut self,
+        print: impl FnOnce(&mut Self) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let earlier = self.console.take_exit_code();
+        let result = print(self);
+        if let Some(is_complete) = self.is_complete.take() {
+            let has_problem = result.is_err() || self.console.has_problems();
+            jsonl::trailer(is_complete && !has_problem, self.args, self.console);
+        }
+        self.console.raise_exit_code(earlier);
+        result
+    }
+
+    /// Reports the lost records among `offsets`, and prints the first line.
+    fn header(&mut self, path: &Path, offsets: &Range<Offset>) -> Result<(), CliError> {
+        let (args, options, mut is_complete) = (self.args, self.args.node.options()?, true);
+        let remote = args.jsonl.lossless.then(|| jsonl::remote_tier(path, options)).flatten();
+        if path.is_dir() && (args.jsonl.lossless || args.filter.narrowing().is_none()) {
+            recheck(path, self.console, |console| {
+                report_missing(path, offsets, args, console).map(|has_gap| is_complete = !has_gap)
+            })?;
+            // The command reports the records in a store's journal when it ends.
+            is_complete &= alluvium_recovery::journal::check_replayed(&Io::new(), path).is_ok();
+        }
+        self.is_complete = Some(is_complete);
+        jsonl::header(path, offsets, remote, self.is_labelled, args, self.console)
     }
 
     /// Prints the records up to the current end of a log. With `--follow`, returns its tail.
@@ -129,19 +169,7 @@ impl<'a> Printer<'a> {
         }
         self.note_if_outside(path, &offsets)?;
         if args.format.is_some() {
-            let options = args.node.options()?;
-            let remote = args.jsonl.lossless.then(|| jsonl::remote_tier(path, options)).flatten();
-            if path.is_dir() && (args.jsonl.lossless || args.filter.narrowing().is_none()) {
-                recheck(path, self.console, |it| report_missing(path, &filter.offsets, args, it))?;
-            }
-            jsonl::header(
-                path,
-                &filter.offsets,
-                remote,
-                self.is_labelled,
-                &args.jsonl,
-                self.console,
-            )?;
+            self.header(path, &filter.offsets)?;
         }
         let mut search = Search::new(filter).jobs(args.filter.jobs.unwrap_or_else(default_jobs));
         if args.jsonl.is_committed() {
@@ -221,6 +249,7 @@ impl<'a> Printer<'a> {
                 console.damage(file, u64::from(head.position.get()), what)
             }
             SearchEvent::Deleted(Range { start, end }) => {
+                self.is_complete = self.is_complete.and(Some(false));
                 let what = format_args!("offsets {start}..{end} were deleted before being read");
                 console.note(log, None, what)
             }
@@ -264,13 +293,13 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// Reports the lost records that an export leaves out. Importing it would accept their loss.
+/// Reports the lost records that an export leaves out. Returns whether the log has a gap.
 fn report_missing(
     path: &Path,
     exported: &Range<Offset>,
     args: &DumpArgs,
     console: &mut Console,
-) -> Result<(), CliError> {
+) -> Result<bool, CliError> {
     let partition = Partition::read(path)?;
     if args.jsonl.lossless && args.filter.narrowing().is_none() {
         if let Some(text) = lost_tail(&partition, partition.end_offset()?) {
@@ -289,7 +318,7 @@ fn report_missing(
         }
     }
     if args.node.server()?.is_none() && partition.missing_offsets(None)?.is_empty() {
-        return Ok(());
+        return Ok(false);
     }
     let config = args.node.options()?.open(path)?.config(&partition.location);
     let mut missing = partition.missing_offsets(Some(&config))?;
@@ -297,13 +326,13 @@ fn report_missing(
         args.filter.narrowing().is_none()
             || (it.offsets.start < exported.end && exported.start < it.offsets.end)
     });
-    for it in missing {
+    for it in &missing {
         if it.was_flushed {
             console.mark_corrupt();
         }
         console.note(path, None, format_args!("the export is incomplete: {it}"))?;
     }
-    Ok(())
+    Ok(!missing.is_empty())
 }
 
 /// Points out the `hidden` offsets after the last stable one, unless the output ends earlier

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use crate::commands::dump::Encoding;
 use crate::values::topic_id;
 
-const HEADER_FIELDS: &str = "begin end keys values topic_id partition log_start epochs";
+const HEADER_FIELDS: &str = "begin end keys values topic_id partition log_start epochs trailer";
 const RECORD_FIELDS: &str =
     "offset timestamp timestamp_type epoch key value headers batch partition decoded maybe_aborted";
 const BATCH_FIELDS: &str =
@@ -28,6 +28,8 @@ pub(super) struct Header {
     pub(super) marks_transactions: bool,
     /// The log start offset and the leader epochs, if earlier records are in remote storage.
     pub(super) remote: Option<(Offset, Vec<EpochEntry>)>,
+    /// Whether the export must end with a trailer.
+    pub(super) has_trailer: bool,
     keys: Option<Encoding>,
     values: Option<Encoding>,
 }
@@ -56,6 +58,12 @@ impl Fields {
         self.0.contains_key("begin")
     }
 
+    /// Returns whether the export is complete, if this line is its trailer.
+    pub(super) fn trailer(&self) -> Result<Option<bool>, String> {
+        let read = || self.only("complete").and_then(|()| self.flag("complete"));
+        self.0.contains_key("complete").then(read).transpose()
+    }
+
     /// Returns the header that this first line states or, if it is a record, implies.
     pub(super) fn header(
         &self,
@@ -70,6 +78,7 @@ impl Fields {
                 topic_id: None,
                 marks_transactions: false,
                 remote: None,
+                has_trailer: false,
                 keys,
                 values,
             });
@@ -88,6 +97,7 @@ impl Fields {
             end: self.number("end")?.map(Offset::new),
             topic_id: self.text("topic_id")?.map(topic_id).transpose()?,
             remote: self.remote()?,
+            has_trailer: self.flag("trailer")?,
             marks_transactions: self.get("values").is_some(),
             // `dump` states any other key encoding.
             keys: encoding("keys", keys)?.or(Some(Encoding::Base64)),

@@ -15,6 +15,7 @@ use alluvium_log_manager::{
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{Change, LoadPlan, Reason, Step, sync_directory};
 use alluvium_segment::{DirLock, FileKind, Io, Suffix};
+use alluvium_store::StateChange;
 
 use super::rules::{Rules, discount_tail};
 use crate::changes::Changes;
@@ -31,6 +32,8 @@ pub(super) struct Decision<'a> {
     pub(super) state: RetentionState,
     pub(super) plan: RetentionPlan,
     pub(super) changes: Changes,
+    /// The entry that a store's state log needs for the deleted transaction markers.
+    pub(super) gap: Option<StateChange>,
     /// The active segment needs recovery, so the log is not opened.
     pub(super) has_torn_tail: bool,
     /// The first segment whose time index is stale after an unclean shutdown.
@@ -72,6 +75,7 @@ impl<'a> Decision<'a> {
             state,
             plan,
             changes: Changes::default(),
+            gap: None,
             has_torn_tail: steps.iter().any(|step| drops_records(&step.reason)),
             first_stale: steps.iter().find_map(|step| match step.change {
                 Change::Write { file, .. } if file.kind == FileKind::TimeIndex => Some(file.offset),
