@@ -25,20 +25,7 @@ pub(crate) fn align_commits(
     console: &mut Console,
 ) -> Result<Vec<CommitChange>, CliError> {
     let changes = installer.align_commits(plans, saved)?;
-    for CommitChange { group, partition, from, to, is_applied, .. } in &changes {
-        let (name, group) = (partition.to_string(), crate::columns::printable(group));
-        let was = if from == to { String::new() } else { format!(" instead of {from}") };
-        if *is_applied {
-            let text = format_args!("group {group} resumes at offset {to}{was}");
-            console.note(name.as_ref(), None, text)?;
-        } else {
-            let text = format_args!(
-                "group {group} must resume at offset {to}{was}, but this node does not have the \
-                 only copy of its commits; set it with kafka-consumer-groups.sh before the group runs"
-            );
-            console.note(name.as_ref(), None, text)?;
-        }
-    }
+    changes.iter().try_for_each(|it| console.note(it.partition.to_string().as_ref(), None, it))?;
     Ok(changes)
 }
 

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::inspect::{ReplicaDiff, diff};
 use alluvium_log_manager::{OwnedRecord, PartitionPath};
-use alluvium_tiered::archive::{ArchivedLog, Selection};
+use alluvium_tiered::archive::{ArchivedLog, ScratchDir, Selection};
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::bucket::{BucketArgs, Incarnations, as_bucket, report_damage};
+use crate::bucket::{BucketArgs, Incarnations, as_bucket, open_log, report_damage};
 use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::data_dir::must_be_partition;
@@ -17,7 +17,6 @@ use crate::error::CliError;
 use crate::live::recheck_any;
 use crate::preview::Preview;
 use crate::settings::TopicArgs;
-use crate::spool;
 
 /// Find the first offset and leader epoch at which two replicas diverge
 ///
@@ -58,9 +57,9 @@ pub(crate) fn run(args: &DiffArgs, console: &mut Console) -> Result<(), CliError
     let (mut temps, mut dirs) = (Vec::new(), names.clone());
     for (side, (given, other)) in [(&args.a, &args.b), (&args.b, &args.a)].into_iter().enumerate() {
         let Some(url) = as_bucket(given) else { continue };
-        let (log, temp) = (choose(url, other, args, console)?, spool::temp_dir()?);
+        let (log, temp) = (choose(url, other, args, console)?, ScratchDir::new()?);
         names[side] = log.url().into();
-        let Some(dir) = report_damage(spool::restore_into(temp.path(), log), console)? else {
+        let Some(dir) = report_damage(temp.restore(log), console)? else {
             return Ok(());
         };
         dirs[side] = dir;
@@ -80,16 +79,16 @@ fn choose(
     let name = PartitionPath::resolve(other).ok().and_then(|it| it.name().cloned());
     let name = name.filter(|_| as_bucket(other).is_none() && Selection::split_url(url).is_none());
     let topic = args.topic.clone().or_else(|| Some(name.as_ref()?.topic.to_string()));
-    let flags = args.bucket.clone();
-    let (bucket, mut ids) = flags.select(url, topic.as_slice(), Incarnations::Newest, console)?;
+    let flags = &args.bucket;
+    let (view, mut ids) = flags.select(url, topic.as_slice(), Incarnations::Newest, console)?;
     ids.retain(|id| {
         flags.has_partition() || name.as_ref().is_none_or(|it| it.partition == id.partition)
     });
     if let [id] = &ids[..] {
-        return flags.log(&bucket, id, console);
+        return open_log(&view, id, console);
     }
     let reason = format!("{} partitions match; choose one with --topic and --partition", ids.len());
-    Err(CliError::Unsupported { path: bucket.to_string().into(), reason })
+    Err(CliError::Unsupported { path: view.bucket().to_string().into(), reason })
 }
 
 fn run_once(

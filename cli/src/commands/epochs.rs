@@ -8,7 +8,7 @@ use alluvium_segment::Io;
 use clap::Args;
 use serde_json::json;
 
-use crate::bucket::{BucketArgs, Incarnations, report_damage};
+use crate::bucket::{BucketArgs, Incarnations, open_log, report_damage};
 use crate::console::Console;
 use crate::data_dir::{log_start_of, partition_paths};
 use crate::each::{each, each_of};
@@ -46,9 +46,9 @@ pub(crate) fn run(args: &EpochsArgs, console: &mut Console) -> Result<(), CliErr
             run_in(args, dir, console)
         });
     };
-    let (bucket, ids) = args.bucket.select(url, &args.topic, Incarnations::Newest, console)?;
+    let (view, ids) = args.bucket.select(url, &args.topic, Incarnations::Newest, console)?;
     each_of(&ids, console, |id, console| {
-        let log = report_damage(args.bucket.log(&bucket, id, console), console)?;
+        let log = report_damage(open_log(&view, id, console), console)?;
         log.map_or(Ok(()), |log| print(&log.url(), log.epochs(), log.offsets().end, args, console))
     })
 }

@@ -3,23 +3,24 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use alluvium_log_manager::inspect::{GroupLag, PartitionLag};
+use alluvium_log_manager::LogDir;
+use alluvium_log_manager::inspect::{GroupLag, Inventory, PartitionLag};
 use alluvium_metadata::{GroupType, InternalLog};
 use alluvium_record_format::{Offset, Timestamp, Uuid};
 use alluvium_segment::files;
 use alluvium_store::Store;
 use alluvium_tiered::PartitionId;
+use alluvium_tiered::archive::ScratchDir;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::bucket::{BucketArgs, Incarnations, report_damage};
+use crate::bucket::{BucketArgs, Incarnations, open_log, report_damage};
 use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::disks::{DiskArgs, reporting};
 use crate::error::CliError;
 use crate::live::recheck_any;
 use crate::readable::Time;
-use crate::spool::RemoteCommits;
 
 /// List groups with their committed offsets and lag
 ///
@@ -85,19 +86,22 @@ pub(crate) fn run(args: &GroupsArgs, console: &mut Console) -> Result<(), CliErr
 }
 
 fn run_remote(url: &str, args: &GroupsArgs, console: &mut Console) -> Result<(), CliError> {
-    let (bucket, ids) = args.bucket.select(url, &[], Incarnations::Newest, console)?;
-    let (commits, mut ends) = (RemoteCommits::new()?, Vec::new());
+    let (view, ids) = args.bucket.select(url, &[], Incarnations::Newest, console)?;
+    let (commits, mut ends) = (ScratchDir::new()?, Vec::new());
     for id in &ids {
-        let Some(log) = report_damage(args.bucket.log(&bucket, id, console), console)? else {
+        let Some(log) = report_damage(open_log(&view, id, console), console)? else {
             continue;
         };
         ends.push((id, log.topic_id(), log.offsets().end));
         let kind = InternalLog::of_topic(&id.topic);
-        if matches!(kind, Some(InternalLog::ConsumerOffsets | InternalLog::ShareGroupState)) {
-            report_damage(commits.add(log), console)?;
+        if matches!(kind, Some(InternalLog::ConsumerOffsets | InternalLog::ShareGroupState))
+            && !log.offsets().is_empty()
+        {
+            report_damage(commits.restore(log), console)?;
         }
     }
-    let inventory = commits.inventory(console)?;
+    let inventory =
+        reporting(console, |errors| Inventory::read(&[LogDir::new(commits.path())], errors))?;
     let mut groups = reporting(console, |errors| inventory.groups(errors))?;
     for it in groups.iter_mut().flat_map(|group| &mut group.partitions) {
         let is_match = |(id, topic_id, _): &&(&PartitionId, Option<Uuid>, _)| {

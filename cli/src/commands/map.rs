@@ -116,7 +116,7 @@ fn without(mut range: Range<Offset>, mut gaps: Vec<Range<Offset>>) -> Vec<Range<
 
 /// Runs the command.
 pub(crate) fn run(args: &MapArgs, console: &mut Console) -> Result<(), CliError> {
-    let mut open = |url: &String| bucket::open_listed(url, None, console);
+    let mut open = |url: &String| bucket::open_listed(url, console);
     let backup = args.backup.as_ref().map(&mut open).transpose()?;
     let tiered = args.tiered.as_ref().map(open).transpose()?;
     recheck_any(&args.disks.dirs, console, |console| {

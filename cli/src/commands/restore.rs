@@ -1,40 +1,28 @@
 //! `alluvium restore`: rebuilds partitions from a bucket.
 
-mod commits;
-mod configs;
-mod location;
-mod marker;
-mod node;
-mod omissions;
-mod partition;
+mod output;
 mod positions;
 mod script;
-mod source;
+mod summary;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use alluvium_log_manager::DirKind;
-use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer, Locking, Plan};
-use alluvium_record_format::Uuid;
-use alluvium_segment::files;
-use alluvium_tiered::PartitionId;
-use alluvium_tiered::archive::Restore;
+use alluvium_record_format::{Offset, Timestamp, Uuid};
+use alluvium_segment::files::is_managed;
+use alluvium_tiered::archive::{
+    ExistingPartition, FindingKind, Findings, RestoreOptions, RestorePlan, RestoreReport,
+    RestoreSource,
+};
 use clap::Args;
-use serde_json::{Value, json};
 
-use self::marker::Markers;
-use self::partition::Totals;
+use self::output::Output;
 pub(crate) use self::script::{fail_script, prints_script};
-use self::source::Source;
-use crate::bucket::{self, BucketArgs};
+use crate::bucket::{self, BucketArgs, as_bucket};
 use crate::console::Console;
-use crate::each::each_of;
 use crate::error::CliError;
-use crate::readable::{Bytes, Count};
+use crate::progress::Progress;
 use crate::settings::NodeArgs;
-use crate::{installed, values};
+use crate::values;
 
 /// Rebuild a node or its partitions from a backup or from tiered storage
 ///
@@ -64,6 +52,9 @@ pub(crate) struct RestoreArgs {
     node: bool,
 
     /// Print a shell script for a running Kafka instead of restoring
+    ///
+    /// The script reads the environment variables `BOOTSTRAP_SERVER` and, for a secured cluster,
+    /// `COMMAND_CONFIG`: the path of an admin client's properties.
     #[arg(long, value_enum, value_name = "WHAT")]
     print: Option<script::Script>,
 
@@ -100,6 +91,10 @@ pub(crate) struct RestoreArgs {
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = values::setting)]
     settings: Vec<(String, String)>,
 
+    /// Proceed despite this kind of finding; the message names it (repeatable)
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = choices())]
+    accept: Vec<String>,
+
     /// Show what would be restored, and check for gaps and missing objects
     #[arg(long)]
     dry_run: bool,
@@ -123,147 +118,89 @@ Examples:
   alluvium restore s3://backups/broker-1 restored --topic orders --to-time 2025-10-10T08:00:00Z
 
 Exit codes:
-  0  success
-  1  an object is missing or corrupt, or the backup lacks records that its source had lost
-  2  usage or I/O error, log directory in use, or the partition exists";
+  0  consumers of each restored partition will see what they saw at the backup
+  1  an object is missing or corrupt, or there is evidence that records are missing
+  2  usage or I/O error, log directory in use, the partition exists, or a risk needs --accept";
 
-const RETENTION: &str = "the restored logs have no retention limit; Kafka applies the topic's own, \
-    so check retention.ms before you start it";
+fn choices() -> Vec<&'static str> {
+    FindingKind::CHOICES.iter().map(|it| it.name()).collect()
+}
 
-const KAFKA_RETENTION: &str = "Kafka applies each topic's own retention to the restored records, \
-    and ignores --set; check retention.ms before you start it";
+impl RestoreArgs {
+    const fn verb(&self) -> &'static str {
+        if self.dry_run { "would restore" } else { "restored" }
+    }
+
+    fn options(&self, dirs: &[PathBuf]) -> Result<RestoreOptions, CliError> {
+        let (mut it, node) = (RestoreOptions::default(), &self.destination);
+        (it.view, it.dirs) = (self.bucket.options(&self.topic)?, dirs.to_vec());
+        (it.server, it.destination) = (node.server()?.cloned(), node.options()?);
+        it.existing = match (self.replace, self.skip_existing) {
+            (true, _) => ExistingPartition::Replace,
+            (_, true) => ExistingPartition::Skip,
+            _ => ExistingPartition::Refuse,
+        };
+        (it.from_offset, it.to_offset) =
+            (self.from_offset.map(Offset::new), self.to_offset.map(Offset::new));
+        (it.to_time, it.new_topic_id) = (self.to_time.map(Timestamp::new), self.set_topic_id);
+        (it.whole_node, it.settings) = (self.node, self.settings.clone());
+        let is_accepted = |kind: &&FindingKind| self.accept.iter().any(|it| it == kind.name());
+        it.accepted.extend(FindingKind::CHOICES.iter().filter(is_accepted));
+        Ok(it)
+    }
+
+    /// Returns the URLs of the backups, and the directories after them.
+    fn split(&self) -> Result<(Vec<&str>, &[PathBuf]), CliError> {
+        let more: Vec<_> = self.dirs.iter().map_while(|it| as_bucket(it)).collect();
+        let dirs = &self.dirs[more.len()..];
+        if (dirs.is_empty() && !self.node && self.print.is_none())
+            || dirs.iter().any(|it| as_bucket(it).is_some())
+        {
+            let requirement = "must be a local directory; the bucket comes first";
+            return Err(CliError::Misplaced { option: "DIR", requirement });
+        }
+        // A mistyped or unmounted backup must not become a log directory.
+        let is_ambiguous = !self.node
+            && dirs.len() > usize::from(self.print.is_none())
+            && (!more.is_empty() || dirs.iter().any(|it| is_managed(it)));
+        if let Some(path) = dirs.first().filter(|it| is_ambiguous && !is_managed(it)) {
+            let reason = "neither a backup nor a log directory".into();
+            return Err(CliError::Unsupported { path: path.clone(), reason });
+        }
+        Ok(([&*self.url].into_iter().chain(more).collect(), dirs))
+    }
+}
 
 /// Runs the command.
 pub(crate) fn run(args: &RestoreArgs, console: &mut Console) -> Result<(), CliError> {
-    let result = restore(args, console);
-    bucket::report_damage(result, console).map(drop)
+    let mut findings = Findings::default();
+    let result = restore(args, &mut findings, console);
+    summary::print_findings(&findings, console)?;
+    let Some((report, run)) = bucket::report_damage(result, console)?.flatten() else {
+        return Ok(());
+    };
+    summary::print(&report, run, &findings, args, console)
 }
 
-fn restore(args: &RestoreArgs, console: &mut Console) -> Result<(), CliError> {
-    let source = Source::open(args, console)?;
-    check(args, &source)?;
-    omissions::report(&source, console)?;
-    if let Some(script) = args.print {
-        return script::print(script, &source, console);
-    }
-    let mut markers = Markers::default();
-    let dirs = node::prepare(&source, &mut markers, console)?;
-    let locking = if args.dry_run { Locking::Never } else { Locking::Always };
-    let options = args.destination.options()?.log_dirs(dirs.iter().cloned());
-    let mut restore = Restore::with(Installer::open(&dirs[0], options, locking)?, args.dry_run);
-    console.hold_errors();
-    for dir in restore.installer()?.node().log_dirs() {
-        markers.add(dir.path(), &source)?;
-    }
-    let (mut totals, mut settled) = (Totals::default(), BTreeSet::new());
-    let restored = each_of(&source.ids, console, |id, console| {
-        let before = totals.failed - totals.not_created;
-        let restored = partition::restore(&source, id, &dirs, &mut restore, &mut totals, console);
-        totals.failed += u64::from(restored.is_err());
-        // Creating a topic needs a running broker, and an existing partition is not missing.
-        if totals.failed - totals.not_created == before
-            || (!args.replace && has_records(restore.installer()?, id))
-        {
-            settled.insert(name(id));
-        }
-        bucket::report_damage(restored, console).and_then(|_| console.flush())
-    });
-    let finished = finish(&source, restore.installer()?, &totals, console);
-    markers.has_changed |= !totals.plans.is_empty();
-    markers.finish(&source, &settled, finished.is_ok(), console)?;
-    if let (Err(earlier), Err(_)) = (&restored, &finished) {
-        console.failure(earlier)?;
-    }
-    finished.and(restored)?;
-    if totals.failed == 0 { Ok(restore.finish()?) } else { Ok(()) }
-}
-
-/// Returns the name of a partition's directory.
-fn name(id: &PartitionId) -> String {
-    format!("{}-{}", id.topic, id.partition)
-}
-
-fn has_records(installer: &Installer, id: &PartitionId) -> bool {
-    matches!(installer.plan(&Incoming::new(&id.topic, id.partition)), Err(InstallError::Exists(_)))
-}
-
-fn check(args: &RestoreArgs, source: &Source<'_>) -> Result<(), CliError> {
-    let (ids, misplaced) =
-        (&source.ids, |option, requirement| Err(CliError::Misplaced { option, requirement }));
-    for dir in source.dirs {
-        let has_segments = matches!(DirKind::of(dir), Ok(DirKind::Partition))
-            && Partition::read(dir)?.logs().next().is_some();
-        if has_segments || ids.iter().any(|id| dir.ends_with(name(id))) {
-            return misplaced("DIR", "is a partition directory; pass its parent");
-        }
-    }
-    if args.set_topic_id.is_some() && ids.iter().any(|id| id.topic != ids[0].topic) {
-        return misplaced("--set-topic-id", "requires a single topic; pass `--topic`");
-    }
-    if args.from_offset.or(args.to_offset).is_some() && ids.len() > 1 {
-        let option = if args.to_offset.is_some() { "--to-offset" } else { "--from-offset" };
-        return misplaced(option, "requires a single partition; pass `--topic` and `--partition`");
-    }
-    if args.node && args.bucket.is_narrowed() {
-        return misplaced("--node", "restores a whole run; choose it with `--run`");
-    }
-    Ok(())
-}
-
-/// Corrects the commits, and prints the totals and the remaining steps.
-fn finish(
-    source: &Source<'_>,
-    installer: &Installer,
-    totals: &Totals,
+/// Returns the report and the run's ID, or `None` after printing a script.
+fn restore(
+    args: &RestoreArgs,
+    findings: &mut Findings,
     console: &mut Console,
-) -> Result<(), CliError> {
-    let (args, plans) = (source.args, &totals.plans);
-    let (dir, mut commits) = (installer.node().log_dirs()[0].path(), Vec::new());
-    if !args.dry_run && !plans.is_empty() {
-        let is_new = installer.is_kafka() && plans.iter().any(|it| it.has_new_id);
-        let saved = is_new.then(|| commits::groups(source, console)).transpose();
-        let saved = bucket::report_damage(saved, console)?.flatten().unwrap_or_default();
-        commits = installed::align_commits(installer, plans, &saved, console)?;
-        positions::restore(source, &totals.restored, installer, console)?;
+) -> Result<Option<(RestoreReport, Option<u32>)>, CliError> {
+    let (urls, dirs) = args.split()?;
+    urls.iter().copied().try_for_each(bucket::check_scheme)?;
+    let source = &RestoreSource::open(&urls, args.options(dirs)?, findings)?;
+    if let Some(script) = args.print {
+        console.print(format_args!("{}", script.render(source, findings)?));
+        return Ok(None);
     }
-    if let Some(run) = source.run().filter(|_| args.node && !args.dry_run) {
-        node::check(run, installer, totals, console)?;
-    }
-    omissions::note_splits(source, &totals.transactional, console)?;
-    let mut steps = Vec::new();
-    if totals.not_created > 0 {
-        steps.push("`restore --print topics` prints the commands that create the missing topics");
-    }
-    if commits.iter().any(|it| !it.is_applied) {
-        steps.push("`restore --print commits` prints the commands that set the groups' offsets");
-    }
-    let has_limit = args.settings.iter().any(|(key, _)| key.starts_with("retention."));
-    let has_config = |plan: &Plan| plan.path.join(files::STORED_CONFIG).exists();
-    let may_expire = |plan: &Plan| partition::may_expire(installer, plan);
-    match installer.is_kafka() {
-        true if plans.iter().any(may_expire) => steps.push(KAFKA_RETENTION),
-        false if !has_limit && !args.dry_run && plans.iter().any(has_config) => {
-            steps.push(RETENTION);
-        }
-        _ => {}
-    }
-    steps.into_iter().try_for_each(|step| console.note(dir, None, step))?;
-    let (run, count) = (source.run().map(|it| it.id), plans.len() as u64);
-    if args.json && (run.is_some() || !commits.is_empty()) {
-        let total = json!({
-            "run": run, "partitions": count, "skipped": totals.skipped, "failed": totals.failed,
-            "bytes": totals.bytes, "dry_run": args.dry_run,
-            "commits": commits.iter().map(installed::commit_object).collect::<Value>(),
-        });
-        console.print(format_args!("{}\n", json!({ "total": total })));
-    } else if !args.json && source.ids.len() > 1 {
-        let verb = if args.dry_run { "would restore" } else { "restored" };
-        let run = run.map(|id| format!(" of run {id}")).unwrap_or_default();
-        let (count, bytes) = (Count(count, "partition"), Bytes(totals.bytes));
-        let Totals { skipped, failed, .. } = totals;
-        console.print(format_args!(
-            "{verb} {count}{run}, {bytes}; {skipped} skipped, {failed} failed\n"
-        ));
-    }
-    console.flush()
+    let plan = RestorePlan::new(source)?;
+    console.hold_errors();
+    let progress = Progress::new(plan.installs().map(|it| it.1.size_bytes()).sum());
+    let output = &mut Output { args, source, progress, console };
+    let report =
+        if args.dry_run { plan.dry_run(output, findings) } else { plan.execute(output, findings) };
+    output.progress.finish();
+    Ok(Some((report?, source.run().map(|it| it.id))))
 }

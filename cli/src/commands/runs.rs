@@ -1,7 +1,7 @@
 //! `alluvium runs`: lists the backup runs in a bucket.
 
 use alluvium_tiered::Bucket;
-use alluvium_tiered::archive::BackupRun;
+use alluvium_tiered::archive::{BackupRun, BucketView};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ pub(crate) fn run(args: &RunsArgs, console: &mut Console) -> Result<(), CliError
         runs.extend(bucket::report_damage(BackupRun::read(&bucket, id), console)?);
     }
     if runs.is_empty() {
-        bucket::refuse_prefix(&bucket)?;
+        BucketView::refuse_prefix(&bucket)?;
     }
     let own: Option<i32> = args.node.server()?.and_then(|it| it.get("node.id")?.parse().ok());
     if let Some((own, theirs)) =

@@ -64,7 +64,8 @@ fn a_marker_that_never_arrives_is_reported_by_the_backup_and_the_restore() {
     append(&host, "a", &[transactional(9), commit(10)].concat());
     append(&host, "t", &transactional(9));
     host.exits(0, "backup d b").assert_stderr("t-0: the transaction of producer 77 at offset 9");
-    host.exits(0, "restore b r").assert_stderr("may be split: t-0");
+    host.exits(1, "restore b r").assert_stderr("may be split: t-0");
+    host.exits(0, "restore b accepted --accept split-transaction");
 }
 
 #[test]

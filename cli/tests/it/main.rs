@@ -46,6 +46,7 @@ mod reindex;
 mod repair;
 mod residency;
 mod restore_cluster;
+mod restore_risks;
 mod retain;
 mod salvage_neighbours;
 mod scale;

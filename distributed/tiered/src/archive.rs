@@ -5,7 +5,7 @@
 //! - [`Cut`] fixes the end offsets of a run, and [`Lease`] keeps other writers away.
 //! - [`Selection`] finds the partitions in a bucket.
 //! - [`ArchivedLog`] reads one of them, whether it was tiered or backed up.
-//! - [`Restore`] rebuilds partition directories.
+//! - [`RestorePlan`] checks and restores a node or a cluster, and [`Restore`] one partition.
 //!
 //! Every fallible function returns an [`ArchiveError`] that names the object or file.
 
@@ -29,10 +29,14 @@ mod part;
 mod prune;
 mod records;
 mod restore;
+mod restore_plan;
+mod restore_source;
 mod rewrites;
 mod run;
+mod scratch;
 mod source;
 mod topic;
+mod view;
 
 pub use backup::{Backup, BackupProgress, BackupSummary};
 pub use cut::{Cut, SplitTransaction};
@@ -44,7 +48,13 @@ pub use listing::Selection;
 pub use log::{ArchivedLog, Extent};
 pub use loss::Loss;
 pub use restore::{Restore, RestoreSummary};
+pub use restore_plan::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition};
+pub use restore_source::{
+    ExistingPartition, GroupOffsets, RestoreOptions, RestoreSource, SavedTopic,
+};
 pub use run::{BackupRun, RunPartition};
+pub use scratch::ScratchDir;
 pub use topic::TopicInfo;
+pub use view::{BucketView, RunChoice, ViewOptions};
 
 type Result<T, E = ArchiveError> = std::result::Result<T, E>;

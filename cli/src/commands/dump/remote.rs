@@ -8,7 +8,7 @@ use alluvium_tiered::archive::{ArchivedLog, Extent};
 
 use super::search::{Printer, Source, note_open_transaction};
 use super::{DumpArgs, Format, jsonl, kafka, table};
-use crate::bucket::{Incarnations, report_damage, report_problems};
+use crate::bucket::{Incarnations, open_log, report_damage, report_problems};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::spool::Spool;
@@ -18,12 +18,11 @@ pub(super) fn run(url: &str, args: &DumpArgs, console: &mut Console) -> Result<(
         let requirement = "requires a partition directory, not a bucket";
         return Err(CliError::Misplaced { option: "--follow", requirement });
     }
-    let (bucket, ids) =
-        args.bucket.select(url, &args.filter.topic, Incarnations::Newest, console)?;
+    let (view, ids) = args.bucket.select(url, &args.filter.topic, Incarnations::Newest, console)?;
     let is_search = args.format == Some(Format::Jsonl) || args.filter.narrowing().is_some();
     let mut printer = Printer::new(args, ids.len() > 1, console);
     for id in &ids {
-        let printed = args.bucket.log(&bucket, id, printer.console).and_then(|log| {
+        let printed = open_log(&view, id, printer.console).and_then(|log| {
             if is_search {
                 printer.with_trailer(|it| search(log, args, it))
             } else {

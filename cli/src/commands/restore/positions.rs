@@ -8,54 +8,41 @@ use alluvium_log_manager::inspect::Inventory;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Staging, create_dir_all};
 use alluvium_log_manager::{LogConfig, ReadOptions, RecordReader, RecordRef};
 use alluvium_segment::files::STORE_STATE_TOPIC;
-use alluvium_tiered::PartitionId;
-use alluvium_tiered::archive::ArchivedLog;
+use alluvium_tiered::archive::{
+    FindingKind, Findings, RestoreSource, RestoredPartition, ScratchDir,
+};
 
-use super::source::Source;
-use crate::console::Console;
-use crate::disks::reporting;
 use crate::error::CliError;
-use crate::spool;
 
 /// The last value of each key, or `None` for a tombstone.
 type Table = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Replaces the entries of the `restored` logs in the destination's state log.
 pub(super) fn restore(
-    source: &Source<'_>,
-    restored: &[PartitionId],
+    source: &RestoreSource,
+    restored: &[RestoredPartition],
     installer: &Installer,
-    console: &mut Console,
+    findings: &mut Findings,
 ) -> Result<(), CliError> {
-    let location = &source.locations[0];
-    let state = restored.iter().find(|it| it.topic == STORE_STATE_TOPIC);
-    let state_run = state.and_then(|it| Some(location.run_of(it)?.0.id));
-    // A restored state log has the right entries for the logs of its own run.
-    let lacks = |id: &&PartitionId| {
-        id.topic != STORE_STATE_TOPIC
-            && location.run_of(id).is_none_or(|it| Some(it.0.id) != state_run)
-    };
-    let mut left: BTreeSet<_> = restored.iter().filter(lacks).collect();
-    if installer.is_kafka() || location.node_id().is_some() {
+    if installer.is_kafka() {
         return Ok(());
     }
-    while !left.is_empty()
-        && let Some(run) = location.last_run_with(STORE_STATE_TOPIC, &left)?
-    {
-        let logs = run.partitions.iter().filter(|it| left.remove(&it.id));
-        let logs: BTreeSet<_> = logs.map(|it| it.id.topic.as_bytes()).collect();
-        let state = run.partitions.iter().find(|it| it.id.topic == STORE_STATE_TOPIC);
-        let Some(state) = state.filter(|_| !logs.is_empty()) else { break };
-        let log = ArchivedLog::open(&location.bucket, &state.id, Some(state.generation))?;
-        log.losses().try_for_each(|it| console.damage(log.url().as_ref(), None, it))?;
-        let (temp, config) = (spool::temp_dir()?, log.config(&[])?);
-        let saved = read(&spool::restore_into(temp.path(), log)?)?;
+    let ids = restored.iter().map(|it| &it.id);
+    let state = ids.clone().find(|it| it.topic == STORE_STATE_TOPIC);
+    let state_run = state.and_then(|it| Some(source.run_of(it)?.id));
+    // A restored state log has the right entries for the logs of its own run.
+    let lacking = ids.filter(|id| source.run_of(id).is_none_or(|it| Some(it.id) != state_run));
+    for (log, logs) in source.store_states(&lacking.cloned().collect::<Vec<_>>())? {
+        let (url, config) = (log.url(), log.config(&[])?);
+        log.losses().for_each(|it| findings.add(FindingKind::SourceLoss, &url, it));
+        let saved = read(&ScratchDir::new()?.restore(log)?)?;
         if saved.keys().any(|it| it.starts_with(b"/")) {
             let text = "its store had lost positions or an unfinished atomic write; restore all of \
                         it, and open it, to settle them";
-            console.damage(&location.shown(), None, text)?;
+            findings.add(FindingKind::SourceLoss, url, text);
         }
-        merge(saved, &logs, config, installer, console)?;
+        let logs = logs.iter().map(|it| it.topic.as_bytes()).collect();
+        merge(saved, &logs, config, installer, findings)?;
     }
     Ok(())
 }
@@ -65,7 +52,7 @@ fn merge(
     logs: &BTreeSet<&[u8]>,
     config: LogConfig,
     installer: &Installer,
-    console: &mut Console,
+    findings: &mut Findings,
 ) -> Result<(), CliError> {
     let is_own = |key: &[u8]| {
         key.iter().position(|it| *it == b'/').is_some_and(|at| logs.contains(&key[..at]))
@@ -82,13 +69,16 @@ fn merge(
         create_dir_all(staging.partition())?;
         installer.install(&incoming, staging.partition())?;
     }
-    let inventory =
-        reporting(console, |errors| Inventory::read(installer.node().log_dirs(), errors))?;
+    let inventory = Inventory::read(installer.node().log_dirs(), &mut Vec::new());
     if let Some(replica) =
         inventory.partitions(STORE_STATE_TOPIC).get(&0).filter(|_| !saved.is_empty())
     {
         installer.append(replica, &Vec::from_iter(saved))?;
-        console.note(&replica.path, None, "restored the logs' consumer positions and limits")?;
+        findings.add(
+            FindingKind::Adapted,
+            replica.path.display(),
+            "restored the logs' consumer positions and limits",
+        );
     }
     Ok(())
 }

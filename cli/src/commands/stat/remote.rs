@@ -5,17 +5,17 @@ use alluvium_tiered::archive::{ArchiveError, ArchivedLog, Extent};
 
 use super::measure::PartitionStat;
 use super::{StatArgs, remeasure, show};
-use crate::bucket::{Incarnations, report_damage, report_problems};
+use crate::bucket::{Incarnations, open_log, report_damage, report_problems};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::progress::Progress;
 use crate::spool::Spool;
 
 pub(super) fn run(url: &str, args: &StatArgs, console: &mut Console) -> Result<(), CliError> {
-    let (bucket, ids) = args.bucket.select(url, &args.topic, Incarnations::All, console)?;
+    let (view, ids) = args.bucket.select(url, &args.topic, Incarnations::All, console)?;
     let mut total = PartitionStat { is_unread: args.quick, ..PartitionStat::default() };
     for id in &ids {
-        let Some(mut log) = report_damage(args.bucket.log(&bucket, id, console), console)? else {
+        let Some(mut log) = report_damage(open_log(&view, id, console), console)? else {
             total.damage += 1;
             continue;
         };

@@ -6,19 +6,19 @@ use alluvium_tiered::archive::TopicInfo;
 use serde_json::{Value, json};
 
 use super::TopicsArgs;
-use crate::bucket::{Incarnations, report_damage};
+use crate::bucket::{Incarnations, open_log, report_damage};
 use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::Bytes;
 
 pub(super) fn run(url: &str, args: &TopicsArgs, console: &mut Console) -> Result<(), CliError> {
-    let (bucket, ids) = args.bucket.select(url, &args.topic, Incarnations::All, console)?;
+    let (view, ids) = args.bucket.select(url, &args.topic, Incarnations::All, console)?;
     let mut topics = Vec::new();
     for ids in ids.chunk_by(|a, b| (&a.topic, a.topic_id) == (&b.topic, b.topic_id)) {
         let (mut bytes, mut newest) = (0, (None, TopicInfo::default()));
         for id in ids {
-            let Some(log) = report_damage(args.bucket.log(&bucket, id, console), console)? else {
+            let Some(log) = report_damage(open_log(&view, id, console), console)? else {
                 continue;
             };
             let time = log.generation().map(|it| it.1);

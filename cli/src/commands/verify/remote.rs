@@ -9,7 +9,7 @@ use alluvium_tiered::{ObjectKind, TieredError};
 
 use super::VerifyArgs;
 use super::report::{Kind, Report};
-use crate::bucket::Incarnations;
+use crate::bucket::{Incarnations, open_log};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::progress::Progress;
@@ -31,11 +31,11 @@ pub(super) const KINDS: [Kind; 3] = [MISSING, CORRUPT, GAP];
 
 pub(super) fn run(url: &str, args: &VerifyArgs, console: &mut Console) -> Result<(), CliError> {
     let started = Instant::now();
-    let (bucket, ids) = args.bucket.select(url, &args.topic, Incarnations::All, console)?;
+    let (view, ids) = args.bucket.select(url, &args.topic, Incarnations::All, console)?;
     let mut check =
         Check { report: Report::new(args.json, console), total: VerifySummary::default() };
     for id in &ids {
-        let log = args.bucket.log(&bucket, id, check.report.console);
+        let log = open_log(&view, id, check.report.console);
         let checked = log.and_then(|log| check.log(log));
         match checked.or_else(|error| check.damage(error)) {
             Err(error) if !error.is_closed_pipe() => {
@@ -46,10 +46,11 @@ pub(super) fn run(url: &str, args: &VerifyArgs, console: &mut Console) -> Result
         }
     }
     // A run's metadata log belongs to no partition.
-    if args.topic.is_empty() && !args.bucket.is_narrowed() {
-        let newest = || BackupRun::newest(&bucket, BackupRun::has_identity);
-        let run = args.bucket.run().cloned().map_or_else(newest, |it| Ok(Some(it)));
-        let checked = run.and_then(|run| run.map_or(Ok(()), |it| it.verify_node_files(&bucket)));
+    if args.topic.is_empty() && !args.bucket.options(&[])?.is_narrowed() {
+        let newest = || BackupRun::newest(view.bucket(), BackupRun::has_identity);
+        let run = view.run().cloned().map_or_else(newest, |it| Ok(Some(it)));
+        let checked =
+            run.and_then(|run| run.map_or(Ok(()), |it| it.verify_node_files(view.bucket())));
         checked.or_else(|error| check.damage(error.into()))?;
     }
     (check.total.partitions, check.total.elapsed) = (ids.len() as u64, started.elapsed());

@@ -77,13 +77,11 @@ impl Selection {
     }
 
     /// Returns the topic ID with the latest upload among `partitions`, or `None` if it is a tie.
-    /// A topic with records takes precedence over an empty one.
     pub fn newest_topic_id(bucket: &Bucket, partitions: &[PartitionId]) -> Result<Option<Uuid>> {
         let mut times = BTreeMap::<_, BTreeSet<_>>::new();
         for id in partitions {
-            let listing = Listing::read(bucket, id)?;
-            let rank = (!listing.segments.is_empty(), listing.last_upload(bucket, id)?);
-            times.entry(rank).or_default().insert(id.topic_id);
+            let time = Listing::read(bucket, id)?.last_upload(bucket, id)?;
+            times.entry(time).or_default().insert(id.topic_id);
         }
         Ok(times.pop_last().and_then(|(_, mut ids)| ids.pop_last().filter(|_| ids.is_empty())))
     }
@@ -151,7 +149,11 @@ impl Listing {
         self.segments.keys().filter(|key| Digest::of(key).is_none())
     }
 
-    fn last_upload(&self, bucket: &Bucket, id: &PartitionId) -> Result<Option<Timestamp>> {
+    pub(super) fn last_upload(
+        &self,
+        bucket: &Bucket,
+        id: &PartitionId,
+    ) -> Result<Option<Timestamp>> {
         let generation = self.generations.last().map(|it| Generation::read(bucket, id, *it));
         let last = self.segments.keys().rfind(|key| self.size(key, ObjectKind::Manifest).is_some());
         let manifest = last.map(|key| bucket.manifest(key)).transpose()?;

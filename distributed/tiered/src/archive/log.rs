@@ -374,13 +374,21 @@ impl ArchivedLog {
         extent: &Extent,
         is_match: impl Fn(&BatchMeta) -> bool,
     ) -> Result<Option<Offset>> {
+        Ok(self.find_batch(extent, is_match)?.map(|it| it.base_offset))
+    }
+
+    pub(super) fn find_batch(
+        &self,
+        extent: &Extent,
+        is_match: impl Fn(&BatchMeta) -> bool,
+    ) -> Result<Option<BatchMeta>> {
         for bytes in self.read(extent) {
             let bytes = bytes?;
             let mut rest = &bytes[..];
             while let Ok(entry) = Entry::parse(rest, alluvium_record_format::Position::default()) {
                 let meta = BatchMeta::of(&entry);
                 if is_match(&meta) {
-                    return Ok(Some(meta.base_offset));
+                    return Ok(Some(meta));
                 }
                 rest = &rest[entry.bytes().len()..];
             }

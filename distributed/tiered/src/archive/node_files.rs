@@ -19,7 +19,7 @@ use alluvium_segment::{files, ownership};
 use serde_json::{Value, json};
 
 use super::access::Access;
-use super::{ArchiveError, BackupRun, Result};
+use super::{ArchiveError, BackupRun, Result, ScratchDir};
 use crate::error::Fault;
 use crate::json::{invalid, number, text};
 use crate::{Bucket, TieredError};
@@ -211,16 +211,19 @@ impl BackupRun {
 
     /// Reads the run's metadata log through a private temporary directory.
     pub fn read_metadata(&self, bucket: &Bucket) -> Result<Option<MetadataLog>> {
+        let scratch = self.download_metadata(bucket)?;
+        Ok(scratch.map(|it| MetadataLog::read(&it.path().join(files::METADATA_LOG))))
+    }
+
+    pub(super) fn download_metadata(&self, bucket: &Bucket) -> Result<Option<ScratchDir>> {
         if self.metadata_dir().is_none() {
             return Ok(None);
         }
-        let temp = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir();
-        let temp = temp.map_err(TieredError::io("create a directory in", &std::env::temp_dir()))?;
-        let dir = temp.path().join(files::METADATA_LOG);
-        create_dir_all(&dir)?;
+        let temp = ScratchDir::new()?;
+        create_dir_all(&temp.path().join(files::METADATA_LOG))?;
         let mut own = self.files.iter().filter(|it| it.is_metadata());
         own.try_for_each(|it| it.download(bucket, &temp.path().join(&it.name)))?;
-        Ok(Some(MetadataLog::read(&dir)))
+        Ok(Some(temp))
     }
 
     /// Restores the identity files and the metadata log that `dirs` lack. They correspond to

@@ -29,7 +29,7 @@ pub struct Restore {
     dir: PathBuf,
     /// `None` until a dry run needs it.
     installer: Option<Installer>,
-    is_dry_run: bool,
+    pub(super) is_dry_run: bool,
     restored: Vec<PathBuf>,
 }
 

@@ -1,6 +1,7 @@
 //! Makes the committed offsets of groups fit the partitions that were installed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use alluvium_log::{CheckpointKeeper, Clock, Inline, Log, LogState, SystemClock};
@@ -37,6 +38,22 @@ pub struct CommitChange {
     /// Whether the commit was written. That needs the only replica of the group's partition of
     /// `__consumer_offsets`. Otherwise the caller must send it to the running cluster.
     pub is_applied: bool,
+}
+
+impl fmt::Display for CommitChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, from, to, .. } = self;
+        let group = group.escape_debug();
+        let was = if from == to { String::new() } else { format!(" instead of {from}") };
+        if self.is_applied {
+            return write!(f, "group {group} resumes at offset {to}{was}");
+        }
+        write!(
+            f,
+            "group {group} must resume at offset {to}{was}, but this node does not have the only \
+             copy of its commits; set it with kafka-consumer-groups.sh before the group runs"
+        )
+    }
 }
 
 /// The commits of each group, with the local replica that holds them.

@@ -44,9 +44,68 @@ kinds! {
     // Backups.
 
     // Restores.
+    /// A partition or a commit was changed to fit the destination.
+    Adapted = "adapted", Detail;
+    /// The destination has the partition, or must not get it.
+    Skipped = "skipped", Detail;
+    /// A compacted replica is too old, and starts empty instead.
+    LeftToReplication = "left-to-replication", Omission;
+    /// The restore does not bring this state back.
+    NotCarriedOver = "not-carried-over", Omission;
+    /// The only given backup lacks partitions of its cluster.
+    OnOtherBrokers = "on-other-brokers", Omission;
+    /// The objects have a key prefix.
+    KeyPrefix = "key-prefix", Warning;
+    /// The bucket has objects that are not part of the log.
+    UnusedObjects = "unused-objects", Warning;
+    /// The backups have several topics of one name.
+    RecreatedTopic = "recreated-topic", Warning;
+    /// The topic was deleted before the last backup.
+    DeletedTopic = "deleted-topic", Warning;
+    /// Another backup has a different copy of the partition.
+    OtherCopy = "other-copy", Warning;
+    /// The partitions are from different moments.
+    SeveralCuts = "several-cuts", Warning;
+    /// An offset or time limit has an unexpected result.
+    Limit = "limit", Warning;
+    /// Retention may delete restored records.
+    Retention = "retention", Warning;
+    /// The backups have no commits for a topic, or no partition for a commit.
+    UnknownCommits = "unknown-commits", Warning;
+    /// The outcome depends on facts that the disks do not show.
+    Unchecked = "unchecked", Warning;
+    /// A marker keeps brokers away from the destination.
+    Unfinished = "unfinished", Warning;
+    /// No backup has a partition of the cluster.
+    NotBackedUp = "not-backed-up", Loss;
+    /// The copy is from before a reassignment.
+    MovedPartition = "moved-partition", Loss;
+    /// The chosen or existing copy lacks records that a backup has.
+    ShorterCopy = "shorter-copy", Loss;
+    /// The restored and the surviving state do not fit together.
+    NodeMismatch = "node-mismatch", Loss;
+    /// The run has recorded that it may have split a transaction.
+    SplitTransaction = "split-transaction", Loss;
+    /// Records past the limit may have replaced values before it.
+    CompactedPastLimit = "compacted-past-limit", Loss;
+    /// The first records of a tiered log are left out.
+    RemoteRecords = "remote-records", Loss;
+    /// A compacted replica may keep keys that its leader has deleted.
+    StaleReplica = "stale-replica", Refusal;
+    /// The destination's topic would delete records that the old one kept.
+    TopicConfigDiffers = "topic-config-differs", Refusal;
+    /// The node is a voter, and its quorum may be alive.
+    Voter = "voter", Refusal;
 }
 
 impl FindingKind {
     /// The kinds that the operator can [accept](super::Findings::accept).
-    pub const CHOICES: &[Self] = &[];
+    pub const CHOICES: &[Self] = &[
+        Self::StaleReplica,
+        Self::TopicConfigDiffers,
+        Self::Voter,
+        Self::SplitTransaction,
+        Self::CompactedPastLimit,
+        Self::RemoteRecords,
+    ];
 }

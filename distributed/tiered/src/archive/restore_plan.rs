@@ -1,0 +1,109 @@
+//! Plans a restore, checks it against the destination, and only then writes.
+
+mod execute;
+mod marker;
+mod node;
+mod report;
+mod risks;
+mod step;
+
+use std::path::PathBuf;
+
+use alluvium_log_manager::repair::install::{Installer, Locking};
+
+pub use self::report::{NextStep, RestoreObserver, RestoreReport, RestoredPartition};
+use self::risks::Risks;
+use self::step::{Action, Step};
+use super::{ArchiveError, ArchivedLog, Findings, Restore, RestoreSource, Result};
+use crate::PartitionId;
+
+/// What a restore will do with each partition, and the evidence against it.
+///
+/// # Examples
+///
+/// ```no_run
+/// use alluvium_tiered::archive::{Findings, RestoreOptions, RestorePlan, RestoreSource};
+///
+/// let (mut options, mut findings) = (RestoreOptions::default(), Findings::default());
+/// options.dirs.push("/var/lib/kafka/data".into());
+/// let source = RestoreSource::open(&["file:///mnt/backups"], options, &mut findings)?;
+/// let report = RestorePlan::new(&source)?.execute(&mut (), &mut findings)?;
+///
+/// findings.all().iter().for_each(|it| eprintln!("{it}"));
+/// println!("{} partitions, exit code {}", report.restored.len(), findings.severity().exit_code());
+/// # Ok::<(), alluvium_tiered::archive::ArchiveError>(())
+/// ```
+#[derive(Debug)]
+pub struct RestorePlan<'a> {
+    source: &'a RestoreSource,
+    dirs: Vec<PathBuf>,
+    /// The node's own files that the destination lacks.
+    files: Vec<PathBuf>,
+    steps: Vec<Step>,
+    /// The partitions that cannot be opened.
+    unreadable: Vec<PartitionId>,
+    /// The findings that belong to no step.
+    findings: Findings,
+    risks: Risks<'a>,
+}
+
+impl<'a> RestorePlan<'a> {
+    /// Compares the source with its destination. Writes nothing there, and takes no lock.
+    pub fn new(source: &'a RestoreSource) -> Result<Self> {
+        let (mut findings, mut steps, mut unreadable) =
+            (Findings::default(), Vec::new(), Vec::new());
+        let dirs = node::log_dirs(source, &mut findings)?;
+        if dirs.is_empty() {
+            return Err(ArchiveError::refused("DIR", "a restore needs a log directory"));
+        }
+        let files = node::missing_files(source, &dirs, &mut findings)?;
+        for id in &source.ids {
+            match Step::open(source, id) {
+                Ok(step) => steps.push(step),
+                Err(error) => {
+                    findings.add_error(&error);
+                    unreadable.push(id.clone());
+                }
+            }
+        }
+        let mut plan =
+            Self { source, dirs, files, steps, unreadable, findings, risks: Risks::new(source) };
+        let mut restore = plan.open(Locking::Never)?;
+        plan.decide(&mut restore);
+        Ok(plan)
+    }
+
+    /// Returns the plan's findings. A [refusal](super::Severity::Refusal) prevents all writes.
+    #[must_use]
+    pub fn findings(&self) -> Findings {
+        let mut all = self.findings.clone();
+        self.steps.iter().for_each(|it| all.append(it.findings.clone()));
+        self.risks.check_cuts(&self.steps, &mut all);
+        all.accept(&self.source.options.accepted);
+        all
+    }
+
+    /// Returns the destination's log directories.
+    #[must_use]
+    pub fn log_dirs(&self) -> &[PathBuf] {
+        &self.dirs
+    }
+
+    /// Returns the partitions to install, each with whether a limit ends it before its backup does.
+    pub fn installs(&self) -> impl Iterator<Item = (&PartitionId, &ArchivedLog, bool)> {
+        let steps = self.steps.iter().filter(|it| it.action == Action::Install);
+        steps.map(|it| (&it.log.id, &it.log, it.is_rewound))
+    }
+
+    fn open(&self, locking: Locking) -> Result<Restore> {
+        let options = self.source.options.node_options().log_dirs(self.dirs.iter().cloned());
+        let installer = Installer::open(&self.dirs[0], options, locking)?;
+        Ok(Restore::with(installer, locking == Locking::Never))
+    }
+
+    fn decide(&mut self, restore: &mut Restore) {
+        for step in &mut self.steps {
+            step.decide(&self.dirs, restore, &mut self.risks);
+        }
+    }
+}

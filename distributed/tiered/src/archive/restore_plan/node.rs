@@ -1,0 +1,201 @@
+//! Checks a node's directories and quorum, and that its restored and surviving parts fit together.
+
+use std::path::{Path, PathBuf};
+
+use alluvium_log_manager::metadata::InternalLog;
+use alluvium_log_manager::repair::Partition;
+use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer};
+use alluvium_log_manager::{PartitionPath, ServerProperties};
+use alluvium_recovery::{EpochEntry, PartitionMetadata, read_epochs};
+use alluvium_segment::{Io, PartitionDirName, files};
+
+use super::RestoredPartition;
+use crate::archive::FindingKind::{
+    NodeMismatch, NotBackedUp, NotCarriedOver, ShorterCopy, Skipped, Unchecked, Voter,
+};
+use crate::archive::{ArchiveError, ArchivedLog, BackupRun, Findings, RestoreSource, Result};
+
+/// Returns the run whose node is restored as a whole.
+pub(super) fn whole_run(source: &RestoreSource) -> Option<&BackupRun> {
+    source.run().filter(|_| source.options.whole_node)
+}
+
+/// Returns the destination's log directories, after comparing them with its config.
+pub(super) fn log_dirs(source: &RestoreSource, findings: &mut Findings) -> Result<Vec<PathBuf>> {
+    let (given, run) = (&source.options.dirs, whole_run(source));
+    let dirs = run.filter(|_| given.is_empty()).map_or(given, |it| &it.log_dirs);
+    let server = source.options.server.as_ref();
+    let unread = server.and_then(|it| find_unread(it, dirs, run.and_then(BackupRun::metadata_dir)));
+    if let Some(run) = run {
+        let paths =
+            run.log_dirs.iter().map(|it| it.to_string_lossy()).collect::<Vec<_>>().join(", ");
+        if dirs.len() != run.log_dirs.len() {
+            let reason = format!("pass no DIR, or one for each of {paths}");
+            return Err(ArchiveError::refused(source.locations[0].bucket(), reason));
+        }
+        // The config's paths can be those of a container, so they are no default.
+        if let Some((dir, reason)) = unread.as_ref().filter(|_| given.is_empty()) {
+            let reason = format!("{reason}; pass one DIR for each of {paths}");
+            return Err(ArchiveError::refused(dir.display(), reason));
+        }
+    }
+    if let Some((dir, reason)) = unread {
+        findings.add(Unchecked, dir.display(), reason);
+    }
+    Ok(dirs.clone())
+}
+
+/// Returns one of `dirs` whose content Kafka would not find, and the reason.
+fn find_unread<'a>(
+    server: &ServerProperties,
+    dirs: &'a [PathBuf],
+    metadata: Option<usize>,
+) -> Option<(&'a Path, String)> {
+    let home = resolve(&server.stated_metadata_dir()?);
+    let stated: Vec<_> =
+        server.stated_log_dirs().map(|it| resolve(&it)).chain([home.clone()]).collect();
+    if let Some(dir) = dirs.iter().find(|it| !stated.contains(&resolve(it))) {
+        return Some((
+            dir,
+            "it is not in the log.dirs of --config, so Kafka would not read it".into(),
+        ));
+    }
+    let dir = dirs.get(metadata?).filter(|it| resolve(it) != home)?;
+    let reason = "by its log.dirs and metadata.log.dir, Kafka expects the metadata log in";
+    Some((dir, format!("{reason} {}", home.display())))
+}
+
+/// Resolves the symlinks in the part of `path` that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
+    let real = path
+        .ancestors()
+        .find_map(|it| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?)));
+    real.unwrap_or(path)
+}
+
+/// Returns the node's own files that `dirs` lack, and reports a voter that would forget its votes.
+pub(super) fn missing_files(
+    source: &RestoreSource,
+    dirs: &[PathBuf],
+    findings: &mut Findings,
+) -> Result<Vec<PathBuf>> {
+    let Some(run) = whole_run(source) else { return Ok(Vec::new()) };
+    let missing = run.restore_node_files(source.locations[0].bucket(), dirs, true)?;
+    if run.metadata_dir().is_none() && run.cluster_id.is_some() {
+        let text =
+            format!("run {} has no metadata log, which only a broker can fetch again", run.id);
+        findings.add(NotCarriedOver, files::METADATA_LOG, text);
+    }
+    if let Some((saved, id)) = source.metadata.as_ref().zip(run.node_id)
+        && saved.voters.len() > 1
+        && saved.voters.contains(&id)
+        && missing.iter().any(|it| it.ends_with(files::METADATA_LOG))
+    {
+        let text = format!(
+            "it is one of the voters {:?}, and would forget its later votes and metadata; unless \
+             the whole quorum is lost, replace it as a new voter, and restore without --node",
+            saved.voters
+        );
+        // A cluster with one broker is meant to be restored node by node.
+        let kind = if saved.log.image().brokers().count() == 1 { Unchecked } else { Voter };
+        findings.add(kind, format!("node {id}"), text);
+    }
+    Ok(missing)
+}
+
+/// Returns whether the restore of a node leaves an existing partition alone, and says why.
+pub(super) fn keeps(
+    path: &Path,
+    log: &ArchivedLog,
+    incoming: &Incoming,
+    installer: &Installer,
+    findings: &mut Findings,
+) -> Result<bool> {
+    let mut probe = incoming.clone();
+    probe.replace = false;
+    if !matches!(installer.plan(&probe), Err(InstallError::Exists(_))) {
+        return Ok(false);
+    }
+    probe.replace = true;
+    let plan = installer.plan(&probe).ok();
+    let (end, epochs) = (log.offsets().end, read_epochs(&Io::new(), path).unwrap_or_default());
+    let last =
+        |epochs: &[EpochEntry]| epochs.iter().rfind(|it| it.start_offset < end).map(|it| it.epoch);
+    let is_same = last(&epochs).zip(last(log.epochs())).is_none_or(|(own, saved)| own == saved);
+    let is_other_topic = plan.as_ref().is_none_or(|it| it.has_new_id);
+    if is_other_topic || (is_same && Partition::read(path)?.end_offset()? >= end) {
+        findings.add(Skipped, log.name(), "skipped: it is as new as the backup");
+    } else if incoming.replace {
+        return Ok(false);
+    } else if installer.is_kafka() && plan.is_some_and(|it| !it.is_only_copy) {
+        findings.add(Skipped, log.name(), "skipped: it has records, and other replicas");
+    } else {
+        findings.add(
+            ShorterCopy,
+            log.name(),
+            "skipped, but it lacks records of the backup; see --replace",
+        );
+    }
+    Ok(true)
+}
+
+/// Reports what Kafka would lose or fail to serve on the restored node.
+pub(super) fn check(
+    run: &BackupRun,
+    installer: &Installer,
+    restored: &[RestoredPartition],
+    survivors: &[&PathBuf],
+    findings: &mut Findings,
+) -> Result<()> {
+    let node = installer.node();
+    let Some((log, id)) = node.metadata_log().zip(node.node_id()) else { return Ok(()) };
+    for topic in log.image().topics() {
+        for (index, _) in topic.partitions().filter(|it| it.1.replicas == [id]) {
+            let name = PartitionDirName::new(topic.name(), index);
+            if installer.find(&name)?.is_none() {
+                findings.add(
+                    NotBackedUp,
+                    name,
+                    "it has no replica now; Kafka would start it empty",
+                );
+            }
+        }
+    }
+    let is_older = |log: InternalLog| {
+        restored.iter().any(|it| it.plan.is_only_copy && it.id.topic == log.topic())
+    };
+    let has_old_segments = is_older(InternalLog::RemoteLogMetadata);
+    for path in survivors.iter().filter(|_| has_old_segments) {
+        if node.config(&PartitionPath::listed((*path).clone())).is_tiered() {
+            let text = "the restored remote log metadata lacks its latest uploads; back the topic \
+                        up, then restore it with --topic, --tiered and --replace";
+            findings.add(NodeMismatch, path.display(), text);
+        }
+    }
+    if !survivors.is_empty() && is_older(InternalLog::TransactionState) {
+        let text = "the restored transaction state is older than the other partitions; check \
+                    `alluvium transactions`, and give fenced producers a new transactional.id";
+        findings.add(Unchecked, "", text);
+    }
+    // A broker's metadata log catches up with the controllers'.
+    for dir in node.log_dirs().iter().filter(|_| run.is_controller) {
+        let partitions = dir.partitions().map_err(InstallError::from)?;
+        for partition in partitions.iter().filter(|it| is_newer(it, installer)) {
+            let text = "it is newer than the metadata log, so Kafka would set it aside or stall; \
+                        back the node up, and restore it into a new cluster";
+            findings.add(NodeMismatch, partition.path().display(), text);
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the metadata log lacks a partition's topic ID or its last leader epoch.
+fn is_newer(partition: &PartitionPath, installer: &Installer) -> bool {
+    let Some(name) = partition.name() else { return false };
+    let (io, mut it) = (Io::new(), Incoming::new(&name.topic, name.partition));
+    it.topic_id =
+        PartitionMetadata::read(&io, partition.path()).ok().flatten().map(|it| it.topic_id);
+    (it.epochs, it.replace) = (read_epochs(&io, partition.path()).ok(), true);
+    installer.plan(&it).map_or(true, |plan| plan.has_new_id || plan.max_epoch.is_some())
+}

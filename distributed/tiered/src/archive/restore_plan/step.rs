@@ -1,0 +1,199 @@
+//! Decides what a restore does with one partition.
+
+use std::path::PathBuf;
+
+use alluvium_log_manager::repair::Partition;
+use alluvium_log_manager::repair::install::{Incoming, InstallError};
+use alluvium_log_manager::{LogConfig, Timestamp};
+use alluvium_segment::files;
+
+use super::node;
+use super::risks::{Risks, may_lack_values};
+use crate::PartitionId;
+use crate::archive::FindingKind::{
+    Adapted, CompactedPastLimit, Corrupt, NotCarriedOver, ShorterCopy, Skipped, SourceLoss,
+};
+use crate::archive::{ArchivedLog, ExistingPartition, Findings, Restore, RestoreSource, Result};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Install,
+    /// The node's own replica at this path has survived.
+    Keep(PathBuf),
+    Skip,
+    /// The destination's cluster lacks the topic.
+    AwaitTopic,
+    Fail,
+}
+
+/// One partition of a plan.
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) log: ArchivedLog,
+    pub(super) config: LogConfig,
+    /// When the copy was made.
+    pub(super) time: Option<Timestamp>,
+    /// Whether a limit ends the log before its backup does.
+    pub(super) is_rewound: bool,
+    /// The findings that matter only if the partition is wanted.
+    of_copy: Findings,
+    pub(super) incoming: Incoming,
+    pub(super) action: Action,
+    /// Whether the partition will catch up from another replica.
+    pub(super) has_leader: bool,
+    /// The time by which it must have caught up.
+    pub(super) deadline: Option<Timestamp>,
+    pub(super) findings: Findings,
+}
+
+impl Step {
+    pub(super) fn open(source: &RestoreSource, id: &PartitionId) -> Result<Self> {
+        let (options, origin, mut of_copy) =
+            (&source.options, source.origin(id), Findings::default());
+        let mut log = origin.log(id, &mut of_copy)?;
+        let (config, end, name) = (log.config(&options.settings)?, log.offsets().end, log.name());
+        for error in log.ignore_indexes() {
+            of_copy.add(Adapted, &name, format!("{error}; its indexes are rebuilt"));
+        }
+        let last_segment = log.extents().last().map(|it| it.base);
+        options.limit(&mut log, &mut of_copy)?;
+        let is_rewound = log.offsets().end < end;
+        if is_rewound && config.cleanup_policy().compacts() {
+            let is_proven = !may_lack_values(&log, last_segment)?;
+            let text = "values that were compacted before this backup are absent; see --run";
+            of_copy.add(if is_proven { Adapted } else { CompactedPastLimit }, &name, text);
+        }
+        for loss in log.losses() {
+            of_copy.add(SourceLoss, &name, format!("{loss}; see `alluvium runs`"));
+        }
+        // A run confirms an unchanged generation.
+        let time = log.generation().map(|(number, created)| {
+            origin
+                .run_of(id)
+                .filter(|it| it.1.generation == number)
+                .map_or(created, |it| it.0.started)
+        });
+        let (incoming, action, findings) =
+            (log.incoming(&config), Action::Fail, Findings::default());
+        Ok(Self {
+            log,
+            config,
+            time,
+            is_rewound,
+            of_copy,
+            incoming,
+            action,
+            has_leader: false,
+            deadline: None,
+            findings,
+        })
+    }
+
+    /// Replaces the decision by one for the destination as `restore` sees it.
+    pub(super) fn decide(
+        &mut self,
+        dirs: &[PathBuf],
+        restore: &mut Restore,
+        risks: &mut Risks<'_>,
+    ) {
+        (self.findings, self.has_leader, self.deadline) = Default::default();
+        self.action = self.choose(dirs, restore, risks).unwrap_or_else(|error| {
+            self.findings.add_error(&error);
+            Action::Fail
+        });
+        if matches!(self.action, Action::Install | Action::Fail) {
+            self.findings.append(self.of_copy.clone());
+        }
+    }
+
+    fn choose(
+        &mut self,
+        dirs: &[PathBuf],
+        restore: &mut Restore,
+        risks: &mut Risks<'_>,
+    ) -> Result<Action> {
+        let (source, log) = (risks.source, &self.log);
+        let (options, is_resumed) = (&source.options, restore.has_restored(log)?);
+        let (installer, incoming) = (restore.installer()?, &mut self.incoming);
+        *incoming = log.incoming(&self.config);
+        incoming.new_topic_id = options.new_topic_id;
+        incoming.replace = options.existing == ExistingPartition::Replace;
+        if options.whole_node {
+            let existing = installer.find(&incoming.name)?;
+            let listed = source.origin(&log.id).run_of(&log.id).filter(|_| existing.is_none());
+            incoming.log_dir = listed.and_then(|it| dirs.get(it.1.log_dir)).cloned();
+            // The node's own files have the config, unless it was stored with the partition.
+            let is_stored = log.topic().config.is_some_and(|it| !it.is_empty());
+            incoming.config.take_if(|_| !is_stored || dirs[0].join(files::BROKER_TOPICS).exists());
+            if let Some(path) = existing.filter(|_| !is_resumed)
+                && node::keeps(&path, log, incoming, installer, &mut self.findings)?
+            {
+                return Ok(Action::Keep(path));
+            }
+        }
+        let mut probe = incoming.clone();
+        probe.replace |= is_resumed;
+        let plan = match installer.plan(&probe) {
+            Ok(plan) => plan,
+            Err(error) => return self.explain(error, source),
+        };
+        if options.whole_node && plan.has_new_id && probe.topic_id.is_some() {
+            let text = "skipped: the topic was deleted and created again after the backup";
+            self.findings.add(NotCarriedOver, log.name(), text);
+            return Ok(Action::Skip);
+        }
+        if source.has_moved(&log.id, &mut self.findings) {
+            return Ok(Action::Fail);
+        }
+        if risks.leaves_to_replication(self, &plan, installer, is_resumed) {
+            return Ok(Action::Skip);
+        }
+        if !self.log.problems.is_empty() {
+            self.log.problems.iter().for_each(|it| self.findings.add_error(&it.1));
+            let text =
+                "not restored; --to-offset or --from-offset restores the records on one side";
+            self.findings.add(Corrupt, self.log.name(), text);
+            return Ok(Action::Fail);
+        }
+        risks.check_destination(self, &plan, installer)?;
+        Ok(Action::Install)
+    }
+
+    /// Returns the action for a partition that the installer refuses.
+    fn explain(&mut self, error: InstallError, source: &RestoreSource) -> Result<Action> {
+        let options = &source.options;
+        let is_one_of_many = !options.names_topics() || source.ids.len() > 1;
+        let (kind, reason) = match error {
+            InstallError::Exists(path) if options.existing == ExistingPartition::Skip => {
+                let (own, saved) = (Partition::read(&path)?.end_offset()?, self.log.offsets().end);
+                let shorter = format!(
+                    "it has records, but ends at offset {own}, and the backup at {saved}; see \
+                     --replace"
+                );
+                if own >= saved {
+                    (Skipped, "it has records".into())
+                } else {
+                    (ShorterCopy, shorter)
+                }
+            }
+            // The metadata log is copied last, so it lacks a topic that was deleted during the run.
+            InstallError::NotCreated(_) if options.whole_node => {
+                (NotCarriedOver, "the topic was deleted".into())
+            }
+            InstallError::NotCreated(_) => {
+                self.findings.add_error(&error.into());
+                return Ok(Action::AwaitTopic);
+            }
+            InstallError::NotAssigned(_, mut nodes) if is_one_of_many => {
+                nodes.sort_unstable();
+                (Skipped, format!("it is assigned to nodes {nodes:?}, not to this one"))
+            }
+            InstallError::Internal(_) if is_one_of_many => {
+                (Skipped, "it holds the internal state of another cluster".into())
+            }
+            error => return Err(error.into()),
+        };
+        self.findings.add(kind, self.log.name(), format!("skipped: {reason}"));
+        Ok(Action::Skip)
+    }
+}

@@ -1,0 +1,127 @@
+//! Chooses among the incarnations of a topic that was deleted and created again.
+
+use alluvium_log_manager::{Offset, Timestamp};
+
+use super::RestoreSource;
+use crate::PartitionId;
+use crate::archive::generation::NO_TOPIC_ID;
+use crate::archive::listing::Listing;
+use crate::archive::view::list_topic_ids;
+use crate::archive::{ArchiveError, ArchivedLog, FindingKind, Findings, Result};
+
+/// The evidence that a topic ID is the current one, the strongest first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Recency {
+    /// The end of a metadata log that is longer than the saved one, in a run that has the topic.
+    later_metadata: Option<i64>,
+    is_in_metadata: bool,
+    run: Option<Timestamp>,
+    upload: Option<Timestamp>,
+}
+
+impl RestoreSource {
+    /// Returns those of the sorted `ids` whose topics had no successor at the last backup.
+    pub(super) fn current_incarnations(
+        &self,
+        ids: &[PartitionId],
+        findings: &mut Findings,
+    ) -> Result<Vec<PartitionId>> {
+        let topics = ids.chunk_by(|a, b| a.topic == b.topic);
+        Ok(topics.map(|it| self.incarnation(it, findings)).collect::<Result<Vec<_>>>()?.concat())
+    }
+
+    fn incarnation<'a>(
+        &self,
+        topic: &'a [PartitionId],
+        findings: &mut Findings,
+    ) -> Result<&'a [PartitionId]> {
+        let (first, name) = (&topic[0], &topic[0].topic);
+        let is_exempt = self.names_topic_id || first.topic_id == NO_TOPIC_ID;
+        let live = self.image().and_then(|it| Some(it.topic(name)?.id())).filter(|_| !is_exempt);
+        if topic.iter().all(|it| it.topic_id == live.unwrap_or(first.topic_id)) {
+            return Ok(topic);
+        }
+        let each = topic.chunk_by(|a, b| a.topic_id == b.topic_id);
+        let mut ranked =
+            each.map(|ids| Ok((self.survey(ids)?, ids))).collect::<Result<Vec<_>>>()?;
+        ranked.sort();
+        let ((recency, has_records), newest) = ranked[ranked.len() - 1];
+        let (earlier, id) = (&ranked[..ranked.len() - 1], newest[0].topic_id);
+        let refuse = |reason| Err(ArchiveError::refused(self.locations[0].bucket(), reason));
+        let is_superseded = live.is_some_and(|it| it != id) && recency.later_metadata.is_none();
+        if !is_superseded && earlier.iter().any(|it| it.0.0 == recency) {
+            return refuse(list_topic_ids(topic));
+        }
+        // An operator who names the topic may have re-created it only to restore its predecessor.
+        if self.options.names_topics()
+            && (is_superseded || !has_records)
+            && let Some((_, old)) = ranked.iter().rfind(|it| it.0.1)
+        {
+            return refuse(format!(
+                "topic {name} was deleted and created again, and the backups have no records of \
+                 the new one; for the deleted one, pass --topic-id {} or an earlier --run",
+                old[0].topic_id
+            ));
+        }
+        let text = format!(
+            "the records and commits of its deleted predecessors are left out: {}",
+            list_topic_ids(topic)
+        );
+        findings.add(FindingKind::RecreatedTopic, name, text);
+        Ok(if is_superseded { &[] } else { newest })
+    }
+
+    /// Returns the recency of one incarnation, and whether a backup has records of it.
+    fn survey(&self, ids: &[PartitionId]) -> Result<(Recency, bool)> {
+        let saved_end = self.metadata.as_ref().map(|it| it.log.end_offset().get());
+        let is_in_metadata =
+            self.image().is_some_and(|it| it.topic_by_id(ids[0].topic_id).is_some());
+        let (mut recency, mut has_records) = (Recency::default(), false);
+        for location in &self.locations {
+            for id in ids.iter().filter(|id| location.has(id)) {
+                let (bucket, run) = (location.bucket(), location.run_of(id).map(|it| it.0));
+                let listing = Listing::read(bucket, id)?;
+                has_records |= !listing.segments.is_empty();
+                recency = recency.max(Recency {
+                    later_metadata: run
+                        .and_then(|it| it.metadata_end)
+                        .filter(|it| Some(*it) > saved_end),
+                    is_in_metadata,
+                    run: run.map(|it| it.started),
+                    upload: listing.last_upload(bucket, id)?,
+                });
+            }
+        }
+        Ok((recency, has_records))
+    }
+
+    /// Returns the partitions of deleted topics from which `log` was restored.
+    pub(super) fn originals_of(&self, log: &ArchivedLog) -> Result<Vec<PartitionId>> {
+        let (own, mut found) = (&log.id, Vec::new());
+        for location in &self.locations {
+            let namesakes = location.view.ids.iter().filter(|it| {
+                it.partition == own.partition
+                    && it.topic_id != own.topic_id
+                    && it.topic == own.topic
+            });
+            for id in namesakes {
+                let other = location.log(id, &mut Findings::default())?;
+                // A restore changes producer IDs and leader epochs, but no offset or timestamp.
+                let Some(batch) = first_batch(log, other.offsets().start)? else { continue };
+                if first_batch(&other, batch.0)? == Some(batch) {
+                    found.push(id.clone());
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Returns the last offset and the timestamp of the first batch that reaches `from`.
+fn first_batch(log: &ArchivedLog, from: Offset) -> Result<Option<(Offset, Option<Timestamp>)>> {
+    let Some(extent) = log.extents().iter().find(|it| it.offsets.end > from) else {
+        return Ok(None);
+    };
+    let found = log.find_batch(extent, |it| it.last_offset >= from)?;
+    Ok(found.map(|it| (it.last_offset, it.max_timestamp)))
+}

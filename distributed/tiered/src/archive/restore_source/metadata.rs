@@ -1,0 +1,79 @@
+//! Reads the metadata log of a run, with the node's place in the quorum.
+
+use std::path::Path;
+
+use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
+use alluvium_log_manager::{MetadataLog, Timestamp};
+use alluvium_record_format::{ControlRecord, Entry};
+use alluvium_segment::files;
+use serde_json::Value;
+
+use crate::Bucket;
+use crate::archive::{BackupRun, Result};
+
+/// An intact metadata log in a backup.
+#[derive(Debug)]
+pub(crate) struct SavedMetadata {
+    pub(crate) log: MetadataLog,
+    pub(crate) node_id: Option<i32>,
+    /// The node IDs of the static or dynamic quorum.
+    pub(crate) voters: Vec<i32>,
+    /// The time of the last batch. An idle controller writes two per second, so this shows when the
+    /// node was last part of its cluster.
+    pub(crate) last_write: Option<Timestamp>,
+}
+
+impl SavedMetadata {
+    pub(super) fn read(run: &BackupRun, bucket: &Bucket) -> Result<Option<Self>> {
+        let Some(scratch) = run.download_metadata(bucket)? else { return Ok(None) };
+        let dir = scratch.path().join(files::METADATA_LOG);
+        let (log, voters) = (MetadataLog::read(&dir), static_voters(&dir).unwrap_or_default());
+        if !log.problems().is_empty() {
+            return Ok(None);
+        }
+        let mut saved = Self { log, node_id: run.node_id, voters, last_write: None };
+        let partition = Partition::read(&dir)?;
+        let others = partition.others.iter().map(|it| &it.path);
+        let snapshot =
+            others.filter(|it| it.extension().is_some_and(|it| it == "checkpoint")).max();
+        for path in snapshot.into_iter().chain(partition.logs().map(|it| &it.1.path)) {
+            saved.scan(path)?;
+        }
+        Ok(Some(saved))
+    }
+
+    fn scan(&mut self, path: &Path) -> Result<()> {
+        let mut scanner = Scanner::new(&LogFile::open(path)?, 0);
+        while let Some(head) = scanner.next_head()? {
+            self.last_write = head.max_timestamp;
+            if head.header.is_some_and(|it| it.attributes().is_control())
+                && let Some(voters) = scanner.entry(&head)?.ok().as_ref().and_then(dynamic_voters)
+            {
+                self.voters = voters;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn static_voters(dir: &Path) -> Option<Vec<i32>> {
+    let state: Value =
+        serde_json::from_slice(&std::fs::read(dir.join(files::QUORUM_STATE)).ok()?).ok()?;
+    state["currentVoters"]
+        .as_array()?
+        .iter()
+        .map(|it| it["voterId"].as_i64()?.try_into().ok())
+        .collect()
+}
+
+fn dynamic_voters(entry: &Entry<'_>) -> Option<Vec<i32>> {
+    let Entry::Batch(batch) = entry else { return None };
+    batch.records().ok()?.flatten().find_map(|it| {
+        match ControlRecord::parse(it.key(), it.value()) {
+            Ok(ControlRecord::KRaftVoters(it)) => {
+                Some(it.voters.iter().map(|it| it.voter_id).collect())
+            }
+            _ => None,
+        }
+    })
+}
