@@ -209,9 +209,11 @@ impl TieredLog {
         }
         let ends = view.segments.iter().skip(1).map(|it| it.base_offset()).chain([Offset::MAX]);
         for (local, next) in view.segments.iter().zip(ends).filter(|(_, next)| *next > end) {
-            total += u64::from(local.size_bytes());
+            // The active segment can grow between two reads.
+            let size = local.size_bytes();
+            total += u64::from(size);
             if skips_upload {
-                candidates.push((next, local.size_bytes(), local.largest_timestamp()?));
+                candidates.push((next, size, local.largest_timestamp()?));
             }
         }
         for (end, size, newest) in candidates {

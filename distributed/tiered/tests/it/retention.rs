@@ -140,3 +140,16 @@ fn expired_segments_are_not_deleted_from_another_bucket() {
     it.run();
     assert_eq!(it.object_count(), 0);
 }
+
+#[test]
+fn retention_tolerates_a_growing_active_segment() {
+    let it = Fixture::new();
+    it.set("retention.bytes", 1);
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| it.append(20_000, 1));
+        while !writer.is_finished() {
+            it.tiered.expire_without_upload().unwrap();
+        }
+    });
+    assert_eq!(it.log.log_start_offset().get(), 0);
+}
