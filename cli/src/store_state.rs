@@ -9,8 +9,6 @@ use alluvium_log_manager::repair::install::Installer;
 use alluvium_segment::files::STORE_STATE_TOPIC;
 use alluvium_store::{OfflineLog, StateChange, StoreState};
 
-use crate::console::Console;
-use crate::disks::reporting;
 use crate::error::CliError;
 
 /// Calls `ask` if the partition is a store's log.
@@ -32,18 +30,17 @@ pub(crate) fn check_replacement(state: &StoreState, path: &Path) -> Result<(), C
 }
 
 /// Durably appends `changes` to the state log in the installer's log directory.
-pub(crate) fn append(
-    installer: &Installer,
-    changes: &[StateChange],
-    console: &mut Console,
-) -> Result<(), CliError> {
-    let dirs = installer.node().log_dirs();
-    let inventory = reporting(console, |errors| Inventory::read(dirs, errors))?;
+pub(crate) fn append(installer: &Installer, changes: &[StateChange]) -> Result<(), CliError> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    // The errors of other partitions do not matter here.
+    let inventory = Inventory::read(installer.node().log_dirs(), &mut Vec::new());
     match inventory.partitions(STORE_STATE_TOPIC).get(&0) {
         Some(replica) if installer.append(replica, changes)? => Ok(()),
         _ => Err(CliError::Unsupported {
             path: STORE_STATE_TOPIC.into(),
-            reason: "cannot update the state log outside its store".into(),
+            reason: "the state log is unreadable, or is not in a locked log directory".into(),
         }),
     }
 }

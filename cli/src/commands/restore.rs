@@ -196,6 +196,7 @@ fn restore(
         return Ok(None);
     }
     let plan = RestorePlan::new(source)?;
+    positions::check(source, &plan)?;
     console.hold_errors();
     let progress = Progress::new(plan.installs().map(|it| it.1.size_bytes()).sum());
     let output = &mut Output { args, source, progress, console };

@@ -119,7 +119,7 @@ fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
     })?;
     // Last, because a full disk has no room for the entries before.
     if !gaps.is_empty() {
-        store_state::append(&Installer::with_lock(lock.clone(), Node::options())?, &gaps, console)?;
+        store_state::append(&Installer::with_lock(lock.clone(), Node::options())?, &gaps)?;
     }
     Ok(())
 }

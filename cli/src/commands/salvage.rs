@@ -143,7 +143,7 @@ fn mark_lost_state(
     if store_state::ask(&PartitionPath::resolve(path)?, |it| Ok(it.is_state_log()))? != Some(true) {
         return Ok(());
     }
-    store_state::append(installer, &[StoreState::loss_marker()], console)?;
+    store_state::append(installer, &[StoreState::loss_marker()])?;
     console.note(path, None, "check all consumers and limits; see `Store::accept_lost_state`")
 }
 

@@ -54,6 +54,8 @@ mod search;
 mod stat;
 mod store_consumers;
 mod store_keys;
+mod store_repairs;
+mod store_rules;
 mod stray;
 mod topic_configs;
 mod unreadable_evidence;

@@ -139,7 +139,7 @@ impl<'a> Salvage<'a> {
         }
         incoming.start = base.max(checkpoint.filter(|_| incoming.replace).unwrap_or_default());
         (incoming.checkpoint, incoming.is_tiered) = (checkpoint, config.remote_storage());
-        incoming.has_catalog = source.location.has_catalog()?;
+        incoming.keeps_catalog = incoming.is_tiered || source.location.has_catalog()?;
         incoming.epochs = Some(read_epochs(&io, &source.path).unwrap_or_default());
         // A corrupt epoch is corrected by the copy, so it must not decide the plan.
         let first = Incoming { epochs: Some(Vec::new()), ..incoming.clone() };

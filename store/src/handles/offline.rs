@@ -70,7 +70,7 @@ impl StoreState {
         if state_log.try_exists().map_err(Error::io("open", &state_log))? {
             return Self::read(&state_log).map(Some);
         }
-        let own = [files::RESERVE, files::JOURNAL[0], files::ONLY_COPY];
+        let own = [files::RESERVE, files::JOURNAL[0]];
         Ok(own.iter().any(|it| dir.join(it).exists()).then(Self::default))
     }
 
@@ -91,21 +91,29 @@ impl StoreState {
     ///
     /// # Errors
     ///
-    /// Also returns `InvalidInput` if the state log no longer has those positions.
+    /// Also returns `InvalidInput` if those positions are deleted, or one was being committed.
     pub fn read_at(state_log: &Path, logs: &[&str], time_ms: i64) -> Result<Self> {
         let (mut state, source) = (Self::read(state_log)?, Source::Dir(state_log.into()));
         let all = logs.iter().flat_map(|it| state.entries.under(key::consumer(it, "")));
         let mut positions: BTreeMap<_, _> = all.map(|it| (it.0.clone(), None)).collect();
-        let (mut first_ms, mut is_late) = (None, false);
+        let (mut first_ms, mut is_late, mut then) = (None, false, Entries::default());
         source.salvage(|record| {
             first_ms = first_ms.or(record.timestamp_ms);
             is_late |= record.timestamp_ms > Some(time_ms);
-            let position = record.key_str().and_then(|it| positions.get_mut(it));
-            if let Some(position) = position.filter(|it| !is_late || it.is_none()) {
-                *position = record.value;
+            let key = record.key_str().unwrap_or_default().to_owned();
+            match positions.get_mut(&key) {
+                Some(position) if !is_late || position.is_none() => *position = record.value,
+                None if !is_late => then.apply((key, record.value)),
+                _ => {}
             }
             true
         })?;
+        if positions.keys().any(|it| then.get(&key::tentative(it)).is_some()) {
+            return Err(Error::invalid(format!(
+                "an atomic write was moving a consumer at time {time_ms}; use another time, or \
+                 restore the whole store"
+            )));
+        }
         let is_rewritten = !positions.is_empty() && source.start_offset()? > 0;
         if let Some(first_ms) = first_ms.filter(|it| is_rewritten && *it > time_ms) {
             return Err(Error::invalid(format!(

@@ -1,23 +1,127 @@
 //! Restores a store's consumer positions and limits with their logs: `docs/format/store-state.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::path::Path;
 
-use alluvium_log_manager::inspect::Inventory;
-use alluvium_log_manager::repair::install::{Incoming, Installer, Staging, create_dir_all};
-use alluvium_log_manager::{LogConfig, ReadOptions, RecordReader, RecordRef};
-use alluvium_segment::files::STORE_STATE_TOPIC;
+use alluvium_log_manager::repair::install::{Incoming, Installer, Staging, create_dir_all, parent};
+use alluvium_record_format::{Batch, Position};
+use alluvium_segment::files::{META_PROPERTIES, STORE_STATE_TOPIC};
+use alluvium_store::{StateChange, Store, StoreState};
+use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{
-    FindingKind, Findings, RestoreSource, RestoredPartition, ScratchDir,
+    ArchivedLog, ExistingPartition, FindingKind, Findings, RestorePlan, RestoreSource,
+    RestoredPartition, ScratchDir, Severity,
 };
 
 use crate::error::CliError;
+use crate::store_state;
 
-/// The last value of each key, or `None` for a tombstone.
-type Table = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+/// Fails if the plan would break a store's rules. Writes nothing.
+pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<(), CliError> {
+    let (options, dir) = (source.options(), &plan.log_dirs()[0]);
+    if dir.join(META_PROPERTIES).exists() {
+        return Ok(());
+    }
+    let ids: Vec<_> = plan.installs().map(|it| it.0.clone()).collect();
+    let state_log = plan.installs().find(|it| it.0.topic == STORE_STATE_TOPIC);
+    if state_log.is_some_and(|it| {
+        (it.2 && options.to_time.is_none()) || options.from_offset.is_some_and(|it| it.get() > 0)
+    }) {
+        let reason = "an offset limit would drop positions and limits from the state log; select \
+                      another log with --topic";
+        return Err(refusal(dir, reason.into()));
+    }
+    if options.existing == ExistingPartition::Replace {
+        check_replacement(plan, dir, state_log.is_some())?;
+    }
+    if options.to_offset.is_some() && !source.store_states(&ids)?.is_empty() {
+        plan.installs().filter(|it| it.2).try_for_each(|it| check_end(it.1))?;
+    }
+    if options.to_time.is_some() {
+        for (log, logs) in source.store_states(&lacking_entries(source, ids))? {
+            read_saved(source, log, &logs)?;
+        }
+    }
+    Ok(())
+}
 
-/// Replaces the entries of the `restored` logs in the destination's state log.
+fn refusal(path: impl AsRef<Path>, reason: String) -> CliError {
+    CliError::Unsupported { path: path.as_ref().into(), reason }
+}
+
+/// Fails if replacing the logs could leave half of an atomic write.
+fn check_replacement(
+    plan: &RestorePlan<'_>,
+    dir: &Path,
+    has_state_log: bool,
+) -> Result<(), CliError> {
+    let existing = plan.installs().map(|it| dir.join(it.1.name())).filter(|it| it.exists());
+    let existing: Vec<_> = existing.collect();
+    if existing.is_empty() {
+        return Ok(());
+    }
+    if has_state_log {
+        let findings = plan.findings();
+        let failure = findings.all().iter().find(|it| it.severity == Severity::Failure);
+        return failure.map_or(Ok(()), |it| {
+            Err(refusal(
+                dir,
+                format!("a store is replaced whole, or log by log with --topic: {it}"),
+            ))
+        });
+    }
+    let Some(state) = StoreState::of_store(dir)? else { return Ok(()) };
+    existing.iter().try_for_each(|it| store_state::check_replacement(&state, it))
+}
+
+/// Fails if the log ends inside a transaction, because the store would abort all of it.
+fn check_end(log: &ArchivedLog) -> Result<(), CliError> {
+    let mut open = BTreeMap::new();
+    for bytes in log.extents().iter().flat_map(|it| log.read(it)) {
+        let mut rest = &bytes?[..];
+        while let Ok(batch) = Batch::parse(rest, Position::new(0))
+            && batch.header().base_offset() < log.offsets().end
+        {
+            let header = batch.header();
+            if header.attributes().is_control() {
+                open.remove(&header.producer_id());
+            } else if header.attributes().is_transactional() {
+                open.entry(header.producer_id()).or_insert(header.base_offset());
+            }
+            rest = &rest[batch.bytes().len()..];
+        }
+    }
+    let Some(first) = open.into_values().min() else { return Ok(()) };
+    let reason = format!(
+        "--to-offset is inside the transaction that starts at offset {first}, which concurrent \
+         atomic writes share; stop before that offset, or at the transaction's marker"
+    );
+    Err(refusal(log.name(), reason))
+}
+
+/// Returns the logs among `ids` whose entries do not come with a state log of their own run.
+fn lacking_entries(source: &RestoreSource, mut ids: Vec<PartitionId>) -> Vec<PartitionId> {
+    let state = ids.iter().find(|it| it.topic == STORE_STATE_TOPIC);
+    let state_run = state.and_then(|it| Some(source.run_of(it)?.id));
+    ids.retain(|id| source.run_of(id).is_none_or(|it| Some(it.id) != state_run));
+    ids
+}
+
+fn read_saved(
+    source: &RestoreSource,
+    state_log: ArchivedLog,
+    logs: &[PartitionId],
+) -> Result<StoreState, CliError> {
+    let (scratch, logs) =
+        (ScratchDir::new()?, logs.iter().map(|it| &*it.topic).collect::<Vec<_>>());
+    let path = scratch.restore(state_log)?;
+    Ok(match source.options().to_time {
+        Some(time) => StoreState::read_at(&path, &logs, time.get())?,
+        None => StoreState::read(&path)?,
+    })
+}
+
+/// Gives the `restored` logs their saved entries in the destination's state log.
 pub(super) fn restore(
     source: &RestoreSource,
     restored: &[RestoredPartition],
@@ -27,69 +131,50 @@ pub(super) fn restore(
     if installer.is_kafka() {
         return Ok(());
     }
-    let ids = restored.iter().map(|it| &it.id);
-    let state = ids.clone().find(|it| it.topic == STORE_STATE_TOPIC);
-    let state_run = state.and_then(|it| Some(source.run_of(it)?.id));
-    // A restored state log has the right entries for the logs of its own run.
-    let lacking = ids.filter(|id| source.run_of(id).is_none_or(|it| Some(it.id) != state_run));
-    for (log, logs) in source.store_states(&lacking.cloned().collect::<Vec<_>>())? {
-        let (url, config) = (log.url(), log.config(&[])?);
+    store_state::append(installer, &entries_of_other_logs(restored)?)?;
+    let ids = restored.iter().map(|it| it.id.clone()).collect();
+    for (log, logs) in source.store_states(&lacking_entries(source, ids))? {
+        let (url, mut incoming) = (log.url(), Incoming::new(STORE_STATE_TOPIC, 0));
+        incoming.config = Some(log.config(&[])?);
         log.losses().for_each(|it| findings.add(FindingKind::SourceLoss, &url, it));
-        let saved = read(&ScratchDir::new()?.restore(log)?)?;
-        if saved.keys().any(|it| it.starts_with(b"/")) {
+        let saved = read_saved(source, log, &logs)?;
+        if !saved.is_settled() {
             let text = "its store had lost positions or an unfinished atomic write; restore all of \
                         it, and open it, to settle them";
             findings.add(FindingKind::SourceLoss, url, text);
         }
-        let logs = logs.iter().map(|it| it.topic.as_bytes()).collect();
-        merge(saved, &logs, config, installer, findings)?;
-    }
-    Ok(())
-}
-
-fn merge(
-    mut saved: Table,
-    logs: &BTreeSet<&[u8]>,
-    config: LogConfig,
-    installer: &Installer,
-    findings: &mut Findings,
-) -> Result<(), CliError> {
-    let is_own = |key: &[u8]| {
-        key.iter().position(|it| *it == b'/').is_some_and(|at| logs.contains(&key[..at]))
-    };
-    saved.retain(|key, _| is_own(key));
-    let mut incoming = Incoming::new(STORE_STATE_TOPIC, 0);
-    if let Some(path) = installer.find(&incoming.name)? {
-        for key in read(&path)?.into_keys().filter(|it| is_own(it)) {
-            saved.entry(key).or_insert(None);
+        let path = installer.find(&incoming.name)?;
+        let current = path.as_deref().map(StoreState::read).transpose()?.unwrap_or_default();
+        let changes: Vec<_> =
+            logs.iter().flat_map(|it| current.restore(&it.topic, &saved)).collect();
+        if changes.is_empty() {
+            continue;
         }
-    } else if !saved.is_empty() {
-        incoming.config = Some(config);
-        let staging = Staging::create(&installer.plan(&incoming)?.path)?;
-        create_dir_all(staging.partition())?;
-        installer.install(&incoming, staging.partition())?;
-    }
-    let inventory = Inventory::read(installer.node().log_dirs(), &mut Vec::new());
-    if let Some(replica) =
-        inventory.partitions(STORE_STATE_TOPIC).get(&0).filter(|_| !saved.is_empty())
-    {
-        installer.append(replica, &Vec::from_iter(saved))?;
-        findings.add(
-            FindingKind::Adapted,
-            replica.path.display(),
-            "restored the logs' consumer positions and limits",
-        );
+        if path.is_none() {
+            let staging = Staging::create(&installer.plan(&incoming)?.path)?;
+            create_dir_all(staging.partition())?;
+            installer.install(&incoming, staging.partition())?;
+        }
+        store_state::append(installer, &changes)?;
+        let text = "restored the logs' consumer positions and limits";
+        findings.add(FindingKind::Adapted, &incoming.name, text);
     }
     Ok(())
 }
 
-fn read(dir: &Path) -> Result<Table, CliError> {
-    let mut table = Table::new();
-    let mut apply = |it: RecordRef<'_>| {
-        table.insert(it.key.unwrap_or_default().into(), it.value.map(Into::into));
-        ControlFlow::<()>::Continue(())
-    };
-    RecordReader::open(dir, ReadOptions::new())?.visit(&mut apply).map(drop)?;
-    table.retain(|_, value| value.is_some());
-    Ok(table)
+/// Returns the changes by which the logs that were not restored keep their entries of a replaced
+/// state log. A restore of the state log alone replaces all entries.
+fn entries_of_other_logs(restored: &[RestoredPartition]) -> Result<Vec<StateChange>, CliError> {
+    let state = restored.iter().find(|it| it.id.topic == STORE_STATE_TOPIC && restored.len() > 1);
+    let paths = state.and_then(|it| Some((it.plan.set_aside.as_ref()?, &it.plan.path)));
+    let Some((old, new)) = paths else { return Ok(Vec::new()) };
+    let names: BTreeSet<_> = restored.iter().map(|it| &*it.id.topic).collect();
+    let mut others = Store::open_read_only(parent(new))?.log_names()?;
+    others.retain(|it| !names.contains(it.as_str()));
+    if others.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (old, new) = (StoreState::read(old)?, StoreState::read(new)?);
+    let marker = (!old.is_settled()).then(StoreState::loss_marker);
+    Ok(marker.into_iter().chain(others.iter().flat_map(|it| new.restore(it, &old))).collect())
 }

@@ -34,8 +34,8 @@ pub struct Incoming {
     pub epochs: Option<Vec<EpochEntry>>,
     /// Whether the source has earlier records in remote storage.
     pub is_tiered: bool,
-    /// Whether the new partition brings the catalog of its remote segments.
-    pub has_catalog: bool,
+    /// Whether the new partition brings any catalog of remote segments that its source has.
+    pub keeps_catalog: bool,
     /// Whether the source may have continued, so that its open transactions have ended since.
     pub is_outdated: bool,
     /// Whether the partition is a spare copy, which the cluster need not know.
@@ -60,7 +60,7 @@ impl Incoming {
             checkpoint: None,
             epochs: None,
             is_tiered: false,
-            has_catalog: false,
+            keeps_catalog: false,
             is_outdated: false,
             is_spare: false,
             replace: false,

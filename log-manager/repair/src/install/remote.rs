@@ -10,7 +10,7 @@ use crate::salvage::aborted_transactions;
 
 /// Fails if the old partition's catalog lists records that the new partition lacks.
 pub(super) fn check_catalog(incoming: &Incoming, plan: &mut Plan) -> Result<(), InstallError> {
-    let Some(path) = plan.existing.as_ref().filter(|_| plan.has_records && !incoming.has_catalog)
+    let Some(path) = plan.existing.as_ref().filter(|_| plan.has_records && !incoming.keeps_catalog)
     else {
         return Ok(());
     };

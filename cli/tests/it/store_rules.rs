@@ -1,0 +1,139 @@
+//! Repairs of a store that has lagging consumers, has lost records or has crashed.
+
+use alluvium_log_manager::Node;
+use alluvium_log_manager::inspect::Inventory;
+use alluvium_log_manager::repair::install::{Installer, Locking};
+use alluvium_store::{Config, Log, Record, Store};
+
+use crate::disk::state_but_lock;
+use crate::fixture::Host;
+use crate::store_repairs::instant;
+
+const COMPACT: &str = "compact s/log-0 --set min.compaction.lag.ms=0 --set delete.retention.ms=0";
+
+/// Opens a compacted log that the store's own cleaner leaves alone.
+fn table(host: &Host) -> Log {
+    let config = Config::compacted().set("min.compaction.lag.ms", 86_400_000);
+    Store::open(host.path("s")).unwrap().log_with("log", config).unwrap()
+}
+
+fn add_segment(host: &Host, record: Record<'_>) {
+    let log = table(host);
+    log.append([record]).unwrap();
+    log.raw().roll().unwrap();
+}
+
+fn refuses(host: &Host, code: i32, line: &str, reason: &str) {
+    let before = state_but_lock(&host.path("s"));
+    host.exits(code, line).assert_stderr(reason);
+    assert!(state_but_lock(&host.path("s")) == before, "{line}");
+}
+
+#[test]
+fn compact_keeps_a_tombstone_until_each_consumer_has_read_it() {
+    let host = Host::new();
+    add_segment(&host, Record::new("a", "1"));
+    add_segment(&host, Record::tombstone("a"));
+    for (acked, is_kept) in [(0, true), (0, true), (1, false)] {
+        table(&host).consumer("cache").unwrap().ack(acked).unwrap();
+        add_segment(&host, Record::new("b", "1"));
+        host.exits(0, COMPACT);
+        assert_eq!(host.offsets("s/log-0").contains(&1), is_kept);
+    }
+}
+
+#[test]
+fn compact_does_not_hide_a_lost_segment() {
+    let host = Host::new();
+    for key in ["a", "b", "c"] {
+        add_segment(&host, Record::new(key, "1"));
+    }
+    host.remove("s/log-0/00000000000000000001.log");
+    refuses(&host, 1, COMPACT, "1..2");
+}
+
+#[test]
+fn records_after_an_accepted_lost_tail_are_compacted() {
+    let host = Host::new();
+    for key in ["a", "b", "c"] {
+        add_segment(&host, Record::new(key, "1"));
+    }
+    host.exits(0, COMPACT);
+    host.remove("s/log-0/00000000000000000003.log");
+    host.edit("s/log-0/00000000000000000000.log", |it| it.truncate(it.len() / 3));
+    let log = table(&host);
+    log.missing_offsets().unwrap().into_iter().for_each(|it| log.accept_missing(it).unwrap());
+    drop(log);
+    add_segment(&host, Record::new("a", "2"));
+    host.exits(0, COMPACT);
+    assert_eq!(host.offsets("s/log-0"), [3]);
+}
+
+#[test]
+fn a_salvaged_state_log_still_reports_its_loss() {
+    let host = Host::new();
+    for name in ["first", "second"] {
+        table(&host).consumer(name).unwrap();
+    }
+    host.edit("s/__alluvium_state-0/00000000000000000000.log", |it| it[70] ^= 1);
+    host.exits(1, "salvage s/__alluvium_state-0 --replace");
+    let error = table(&host).consumer("first").unwrap_err();
+    assert!(error.to_string().contains("accept_lost_state"), "{error}");
+}
+
+#[test]
+fn an_interrupted_atomic_write_is_left_to_the_store() {
+    let host = Host::new();
+    add_segment(&host, Record::new("a", "1"));
+    table(&host).consumer("cache").unwrap();
+    host.exits(0, "backup s backup");
+    host.write("export", host.exits(0, "dump --json --lossless s/log-0").stdout);
+    let installer = Installer::open(&host.path("s"), Node::options(), Locking::Always).unwrap();
+    let inventory = Inventory::read(installer.node().log_dirs(), &mut Vec::new());
+    let tentative = (b"/commit/log/commit/7".to_vec(), Some(b"1".to_vec()));
+    installer.append(inventory.partitions("__alluvium_state")[&0], &[tentative]).unwrap();
+    drop(installer);
+    let lines = [
+        "truncate s/log-0 --to 0",
+        "import export s/log-0 --replace",
+        "restore backup s --topic log --replace",
+    ];
+    for line in lines {
+        refuses(&host, 2, line, "open and close the store");
+    }
+    drop(table(&host));
+    for line in lines {
+        host.exits(0, line);
+    }
+}
+
+#[test]
+fn a_restore_to_a_time_has_the_positions_of_that_time() {
+    let host = Host::new();
+    let log = Store::open(host.path("s")).unwrap().log("log").unwrap();
+    log.append(["a", "b", "c"].map(Record::unkeyed)).unwrap();
+    log.consumer("early").unwrap().ack(0).unwrap();
+    let time = instant();
+    for name in ["early", "late"] {
+        log.consumer(name).unwrap().ack(2).unwrap();
+    }
+    drop(log);
+    host.exits(0, "backup s backup");
+    for (dir, flags) in [("one", "--topic log"), ("all", ""), ("s", "--topic log --replace")] {
+        host.exits(0, &format!("restore backup {dir} {flags} --to-time {time}"));
+        let log = Store::open(host.path(dir)).unwrap().log("log").unwrap();
+        assert_eq!(["early", "late"].map(|it| log.consumer(it).unwrap().position()), [1, 0]);
+    }
+}
+
+#[test]
+fn a_log_that_the_backup_lacks_keeps_its_consumers() {
+    let host = Host::new();
+    table(&host).consumer("cache").unwrap();
+    host.exits(0, "backup s backup");
+    let newer = || Store::open(host.path("s")).unwrap().log("newer").unwrap();
+    newer().append([Record::unkeyed("done")]).unwrap();
+    newer().consumer("worker").unwrap().ack(0).unwrap();
+    host.exits(0, "restore backup s --replace");
+    assert_eq!(newer().consumers(), [("worker".into(), 1)]);
+}
