@@ -1,8 +1,6 @@
 //! `alluvium backup`: copies partitions to a bucket.
 
-mod history;
 mod report;
-mod sources;
 
 use std::io::ErrorKind;
 use std::num::NonZeroUsize;
@@ -10,21 +8,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::LogDir;
-use alluvium_log_manager::repair::Partition;
 use alluvium_tiered::archive::{
-    ArchiveError, Backup, BackupProgress, BackupRun, BackupSummary, Cut, Lease,
+    AcceptLoss, ArchiveError, BackupEvent, BackupProgress, Findings, NodeBackup,
 };
 use alluvium_tiered::object_store::memory::InMemory;
 use alluvium_tiered::{Bucket, TieredError};
 use clap::Args;
 
 use crate::console::Console;
-use crate::each::each_of;
+use crate::data_dir::partition_paths;
 use crate::error::CliError;
 use crate::progress::Progress;
 use crate::settings::TopicArgs;
-use crate::{bucket, live, values};
+use crate::{bucket, findings, values};
 
 /// Copy a node or some of its topics to a bucket incrementally, also while the broker runs
 ///
@@ -61,9 +57,13 @@ pub(crate) struct BackupArgs {
     #[arg(long, value_name = "DURATION", default_value = "10min", value_parser = values::period)]
     lease: Duration,
 
-    /// Accept the reported losses of the source, so that --keep may delete their last copies
-    #[arg(long)]
-    accept_loss: bool,
+    /// Accept the losses that an earlier run has reported, so that --keep may delete their copies
+    ///
+    /// With names, accept all losses of these topics, partitions (TOPIC-N) or log directories,
+    /// and no others.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
+    #[arg(value_delimiter = ',')]
+    accept_loss: Option<Vec<String>>,
 
     /// Show what would be uploaded and deleted
     #[arg(long)]
@@ -78,12 +78,17 @@ pub(crate) struct BackupArgs {
 }
 
 impl BackupArgs {
-    fn options(&self) -> Backup {
-        let mut backup = Backup::default();
-        (backup.dry_run, backup.keep, backup.keep_within) =
-            (self.dry_run, self.keep, self.keep_within);
-        (backup.skips_losses, backup.accepts_losses) = (true, self.accept_loss);
-        backup
+    fn options(&self) -> NodeBackup {
+        let mut options = NodeBackup::default();
+        (options.backup.keep, options.backup.keep_within) = (self.keep, self.keep_within);
+        (options.backup.dry_run, options.lease) = (self.dry_run, self.lease);
+        options.topics.clone_from(&self.topic);
+        options.accept = match self.accept_loss.as_deref() {
+            None => AcceptLoss::Nothing,
+            Some([]) => AcceptLoss::Reported,
+            Some(names) => AcceptLoss::Named(names.to_vec()),
+        };
+        options
     }
 }
 
@@ -99,111 +104,32 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &BackupArgs, console: &mut Console) -> Result<(), CliError> {
-    let mut sources = sources::find(args, console)?;
-    let (bucket, backup) = (open(args)?, args.options());
-    let lease = if args.dry_run {
-        Lease::check_owner(&bucket, &sources.node, args.accept_loss).map(|()| None)?
-    } else {
-        Some(Lease::acquire(&bucket, &sources.node, args.lease, args.accept_loss)?)
-    };
-    let mut run = BackupRun::begin(&sources.node, sources.is_partial);
-    run.failed = std::mem::take(&mut sources.failed);
-    let node = &sources.node;
-    if !args.accept_loss {
-        history::check(&mut run, node, &sources.partitions, &args.topic, &bucket, console)?;
+    if bucket::as_url(&args.path).is_some() {
+        let requirement = "must be a local directory; the bucket comes second";
+        return Err(CliError::Misplaced { option: "PATH", requirement });
     }
+    // Explains a wrong PATH as the other commands do.
+    partition_paths(&args.path)?;
+    let node = args.config.open_checked(&args.path, console)?;
+    let (options, mut found) = (args.options(), Findings::default());
+    let plan = options.plan(&node, &args.path, &args.url, &mut found);
+    found.all().iter().try_for_each(|it| findings::print(it, console))?;
+    let (plan, bucket) = (plan?, open(args)?);
+    let progress = Progress::new(plan.size_bytes());
+    // The console returns output errors when the command ends, so that they interrupt no run.
     console.hold_errors();
-    let mut done = Vec::new();
-    let copied = copy(args, &sources, &bucket, &mut run, &mut done, console);
-    lease.iter().try_for_each(Lease::confirm)?;
-    let files =
-        if run.is_partial { Ok(0) } else { run.add_node_files(&bucket, node, args.dry_run) };
-    run.failed.extend(files.is_err().then(|| "the metadata log and meta.properties".to_owned()));
-    let files = files.or_else(|error| console.failure(&error).map(|()| 0))?;
-    let finished =
-        run.commit(&bucket, args.dry_run).and_then(|()| prune(&backup, &bucket, &run, &mut done));
-    for (partition, summary) in done.iter().filter(|_| backup.prunes()) {
-        report::partition(partition, summary, args, console);
-    }
-    if let (Err(earlier), Err(_)) = (&copied, &finished) {
-        console.failure(earlier)?;
-    }
-    finished?;
-    report::totals(&run, &done, files, args, console)?;
-    copied
-}
-
-/// Copies the partitions up to one cut, and adds them to `run` and `done`.
-fn copy<'a>(
-    args: &BackupArgs,
-    sources::Sources { node, partitions, .. }: &'a sources::Sources,
-    bucket: &Bucket,
-    run: &mut BackupRun,
-    done: &mut Vec<(&'a Partition, BackupSummary)>,
-    console: &mut Console,
-) -> Result<(), CliError> {
-    let (backup, cut, mut has_lease) = (args.options(), Cut::take(node, partitions), true);
-    report::splits(&cut, run, console)?;
-    let progress =
-        Progress::new(partitions.iter().flat_map(Partition::logs).map(|it| it.1.bytes).sum());
-    let mut count = |step| match step {
-        BackupProgress::Read(bytes) => progress.advance(bytes),
-        BackupProgress::Unchanged(bytes) => progress.skip(bytes),
-    };
-    let copied = each_of(partitions, console, |partition, console| {
-        let path = &partition.path;
-        if !has_lease {
-            run.failed.push(path.display().to_string());
-            return Ok(());
+    let done = plan.run(&bucket, &mut found, &mut |event| match event {
+        BackupEvent::Progress(BackupProgress::Read(bytes)) => progress.advance(bytes),
+        BackupEvent::Progress(BackupProgress::Unchanged(bytes)) => progress.skip(bytes),
+        BackupEvent::Finding(it) => drop(progress.suspend(|| findings::print(it, console))),
+        BackupEvent::Partition(partition, summary) => {
+            report::partition(partition, summary, args, console);
+            drop(progress.suspend(|| console.flush()));
         }
-        let result = backup.partition_at(bucket, node, partition, &cut, &mut count);
-        has_lease = !matches!(result, Err(ArchiveError::Tiered(TieredError::LeaseLost { .. })));
-        progress.suspend(|| {
-            if result.is_err() && live::is_deleted(path) {
-                let is_moved =
-                    |dir: &LogDir| path.file_name().is_some_and(|it| dir.path().join(it).exists());
-                if !node.log_dirs().iter().any(is_moved) {
-                    return console.note(
-                        path,
-                        None,
-                        "skipped: the broker deleted it during the run",
-                    );
-                }
-            }
-            run.failed.extend(result.is_err().then(|| path.display().to_string()));
-            let Some(summary) = bucket::report_damage(result, console)? else { return Ok(()) };
-            report::warnings(node, partition, &summary, run, console)?;
-            // With --keep, the line must wait for the deleted bytes.
-            if !backup.prunes() {
-                report::partition(partition, &summary, args, console);
-            }
-            run.add(partition.location.log_dir(), &summary);
-            done.push((partition, summary));
-            console.flush()
-        })
+        _ => {}
     });
     progress.finish();
-    copied
-}
-
-/// Applies `--keep`. It follows the manifest, so that an interruption leaves a complete run.
-fn prune(
-    backup: &Backup,
-    bucket: &Bucket,
-    run: &BackupRun,
-    done: &mut [(&Partition, BackupSummary)],
-) -> Result<(), ArchiveError> {
-    if !backup.prunes() {
-        return Ok(());
-    }
-    let losses = done.iter().flat_map(|(_, summary)| {
-        summary.losses.iter().filter_map(|loss| summary.partition.clone().zip(loss.generation))
-    });
-    let pinned = backup.prune_runs(bucket, run, &losses.collect())?;
-    for (_, summary) in done {
-        summary.deleted_bytes = backup.prune(bucket, summary, &pinned)?;
-    }
-    Ok(())
+    report::totals(&done?, &found, args, console)
 }
 
 /// Opens the bucket. A dry run treats a missing directory as empty.

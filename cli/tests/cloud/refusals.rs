@@ -122,3 +122,29 @@ fn gcs_exchanges_a_federated_identity_for_a_token() {
     });
     site.exits(0, "backup d gs://b/p");
 }
+
+#[test]
+fn a_lease_that_a_rival_has_overwritten_stops_the_run() {
+    let (site, mut rival) = (Site::new(), None);
+    site.server.set(move |it, objects| {
+        let is_lease = it.method == "PUT" && it.target.ends_with("lease");
+        let first = is_lease.then(|| rival.get_or_insert_with(|| it.body.clone()).clone())?;
+        it.target.contains("4.lease").then(|| {
+            objects.insert(it.target.clone(), first);
+            (200, "")
+        })
+    });
+    site.exits(0, "backup d s3://b/p");
+    assert!(site.exits(2, "backup d s3://b/p").contains("has taken the lease"));
+}
+
+#[test]
+fn a_server_without_conditional_writes_works_once_they_are_disabled() {
+    let mut site = Site::new();
+    site.server.set(|it, _| {
+        it.headers.contains("if-none-match").then_some((400, "<Code>NotImplemented</Code>"))
+    });
+    assert!(site.exits(2, "backup d s3://b/p").contains("AWS_CONDITIONAL_PUT=disabled"));
+    site.env.push(("AWS_CONDITIONAL_PUT", "disabled"));
+    site.exits(0, "backup d s3://b/p");
+}

@@ -128,7 +128,7 @@ fn deleted_records_stay_deleted_and_remain_in_the_older_generation() {
         let host = Host::new();
         let before = host.export("d/t-0");
         // Nothing on the disk explains a truncation.
-        let accept = if change.starts_with("truncate") { "--accept-loss" } else { "" };
+        let accept = if change.starts_with("truncate") { "--accept-loss=t" } else { "" };
         let second = format!("backup d b --keep 2 {accept}");
         for line in ["backup d b", change, &second, "restore b old --generation 1"] {
             host.exits(0, line);
@@ -269,7 +269,7 @@ fn dry_runs_write_nothing() {
     host.exits(0, "truncate d/t-0 --to 4");
     let before = host.state(OBJECTS);
     assert_eq!(
-        host.summary("backup d b --dry-run --keep 1 --accept-loss")["deleted_bytes"],
+        host.summary("backup d b --dry-run --keep 1 --accept-loss=t")["deleted_bytes"],
         6 * batch(0).len()
     );
     assert_eq!(host.summary("restore b r --dry-run")["end"], 9);
@@ -330,4 +330,13 @@ fn a_partial_or_empty_restore_prints_a_warning() {
     host.remove(&file(0, "log"));
     assert!(host.exits(0, "backup d b").stderr.contains("only the local segments are copied"));
     warns("", "may hold records below offset 3", 6);
+}
+
+#[test]
+fn a_directory_bucket_takes_the_longest_topic_name() {
+    let (host, name) = (Host::new(), "n".repeat(249) + "-0");
+    host.partition(&format!("d/{name}"));
+    host.exits(0, "backup d b --keep 1");
+    host.exits(0, "restore b r");
+    assert_eq!(host.offsets(&format!("r/{name}")).len(), 9);
 }

@@ -9,9 +9,11 @@ use std::time::Duration;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{DirLock, Node};
 use alluvium_tiered::Bucket;
-use alluvium_tiered::archive::{Backup, Cut};
+use alluvium_tiered::archive::{Backup, BackupEvent, Cut, Findings, NodeBackup};
 
-use crate::fixture::{Host, batch, commit, file, patched, transactional};
+use crate::backup_proof::segment;
+use crate::backup_runs::remove_segments;
+use crate::fixture::{Host, abort, batch, commit, file, patched, transactional};
 
 fn append(host: &Host, topic: &str, batch: &[u8]) {
     let path = host.path(&format!("d/{topic}-0/{:020}.log", 6));
@@ -99,5 +101,34 @@ fn later_records_wait_for_the_next_run_unless_compaction_has_used_them() {
         assert_eq!(host.offsets("b").last(), Some(&(end - 1)));
         host.exits(0, "backup d b");
         assert_eq!(host.offsets("b"), host.offsets("d/t-0"));
+    }
+}
+
+#[test]
+fn an_overtaken_copy_has_the_markers_that_the_cleaner_has_used() {
+    for (sealed, marker, is_shared, visible, is_split) in [
+        ("_________kt", commit(11), false, &[9, 10][..], false),
+        ("__________t", commit(11), true, &[10], true),
+        ("_________tk", abort(11), true, &[10], false),
+        ("_________kt", Vec::new(), true, &[9], false),
+    ] {
+        let host = Host::with_topic(&[("cleanup.policy", "compact")]);
+        host.partition("d/a-0");
+        let (node, options) =
+            (Node::options().open(host.path("d")).unwrap(), NodeBackup::default());
+        let bucket = Bucket::options().create(true).open(&host.url()).unwrap();
+        let mut compact = |event: BackupEvent<'_>| {
+            if matches!(event, BackupEvent::Partition(it, _) if it.topic() == "a") {
+                remove_segments(&host, &[0, 3, 6, 9]);
+                host.write(&file(0, "log"), segment(sealed));
+                host.write(&file(11, "log"), marker.clone());
+                append(&host, "a", &if is_shared { transactional(9) } else { batch(9) });
+            }
+        };
+        let mut findings = Findings::default();
+        let plan = options.plan(&node, &host.path("d"), &host.url(), &mut findings).unwrap();
+        let split = plan.run(&bucket, &mut findings, &mut compact).unwrap().run.split;
+        assert_eq!(host.offsets("b --topic t"), visible, "{sealed}");
+        assert_eq!(split == ["t-0"], is_split, "{sealed}");
     }
 }

@@ -4,7 +4,9 @@ use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, S
 use alluvium_store::{Config, Record, Store};
 
 use crate::backup_runs::{in_epoch, remove_segments};
-use crate::fixture::{EPOCHS, Host, STARTS, abort, batch, batch_of, commit, file, transactional};
+use crate::fixture::{
+    EPOCHS, Host, POINTS, STARTS, abort, batch, batch_of, commit, file, transactional,
+};
 use crate::install::{OLD, topic};
 
 const CLEANED: &str = "d/cleaner-offset-checkpoint";
@@ -26,6 +28,7 @@ fn a_new_leader_explains_only_uncommitted_records_of_a_replicated_partition() {
         host.write("d/replication-offset-checkpoint", format!("0\n1\nt 0 {high_watermark}\n"));
         host.exits(0, "backup d b");
         host.write(&file(6, "log"), [batch(6), in_epoch(7, 2)].concat());
+        host.write(POINTS, "0\n0\n");
         host.write(EPOCHS, "0\n2\n1 0\n2 7\n");
         assert_loss(&host, is_loss);
     }
@@ -78,7 +81,7 @@ fn a_late_checkpoint_ends_the_report_unless_the_offsets_were_reused() {
 
 /// Encodes one record per letter: a key, or its tombstone in upper case. `k` is the key that `t`
 /// writes in a transaction, which `+` commits and `!` aborts. `_` is a removed record.
-fn segment(letters: &str) -> Vec<u8> {
+pub(crate) fn segment(letters: &str) -> Vec<u8> {
     let encode = |(letter, offset): (u8, i64)| match letter {
         b'_' => Vec::new(),
         b'k' => batch(offset),
@@ -121,6 +124,7 @@ fn compaction_explains_only_the_records_that_it_selects() {
             ("delete.retention.ms", tombstone_ms),
         ]);
         remove_segments(&host, &[0, 3, 6, 9]);
+        host.write(POINTS, "0\n0\n");
         host.write(&file(0, "log"), segment(before));
         host.exits(0, "backup d b");
         host.write(&file(0, "log"), segment(after));
@@ -129,11 +133,38 @@ fn compaction_explains_only_the_records_that_it_selects() {
     }
 }
 
+/// Returns the offsets in each file of unproven deletions.
+fn unproven(host: &Host) -> Vec<Vec<i64>> {
+    let files =
+        testkit::files_below(&host.path("b")).into_iter().map(|it| it.display().to_string());
+    let records = files
+        .filter(|it| it.contains("unproven"))
+        .map(|it| host.json(&format!("dump --json {it}")));
+    records.map(|all| all.iter().filter_map(|it| it["offset"].as_i64()).collect()).collect()
+}
+
+#[test]
+fn unseen_tombstones_cost_only_the_records_of_their_keys() {
+    let host = Host::with_topic(&[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+    remove_segments(&host, &[0, 3, 6, 9]);
+    for run in 0..12 {
+        let letters = format!("{0}{1}{0}{0}z", "_".repeat(run), &"abcdefghijlm"[run..]);
+        host.write(&file(0, "log"), segment(&letters));
+        host.write(CLEANED, format!("0\n1\nt 0 {}\n", letters.len()));
+        host.exits(0, "backup d b --keep 2");
+    }
+    host.exits(2, "restore b r --generation 10");
+    let mut files = unproven(&host);
+    files.sort();
+    assert_eq!(files, [(0..9).collect(), vec![9], vec![10]]);
+}
+
 #[test]
 fn keys_that_an_unseen_tombstone_may_have_deleted_stay_without_an_alert() {
     for (epochs, code) in [("0\n1\n1 0\n", 0), ("0\n2\n1 0\n2 1\n", 1)] {
         let host = Host::with_topic(&[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
         remove_segments(&host, &[0, 3, 6, 9]);
+        host.write(POINTS, "0\n0\n");
         host.write(&file(0, "log"), segment("za"));
         host.exits(0, "backup d b");
         host.write(&file(0, "log"), segment("z__y"));
@@ -142,8 +173,13 @@ fn keys_that_an_unseen_tombstone_may_have_deleted_stay_without_an_alert() {
         for _ in 0..2 {
             host.exits(code, "backup d b --keep 1").assert_stderr("until you pass --accept-loss");
         }
-        assert_eq!(host.offsets("b --generation 1"), [0, 1]);
+        if code == 0 {
+            assert_eq!(unproven(&host), [[1]]);
+        } else {
+            assert_eq!(host.offsets("b --generation 1"), [0, 1]);
+        }
         host.exits(0, "backup d b --keep 1 --accept-loss");
+        assert!(unproven(&host).is_empty());
         host.exits(2, "restore b r --generation 1");
     }
 }

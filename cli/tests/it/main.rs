@@ -2,6 +2,7 @@
 
 mod arguments;
 mod backup;
+mod backup_accept;
 mod backup_cut;
 mod backup_lease;
 mod backup_proof;

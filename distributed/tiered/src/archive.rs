@@ -1,5 +1,6 @@
 //! Backs up partitions, and reads and restores them from the bucket alone (feature `archive`).
 //!
+//! - [`NodeBackup`] backs up a node, with the following steps in their safe order.
 //! - [`Backup`] copies a partition directory incrementally, also while a broker uses it.
 //! - [`BackupRun`] names the backup of a whole node, and adds its metadata log.
 //! - [`Cut`] fixes the end offsets of a run, and [`Lease`] keeps other writers away.
@@ -11,6 +12,7 @@
 
 #![expect(clippy::missing_errors_doc, reason = "the functions share the error rule stated above")]
 
+mod accept;
 mod access;
 mod backup;
 mod compare;
@@ -24,6 +26,7 @@ mod lease;
 mod listing;
 mod log;
 mod loss;
+mod node_backup;
 mod node_files;
 mod part;
 mod prune;
@@ -36,6 +39,7 @@ mod run;
 mod scratch;
 mod source;
 mod topic;
+mod unproven;
 mod view;
 
 pub use backup::{Backup, BackupProgress, BackupSummary};
@@ -47,6 +51,7 @@ pub use lease::Lease;
 pub use listing::Selection;
 pub use log::{ArchivedLog, Extent};
 pub use loss::Loss;
+pub use node_backup::{AcceptLoss, BackupEvent, BackupPlan, BackupReport, NodeBackup};
 pub use restore::{Restore, RestoreSummary};
 pub use restore_plan::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition};
 pub use restore_source::{

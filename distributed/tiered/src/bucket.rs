@@ -8,6 +8,7 @@ mod cloud;
 mod executor;
 #[cfg(feature = "gcs")]
 mod federation;
+mod long_names;
 mod lru;
 mod metadata;
 #[cfg(feature = "archive")]
@@ -110,7 +111,8 @@ impl Bucket {
         for entry in std::fs::read_dir(top).map_err(&failed)? {
             let entry = entry.map_err(&failed)?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_topic = PartitionId::parse(&format!("{name}/0")).is_some();
+            let is_topic = PartitionId::parse(&format!("{name}/0")).is_some()
+                || long_names::head(&name).is_some();
             match (entry.path().metadata(), name.strip_prefix(prefix)) {
                 (Ok(file), Some(key)) if file.is_file() => visit(key, file.len())?,
                 // The root of a volume also has directories such as `lost+found`.
@@ -134,7 +136,7 @@ impl Bucket {
         // lose keys on a server that does not sort them.
         let (mut last, mut interruption) = (None, None);
         loop {
-            let (stream, root) = (Arc::clone(&listing), client::path(root));
+            let (stream, root) = (Arc::clone(&listing), self.path(root));
             let page = self.spawn(|client| async move {
                 let mut stream = stream.lock().await;
                 let stream = stream.get_or_insert_with(|| client.store.list(Some(&root)));
@@ -154,7 +156,11 @@ impl Bucket {
                     interruption.take_if(|_| last.as_ref() == Some(&object.location));
                     continue;
                 }
-                if let Some(key) = object.location.as_ref().strip_prefix(prefix) {
+                let joined =
+                    self.is_directory().then(|| long_names::join(object.location.as_ref()));
+                if let Some(key) =
+                    joined.as_deref().unwrap_or(object.location.as_ref()).strip_prefix(prefix)
+                {
                     visit(key, object.size)?;
                 }
                 last = Some(object.location);
@@ -186,7 +192,12 @@ impl Bucket {
 
     fn location(&self, key: &SegmentKey, kind: ObjectKind) -> object_store::path::Path {
         let prefix = key.prefix.as_deref().unwrap_or(&self.0.key_prefix);
-        client::path(&format!("{prefix}{}", key.object(kind)))
+        self.path(&format!("{prefix}{}", key.object(kind)))
+    }
+
+    /// Returns the location of a key that includes its prefix.
+    fn path(&self, key: &str) -> object_store::path::Path {
+        if self.is_directory() { client::path(&long_names::split(key)) } else { client::path(key) }
     }
 
     /// Returns a function that names the object in a fault. Corruption evicts the segment from the

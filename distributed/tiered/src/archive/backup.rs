@@ -1,6 +1,6 @@
 //! Copies the new batches of a partition to a bucket, then commits a generation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::Path;
@@ -8,14 +8,17 @@ use std::time::Duration;
 
 use alluvium_log_manager::repair::{Partition, rechecks};
 use alluvium_log_manager::{Io, Node, NodeKind, Offset, TopicConfig, UnknownConfig};
+use alluvium_record_format::ProducerId;
 use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::validate_topic;
 
+use super::accept::{Accept, Verdict};
 use super::copy::Copier;
 use super::cut::End;
 use super::generation::{Generation, NO_TOPIC_ID};
 use super::listing::Listing;
-use super::loss::Change;
+use super::loss::{Change, lost_tail};
+use super::unproven::Keeper;
 use super::{ArchiveError, BackupRun, Cut, Loss, Result, TopicInfo};
 use crate::{Bucket, LocalCatalog, ObjectKind, PartitionId, SegmentKey};
 
@@ -76,14 +79,22 @@ pub struct BackupSummary {
     pub partition: Option<PartitionId>,
     /// The records that the source has lost, in this or an earlier backup.
     pub losses: Vec<Loss>,
-    /// The generations with keys that have since vanished without a tombstone. The cleaner may have
-    /// removed those between two backups, but nothing proves it, so they stay as for a loss.
+    /// The losses that this backup has accepted.
+    pub accepted: Vec<Loss>,
+    /// The URLs of segment files with the last records of keys that vanished without a tombstone.
+    /// The cleaner may have removed both between two backups, but nothing proves it.
+    pub unproven_files: Vec<String>,
+    /// The generations that stay whole, because such records could not be separated from them.
     pub unproven: Vec<u32>,
     /// Whether compaction or retention has moved the end of a transactional partition past its cut.
     pub has_passed_cut: bool,
     /// The reason that an object of an earlier backup cannot be read, such as its storage class.
     pub unreadable: Option<String>,
     pub(super) parts: Vec<SegmentKey>,
+    /// The unproven files below this generation number can be pruned.
+    pub(super) accepted_below: u32,
+    /// The producers whose commit markers the copy has after the cut.
+    pub(super) late_commits: BTreeSet<ProducerId>,
 }
 
 impl Backup {
@@ -98,7 +109,8 @@ impl Backup {
         config: Option<&TopicConfig>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<BackupSummary> {
-        let mut summary = self.copy(bucket, dir, config, None, &mut |it| progress(it.bytes()))?;
+        let mut summary = self
+            .copy(bucket, dir, config, None, self.acceptance(), &mut |it| progress(it.bytes()))?;
         if self.prunes() {
             summary.deleted_bytes = self.prune(bucket, &summary, &BackupRun::pinned(bucket)?)?;
         }
@@ -128,7 +140,14 @@ impl Backup {
         progress: &mut dyn FnMut(BackupProgress),
     ) -> Result<BackupSummary> {
         let (config, dir) = (Self::config(node, partition), &partition.path);
-        self.copy(bucket, dir, Some(&config), Some((node, cut.end(dir))), progress)
+        self.copy(
+            bucket,
+            dir,
+            Some(&config),
+            Some((node, cut.end(dir))),
+            self.acceptance(),
+            progress,
+        )
     }
 
     /// Returns whether [`keep`](Self::keep) or [`keep_within`](Self::keep_within) is set.
@@ -147,12 +166,17 @@ impl Backup {
         }
     }
 
-    fn copy(
+    const fn acceptance(&self) -> Accept {
+        if self.accepts_losses { Accept::All } else { Accept::Nothing }
+    }
+
+    pub(super) fn copy(
         &self,
         bucket: &Bucket,
         dir: &Path,
         config: Option<&TopicConfig>,
         source: Option<(&Node, Option<&End>)>,
+        accept: Accept,
         progress: &mut dyn FnMut(BackupProgress),
     ) -> Result<BackupSummary> {
         alluvium_recovery::journal::check_replayed(&alluvium_recovery::Io::new(), dir)?;
@@ -162,35 +186,30 @@ impl Backup {
         let latest = listing.generations.last().copied();
         let previous = newest_valid(bucket, &id, &listing)?;
         let old = previous.as_ref().map(|it| &it.1);
+        let mut files = listing.unproven.clone();
+        files.retain(|file, _| old.is_none_or(|it| file.0 >= it.accepted.unproven_below));
         let mut copier = Copier::new(*self, (bucket, &id), listing, old, progress);
-        let mut pauses = rechecks().chain(rechecks());
         let assigned = node
             .and_then(|it| it.metadata_log()?.image().topic(&id.topic)?.partition(id.partition));
-        let mut attempt = || {
-            let mut new = copier.attempt(dir, config, cut)?;
-            if self.accepts_losses {
-                new.losses.clear();
-            } else if let Some((number, old)) = &previous {
-                let (leader_epoch, confirmed) =
-                    (assigned.map(|it| it.leader_epoch), &copier.confirmed);
-                let change =
-                    Change { bucket, id: &id, dir, config, leader_epoch, new: &new, confirmed };
-                new.losses = change.losses(*number, old)?;
-                let unproven =
-                    new.losses.extract_if(.., |it| it.is_unproven).filter_map(|it| it.generation);
-                new.unproven = old.unproven.iter().copied().chain(unproven).collect();
-            }
-            Ok(new)
-        };
-        let mut generation = loop {
-            match attempt() {
-                Err(ArchiveError::Changed(_)) if pauses.next().is_some() => {}
-                result => break result?,
-            }
-        };
+        let (leader_epoch, has_unproven) = (assigned.map(|it| it.leader_epoch), !files.is_empty());
+        let (verdict, late_commits, mut generation) = until_stable(|| {
+            let generation = copier.attempt(dir, config, cut)?;
+            let (id, new, confirmed) = (&id, &generation, &copier.confirmed);
+            let late = cut.map(|it| it.late_commits(dir, new.offsets.end)).transpose()?;
+            let tail = lost_tail(dir, new.offsets.end)?;
+            let change =
+                Change { bucket, id, dir, config, leader_epoch, new, confirmed, has_unproven };
+            let verdict = change.verdict(previous.as_ref(), tail.as_ref(), accept)?;
+            Ok((verdict, late.unwrap_or_default(), generation))
+        })?;
         if identify(dir)? != found {
             return Err(ArchiveError::Changed(dir.into()));
         }
+        let keeper = Keeper::new((bucket, &id), dir, files, self.dry_run);
+        let unproven_files = self.keep_unproven(keeper, latest.unwrap_or(0), &verdict)?;
+        (generation.losses, generation.unproven) = (verdict.losses, verdict.held);
+        generation.accepted = verdict.accepted;
+        generation.has_transactions |= !late_commits.is_empty();
         generation.config = config.map(known_config).unwrap_or_default();
         generation.cluster_id = node.and_then(cluster_of);
         generation.topic = node.zip(config).map(|(node, it)| TopicInfo::of(node, &id.topic, it));
@@ -207,20 +226,64 @@ impl Backup {
             generation.write(bucket, &id, number)?;
         }
         Ok(BackupSummary {
+            generation: number,
+            has_passed_cut: generation.has_transactions
+                && cut.is_some_and(|it| copier.end > it.offset),
+            accepted: verdict.dropped,
+            unproven_files,
+            late_commits,
+            ..BackupSummary::of(bucket, &id, generation, &copier.uploaded)
+        })
+    }
+
+    /// Saves the records whose deletion is unproven, and returns the URLs of all such files.
+    fn keep_unproven(
+        &self,
+        mut keeper: Keeper<'_>,
+        latest: u32,
+        verdict: &Verdict,
+    ) -> Result<Vec<String>> {
+        keeper.files.retain(|file, _| file.0 >= verdict.accepted.unproven_below);
+        if self.prunes() {
+            keeper.merge()?;
+        }
+        keeper.save(latest, &verdict.unproven)?;
+        Ok(keeper.urls())
+    }
+}
+
+impl BackupSummary {
+    fn of(
+        bucket: &Bucket,
+        id: &PartitionId,
+        generation: Generation,
+        uploaded: &BTreeMap<SegmentKey, u64>,
+    ) -> Self {
+        Self {
             url: bucket.url_of(&id.dir()),
             topic_id: Some(id.topic_id).filter(|id| *id != NO_TOPIC_ID),
-            generation: number,
             bytes: generation.size_bytes(),
-            uploaded_bytes: copier.uploaded.values().sum(),
-            deleted_bytes: 0,
-            has_passed_cut: cut.is_some_and(|it| it.has_transactions && copier.end > it.offset),
-            unreadable: probe(bucket, &generation, &copier.uploaded),
+            uploaded_bytes: uploaded.values().sum(),
+            unreadable: probe(bucket, &generation, uploaded),
             offsets: generation.offsets,
-            partition: Some(id),
+            partition: Some(id.clone()),
             losses: generation.losses,
             unproven: generation.unproven,
             parts: generation.parts.iter().map(|it| it.segment.key.clone()).collect(),
-        })
+            accepted_below: generation.accepted.unproven_below,
+            ..Self::default()
+        }
+    }
+}
+
+/// Repeats an attempt while the broker changes the partition.
+fn until_stable<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut pauses = rechecks().chain(rechecks());
+    loop {
+        match attempt() {
+            Err(ArchiveError::Changed(_)) if pauses.next().is_some() => {}
+            result => return result,
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the backed-up records that a partition lacks, and that compaction does not select.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
 use alluvium_log_manager::repair::Partition;
@@ -34,13 +34,16 @@ pub(super) struct Difference {
     pub(super) is_rewritten: bool,
     /// Whether the source has any of the compared records.
     pub(super) has_match: bool,
-    /// Whether only keys are missing, and later offsets have a gap for a tombstone of each.
+    /// The last record of each missing key. Empty if anything else is missing too.
+    pub(super) keys: BTreeSet<Offset>,
+    /// Whether later offsets have a gap for a tombstone of each key.
     pub(super) fits_tombstones: bool,
 }
 
 impl Difference {
     pub(super) fn add(&mut self, offsets: Range<Offset>) {
         if !offsets.is_empty() {
+            self.keys.clear();
             let lost = self.lost.get_or_insert(offsets.clone());
             *lost = lost.start.min(offsets.start)..lost.end.max(offsets.end);
         }
@@ -171,13 +174,16 @@ impl<'a> Comparison<'a> {
         if !(self.keys.is_empty() && self.transactions.0.is_empty()) {
             let gaps = self.search_keys(unseen)?;
             let count = (self.keys.len() + self.transactions.0.len()) as u64;
-            self.found.fits_tombstones = self.found.lost.is_none() && count <= gaps;
+            self.found.fits_tombstones = count <= gaps;
             let undecided = self.transactions.0.values().flatten().map(|it| it.offset);
-            self.keys
-                .values()
-                .map(|it| it.0)
-                .chain(undecided)
-                .for_each(|it| self.found.add_record(it));
+            let keys: BTreeSet<_> = self.keys.values().map(|it| it.0).chain(undecided).collect();
+            let has_only_keys = self.found.lost.is_none();
+            for offset in &keys {
+                self.found.add_record(*offset);
+            }
+            if has_only_keys {
+                self.found.keys = keys;
+            }
         }
         Ok(self.found)
     }

@@ -10,6 +10,7 @@ use alluvium_log_manager::{Clock, Io, Offset, SystemClock, Timestamp, TopicConfi
 use alluvium_recovery::{ProducerState, ProducerStateConfig, read_snapshot};
 use alluvium_segment::Resync;
 
+use super::accept::Accepted;
 use super::access::Access;
 use super::cut::End;
 use super::generation::Generation;
@@ -73,7 +74,8 @@ impl<'a> Copier<'a> {
             Source::open(dir, config, |local| self.unchanged(local).is_some())?;
         self.holes.clear();
         self.confirmed.clear();
-        self.end = cut.map_or(Offset::MAX, |it| reachable_end(it, &segments, checkpoint));
+        self.end =
+            cut.map_or(Offset::MAX, |it| it.reachable(dir, &segments, config).max(checkpoint));
         segments.retain(|it| it.offsets.start <= self.end);
         for missing in missing {
             if !self.options.skips_losses {
@@ -125,6 +127,7 @@ impl<'a> Copier<'a> {
             topic: None,
             cluster_id: None,
             unproven: Vec::new(),
+            accepted: Accepted::default(),
             losses: std::mem::take(&mut self.holes),
         })
     }
@@ -308,14 +311,6 @@ impl<'a> Copier<'a> {
         }
         Ok(Some(segment))
     }
-}
-
-/// Returns the end of a cut, or a later one if the source no longer has the log as it was then.
-fn reachable_end(cut: &End, segments: &[LocalSegment], checkpoint: Offset) -> Offset {
-    // The cleaner may have removed a value because of a record after the cut.
-    let is_compacted = segments.iter().any(|it| cut.is_replaced(it.offsets.start, &it.path));
-    let floor = if is_compacted { segments.last() } else { segments.first() };
-    floor.map(|it| it.offsets.start).unwrap_or_default().max(checkpoint).max(cut.offset)
 }
 
 /// An invalid batch or byte range.

@@ -3,6 +3,7 @@
 //! A broker writes the markers one after another, so no instant has that property. The cut starts
 //! at the current ends, and moves past each marker that may belong to a commit inside it.
 
+mod overtaken;
 mod tail;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,8 @@ pub struct SplitTransaction {
 pub(super) struct End {
     pub(super) offset: Offset,
     pub(super) has_transactions: bool,
+    /// The producers whose transactions are undecided at the cut.
+    pending: BTreeSet<ProducerId>,
     /// The segments before the cut, by base offset.
     files: BTreeMap<Offset, FileId>,
 }
@@ -57,13 +60,6 @@ type FileId = Option<(u64, Option<SystemTime>)>;
 
 fn file_id(path: &Path) -> FileId {
     fs::metadata(path).ok().map(|it| (it.ino(), it.created().ok()))
-}
-
-impl End {
-    /// Returns whether the cleaner has replaced this segment since the cut.
-    pub(super) fn is_replaced(&self, base: Offset, path: &Path) -> bool {
-        self.files.get(&base).is_some_and(|it| *it != file_id(path))
-    }
 }
 
 impl Cut {

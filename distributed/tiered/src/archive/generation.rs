@@ -7,6 +7,7 @@ use alluvium_record_format::{Offset, Timestamp, Uuid, crc32c};
 use alluvium_recovery::{EpochEntry, encode_epochs, parse_epochs};
 use serde_json::{Value, json};
 
+use super::accept::Accepted;
 use super::part::{Digest, Part};
 use super::{ArchiveError, Loss, Result, TopicInfo};
 use crate::error::Fault;
@@ -42,6 +43,7 @@ pub(super) struct Generation {
     pub(super) losses: Vec<Loss>,
     /// See [`BackupSummary::unproven`](super::BackupSummary::unproven).
     pub(super) unproven: Vec<u32>,
+    pub(super) accepted: Accepted,
 }
 
 impl Generation {
@@ -75,13 +77,16 @@ impl Generation {
         partition: &PartitionId,
         number: u32,
     ) -> Result<()> {
+        let holes: Vec<_> =
+            self.accepted.holes.iter().map(|it| [it.start.get(), it.end.get()]).collect();
         let header = json!({
             "version": 1, "created": self.created.get(), "checkpoint": self.checkpoint.get(),
             "begin": self.offsets.start.get(), "end": self.offsets.end.get(),
             "epochs": encode_epochs(&self.epochs), "config": self.config,
             "gaps_valid": self.are_gaps_valid, "cluster_id": self.cluster_id,
             "committed": self.committed.map(Offset::get), "transactions": self.has_transactions,
-            "unproven": self.unproven,
+            "unproven": self.unproven, "accepted_below": self.accepted.unproven_below,
+            "accepted": holes,
             "topic": self.topic.as_ref().map(TopicInfo::encode),
             "losses": self.losses.iter().map(Loss::encode).collect::<Value>(),
         });
@@ -94,7 +99,13 @@ impl Generation {
     fn parse(header: &Value, lines: &[Value], partition: &PartitionId) -> Result<Self, Fault> {
         let offset = |name| number(header, name).map(Offset::new);
         let losses = header["losses"].as_array().into_iter().flatten();
+        let holes: Vec<(i64, i64)> =
+            serde_json::from_value(header["accepted"].clone()).unwrap_or_default();
         Ok(Self {
+            accepted: Accepted {
+                holes: holes.iter().map(|it| Offset::new(it.0)..Offset::new(it.1)).collect(),
+                unproven_below: number(header, "accepted_below").unwrap_or(0),
+            },
             created: Timestamp::new(number(header, "created")?),
             offsets: offset("begin")?..offset("end")?,
             checkpoint: offset("checkpoint")?,

@@ -2,17 +2,21 @@
 //!
 //! Every change of the lease creates the object with the next number, so it needs no replacement
 //! or deletion, which a retention policy would refuse.
+//!
+//! Some storage lets two writers create the same object. A new writer therefore first stores a
+//! claim under a name of its own, and then lists the claims. Of two writers, one sees the other.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use alluvium_log_manager::repair::rechecks;
 use alluvium_log_manager::{Clock, Node, SystemClock};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::generation::{encode_lines, read_lines};
-use super::listing::numbered;
 use super::{ArchiveError, BackupRun, Result};
 use crate::{Bucket, TieredError};
 
@@ -33,21 +37,25 @@ pub(crate) struct Holder {
     bucket: Bucket,
     duration: Duration,
     header: Value,
-    term: Mutex<Term>,
+    /// The key of this writer's claim.
+    claim: String,
+    /// The number that it has claimed.
+    first: u32,
+    /// `None` while another writer has the lease.
+    term: Mutex<Option<Term>>,
 }
 
-/// The newest lease object, and when its upload began.
+/// The time at which the upload of a lease object began.
 #[derive(Debug)]
 struct Term {
-    number: u32,
     since: Instant,
     /// Unlike `since`, this clock also runs while the machine is suspended.
     since_ms: i64,
 }
 
 impl Term {
-    fn begin(number: u32) -> Self {
-        Self { number, since: Instant::now(), since_ms: SystemClock.now().get() }
+    fn begin() -> Self {
+        Self { since: Instant::now(), since_ms: SystemClock.now().get() }
     }
 
     fn age(&self) -> Duration {
@@ -69,25 +77,22 @@ impl Lease {
     ) -> Result<Self> {
         let (number, last) = newest(bucket)?;
         compare_owner(bucket, &last, node, allows_other_cluster)?;
-        let left_ms = last["expires"].as_i64().unwrap_or(0).saturating_sub(SystemClock.now().get());
-        if left_ms > 0 && !has_ended(&last) {
-            let (pid, host, seconds) = (&last["pid"], &last["host"], left_ms / 1000 + 1);
-            let reason = format!(
-                "another backup is running as process {pid} on {host}; if it was killed, its lease \
-                 expires in {seconds} s"
-            );
-            return Err(ArchiveError::refused(bucket.url_of(&key(number)), reason));
+        if is_running(&last) {
+            return Err(busy(bucket, &key(number), &last));
         }
         let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let pid = std::process::id();
+        let (pid, writer) = (std::process::id(), uuid::Uuid::new_v4().to_string());
         let header = json!({
             "version": 1, "node_id": node.node_id(), "cluster_id": cluster_id(node),
-            "writer": uuid::Uuid::new_v4().to_string(), "host": host.trim(), "pid": pid,
+            "writer": writer, "host": host.trim(), "pid": pid,
             "pid_namespace": pid_namespace(), "pid_started": start_time(pid.into()),
         });
-        let (duration, term) = (duration.max(Duration::from_secs(1)), Term::begin(number).into());
-        let holder = Arc::new(Holder { bucket: bucket.clone(), duration, header, term });
-        holder.extend(duration)?;
+        let (duration, first) = (duration.max(Duration::from_secs(1)), number.saturating_add(1));
+        let (claim, term) = (format!("{DIR}/{first:010}.{writer}.claim"), Mutex::default());
+        let holder =
+            Arc::new(Holder { bucket: bucket.clone(), duration, header, claim, first, term });
+        // A claim that cannot be deleted expires.
+        holder.take().inspect_err(|_| drop(bucket.delete_object(&holder.claim)))?;
         bucket.set_lease(&holder);
         let ((stop, stopped), shared) = (mpsc::channel(), Arc::clone(&holder));
         let renewer = thread::Builder::new().name("backup-lease".into()).spawn(move || {
@@ -110,7 +115,8 @@ impl Lease {
 
     /// Fails if another writer has taken the lease. This asks the bucket, and relies on no clock.
     pub fn confirm(&self) -> Result<()> {
-        Ok(self.holder.check_newest(self.holder.term.lock().number).map(drop)?)
+        let _no_renewal = self.holder.term.lock();
+        Ok(self.holder.held().map(drop)?)
     }
 }
 
@@ -128,38 +134,125 @@ impl Drop for Lease {
 impl Holder {
     /// Fails unless half of the lease is left, which covers one request and the clocks' skew.
     pub(crate) fn check(&self) -> crate::Result<()> {
-        let is_fresh = self.term.lock().age() < self.duration / 2;
+        let is_fresh = self.term.lock().as_ref().is_some_and(|it| it.age() < self.duration / 2);
         if is_fresh { Ok(()) } else { self.extend(self.duration) }
+    }
+
+    /// Claims the next number, and creates its lease object.
+    fn take(&self) -> Result<()> {
+        let claimed = self.write(&self.claim, self.duration)?;
+        self.await_rivals()?;
+        // The renewal reads the object back, and so finds a writer that has won without a claim.
+        if let Err(error) = self.write(&key(self.first), self.duration)
+            && Objects::list(&self.bucket)?.newest() < self.first
+        {
+            return Err(error.into());
+        }
+        // After a long pause, a rival may have taken this claim for expired.
+        if claimed.age() >= self.duration / 2
+            && Objects::list(&self.bucket)?.claims(self.first).any(|it| *it != self.claim)
+        {
+            return Err(self.lost().into());
+        }
+        Ok(self.extend(self.duration)?)
+    }
+
+    /// Returns once no other writer claims the number. The writer with the higher ID gives way.
+    fn await_rivals(&self) -> Result<()> {
+        let mut pauses = rechecks();
+        loop {
+            let (objects, mut rivals) = (Objects::list(&self.bucket)?, Vec::new());
+            for claim in objects.claims(self.first).filter(|it| **it != self.claim) {
+                rivals.extend(
+                    Some((claim, read(&self.bucket, claim)?)).filter(|it| is_running(&it.1)),
+                );
+            }
+            // A rival whose claim has just ended may have used it.
+            if Objects::list(&self.bucket)?.newest() >= self.first {
+                return Err(self.lost().into());
+            }
+            let refusal = match rivals.first() {
+                Some((key, rival)) if **key < self.claim => {
+                    return Err(busy(&self.bucket, key, rival));
+                }
+                Some((key, rival)) => busy(&self.bucket, key, rival),
+                None if objects.claims(self.first).any(|it| *it == self.claim) => return Ok(()),
+                None => {
+                    let reason = "its listing omits a new object, so a lease cannot be exclusive; \
+                                  use storage with consistent listings";
+                    return Err(ArchiveError::refused(&self.bucket, reason));
+                }
+            };
+            pauses.next().ok_or(refusal)?;
+        }
     }
 
     fn extend(&self, duration: Duration) -> crate::Result<()> {
         let mut term = self.term.lock();
-        self.check_newest(term.number)?;
-        let (next, mut header) = (Term::begin(term.number.saturating_add(1)), self.header.clone());
-        let millis = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        header["expires"] =
-            if millis == 0 { 0 } else { next.since_ms.saturating_add(millis) }.into();
-        let text = encode_lines([header].into_iter());
-        if let Err(error) = self.bucket.create_object(&key(next.number), text) {
-            return self.check_newest(term.number).and(Err(error));
-        }
-        term.number = next.number;
-        // A successor may have deleted the object of this number before it was created again.
-        let numbers = self.check_newest(next.number)?;
-        *term = next;
-        // A retention policy refuses these, and they do no harm.
-        let mut older = numbers.into_iter().filter(|it| *it < term.number);
-        drop(older.try_for_each(|it| self.bucket.delete_object(&key(it))));
+        let renewed = self.renew(duration);
+        term.take_if(|_| matches!(renewed, Err(TieredError::LeaseLost { .. })));
+        *term = Some(renewed?);
         Ok(())
     }
 
-    /// Returns the numbers of the lease objects, if `number` is the highest.
-    fn check_newest(&self, number: u32) -> crate::Result<Vec<u32>> {
-        let numbers = numbered(&self.bucket, DIR, key)?;
-        let is_newest = numbers.last().copied().unwrap_or(0) == number;
-        is_newest
-            .then_some(numbers)
-            .ok_or(TieredError::LeaseLost { bucket: self.bucket.to_string() })
+    fn renew(&self, duration: Duration) -> crate::Result<Term> {
+        let number = self.held()?.newest().saturating_add(1);
+        let written = self.write(&key(number), duration);
+        // The next writer may follow a release at once.
+        let objects = if duration.is_zero() { Objects::list(&self.bucket)? } else { self.held()? };
+        let term = written?;
+        // A retention policy refuses these, and they do no harm.
+        let mut older = objects.0.iter().filter(|it| it.0 < number);
+        drop(older.try_for_each(|it| self.bucket.delete_object(&it.1)));
+        Ok(term)
+    }
+
+    /// Creates a lease object or a claim that expires after `duration`.
+    fn write(&self, key: &str, duration: Duration) -> crate::Result<Term> {
+        let (term, mut header) = (Term::begin(), self.header.clone());
+        let millis = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        header["expires"] =
+            if millis == 0 { 0 } else { term.since_ms.saturating_add(millis) }.into();
+        self.bucket.create_object(key, encode_lines([header].into_iter())).map(|()| term)
+    }
+
+    /// Lists the objects, and fails unless the newest lease object is this writer's.
+    fn held(&self) -> crate::Result<Objects> {
+        let objects = Objects::list(&self.bucket)?;
+        let number = objects.newest();
+        // A late renewal may have replaced the object of a writer that has claimed its number.
+        let is_contested = number != self.first && objects.claims(number).next().is_some();
+        let is_own = read(&self.bucket, &key(number))?["writer"] == self.header["writer"];
+        if is_own && !is_contested { Ok(objects) } else { Err(self.lost()) }
+    }
+
+    fn lost(&self) -> TieredError {
+        TieredError::LeaseLost { bucket: self.bucket.to_string() }
+    }
+}
+
+/// The number and key of each lease object and claim.
+struct Objects(BTreeSet<(u32, String)>);
+
+impl Objects {
+    fn list(bucket: &Bucket) -> crate::Result<Self> {
+        let mut found = BTreeSet::new();
+        bucket.list(DIR, |key, _| {
+            let number = key.split(['/', '.']).nth(1).and_then(|it| it.parse().ok());
+            found.extend(number.map(|it| (it, key.to_owned())));
+            Ok(())
+        })?;
+        Ok(Self(found))
+    }
+
+    /// Returns the number of the newest lease object, or 0.
+    fn newest(&self) -> u32 {
+        self.0.iter().rfind(|it| it.1 == key(it.0)).map_or(0, |it| it.0)
+    }
+
+    fn claims(&self, number: u32) -> impl Iterator<Item = &String> {
+        let keys = self.0.iter().filter(move |it| it.0 == number).map(|it| &it.1);
+        keys.filter(|it| it.rsplit('.').next() == Some("claim"))
     }
 }
 
@@ -169,12 +262,33 @@ fn key(number: u32) -> String {
 
 /// Returns the number and content of the newest lease object, or 0 and null.
 fn newest(bucket: &Bucket) -> Result<(u32, Value)> {
-    let Some(number) = numbered(bucket, DIR, key)?.pop() else { return Ok((0, Value::Null)) };
-    match read_lines(bucket, &key(number), |header, _| Ok(header.clone())) {
-        // A holder that is still running notices the next number.
-        Err(error) if error.damaged().is_some() => Ok((number, Value::Null)),
-        read => Ok((number, read?)),
+    let number = Objects::list(bucket)?.newest();
+    Ok((number, if number == 0 { Value::Null } else { read(bucket, &key(number))? }))
+}
+
+/// Returns the content of a lease object or a claim, or null if it is missing or corrupt.
+fn read(bucket: &Bucket, key: &str) -> crate::Result<Value> {
+    match read_lines(bucket, key, |header, _| Ok(header.clone())) {
+        Err(ArchiveError::Tiered(error)) if !error.is_loss() => Err(error),
+        read => Ok(read.unwrap_or_default()),
     }
+}
+
+fn left_ms(lease: &Value) -> i64 {
+    lease["expires"].as_i64().unwrap_or(0).saturating_sub(SystemClock.now().get())
+}
+
+fn is_running(lease: &Value) -> bool {
+    left_ms(lease) > 0 && !has_ended(lease)
+}
+
+fn busy(bucket: &Bucket, key: &str, lease: &Value) -> ArchiveError {
+    let (pid, host, seconds) = (&lease["pid"], &lease["host"], left_ms(lease) / 1000 + 1);
+    let reason = format!(
+        "another backup is running as process {pid} on {host}; if it was killed, its lease expires \
+         in {seconds} s, or delete this object to break the lease"
+    );
+    ArchiveError::refused(bucket.url_of(key), reason)
 }
 
 fn cluster_id(node: &Node) -> Option<String> {

@@ -107,6 +107,7 @@ pub(super) fn numbered(
 pub(super) struct Listing {
     pub(super) segments: BTreeMap<SegmentKey, Vec<(ObjectKind, u64)>>,
     pub(super) generations: BTreeSet<u32>,
+    pub(super) unproven: super::unproven::Files,
 }
 
 impl Listing {
@@ -116,6 +117,9 @@ impl Listing {
             if let Some((key, kind)) = SegmentKey::parse(key) {
                 listing.segments.entry(key).or_default().push((kind, size));
             }
+            listing
+                .unproven
+                .extend(super::unproven::parse_key(key).map(|it| ((it, key.into()), size)));
             listing.generations.extend(Generation::parse_key(key).map(|(_, number)| number));
             Ok(())
         })?;

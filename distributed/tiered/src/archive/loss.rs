@@ -40,8 +40,8 @@ pub struct Loss {
     pub(super) is_hole: bool,
     /// Whether other records may have taken the offsets, so that deleting those explains nothing.
     is_reused: bool,
-    /// Whether tombstones that no backup has seen may explain it. Such a loss is never stored.
-    pub(super) is_unproven: bool,
+    /// The records, if tombstones that no backup has seen may explain them. Never stored.
+    pub(super) unproven: BTreeSet<Offset>,
 }
 
 impl fmt::Display for Loss {
@@ -60,8 +60,12 @@ impl Loss {
             generation: None,
             is_hole: true,
             is_reused: false,
-            is_unproven: false,
+            unproven: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn is_within(&self, offsets: &Range<Offset>) -> bool {
+        offsets.start <= self.offsets.start && self.offsets.end <= offsets.end
     }
 
     pub(super) fn encode(&self) -> Value {
@@ -77,7 +81,7 @@ impl Loss {
             reason: text(json, "reason")?.to_owned(),
             generation: number(json, "generation").ok(),
             is_hole: json["hole"] == true,
-            is_unproven: false,
+            unproven: BTreeSet::new(),
             is_reused: json["reused"]
                 .as_bool()
                 .unwrap_or(json["hole"] != true && json["reason"] != LOST_START),
@@ -96,6 +100,8 @@ pub(super) struct Change<'a> {
     pub(super) new: &'a Generation,
     /// The parts whose bytes the source has.
     pub(super) confirmed: &'a BTreeSet<SegmentKey>,
+    /// Whether the bucket has [unproven](super::unproven) files that are not accepted.
+    pub(super) has_unproven: bool,
 }
 
 /// The source's files, read after the copy, so that they explain all that it lacks.
@@ -114,14 +120,7 @@ impl Change<'_> {
         if old.losses.is_empty() && old.parts.iter().all(|it| self.has(it)) {
             return Ok(self.new.losses.clone());
         }
-        let partition = list(self.dir)?;
-        let facts = Facts {
-            end: if partition.is_live { partition.end_offset()? } else { self.new.offsets.end },
-            partition,
-            epochs: read_valid_epochs(self.dir)?,
-            evidence: Evidence::read(&Io::new(), self.dir)?,
-            rules: self.config.map(TopicConfig::deletion_config),
-        };
+        let facts = self.facts()?;
         let mut losses = Vec::new();
         for (loss, held) in old.losses.iter().filter_map(|it| Some((it, it.generation?))) {
             losses.extend(match Generation::read(self.bucket, self.id, held) {
@@ -134,12 +133,54 @@ impl Change<'_> {
             return Err(ArchiveError::Changed(self.dir.into()));
         }
         for hole in &self.new.losses {
-            match losses.iter_mut().find(|it| it.offsets == hole.offsets && !it.is_unproven) {
+            match losses.iter_mut().find(|it| it.offsets == hole.offsets && it.unproven.is_empty())
+            {
                 Some(loss) => (loss.reason, loss.is_hole) = (hole.reason.clone(), true),
                 None => losses.push(hole.clone()),
             }
         }
         Ok(losses)
+    }
+
+    /// Returns the last record of each key that has vanished since a generation, or `None` if the
+    /// source lacks other records of it too.
+    pub(super) fn vanished_keys(&self, number: u32) -> Result<Option<BTreeSet<Offset>>> {
+        let old = match Generation::read(self.bucket, self.id, number) {
+            Err(error) if error.damaged().is_some() => return Ok(None),
+            read => read?,
+        };
+        let facts = self.facts()?;
+        let (_, expected) = self.expected(&facts, &old, old.offsets.clone());
+        let found = self.compare(&facts, &old, expected)?;
+        Ok((found.lost.is_none() || !found.keys.is_empty()).then_some(found.keys))
+    }
+
+    fn facts(&self) -> Result<Facts> {
+        let partition = list(self.dir)?;
+        Ok(Facts {
+            end: if partition.is_live { partition.end_offset()? } else { self.new.offsets.end },
+            partition,
+            epochs: read_valid_epochs(self.dir)?,
+            evidence: Evidence::read(&Io::new(), self.dir)?,
+            rules: self.config.map(TopicConfig::deletion_config),
+        })
+    }
+
+    fn start(&self, facts: &Facts) -> Offset {
+        let first = facts.partition.logs().next().map(|it| it.0.base).unwrap_or_default();
+        first.max(self.new.offsets.start)
+    }
+
+    /// Returns the first of `offsets` that has not expired, and those that the source should have.
+    fn expected(
+        &self,
+        facts: &Facts,
+        old: &Generation,
+        offsets: Range<Offset>,
+    ) -> (Offset, Range<Offset>) {
+        let expired = expired_below(facts, old).min(self.start(facts)).max(offsets.start);
+        let deleted = self.deleted_below(facts).min(self.start(facts)).max(expired);
+        (expired, deleted..offsets.end.min(self.uncommitted_from(facts, old)))
     }
 
     fn has(&self, part: &Part) -> bool {
@@ -153,16 +194,12 @@ impl Change<'_> {
         (number, old): (u32, &Generation),
         earlier: Option<&Loss>,
     ) -> Result<Option<Loss>> {
-        let mut offsets = earlier.map_or(old.offsets.clone(), |it| it.offsets.clone());
-        offsets.end = offsets.end.min(self.uncommitted_from(facts, old));
-        let first = facts.partition.logs().next().map(|it| it.0.base).unwrap_or_default();
-        let start = first.max(self.new.offsets.start);
-        let expired = expired_below(facts, old).min(start).max(offsets.start);
-        let deleted = self.deleted_below(facts).min(start).max(expired);
-        let mut found = self.compare(facts, old, deleted..offsets.end)?;
+        let offsets = earlier.map_or(old.offsets.clone(), |it| it.offsets.clone());
+        let (expired, expected) = self.expected(facts, old, offsets);
+        let mut found = self.compare(facts, old, expected.clone())?;
         let was_reused = earlier.is_some_and(|it| it.is_reused) && !found.has_match;
         if was_reused {
-            found.add(expired..deleted.min(offsets.end));
+            found.add(expired..expected.start.min(expected.end));
         }
         let Some(lost) = found.lost else { return Ok(None) };
         let is_shorter = facts.end < lost.end;
@@ -170,19 +207,20 @@ impl Change<'_> {
             Some(earlier) => &earlier.reason,
             None if found.is_rewritten => "the log now has other records at these offsets",
             None if is_shorter => "the log ends earlier than before",
-            None if lost.start < start => LOST_START,
+            None if lost.start < self.start(facts) => LOST_START,
             None => "some of these records are gone, and compaction does not select them",
         };
         // A follower that is catching up gets the same records again.
         let has_diverged = old.committed.is_none() || diverges_at(facts, old) < lost.end;
+        let is_unproven = earlier.is_none()
+            && found.fits_tombstones
+            && self.may_miss_tombstones(facts, number, old)?;
         Ok(Some(Loss {
             offsets: lost,
             reason: reason.to_owned(),
             generation: Some(number),
             is_hole: false,
-            is_unproven: earlier.is_none()
-                && found.fits_tombstones
-                && self.may_miss_tombstones(facts, number, old)?,
+            unproven: if is_unproven { found.keys } else { BTreeSet::new() },
             is_reused: was_reused || found.is_rewritten || (is_shorter && has_diverged),
         }))
     }
@@ -213,7 +251,6 @@ impl Change<'_> {
             found.has_match |= self.has(part);
             if !self.has(part) && is_outside(part) {
                 found.add(shared(part));
-                found.fits_tombstones = false;
             }
         }
         Ok(found)
@@ -276,6 +313,23 @@ impl Change<'_> {
             || old.config.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
         Ok(if has_policy { facts.end } else { cleaned_below(facts)?.min(facts.end) })
     }
+}
+
+/// Returns the flushed records that a stopped broker's partition lacks after the `copied` ones.
+pub(super) fn lost_tail(dir: &Path, copied: Offset) -> Result<Option<Loss>> {
+    let partition = list(dir)?;
+    if partition.is_live {
+        return Ok(None);
+    }
+    let Some(flushed) = hint(&partition, CheckpointKind::RecoveryPoint)? else { return Ok(None) };
+    let evidence = Evidence::read(&Io::new(), dir).unwrap_or_default();
+    if evidence.lost_tail(copied, flushed).is_none() {
+        return Ok(None);
+    }
+    // The log may have grown since the cut.
+    let lost = evidence.lost_tail(list(dir)?.end_offset()?.max(copied), flushed);
+    let reason = "they were flushed, but are missing at the end of the log";
+    Ok(lost.map(|offsets| Loss::hole(offsets, reason.to_owned())))
 }
 
 fn cleaned_below(facts: &Facts) -> Result<Offset> {

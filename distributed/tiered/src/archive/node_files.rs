@@ -96,7 +96,7 @@ fn key(chunk: &str) -> String {
     format!("{CHUNKS}/{chunk}")
 }
 
-fn chunk_name(bytes: &[u8]) -> String {
+pub(super) fn chunk_name(bytes: &[u8]) -> String {
     format!("{:08x}{:08x}-{}", crc32fast::hash(bytes), crc32c(bytes), bytes.len())
 }
 

@@ -51,6 +51,13 @@ impl Backup {
         }
         excess.iter().try_for_each(|key| bucket.delete_leased(key))?;
         let mut bytes = 0;
+        for ((_, key), size) in listing.unproven.iter().filter(|it| it.0.0 < summary.accepted_below)
+        {
+            if !self.dry_run {
+                bucket.delete_leased(key)?;
+            }
+            bytes += size;
+        }
         for (key, digest) in unused.into_iter().filter_map(|key| Some((key, Digest::of(key)?))) {
             if !self.dry_run {
                 bucket.check_lease()?;

@@ -89,7 +89,20 @@ pub(super) fn read_part(
     part: &RemoteSegment,
     mut visit: impl FnMut(Hashed) -> Result<()>,
 ) -> Result<()> {
-    let (mut decoder, mut next) = (Decoder::default(), part.key.start_offset);
+    let mut decoder = Decoder::default();
+    read_entries(bucket, part, |entry| {
+        decoder.push(entry);
+        decoder.records.drain(..).try_for_each(&mut visit)
+    })
+}
+
+/// Passes a part's batches to `visit`, as far as the bucket still has them.
+pub(super) fn read_entries(
+    bucket: &Bucket,
+    part: &RemoteSegment,
+    mut visit: impl FnMut(&Entry<'_>) -> Result<()>,
+) -> Result<()> {
+    let mut next = part.key.start_offset;
     loop {
         let batches = match bucket.read_with(part, &[], next..part.next_offset(), 4 << 20, false) {
             Err(error) if error.is_loss() => return Ok(()),
@@ -97,8 +110,7 @@ pub(super) fn read_part(
             read => read?,
         };
         for entry in Entries::new(&batches.bytes, Position::default()).flatten() {
-            decoder.push(&entry);
-            decoder.records.drain(..).try_for_each(&mut visit)?;
+            visit(&entry)?;
         }
         next = batches.next_offset;
     }

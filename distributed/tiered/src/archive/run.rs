@@ -46,6 +46,8 @@ pub struct BackupRun {
     pub failed: Vec<String>,
     /// The partitions in which a transaction may have another outcome than in the rest of the run.
     pub split: Vec<String>,
+    /// The log directories and metadata that the run found to be lost since its predecessor.
+    pub(super) lacks: Vec<String>,
     pub(super) files: Vec<NodeFile>,
 }
 
@@ -90,6 +92,7 @@ impl BackupRun {
             partitions: Vec::new(),
             failed: Vec::new(),
             split: Vec::new(),
+            lacks: Vec::new(),
             files: Vec::new(),
         }
     }
@@ -168,7 +171,7 @@ impl BackupRun {
             "cluster_id": self.cluster_id, "node_id": self.node_id, "partial": self.is_partial,
             "log_dirs": self.log_dirs.iter().map(|it| it.to_string_lossy()).collect::<Vec<_>>(),
             "failed": self.failed, "metadata_end": self.metadata_end,
-            "controller": self.is_controller, "split": self.split,
+            "controller": self.is_controller, "split": self.split, "lacks": self.lacks,
         });
         let partitions = self.partitions.iter().map(|it| {
             json!({
@@ -282,6 +285,7 @@ impl BackupRun {
             is_controller: header["controller"] == true,
             is_partial: header["partial"] == true,
             split: serde_json::from_value(header["split"].clone()).unwrap_or_default(),
+            lacks: serde_json::from_value(header["lacks"].clone()).unwrap_or_default(),
             failed: serde_json::from_value(header["failed"].clone()).map_err(Fault::corrupt)?,
             log_dirs,
             partitions,

@@ -105,6 +105,14 @@ pub(super) fn list(dir: &Path) -> Result<Partition> {
     }
 }
 
+/// Returns the access to a partition's active segment.
+pub(super) fn access_of(dir: &Path) -> Result<Access> {
+    let partition = Partition::read(dir)?;
+    let path = partition.logs().next_back().map_or(dir, |it| &it.1.path);
+    let metadata = fs::metadata(path).map_err(TieredError::io("stat", path))?;
+    Ok(Access::of(path, dir.parent().unwrap_or(dir), metadata))
+}
+
 impl LocalSegment {
     pub(super) fn is_active(&self) -> bool {
         self.offsets.end == Offset::MAX

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::sync::Arc;
+use std::time::Instant;
 
 use alluvium_log_manager::repair::install::create_dir_all;
 use alluvium_log_manager::repair::rechecks;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutMode};
 
-use super::{Bucket, client};
+use super::Bucket;
 use crate::archive::Holder;
 use crate::error::Fault;
 use crate::{Result, TieredError};
@@ -33,22 +34,41 @@ impl Bucket {
     }
 
     /// Writes an object atomically. Fails if it exists with other content.
-    pub(crate) fn create_object(&self, key: &str, text: String) -> Result<()> {
-        let (bytes, mut pauses) = (Bytes::from(text), rechecks());
+    ///
+    /// Without hard links or conditional writes, only the lease excludes a concurrent writer.
+    pub(crate) fn create_object(&self, key: &str, bytes: impl Into<Bytes>) -> Result<()> {
+        let (bytes, mut pauses, began) = (bytes.into(), rechecks(), Instant::now());
         self.create_dir(key.rsplit_once('/').map_or("", |it| it.0))?;
         while let Err(fault) = self.put_with(key, bytes.clone(), PutMode::Create) {
-            let is_conflict = matches!(&fault, Fault::Request(it) if it.contains("already exists"));
-            match self.get_object(key, bytes.len() as u64) {
-                // The client repeats a request whose answer is lost, and then finds its own object.
-                Ok(stored) if stored == bytes && !self.is_directory() => break,
-                // S3 answers 409 while another request for the key is in flight.
-                Err(TieredError::Missing { .. }) if is_conflict && pauses.next().is_some() => {}
-                // The object store needs a hard link for this, which some mounts lack.
-                Err(TieredError::Missing { .. }) if self.is_directory() => {
-                    self.put_object(key, bytes)?;
-                    break;
-                }
+            let says = |text| matches!(&fault, Fault::Request(it) if it.contains(text));
+            let is_stored = match self.get_object(key, bytes.len() as u64) {
+                // A request can take effect although its answer is lost, also on NFS.
+                Ok(stored) if stored == bytes => true,
+                Err(TieredError::Missing { .. }) => false,
                 _ => return Err(fault.at(self.url_of(key))),
+            };
+            // A mount lacks hard links or has skipped the sync, or conditional writes are disabled.
+            if self.is_directory() || (!is_stored && says("not yet implemented")) {
+                self.put_object(key, bytes)?;
+                break;
+            }
+            if is_stored {
+                break;
+            }
+            if says("501 Not Implemented") || says("NotImplemented") {
+                let reason = "the server does not implement a header; if it lacks conditional \
+                              writes, set AWS_CONDITIONAL_PUT=disabled";
+                return Err(Fault::Request(reason.into()).at(self.url_of(key)));
+            }
+            // S3 answers 409 while another request for the key is in flight. The client does not
+            // repeat a conditional write that got no answer.
+            let is_transient =
+                says("already exists") || says("HTTP error") || matches!(fault, Fault::Timeout(_));
+            if !is_transient
+                || began.elapsed() / 2 > self.0.client.timeout
+                || pauses.next().is_none()
+            {
+                return Err(fault.at(self.url_of(key)));
             }
         }
         self.adopt(key);
@@ -117,6 +137,6 @@ impl Bucket {
     }
 
     fn path_of(&self, key: &str) -> Path {
-        client::path(&format!("{}{key}", self.0.key_prefix))
+        self.path(&format!("{}{key}", self.0.key_prefix))
     }
 }

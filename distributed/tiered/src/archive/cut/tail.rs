@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use alluvium_log_manager::repair::{LogFile, Partition, RepairError, Scanner};
@@ -59,6 +60,14 @@ impl Transaction {
     }
 }
 
+/// A finished transaction in one partition.
+pub(super) struct Outcome {
+    pub(super) producer: ProducerId,
+    /// From its first remaining record to the offset after its marker.
+    pub(super) offsets: Range<Offset>,
+    pub(super) is_abort: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Tail {
     pub(super) dir: PathBuf,
@@ -75,6 +84,9 @@ pub(super) struct Tail {
     next: Option<(Offset, u64)>,
     listed: Option<SystemTime>,
     files: BTreeMap<Offset, FileId>,
+    /// The offset from which a replay collects `outcomes`.
+    replay_from: Option<Offset>,
+    outcomes: Vec<Outcome>,
     tick: u64,
     scans: bool,
     has_failed: bool,
@@ -83,6 +95,18 @@ pub(super) struct Tail {
 impl Tail {
     pub(super) fn new(partition: &Partition, scans: bool) -> Self {
         Self { dir: partition.path.clone(), scans, ..Self::default() }
+    }
+
+    /// Reads the transactions that end at or after `from`. Returns `None` if the log is unreadable.
+    pub(super) fn replay(dir: &Path, from: Offset) -> Option<Self> {
+        let mut tail =
+            Self { dir: dir.into(), scans: true, replay_from: Some(from), ..Self::default() };
+        tail.refresh(0);
+        (!tail.has_failed).then_some(tail)
+    }
+
+    pub(super) fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        self.outcomes.iter()
     }
 
     /// Returns the transactions that may be committed after the cut, each producer's oldest first.
@@ -104,8 +128,9 @@ impl Tail {
         let latest = next.map_or(self.end, |it| Offset::new(it.get().saturating_sub(1)));
         let offset = if is_late { latest } else { self.cut? };
         let has_transactions = !self.commits.is_empty() || self.pending().next().is_some();
+        let pending = self.pending().map(|it| it.producer).collect();
         (!self.has_failed)
-            .then_some((self.dir, End { offset, has_transactions, files: self.files }))
+            .then_some((self.dir, End { offset, has_transactions, pending, files: self.files }))
     }
 
     /// Reads the new batches, and returns whether there were any.
@@ -132,7 +157,7 @@ impl Tail {
         if !self.scans {
             (self.end, self.next) = (partition.end_offset()?, Some((active.base, last.bytes)));
         } else if self.next.is_none() {
-            self.load_snapshot(&partition, active.base, tick);
+            self.load_snapshot(&partition, self.replay_from.unwrap_or(active.base), tick);
         }
         let first = partition.logs().map(|it| it.0.base).rfind(|it| *it <= self.end);
         for (files, log) in partition.logs() {
@@ -146,9 +171,9 @@ impl Tail {
         Ok(())
     }
 
-    /// Starts at the newest producer snapshot that precedes the active segment's records.
-    fn load_snapshot(&mut self, partition: &Partition, active: Offset, tick: u64) {
-        let mut snapshots = partition.snapshots.iter().rev().filter(|it| it.0 <= active);
+    /// Starts at the newest producer snapshot at or below `limit`.
+    fn load_snapshot(&mut self, partition: &Partition, limit: Offset, tick: u64) {
+        let mut snapshots = partition.snapshots.iter().rev().filter(|it| it.0 <= limit);
         let found =
             snapshots.find_map(|it| Some((it.0, read_snapshot(&Io::new(), &it.1.path).ok()?)));
         let (offset, entries) = found.unwrap_or_default();
@@ -201,10 +226,13 @@ impl Tail {
                 self.begin(producer, batch.producer_epoch, batch.base_offset, time, tick);
             }
             BatchContent::Marker(end) => {
-                let Some(it) = self.open.remove(&producer).filter(|_| !end.is_abort) else {
-                    return;
-                };
+                let (open, is_abort) = (self.open.remove(&producer), end.is_abort);
                 let next_offset = batch.last_offset.checked_add(1).unwrap_or(Offset::MAX);
+                if self.replay_from.is_some_and(|it| it < next_offset) {
+                    let offsets = open.map_or(batch.base_offset, |it| it.first_offset)..next_offset;
+                    self.outcomes.push(Outcome { producer, offsets, is_abort });
+                }
+                let Some(it) = open.filter(|_| !is_abort) else { return };
                 let marker = Marker {
                     next_offset,
                     epoch: it.epoch,

@@ -42,6 +42,20 @@ kinds! {
     UnknownConfig = "unknown-config", Warning;
 
     // Backups.
+    /// The run leaves out a partition, a log directory or remote segments.
+    NotCopied = "not-copied", Omission;
+    /// A partition directory, a log directory or the metadata log of an earlier run is gone.
+    VanishedDirectory = "vanished-directory", Loss;
+    /// The operator has accepted a loss, so its last copy can be pruned.
+    AcceptedLoss = "accepted-loss", Warning;
+    /// Keys have vanished without a tombstone, and the bucket keeps their last records.
+    UnprovenDeletion = "unproven-deletion", Warning;
+    /// Compaction or retention has moved the end of a transactional partition past the cut.
+    Overtaken = "overtaken", Detail;
+    /// The run may have a transaction's commit marker in only some of its partitions.
+    SplitCut = "split-cut", Warning;
+    /// An object of an earlier run cannot be read, for example because of its storage class.
+    UnreadableBackup = "unreadable-backup", Loss;
 
     // Restores.
     /// A partition or a commit was changed to fit the destination.
