@@ -262,8 +262,16 @@ fn key(number: u32) -> String {
 
 /// Returns the number and content of the newest lease object, or 0 and null.
 fn newest(bucket: &Bucket) -> Result<(u32, Value)> {
-    let number = Objects::list(bucket)?.newest();
-    Ok((number, if number == 0 { Value::Null } else { read(bucket, &key(number))? }))
+    let (mut number, mut lease) = (0, Value::Null);
+    // A renewal can delete the listed object. Claiming its successor would stop the holder.
+    while lease.is_null() {
+        let listed = Objects::list(bucket)?.newest();
+        if listed <= number {
+            break;
+        }
+        (number, lease) = (listed, read(bucket, &key(listed))?);
+    }
+    Ok((number, lease))
 }
 
 /// Returns the content of a lease object or a claim, or null if it is missing or corrupt.
