@@ -8,7 +8,6 @@ pub(crate) mod dynamic;
 mod endpoint;
 mod error;
 mod groups;
-mod keys;
 mod layers;
 mod listeners;
 mod providers;
@@ -23,6 +22,7 @@ mod unsupported;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+pub(crate) use alluvium_log_manager::config_def::{Key, Resource, Type, Update, list};
 use alluvium_log_manager::{BrokerConfig, LogConfig, ServerProperties};
 use alluvium_metadata::Configs;
 
@@ -31,7 +31,6 @@ pub(crate) use self::cluster::ClusterSettings;
 pub(crate) use self::endpoint::Endpoint;
 pub use self::error::SettingsError;
 pub(crate) use self::groups::GroupSettings;
-pub(crate) use self::keys::{Key, Resource, Type, Update};
 pub(crate) use self::layers::{Layers, Source, Synonym};
 use self::listeners::{Listeners, host_and_port};
 pub(crate) use self::security::{Channel, Protocol, SecuritySettings, is_security_key, unusable};
@@ -369,11 +368,6 @@ impl Settings {
         }
         Ok(())
     }
-}
-
-/// Splits a comma-separated list.
-pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 /// Parses a boolean that defaults to true.

@@ -28,7 +28,8 @@ pub use alluvium_node::{
     CleanupPolicy, ClusterMarker, CompressionType, ConfigError, ConfigSource, ConfigValue, DirKind,
     Expected, LogConfig, LogConfigBuilder, LogDir, MetadataLog, MetadataProblem, Node, NodeError,
     NodeKind, NodeOptions, PartitionPath, ServerProperties, StoredConfig, TieringConfig,
-    TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig, UnknownKey, with_causes,
+    TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig, UnknownKey, config_def,
+    with_causes,
 };
 #[doc(no_inline)]
 pub use alluvium_record_format::{

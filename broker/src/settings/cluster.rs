@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::config_def::split_voter;
 use alluvium_metadata::Authorizer;
 
 use super::listeners::host_and_port;
@@ -113,9 +114,8 @@ fn controllers(
 ) -> Result<Vec<(Option<i32>, String)>, SettingsError> {
     let mut all = Vec::new();
     for entry in list(config.get(VOTERS).unwrap_or_default()) {
-        let voter = entry.split_once('@').and_then(|(id, rest)| Some((id.parse().ok()?, rest)));
-        let (id, address) =
-            voter.ok_or_else(|| SettingsError::value(VOTERS, entry, "ID@HOST:PORT"))?;
+        let (id, address) = split_voter(entry)
+            .ok_or_else(|| SettingsError::value(VOTERS, entry, "ID@HOST:PORT"))?;
         if id == node_id {
             return Err(SettingsError::value(VOTERS, entry, "an id other than `node.id`"));
         }

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use alluvium_auth::tls::STORE_KEYS;
+use alluvium_log_manager::config_def::{Support, split_listener};
 use alluvium_log_manager::{BrokerConfig, CleanupPolicy};
 
 use super::connections::{self, MAX, PER_IP, RATE};
-use super::keys::{Support, split_listener};
 use super::listeners::PROTOCOL_MAP;
 use super::{Key, Layers, Resource, Update, is_security_key, with_broker_defaults};
 

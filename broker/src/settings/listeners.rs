@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::config_def::split_address;
 
 use super::{Channel, Protocol, SettingsError, list};
 
@@ -96,8 +97,7 @@ impl Listener<'_> {
 }
 
 pub(super) fn host_and_port(key: &'static str, text: &str) -> Result<(String, u16), SettingsError> {
-    let split = text.rsplit_once(':');
-    let parsed = split.and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
+    let parsed = split_address(text).map(|(host, port)| (host.to_owned(), port));
     parsed.ok_or_else(|| SettingsError::value(key, text, "HOST:PORT"))
 }
 

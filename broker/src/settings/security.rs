@@ -8,9 +8,9 @@ use alluvium_auth::jaas::{self, LoginModule, Sections};
 use alluvium_auth::sasl::{Login, Mechanism, login_modules};
 use alluvium_auth::{Config, ConfigError, tls};
 use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::config_def::split_mechanism;
 use alluvium_metadata::{Authorizer, Configs};
 
-use super::keys::split_mechanism;
 use super::listeners::is_controller;
 use super::{Args, ClusterSettings, Endpoint, SettingsError, providers, unsupported};
 
@@ -103,11 +103,6 @@ pub(crate) struct SecuritySettings {
 /// Returns whether a key configures TLS or SASL, with or without a prefix.
 pub(crate) fn is_security_key(key: &str) -> bool {
     key.split('.').any(|part| ["ssl", "sasl"].contains(&part)) || key.ends_with(REAUTH)
-}
-
-/// Returns whether a key without prefixes configures SASL.
-pub(super) fn is_sasl_key(key: &str) -> bool {
-    key.starts_with("sasl.") || key == REAUTH
 }
 
 impl SecuritySettings {

@@ -5,8 +5,8 @@
 
 use alluvium_auth::tls;
 use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::config_def::{split_listener, split_mechanism};
 
-use super::keys::{split_listener, split_mechanism};
 use super::listeners::{
     self, ADVERTISED, DEFAULT_NAME, INTER_BROKER, INTER_BROKER_PROTOCOL, LISTENERS, Listeners,
     PROTOCOL_MAP, host_and_port,

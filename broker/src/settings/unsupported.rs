@@ -4,10 +4,10 @@
 //! omit the value, which can be a password.
 
 use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::config_def::{Support, is_sasl_key, split_listener, split_mechanism};
 
-use super::keys::{Support, split_listener, split_mechanism};
 use super::listeners::is_controller;
-use super::security::{ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS, is_sasl_key};
+use super::security::{ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS};
 use super::{Channel, Key, Protocol, Resource, SettingsError};
 
 /// An unknown key with one of these prefixes is probably a misspelled protection.

@@ -152,7 +152,7 @@ fn every_described_topic_value_is_accepted_and_an_invalid_one_is_not() {
 
 #[test]
 fn a_config_that_states_every_default_of_kafka_starts() {
-    let rows = include_str!("../../src/settings/keys.tsv")
+    let rows = include_str!("../../../log-manager/node/src/config_def/keys.tsv")
         .lines()
         .map(|it| it.split('\t').collect::<Vec<_>>());
     let stated = rows.filter(|it| it[1] == "broker" && it[4] != "null");

@@ -4,6 +4,7 @@
 mod checkpoint_cache;
 mod checkpoint_keeper;
 mod config;
+pub mod config_def;
 mod keeper;
 mod node;
 mod read_limit;

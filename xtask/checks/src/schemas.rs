@@ -1,5 +1,5 @@
-//! `schemas`: generates the field tables and test vectors of `alluvium-metadata`, and the broker's
-//! table of config keys and listener verdicts, from Kafka's jars.
+//! `schemas`: generates the field tables and test vectors of `alluvium-metadata`, the table of
+//! config keys, and the verdicts on listeners and configs, from Kafka's jars.
 
 mod table;
 
@@ -13,7 +13,7 @@ use xtask_rig::kafka::{Kafka, VERSION};
 use self::table::Schema;
 
 /// The table of config keys. Only its first column is written by hand.
-pub(crate) const KEYS: &str = "broker/src/settings/keys.tsv";
+pub(crate) const KEYS: &str = "log-manager/node/src/config_def/keys.tsv";
 
 /// Jar name prefix, schema name prefix and the generated module. The first match wins.
 const MODULES: [(&str, &str, &str); 7] = [
@@ -52,9 +52,13 @@ pub(crate) fn run(check: bool) -> Result<()> {
         update(&format!("metadata/tests/golden/{VERSION}/{module}.txt"), &samples, check)?;
     }
     update(KEYS, &config_keys()?, check)?;
-    let verdicts = workspace::output(&mut Kafka::ready()?.java("harness.ListenerConfigs"))?;
-    let file = format!("broker/tests/golden/{VERSION}/listeners/verdicts.tsv");
-    update(&file, &String::from_utf8(verdicts)?, check)?;
+    for (class, dir, name) in [
+        ("harness.ListenerConfigs", "broker", "listeners/verdicts.tsv"),
+        ("harness.ServerConfigs", "log-manager/node", "server-configs.tsv"),
+    ] {
+        let verdicts = String::from_utf8(workspace::output(&mut Kafka::ready()?.java(class))?)?;
+        update(&format!("{dir}/tests/golden/{VERSION}/{name}"), &verdicts, check)?;
+    }
     println!("schemas: {} tables match Kafka {VERSION}", schemas.len());
     Ok(())
 }

@@ -67,7 +67,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         ],
         inputs: &[
             CratesAndBelow(&["cli"]),
-            Paths("", &["metadata/tests", "broker/src/settings/keys.tsv", "broker/tests/golden"]),
+            Paths("", &["metadata/tests", "log-manager/node/tests/golden", "broker/tests/golden"]),
             Paths(CHECKS, &["conformance", "golden", "live", "oracle", "schemas"]),
             RIG,
         ],

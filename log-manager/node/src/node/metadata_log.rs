@@ -109,6 +109,9 @@ impl MetadataLog {
             match replay.file(path) {
                 Ok(tail) if index + 1 == segments.len() => torn_tail = tail,
                 Ok(tail) => problems.extend(tail),
+                Err(tail) if index + 1 == segments.len() && is_zero_filled(&tail) => {
+                    torn_tail = Some(tail);
+                }
                 Err(problem) => problems.push(problem),
             }
         }
@@ -261,19 +264,25 @@ fn quarantined_tail(dir: &Path, base: Offset, last_segment: &Path) -> Option<Met
     Some(MetadataProblem::new(&dir.join(name.to_string()), Position::new(0), description))
 }
 
+/// Returns the rest of the file, unless it is unreadable or longer than a batch.
+fn read_tail(tail: &MetadataProblem) -> Option<Vec<u8>> {
+    let (mut file, mut bytes) = (File::open(&tail.path).ok()?, Vec::new());
+    file.seek(SeekFrom::Start(tail.position.get().into())).ok()?;
+    let len = file.take(MAX_BATCH_BYTES as u64).read_to_end(&mut bytes).ok()?;
+    (len < MAX_BATCH_BYTES).then_some(bytes)
+}
+
+/// Detects a write whose file size survived a power failure, but whose data did not.
+fn is_zero_filled(tail: &MetadataProblem) -> bool {
+    tail.corruption.is_some() && read_tail(tail).is_some_and(|it| it.iter().all(|it| *it == 0))
+}
+
 /// Tells a partial write from a corrupt length field, which would hide the batches after it.
 ///
 /// The length is outside the CRC. If it is corrupt, the batch is still complete: it ends where the
 /// file ends or where the next offset appears.
 fn is_partial_write(tail: &MetadataProblem) -> bool {
-    let mut bytes = Vec::new();
-    let read = File::open(&tail.path).and_then(|mut file| {
-        file.seek(SeekFrom::Start(tail.position.get().into()))?;
-        file.take(MAX_BATCH_BYTES as u64).read_to_end(&mut bytes)
-    });
-    if !read.is_ok_and(|len| len < MAX_BATCH_BYTES) {
-        return false;
-    }
+    let Some(mut bytes) = read_tail(tail) else { return false };
     let Ok(header) = BatchHeader::parse(&bytes, tail.position) else { return true };
     if Batch::parse(&bytes, tail.position).is_ok() {
         // A running node has completed the write.

@@ -82,11 +82,17 @@ impl LogFile {
     /// Returns the offset after the last batch, reading from the last offset index entry.
     pub fn end_offset(&self) -> Result<Offset, RepairError> {
         let mut end = None;
-        let mut walk = Scanner::new(self, floor(self, |_| true));
+        let mut walk = self.scan_tail();
         while let Some(head) = walk.next_head()? {
             end = end.max(head.last_offset.checked_add(1).or(Some(Offset::MAX)));
         }
         Ok(end.or_else(|| self.base_offset()).unwrap_or_default())
+    }
+
+    /// Returns a scanner at the last indexed batch, or at the start without a valid offset index.
+    #[must_use]
+    pub fn scan_tail(&self) -> Scanner {
+        Scanner::new(self, floor(self, |_| true))
     }
 }
 

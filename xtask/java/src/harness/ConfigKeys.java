@@ -18,7 +18,7 @@ import org.apache.kafka.server.config.ServerTopicConfigSynonyms;
 import org.apache.kafka.server.metrics.ClientMetricsConfigs;
 import org.apache.kafka.storage.internals.log.LogConfig;
 
-/** Prints Kafka's columns of {@code broker/src/settings/keys.tsv}. */
+/** Prints Kafka's columns of {@code log-manager/node/src/config_def/keys.tsv}. */
 public final class ConfigKeys {
   public static void main(String[] args) throws Exception {
     Map<String, ConfigKey> broker = new TreeMap<>(DynamicConfig.Broker.configKeys());

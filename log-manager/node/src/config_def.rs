@@ -1,40 +1,66 @@
-//! Every config key of Kafka, and what this broker does with it.
+//! The table of Kafka's config keys, and the validation of their values.
 //!
 //! The first column of `keys.tsv` is maintained by hand. `cargo xtask schemas` generates the others
 //! from Kafka's jars.
 
+mod limits;
+mod server;
+mod topology;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::LazyLock;
 
+pub use self::server::Validator;
+
+pub(crate) const TABLE: &str = include_str!("config_def/keys.tsv");
+
+/// The broker keys that Kafka ignores in `server.properties`.
+pub(crate) const DYNAMIC_ONLY: &[&str] = &[
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
 /// A config resource type. The discriminants are Kafka's IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Resource {
+#[expect(clippy::exhaustive_enums, reason = "a broker must handle every variant")]
+pub enum Resource {
+    /// A topic.
     Topic = 2,
+    /// One broker, or the defaults of all.
     Broker = 4,
+    /// A broker's log levels.
     BrokerLogger = 8,
+    /// A client metrics subscription.
     ClientMetrics = 16,
+    /// A consumer, share or streams group.
     Group = 32,
 }
 
 impl Resource {
-    pub(crate) fn from_kafka(id: i8) -> Option<Self> {
+    /// Returns the resource type with Kafka's ID.
+    #[must_use]
+    pub fn from_kafka(id: i8) -> Option<Self> {
         let all = [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group];
         all.into_iter().find(|it| *it as i8 == id)
     }
 
     /// Iterates over the keys that `DescribeConfigs` always lists.
-    pub(crate) fn public_keys(self) -> impl Iterator<Item = &'static Key> {
+    pub fn public_keys(self) -> impl Iterator<Item = &'static Key> {
         KEYS.get(&self).into_iter().flat_map(BTreeMap::values).filter(|it| !it.is_internal)
     }
 
-    pub(crate) fn key(self, name: &str) -> Option<&'static Key> {
+    /// Looks up a key by its exact name.
+    #[must_use]
+    pub fn key(self, name: &str) -> Option<&'static Key> {
         KEYS.get(&self)?.get(name)
     }
 }
 
-/// What this broker does with a key.
+/// What Alluvium's broker does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Support {
+#[non_exhaustive]
+pub enum Support {
     /// Applies it at startup.
     Apply,
     /// Also validates a dynamic change, which takes effect without a restart.
@@ -47,44 +73,64 @@ pub(crate) enum Support {
 
 /// A value's type. The discriminants are Kafka's `ConfigType` IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Type {
+#[non_exhaustive]
+pub enum Type {
+    /// `true` or `false`, in any case.
     Boolean = 1,
+    /// Text.
     String = 2,
+    /// A 32-bit integer.
     Int = 3,
+    /// A 16-bit integer.
     Short = 4,
+    /// A 64-bit integer.
     Long = 5,
+    /// A floating-point number.
     Double = 6,
+    /// Comma-separated items.
     List = 7,
+    /// A Java class name.
     Class = 8,
+    /// Text that must not be shown.
     Password = 9,
 }
 
 /// Where Kafka accepts a dynamic value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Update {
+#[non_exhaustive]
+pub enum Update {
+    /// Nowhere.
     ReadOnly,
+    /// For one broker.
     PerBroker,
+    /// For one broker, or for all.
     ClusterWide,
 }
 
 /// One row of the table.
 #[derive(Debug)]
-pub(crate) struct Key {
-    pub(crate) name: &'static str,
-    pub(crate) support: Support,
-    pub(crate) kind: Type,
-    pub(crate) default: Option<&'static str>,
+#[expect(clippy::partial_pub_fields, reason = "methods interpret the private columns")]
+pub struct Key {
+    /// Kafka's name.
+    pub name: &'static str,
+    /// What Alluvium's broker does with the key.
+    pub support: Support,
+    /// The value type.
+    pub kind: Type,
+    /// Kafka's default, if there is one.
+    pub default: Option<&'static str>,
     /// Words or inclusive ranges, separated by `|`. A leading `(?i)` ignores the case.
     bounds: &'static str,
     /// The broker key that applies while this one is unset, or nothing.
     fallback: &'static str,
-    pub(crate) update: Update,
+    /// Where Kafka accepts a dynamic value.
+    pub update: Update,
     is_internal: bool,
 }
 
 static KEYS: LazyLock<BTreeMap<Resource, BTreeMap<&str, Key>>> = LazyLock::new(|| {
     let mut keys = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for row in include_str!("keys.tsv").lines().skip(1) {
+    for row in TABLE.lines().skip(1) {
         let (resource, key) = Key::parse(row).expect(row);
         keys.entry(resource).or_default().insert(key.name, key);
     }
@@ -122,24 +168,32 @@ impl Key {
     }
 
     /// Looks up a broker key, which may have the prefixes of a listener and of a SASL mechanism.
-    pub(crate) fn of_broker(name: &str) -> Option<&'static Self> {
+    #[must_use]
+    pub fn of_broker(name: &str) -> Option<&'static Self> {
         match split_listener(name) {
             (Some(_), short) => Resource::Broker.key(split_mechanism(short).1),
             (None, _) => Resource::Broker.key(name),
         }
     }
 
-    pub(crate) fn fallback(&self) -> Option<&'static Self> {
+    /// Returns the broker key that applies while this one is unset.
+    #[must_use]
+    pub fn fallback(&self) -> Option<&'static Self> {
         Resource::Broker.key(self.fallback)
     }
 
     /// Returns whether a value asks for nothing but Kafka's default.
-    pub(super) fn is_default(&self, value: &str) -> bool {
+    #[must_use]
+    pub fn is_default(&self, value: &str) -> bool {
         value.is_empty() || self.default.is_some_and(|it| it.eq_ignore_ascii_case(value))
     }
 
     /// Checks a value's type and bounds. Source: `ConfigDef.parseType` in Kafka.
-    pub(crate) fn check(&self, value: &str) -> Result<(), String> {
+    ///
+    /// # Errors
+    ///
+    /// Returns a message with the key, the value and the accepted values.
+    pub fn check(&self, value: &str) -> Result<(), String> {
         let text = value.trim_ascii();
         let (is_valid, expected) = match self.kind {
             Type::Boolean => (text.to_ascii_lowercase().parse::<bool>().is_ok(), "true or false"),
@@ -159,15 +213,17 @@ impl Key {
         };
         let (Self { name, bounds, .. }, among) =
             (self, if self.bounds.is_empty() { "" } else { " in " });
+        let text = if text.is_empty() { "empty" } else { text };
         let error = || format!("`{name}` is {text:.255}, expected {expected}{among}{bounds}");
         is_valid.then_some(()).ok_or_else(error)
     }
 
     /// Formats a value as Kafka prints it after parsing.
-    pub(crate) fn normalize(&self, value: &str) -> String {
+    #[must_use]
+    pub fn normalize(&self, value: &str) -> String {
         match self.kind {
             Type::Boolean => value.trim().to_ascii_lowercase(),
-            Type::List => super::list(value).collect::<Vec<_>>().join(","),
+            Type::List => list(value).collect::<Vec<_>>().join(","),
             _ => value.trim().to_owned(),
         }
     }
@@ -189,22 +245,51 @@ impl Key {
 }
 
 /// Splits `listener.name.NAME.KEY` into the name and the key.
-pub(super) fn split_listener(key: &str) -> (Option<&str>, &str) {
+#[must_use]
+pub fn split_listener(key: &str) -> (Option<&str>, &str) {
     let split = key.strip_prefix("listener.name.").and_then(|it| it.split_once('.'));
     split.map_or((None, key), |(name, short)| (Some(name), short))
 }
 
 /// Splits the SASL mechanism off a key whose listener prefix has been removed.
-pub(super) fn split_mechanism(key: &str) -> (Option<&str>, &str) {
-    let split = key.split_once('.').filter(|it| super::security::is_sasl_key(it.1));
+#[must_use]
+pub fn split_mechanism(key: &str) -> (Option<&str>, &str) {
+    let split = key.split_once('.').filter(|it| is_sasl_key(it.1));
     split.map_or((None, key), |(mechanism, short)| (Some(mechanism), short))
+}
+
+/// Returns whether a key without prefixes can take the prefix of a SASL mechanism.
+#[must_use]
+pub fn is_sasl_key(key: &str) -> bool {
+    key.starts_with("sasl.") || key == "connections.max.reauth.ms"
+}
+
+/// Splits a comma-separated list.
+pub fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Splits `HOST:PORT`.
+#[must_use]
+pub fn split_address(text: &str) -> Option<(&str, u16)> {
+    text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)))
+}
+
+/// Splits an entry of `controller.quorum.voters` into the node ID and the address.
+#[must_use]
+pub fn split_voter(text: &str) -> Option<(i32, &str)> {
+    text.split_once('@').and_then(|(id, address)| Some((id.parse().ok()?, address)))
+}
+
+/// Returns whether `text` has only the characters of `Utils.validHostPattern` in Kafka.
+fn is_host(text: &str) -> bool {
+    text.chars().all(|it| it.is_ascii_alphanumeric() || "-%._:".contains(it))
 }
 
 #[cfg(test)]
 mod tests {
-    use alluvium_log_manager::{BrokerConfig, LogConfig};
-
     use super::*;
+    use crate::{BrokerConfig, LogConfig};
 
     #[test]
     fn the_table_has_valid_defaults_and_every_key_of_the_log_layer() {
