@@ -8,6 +8,7 @@ mod logs;
 mod machine;
 mod pitfall;
 mod replicas;
+mod server;
 mod settings;
 mod startup;
 mod verdict;
@@ -43,12 +44,13 @@ use crate::session::listed_path;
 use crate::settings::{TopicArgs, check_metadata_log};
 use crate::values;
 
-/// Check whether Kafka will start and serve everything, and look for common problems
+/// Check a node for causes of startup failures, unserved partitions and other common problems
 ///
-/// Compares the disks with each other, --config and the metadata log. Also checks the file system,
-/// free space, OS limits, heap, file ownership, configs, segment sizes, timestamps, transactions
-/// and compaction. Prints a cause and a remedy for each finding. Read-only, and safe while the
-/// broker runs. Checksums need `alluvium verify`.
+/// Validates --config by the rules of Kafka 4.4, and compares it with the disks and the metadata
+/// log. Also checks the file system, free space, OS limits, heap, file ownership, segment sizes,
+/// timestamps, transactions and compaction. Prints a cause and a remedy for each finding. A result
+/// without findings does not guarantee that Kafka starts. Read-only, and safe while the broker
+/// runs. Checksums need `alluvium verify`.
 #[derive(Args, Debug)]
 #[command(after_long_help = help())]
 pub(crate) struct DoctorArgs {
@@ -190,17 +192,13 @@ fn check_node(
         None if found.is_empty() => {}
         None => outcomes.push(Outcome { found, ..Outcome::default() }),
     }
-    let mut verdict = layout.and_then(Verdict::of);
-    if let Some(verdict) = &mut verdict {
-        for it in &outcomes {
-            verdict.add(&it.found);
-        }
-    }
-    verdict.take_if(|it| it.serves_all && (checked.is_err() || console.has_failed()));
+    let pitfalls: Vec<_> = outcomes.iter().flat_map(|it| &it.found).map(|it| it.pitfall).collect();
+    let has_failed = checked.is_err() || console.has_failed();
+    let verdict = layout.and_then(|it| Verdict::of(it, &pitfalls, has_failed));
     if !args.json {
         outcomes = Vec::from_iter(outcomes.into_iter().reduce(Outcome::merge));
     }
-    outcomes.into_iter().try_for_each(|it| report(args, it, verdict, console))?;
+    outcomes.into_iter().try_for_each(|it| report(args, it, verdict.as_ref(), console))?;
     checked
 }
 
@@ -259,7 +257,7 @@ fn check_dir(
 fn report(
     args: &DoctorArgs,
     Outcome { mut found, counts, unknown, has_crashed }: Outcome,
-    verdict: Option<Verdict>,
+    verdict: Option<&Verdict>,
     console: &mut Console,
 ) -> Result<(), CliError> {
     found.retain(|finding| args.ignore.iter().all(|id| id != finding.pitfall.id()));
@@ -282,8 +280,10 @@ fn report(
         let summary = json!({
             "findings": found.len(), "checks": checks,
             "partitions": partitions, "segments": segments, "unknown_configs": unknown,
-            "will_start": verdict.map(|it| it.will_start), "needs_verify": has_crashed,
-            "serves_all": verdict.map(|it| it.serves_all),
+            "will_start": verdict.and_then(|it| it.will_start), "needs_verify": has_crashed,
+            "serves_all": verdict.and_then(|it| it.serves_all),
+            "checked": verdict.map(|it| &it.checked),
+            "not_checked": verdict.map(|it| &it.unchecked),
         });
         console.print(format_args!("{}\n", json!({ "summary": summary })));
     } else {

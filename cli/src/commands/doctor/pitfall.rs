@@ -32,7 +32,7 @@ macro_rules! pitfalls {
 pitfalls! {
     StartupFailure "startup-failure"
         "Kafka exits during startup if its disks contradict each other or its config, or if it \
-         cannot parse a name or a state file."
+         cannot parse its config, a name or a state file."
         "Correct or restore the named file. Never format a disk that still has partitions."
     UnservedPartition "unserved-partition"
         "Kafka starts without an error, but the partition is empty, shorter or offline. New \

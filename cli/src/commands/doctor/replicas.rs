@@ -5,11 +5,11 @@ use std::path::Path;
 
 use alluvium_log_manager::inspect::{Inventory, Replica};
 use alluvium_log_manager::repair::install::parent;
-use alluvium_log_manager::repair::{Partition, RepairError, is_live};
+use alluvium_log_manager::repair::{LogFile, Partition, RepairError, ScanStep, is_live};
 use alluvium_log_manager::{LogDir, MetadataLog, NodeKind};
 use alluvium_metadata::MetadataImage;
 use alluvium_record_format::Uuid;
-use alluvium_recovery::{CheckpointKind, PartitionMetadata, read_epochs};
+use alluvium_recovery::{CheckpointKind, CleanShutdown, PartitionMetadata, read_epochs};
 use alluvium_segment::{Io, PartitionDirState, files};
 
 use super::Finding;
@@ -155,6 +155,31 @@ fn lost_directory(
     })
 }
 
+/// Reports a corrupt end of an active segment that Kafka loads without recovery.
+///
+/// Source: `LogSegment.readNextOffset` in Kafka, which fails on a corrupt batch header.
+fn check_tail(partition: &Partition) -> Result<Option<Finding>, RepairError> {
+    let is_trusted = !partition.is_metadata_log()
+        && partition.path.with_file_name(CleanShutdown::FILE_NAME).exists();
+    let active = partition.logs().next_back().filter(|it| is_trusted && it.0.index.is_some());
+    let Some((_, log)) = active else { return Ok(None) };
+    let mut scanner = LogFile::open(&log.path)?.scan_tail();
+    let (pitfall, at) = loop {
+        match scanner.step()? {
+            ScanStep::Entry(_) => {}
+            ScanStep::End => return Ok(None),
+            ScanStep::Corrupt { at, .. } => break (Pitfall::StartupFailure, at),
+            // Kafka appends after a partial batch, and consumers cannot read past it.
+            ScanStep::Tail { at, .. } => break (Pitfall::UnservedPartition, at),
+        }
+    };
+    let text = format!(
+        "it has no valid batch at byte {at}, and Kafka skips recovery after a clean shutdown; run \
+         `alluvium recover --all` on the partition"
+    );
+    Ok(Some(Finding::new(pitfall, &log.path, text)))
+}
+
 fn check_files(path: &Path, layout: &Layout<'_>) -> Result<Option<Finding>, RepairError> {
     let io = Io::new();
     let metadata = path.join(files::PARTITION_METADATA);
@@ -192,6 +217,9 @@ fn check_files(path: &Path, layout: &Layout<'_>) -> Result<Option<Finding>, Repa
         partition.location.name().is_some_and(|it| it.state == PartitionDirState::Current);
     if !is_served || partition.is_live || !partition.complete_swaps.is_empty() {
         return Ok(None);
+    }
+    if let Some(finding) = check_tail(&partition)? {
+        return Ok(Some(finding));
     }
     let (start, end) = (partition.checkpoint(CheckpointKind::LogStart)?, partition.end_offset()?);
     let text = start.filter(|it| end < *it).map(|it| {

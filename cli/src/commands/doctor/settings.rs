@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{ConfigSource, LogConfig, Node, ServerProperties};
+use alluvium_log_manager::config_def::Validator;
+use alluvium_log_manager::{
+    ConfigError, ConfigSource, LogConfig, Node, NodeError, ServerProperties,
+};
 
 use super::Finding;
 use super::pitfall::Pitfall;
@@ -17,8 +20,22 @@ pub(super) fn check(
     node: &Node,
     console: &mut Console,
 ) -> Result<Vec<Finding>, CliError> {
-    node.errors().iter().try_for_each(|error| console.failure(&args.invalid(error, "")))?;
     let file = args.file().unwrap_or_else(|| Path::new("the settings"));
+    let validator =
+        Validator::new(args.node.server()?.into_iter().flat_map(ServerProperties::iter));
+    for error in node.errors() {
+        match error {
+            NodeError::Config {
+                origin: ConfigSource::ServerProperties,
+                source: ConfigError::Value { key, .. },
+                ..
+            } if validator.is_provided(key) => {
+                let text = format_args!("not checked: a config provider supplies `{key}`");
+                console.note(file, None, text)?;
+            }
+            _ => console.failure(&args.invalid(error, ""))?,
+        }
+    }
     let defaults = node.topic_config("");
     let is_dynamic = |key: &&str| {
         matches!(

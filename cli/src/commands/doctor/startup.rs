@@ -1,4 +1,4 @@
-//! Checks whether Kafka starts on a node's disks.
+//! Looks for causes of startup failures in a node's config and disks.
 //!
 //! `cargo xtask drills --doctor` compares the answers with Kafka's.
 
@@ -7,12 +7,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::Severity;
-use alluvium_log_manager::{DirKind, LogDir, Node, NodeKind, ServerProperties, with_causes};
+use alluvium_log_manager::{
+    DirKind, LogDir, MetadataLog, Node, NodeKind, ServerProperties, with_causes,
+};
 use alluvium_recovery::{CheckpointKind, MetaProperties, MetaVersion};
 use alluvium_segment::{Io, PartitionDirName, files};
 
 use super::pitfall::Pitfall;
-use super::{Finding, replicas};
+use super::{Finding, replicas, server};
 use crate::error::CliError;
 use crate::settings::TopicArgs;
 
@@ -22,11 +24,25 @@ pub(super) struct Layout<'a> {
     pub(super) dirs: Vec<PathBuf>,
     /// The stated place of the metadata log, if `--config` describes this host.
     metadata_dir: Option<PathBuf>,
-    server: Option<&'a ServerProperties>,
+    pub(super) server: Option<&'a ServerProperties>,
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {
     one == other || fs::canonicalize(one).is_ok_and(|it| fs::canonicalize(other).ok() == Some(it))
+}
+
+/// Reports the first problem of a metadata log. Kafka truncates its tail at every startup.
+fn metadata_problem(log: &MetadataLog) -> Option<Finding> {
+    let problem = log.problems().first()?;
+    let is_tail = log
+        .torn_tail()
+        .is_some_and(|it| it.path() == problem.path() && it.position() == problem.position());
+    let (pitfall, effect) = if is_tail {
+        (Pitfall::UnservedPartition, "; Kafka truncates the metadata log here, and can lose topics")
+    } else {
+        (Pitfall::StartupFailure, "")
+    };
+    Some(Finding::new(pitfall, problem.path(), format!("{problem}{effect}")))
 }
 
 impl<'a> Layout<'a> {
@@ -111,6 +127,8 @@ impl<'a> Layout<'a> {
                     .map(|it| self.offline(dir, it.path(), it)),
             );
         }
+        found.extend(self.node.metadata_log().and_then(metadata_problem));
+        found.extend(self.server.into_iter().flat_map(|it| server::check(it, self.node.kind())));
         found.extend(replicas::check(self));
         found
     }
@@ -181,10 +199,6 @@ impl<'a> Layout<'a> {
         let mut faults = crate::commands::verify::findings(&bootstrap).into_iter().flatten();
         if let Some(fault) = faults.find(|it| it.kind.severity() == Severity::Damage) {
             fatal(&bootstrap, fault.detail);
-        }
-        let Some(log) = self.node.metadata_log() else { return };
-        if let Some(problem) = log.problems().first() {
-            fatal(problem.path(), problem.to_string());
         }
         // Kafka parses the first line only.
         let path = home.join(files::METADATA_LOG).join(files::QUORUM_STATE);

@@ -1,4 +1,4 @@
-//! Answers whether Kafka will start, how much it must recover first, and when to run `verify`.
+//! Summarizes the scope and the findings of the startup checks, and estimates the recovery work.
 
 use alluvium_log_manager::NodeKind;
 use alluvium_log_manager::repair::Partition;
@@ -6,6 +6,7 @@ use alluvium_recovery::CheckpointKind;
 
 use super::Finding;
 use super::pitfall::Pitfall;
+use super::server::Scope;
 use super::startup::Layout;
 use crate::data_dir::DataDir;
 use crate::readable::{Bytes, Count};
@@ -14,48 +15,55 @@ use crate::readable::{Bytes, Count};
 const SLOW_BYTES: u64 = 2 << 30;
 const SLOW_SEGMENTS: u64 = 2000;
 
-/// The answer for one node.
-#[derive(Clone, Copy)]
+/// The result of the startup checks of one node.
 pub(super) struct Verdict {
-    pub(super) will_start: bool,
-    pub(super) serves_all: bool,
-    /// What the answer could not take into account.
-    unchecked: Option<&'static str>,
+    /// `false` after a finding that stops Kafka, `true` without one, and `None` if undecided.
+    pub(super) will_start: Option<bool>,
+    /// The same for the findings that leave records unserved.
+    pub(super) serves_all: Option<bool>,
+    pub(super) checked: Vec<&'static str>,
+    pub(super) unchecked: Vec<&'static str>,
 }
 
 impl Verdict {
-    /// Returns `None` for a disk that is not Kafka's.
-    pub(super) fn of(layout: &Layout<'_>) -> Option<Self> {
-        let unchecked = if !layout.is_complete() {
-            Some("its other disks")
-        } else if layout.node.metadata_log().is_none() {
-            Some("the metadata log")
-        } else {
-            (!layout.has_all_dirs()).then_some("log.dirs and node.id")
+    /// Derives the verdict from the pitfalls `found`. Returns `None` for a standalone log.
+    pub(super) fn of(layout: &Layout<'_>, found: &[Pitfall], has_failed: bool) -> Option<Self> {
+        let answer = |certain: &[Pitfall], possible: &[Pitfall]| {
+            let has = |any: &[Pitfall]| any.iter().any(|it| found.contains(it));
+            if has(certain) { Some(false) } else { (!has_failed && !has(possible)).then_some(true) }
         };
-        (layout.node.kind() != NodeKind::Standalone).then_some(Self {
-            will_start: true,
-            serves_all: true,
-            unchecked,
+        let kind = layout.node.kind();
+        let scope = layout.server.map_or(Scope::Nothing, |it| Scope::of(it, kind));
+        let parts = [
+            ("directory names and state files", true),
+            ("all disks of the node", layout.is_complete()),
+            ("the metadata log", layout.node.metadata_log().is_some()),
+            ("log.dirs", layout.has_all_dirs()),
+            ("config values", scope != Scope::Nothing),
+            ("roles, listeners and voters", scope == Scope::Everything),
+            ("config providers, plugins, key stores and the network", false),
+        ];
+        let select = |is_done| parts.iter().filter(|it| it.1 == is_done).map(|it| it.0).collect();
+        (kind != NodeKind::Standalone).then(|| Self {
+            will_start: answer(&[Pitfall::StartupFailure], &[Pitfall::ForeignOwner]),
+            serves_all: answer(
+                &[Pitfall::StartupFailure, Pitfall::UnservedPartition, Pitfall::MissingOffsets],
+                &[Pitfall::ForeignOwner, Pitfall::Quarantine],
+            ),
+            checked: select(true),
+            unchecked: select(false),
         })
     }
 
-    pub(super) fn add(&mut self, found: &[Finding]) {
-        let has = |pitfall| found.iter().any(|it| it.pitfall == pitfall);
-        self.will_start &= !has(Pitfall::StartupFailure);
-        self.serves_all &=
-            self.will_start && !has(Pitfall::UnservedPartition) && !has(Pitfall::MissingOffsets);
-    }
-
-    pub(super) fn text(self) -> String {
-        match (self.will_start, self.serves_all, self.unchecked) {
-            (false, ..) => "Kafka will not start".into(),
-            (_, false, _) => "Kafka will start, but will not serve every record".into(),
-            (.., Some(what)) => {
-                format!("nothing here stops Kafka; pass --config to check {what} too")
-            }
-            _ => "Kafka will start and serve every partition".into(),
-        }
+    pub(super) fn text(&self) -> String {
+        let result = match (self.will_start, self.serves_all) {
+            (Some(false), _) => "found a startup failure: Kafka will not start",
+            (_, Some(false)) => "found missing records: Kafka will not serve every record",
+            (Some(true), Some(true)) => "found no startup failure and no unserved partition",
+            _ => "no verdict: resolve the findings and errors, then run doctor again",
+        };
+        let (checked, unchecked) = (self.checked.join("; "), self.unchecked.join("; "));
+        format!("checked: {checked}\nleft out: {unchecked}\n{result}")
     }
 }
 

@@ -47,6 +47,8 @@ const CHANGES: &[&str] = &[
     "v=d/v-0.$(printf %032d)-delete && mkdir $v && echo junk > $v/leader-epoch-checkpoint",
     "echo junk > e/cleaner-offset-checkpoint",
     "rm d/t-0/0*",
+    "truncate -s +4096 d/t-0/*.log",
+    "rm d/.kafka_cleanshutdown && truncate -s +4096 d/t-0/*.log d/__cluster_metadata-0/*.log",
     "rm d/t-0/*index d/t-0/leader-epoch-checkpoint d/.kafka_cleanshutdown",
     "echo junk > d/t-0/leader-epoch-checkpoint",
     "echo junk > e/u-0/leader-epoch-checkpoint",

@@ -5,6 +5,7 @@ import java.util.Properties;
 import java.util.stream.Stream;
 import kafka.server.KafkaConfig;
 import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.raft.QuorumConfig;
 import org.apache.kafka.server.config.AbstractKafkaConfig;
 
 /**
@@ -80,7 +81,8 @@ public final class ServerConfigs {
       given.compute(pair[0], (key, old) -> pair.length == 2 ? pair[1] : null);
     }
     try {
-      KafkaConfig.fromProps(given, false);
+      // KafkaRaftServer parses the voters again, and then requires routable addresses.
+      QuorumConfig.parseVoterConnections(KafkaConfig.fromProps(given, false).quorumConfig().voters());
       return true;
     } catch (RuntimeException refused) {
       return false;
