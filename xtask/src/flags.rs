@@ -224,11 +224,11 @@ xflags::xflags! {
         cmd ktls {}
         /// Checks scheduled backups of three brokers against a model.
         cmd backups {
-            /// The number of histories; default 50.
+            /// The number of histories; default 40.
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64
-            /// Requires the model to find the known faults of de766fc0.
+            /// Requires the model to find the known faults of de766fc0 and d5596a08.
             optional --release
         }
         /// Hands one directory between a manager, a log, `load` and `clean`, against a model.

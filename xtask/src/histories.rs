@@ -51,10 +51,21 @@ fn build_optimized(home: &Path) -> Result<PathBuf> {
     Ok(target.join("debug").join(PACKAGE))
 }
 
-/// Builds the current checker in the workspace of a release.
-fn build_release(home: &Path, commit: &str, features: &str) -> Result<PathBuf> {
+/// Checks out a release with the current profiles, so that it reuses compiled third-party crates.
+pub(crate) fn check_out(home: &Path, commit: &str) -> Result<PathBuf> {
     let tree = home.join(commit);
     release::check_out(commit, home, &tree)?;
+    let manifest = tree.join("Cargo.toml");
+    let text = fs::read_to_string(&manifest)?;
+    let ours = fs::read_to_string(workspace::root().join("Cargo.toml"))?;
+    let profiles = |text: &str| text.find("\n[profile.").context("a manifest has no profile");
+    fs::write(manifest, [&text[..profiles(&text)?], &ours[profiles(&ours)?..]].concat())?;
+    Ok(tree)
+}
+
+/// Builds the current checker in the workspace of a release.
+fn build_release(home: &Path, commit: &str, features: &str) -> Result<PathBuf> {
+    let tree = check_out(home, commit)?;
     workspace::empty_dir(&tree.join(DIR))?;
     for file in workspace::files()?.iter().filter(|it| it.starts_with(DIR)) {
         fs::create_dir_all(tree.join(file).with_file_name(""))?;
@@ -62,10 +73,7 @@ fn build_release(home: &Path, commit: &str, features: &str) -> Result<PathBuf> {
     }
     let (manifest, members) = (tree.join("Cargo.toml"), "\nmembers = [");
     let text = fs::read_to_string(&manifest)?.replace(members, &format!("{members}{DIR:?},"));
-    // With the current profiles, the build reuses the compiled third-party crates.
-    let ours = fs::read_to_string(workspace::root().join("Cargo.toml"))?;
-    let profiles = |text: &str| text.find("\n[profile.").context("a manifest has no profile");
-    fs::write(manifest, [&text[..profiles(&text)?], &ours[profiles(&ours)?..]].concat())?;
+    fs::write(manifest, text)?;
     let mut cargo = workspace::cargo_in_copy(&tree);
     cargo.args(["build", "--quiet", "--package", PACKAGE, "--no-default-features"]);
     workspace::run(cargo.args(["--features", features]))?;

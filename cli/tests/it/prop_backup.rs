@@ -1,23 +1,29 @@
 //! Checks scheduled backups of three brokers against a model: `docs/reference/backup.md#contract`.
 //!
-//! `MODEL_SEED` and `BACKUP_HISTORIES` select the histories. With `BACKUP_RELEASE`, the path of the
-//! command of de766fc0, the test instead requires that release's three known faults to be found.
+//! `MODEL_SEED` and `BACKUP_HISTORIES` select the histories. With `BACKUP_RELEASE=COMMIT:PROGRAM`,
+//! the test instead requires that release's known faults to be found.
 
 mod cluster;
+mod record;
+mod restores;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, thread};
 
-use alluvium_record_format::{Entries, Position};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use self::cluster::{Contents, Log, NODES, Record, TOPICS};
+use self::cluster::{CHANGELOGS, Log, NODES, TOPICS};
+use self::record::{Kind, Record};
+use self::restores::Expected;
 use crate::fixture::Host;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The `delete.retention.ms` of two in three histories. The others have one day.
+const SHORT_RETENTION_MS: u32 = 200;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     /// No kept run has the records that a truncation has lost.
     PrunedTruncation,
@@ -27,6 +33,13 @@ enum Fault {
     WrongRun,
     WrongRunAfterOverlap,
     StaleCopy,
+    /// A restored replica has caught up, and has a key that its leader has deleted.
+    RevivedKey,
+    WrongReplica,
+    /// Compaction overtook a run, which restores a table that no consumer saw.
+    OvertakenKey,
+    /// An empty re-created topic is restored with records.
+    Predecessor,
 }
 
 /// A real loss that the operator has not accepted.
@@ -35,15 +48,20 @@ struct Lost {
     /// The lost records that were in a run.
     saved: Vec<Record>,
     if_pruned: Fault,
+    /// Whether a run has reported the loss. `None` until a run begins.
+    is_reported: Option<bool>,
 }
 
 struct World {
     host: Host,
     release: Option<String>,
+    /// Whether to omit changelogs and re-created topics, and to restore one backup per command.
+    is_basic: bool,
+    retention_ms: u32,
     random: u64,
     logs: Vec<Log>,
     /// What each kept run of each node must restore.
-    runs: BTreeMap<i32, BTreeMap<u64, Contents>>,
+    runs: BTreeMap<i32, BTreeMap<u64, Expected>>,
     losses: BTreeMap<i32, Lost>,
     faults: Vec<(Fault, String)>,
 }
@@ -52,13 +70,22 @@ fn objects(output: &Output) -> Vec<Value> {
     serde_json::Deserializer::from_slice(&output.stdout).into_iter().flatten().collect()
 }
 
+/// Pauses or resumes a run, unless it has exited.
+fn signal(child: &mut Child, signal: Signal) {
+    if child.try_wait().unwrap().is_none() {
+        kill_process(Pid::from_child(child), signal).unwrap();
+    }
+}
+
 impl World {
-    fn new(seed: u64, release: Option<String>) -> Self {
-        let replicas = |at| if at == 0 { NODES.to_vec() } else { vec![NODES[at % 3]] };
-        let logs = TOPICS.iter().enumerate().map(|(at, it)| Log::new(it.0, replicas(at)));
+    fn new(seed: u64, release: Option<(&str, &str)>) -> Self {
+        let is_basic = release.is_some_and(|it| it.0 == "de766fc0");
+        let logs = (0..TOPICS.len()).map(Log::new).filter(|it| !(is_basic && it.is_changelog()));
         Self {
-            host: Host(tempfile::tempdir().unwrap()),
-            release,
+            host: Host(tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()),
+            release: release.map(|it| it.1.into()),
+            is_basic,
+            retention_ms: if seed % 3 == 2 { 86_400_000 } else { SHORT_RETENTION_MS },
             random: seed,
             logs: logs.collect(),
             runs: NODES.map(|it| (it, BTreeMap::new())).into(),
@@ -90,28 +117,45 @@ impl World {
 
     fn append(&mut self, log: usize) {
         for _ in 0..=self.below(9) {
-            let (key, is_tombstone) = (self.below(12), self.below(6) == 0);
-            self.logs[log].append(key, is_tombstone);
+            self.append_one(log);
         }
     }
 
+    fn append_one(&mut self, log: usize) {
+        let (key, is_tombstone) = (self.below(12), self.below(6) == 0);
+        let is_open = record::first_unstable(&self.logs[log].history).is_some();
+        let kind = match (is_open, self.below(8)) {
+            _ if !self.logs[log].is_changelog() => Kind::Plain,
+            (false, 0..=2) => Kind::Plain,
+            (true, 0..=2) => Kind::Commit,
+            (true, 3) => Kind::Abort,
+            _ => Kind::Transactional,
+        };
+        self.logs[log].append(kind, key, is_tombstone);
+    }
+
     fn step(&mut self) {
-        let (log, node) = (self.below(TOPICS.len()), NODES[self.below(3)]);
-        let (offset, is_table) = (self.offset_in(log), self.logs[log].name == "table");
-        match self.below(20) {
-            0..=2 => (0..TOPICS.len()).for_each(|log| self.append(log)),
+        let (log, node) = (self.below(self.logs.len()), NODES[self.below(3)]);
+        let (offset, is_table) = (self.offset_in(log), TOPICS[log].2 == "compact");
+        let is_only_copy = self.logs[log].replicas.len() == 1;
+        match self.below(if self.is_basic { 20 } else { 25 }) {
+            0..=2 => (0..self.logs.len()).for_each(|log| self.append(log)),
             3..=6 => self.back_up(node, ""),
             7 => self.kill(node),
             8 => self.overlap(node),
             9 => self.accept(node),
+            20 | 21 => self.overtake(node),
+            22 => self.check_node(node),
+            23 => self.outage(node),
             _ if self.losses.values().any(|it| it.log == log) => {}
-            10..=12 => self.logs[log].clean(),
+            10..=12 => self.logs[log].clean(self.retention_ms),
             13 | 14 if !is_table => self.logs[log].purge(offset),
             15 => [0, log].into_iter().for_each(|log| self.logs[log].elect(i64::MAX)),
-            16 | 17 if log > 0 => {
+            16 | 17 if is_only_copy => {
                 self.logs[log].replicas = vec![node];
                 self.logs[log].elect(i64::MAX);
             }
+            24 if is_only_copy => self.logs[log].recreate(node),
             _ => self.lose(if log % 2 == 0 { 1 } else { 3 }),
         }
     }
@@ -138,25 +182,35 @@ impl World {
             Fault::PrunedSegment
         };
         let (after, last) = (self.logs[log].records(), self.runs[&node].values().last());
-        let mut saved = last.and_then(|it| it.get(name)).cloned().unwrap_or_default();
+        let mut saved = last.and_then(|it| it.contents.get(name)).cloned().unwrap_or_default();
         saved.retain(|it| before.contains(it) && !after.contains(it));
-        self.losses.insert(node, Lost { log, saved, if_pruned });
+        self.losses.insert(node, Lost { log, saved, if_pruned, is_reported: None });
     }
 
     fn accept(&mut self, node: i32) {
-        if let Some(lost) = self.losses.remove(&node) {
-            self.logs[lost.log].purge(0);
-            self.back_up(node, "--accept-loss");
+        match self.losses.get(&node).map(|it| it.is_reported) {
+            None => return,
+            Some(Some(true)) => {}
+            // The flag must not accept a loss that no run has reported.
+            Some(None) if self.release.is_none() => self.back_up(node, "--accept-loss"),
+            Some(_) => self.back_up(node, ""),
         }
+        self.logs[self.losses.remove(&node).unwrap().log].purge(0);
+        self.back_up(node, "--accept-loss");
     }
 
-    fn begin(&mut self, node: i32, flags: &str) -> (Child, Contents) {
-        let (contents, keep) = (cluster::write(&self.host, &self.logs, node), 1 + self.below(3));
-        (self.spawn(&format!("backup d{node} b{node} --keep {keep} {flags}")), contents)
+    fn begin(&mut self, node: i32, flags: &str) -> (Child, Expected) {
+        let contents = cluster::write(&self.host, &self.logs, node, self.retention_ms);
+        if let Some(lost) = self.losses.get_mut(&node) {
+            lost.is_reported.get_or_insert(false);
+        }
+        let (has_loss, keep) = (self.losses.contains_key(&node), 1 + self.below(3));
+        let child = self.spawn(&format!("backup d{node} b{node} --keep {keep} {flags}"));
+        (child, Expected { contents, has_loss, ..Expected::default() })
     }
 
     /// Drops the pruned runs from the model, and expects `contents` from any new one.
-    fn list_runs(&mut self, node: i32, contents: &Contents) {
+    fn list_runs(&mut self, node: i32, contents: &Expected) {
         let listed = objects(&self.run(&format!("runs b{node}")));
         let ids = listed.iter().map(|it| it["run"].as_u64().unwrap());
         let runs = ids.map(|id| (id, self.runs[&node].get(&id).unwrap_or(contents).clone()));
@@ -165,12 +219,17 @@ impl World {
 
     fn back_up(&mut self, node: i32, flags: &str) {
         let (child, contents) = self.begin(node, flags);
+        self.finish(node, child, &contents);
+    }
+
+    fn finish(&mut self, node: i32, child: Child, contents: &Expected) {
         let output = child.wait_with_output().unwrap();
-        self.list_runs(node, &contents);
-        let fault = match (self.losses.get(&node), output.status.code()) {
+        self.list_runs(node, contents);
+        let fault = match (self.losses.get_mut(&node), output.status.code()) {
             (Some(lost), Some(code @ (0 | 1))) => {
+                lost.is_reported = Some(code == 1);
                 let log = &self.logs[lost.log];
-                let kept = self.runs[&node].values().filter_map(|it| it.get(log.name));
+                let kept = self.runs[&node].values().filter_map(|it| it.contents.get(log.name));
                 let mut needed = lost.saved.iter().filter(|it| log.needs(it, &lost.saved));
                 if needed.clone().any(|it| kept.clone().all(|run| !run.contains(it))) {
                     Some(lost.if_pruned)
@@ -185,7 +244,7 @@ impl World {
     }
 
     /// Starts a backup, and returns once it has copied the first partition.
-    fn begin_and_await(&mut self, node: i32, flags: &str) -> (Child, Contents) {
+    fn begin_and_await(&mut self, node: i32, flags: &str) -> (Child, Expected) {
         let bucket = self.host.path(&format!("b{node}"));
         let first = bucket.join(testkit::names(&bucket).remove(0)).join("0");
         let newest = || testkit::names(&first).into_iter().rfind(|it| it.ends_with(".backup"));
@@ -212,71 +271,49 @@ impl World {
         let expires = self.below(3) == 0 && self.release.is_none();
         let (mut slow, earlier) =
             self.begin_and_await(node, if expires { "--lease 1s" } else { "" });
-        let pid = slow.try_wait().unwrap().is_none().then(|| Pid::from_child(&slow));
-        let signal = |signal| pid.into_iter().for_each(|it| kill_process(it, signal).unwrap());
-        signal(Signal::STOP);
+        signal(&mut slow, Signal::STOP);
         thread::sleep(Duration::from_millis(if expires { 1100 } else { 20 }));
         self.list_runs(node, &earlier);
         self.append(0);
         let (fast, later) = self.begin(node, "");
         let output = fast.wait_with_output().unwrap();
         self.list_runs(node, &later);
-        signal(Signal::CONT);
+        signal(&mut slow, Signal::CONT);
         slow.wait_with_output().unwrap();
         assert!(!expires || output.status.code() != Some(2), "{output:?}");
         self.list_runs(node, &earlier);
         self.check_runs(node, Fault::WrongRunAfterOverlap);
     }
 
-    fn check_runs(&mut self, node: i32, fault: Fault) {
-        assert!(!self.runs[&node].is_empty());
-        for (id, contents) in self.runs[&node].clone() {
-            self.check(&[format!("restore b{node} r --run {id}")], &contents, fault);
+    /// Pauses a run after its cut, while producers and the cleaner change the changelogs.
+    fn overtake(&mut self, node: i32) {
+        let (mut child, mut expected) = self.begin_and_await(node, "");
+        signal(&mut child, Signal::STOP);
+        thread::sleep(Duration::from_millis(20));
+        for log in CHANGELOGS {
+            let Some(Log { name, end: cut, .. }) = self.logs[log].on(node) else { continue };
+            (0..2).for_each(|_| self.append(log));
+            self.logs[log].clean(self.retention_ms);
+            let history = self.logs[log].history.clone();
+            let ends = cut.try_into().unwrap()..=history.len();
+            let tables = ends.map(|end: usize| record::table(&history[..end])).collect();
+            expected.overtaken.insert(name.into(), (history, tables));
         }
+        cluster::write(&self.host, &self.logs, node, self.retention_ms);
+        signal(&mut child, Signal::CONT);
+        self.finish(node, child, &expected);
     }
 
-    /// Runs the commands, compares the directory `r` with `expected`, and deletes it.
-    fn check(&mut self, lines: &[String], expected: &Contents, fault: Fault) -> Vec<Output> {
-        let outputs: Vec<_> = lines.iter().map(|it| self.run(it)).collect();
-        let mut found = BTreeMap::<_, Vec<_>>::new();
-        for object in outputs.iter().flat_map(objects) {
-            let Some(dir) = object["partition"].as_str() else { continue };
-            let mut files = testkit::files_below(&self.host.path(dir));
-            files.retain(|it| it.extension().is_some_and(|it| it == "log"));
-            let bytes: Vec<_> = files.iter().flat_map(|it| fs::read(it).unwrap()).collect();
-            let batches = Entries::new(&bytes, Position::new(0)).map(Result::unwrap);
-            let served =
-                batches.filter(|it| Some(it.last_offset().get()) >= object["begin"].as_i64());
-            found.insert(dir.to_owned(), served.map(|it| it.bytes().to_vec()).collect());
+    /// Restores a node after the cleaner has had the time to remove new tombstones.
+    fn outage(&mut self, node: i32) {
+        for wait_ms in [0, SHORT_RETENTION_MS] {
+            thread::sleep(Duration::from_millis(wait_ms.into()));
+            for log in CHANGELOGS {
+                (0..2).for_each(|_| self.append(log));
+                self.logs[log].clean(self.retention_ms);
+            }
         }
-        let batches = |records: &[Record]| records.iter().map(|it| it.batch.clone()).collect();
-        let expected: BTreeMap<_, Vec<_>> =
-            expected.iter().map(|it| (format!("r/{}-0", it.0), batches(it.1))).collect();
-        if let Some(name) =
-            found.keys().chain(expected.keys()).find(|it| found.get(*it) != expected.get(*it))
-        {
-            let counts = [&found, &expected].map(|it| it.get(name).map(Vec::len));
-            self.faults.push((fault, format!("{lines:?}: {name} has {counts:?}: {outputs:?}")));
-        }
-        self.host.remove("r");
-        outputs
-    }
-
-    fn check_cluster(&mut self) {
-        for node in NODES {
-            self.back_up(node, "");
-            self.accept(node);
-        }
-        let lines = match self.release {
-            Some(_) => NODES.map(|it| format!("restore b{it} r --skip-existing")).to_vec(),
-            None => vec!["restore b1 b2 b3 r".into()],
-        };
-        // The release restores the first backup's replica, which is no fault if it is a follower.
-        let current = |it: &Log| it.on(1).filter(|_| self.release.is_some()).unwrap_or(it.clone());
-        let expected = self.logs.iter().map(|it| (it.name.into(), current(it).records())).collect();
-        let outputs = self.check(&lines, &expected, Fault::StaleCopy);
-        let failed = outputs.iter().find(|it| !it.status.success());
-        self.faults.extend(failed.map(|it| (Fault::FalseReport, format!("{it:?}"))));
+        self.check_node(node);
     }
 }
 
@@ -284,21 +321,31 @@ impl World {
 fn kept_runs_restore_and_only_real_losses_are_reported() {
     let number = |name, default: u64| env::var(name).map_or(default, |it| it.parse().unwrap());
     let (first, release) = (number("MODEL_SEED", 1), env::var("BACKUP_RELEASE").ok());
-    let mut unseen =
-        BTreeSet::from([Fault::PrunedTruncation, Fault::WrongRunAfterOverlap, Fault::StaleCopy]);
+    let release = release.as_deref().map(|it| it.split_once(':').unwrap());
+    let mut unseen = match release.map(|it| it.0) {
+        None => Vec::new(),
+        Some("de766fc0") => {
+            vec![Fault::PrunedTruncation, Fault::WrongRunAfterOverlap, Fault::StaleCopy]
+        }
+        Some("d5596a08") => vec![Fault::RevivedKey, Fault::OvertakenKey, Fault::Predecessor],
+        Some(other) => panic!("release {other} has no known faults"),
+    };
     for seed in first..first + number("BACKUP_HISTORIES", 2) {
-        let mut world = World::new(seed, release.clone());
-        (0..2 * TOPICS.len()).for_each(|at| world.append(at / 2));
+        let mut world = World::new(seed, release);
+        (0..2 * world.logs.len()).for_each(|at| world.append(at / 2));
         for node in NODES {
             world.back_up(node, "");
         }
         (0..50).for_each(|_| world.step());
         world.check_cluster();
-        assert!(release.is_some() || world.faults.is_empty(), "seed {seed}: {:?}", world.faults[0]);
-        unseen.retain(|fault| world.faults.iter().all(|it| it.0 != *fault));
-        if unseen.is_empty() {
+        for (fault, text) in &world.faults {
+            println!("seed {seed}: {fault:?}: {text}");
+            unseen.retain(|it| it != fault);
+        }
+        assert!(release.is_some() || world.faults.is_empty(), "seed {seed} has faults");
+        if release.is_some() && unseen.is_empty() {
             return;
         }
     }
-    assert!(release.is_none(), "the model has not found {unseen:?}");
+    assert!(unseen.is_empty(), "the model has not found {unseen:?}");
 }
