@@ -114,6 +114,16 @@ impl Console {
         if self.buffer.len() < SPILL_BYTES { Ok(()) } else { self.flush() }
     }
 
+    /// Like [`spill`](Self::spill), but keeps the end of the last line. The export of a killed
+    /// command then ends in invalid JSON, and does not pass for a complete one.
+    pub(crate) fn spill_mid_line(&mut self) -> Result<(), CliError> {
+        if self.buffer.len() < SPILL_BYTES {
+            return Ok(());
+        }
+        let end = self.buffer.split_off(self.buffer.len() - "}\n".len());
+        self.flush().map(|()| self.buffer.extend(end))
+    }
+
     /// Writes the buffer to standard output.
     pub(crate) fn flush(&mut self) -> Result<(), CliError> {
         if self.captured.is_some() {

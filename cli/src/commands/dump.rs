@@ -65,11 +65,6 @@ pub(crate) struct DumpArgs {
 }
 
 impl DumpArgs {
-    /// Returns whether a complete export says so in its last line.
-    const fn has_trailer(&self) -> bool {
-        self.jsonl.lossless && !self.filter.follow
-    }
-
     /// Returns whether the export has batch fields and transaction markers. A partial export does
     /// not, because importing a transaction without its marker would leave it hanging.
     fn exports_batches(&self) -> bool {

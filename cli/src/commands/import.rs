@@ -104,7 +104,7 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
         state: None,
         records: 0,
         next: None,
-        is_complete: None,
+        is_complete: true,
     };
     let parent = parent(&args.out);
     let installer = Installer::open(parent, args.node.options()?, Locking::IfLogDir)?;
@@ -157,27 +157,16 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
 }
 
 /// Returns the evidence that the export lacks records. `next` is the offset after its last one.
-fn omission(
-    args: &ImportArgs,
-    header: &Header,
-    is_complete: Option<bool>,
-    next: Offset,
-) -> Option<String> {
-    if is_complete == Some(false) {
+fn omission(args: &ImportArgs, header: &Header, is_complete: bool, next: Offset) -> Option<String> {
+    if !is_complete {
         return Some("the export is incomplete: `dump` found corrupt or missing records".into());
     }
-    if let Some(end) = header.end.filter(|_| args.replace) {
-        // A `read_committed` export ends at an open transaction.
-        let old = Partition::read(&args.out).and_then(|it| it.log_end(header.begin)).ok();
-        let end = old.filter(|it| it.last_stable == end).map_or(end, |it| it.end);
-        if next < end {
-            return Some(format!(
-                "no records at offsets {next}..{end}, so the export may be truncated"
-            ));
-        }
-    }
-    let is_truncated = header.has_trailer && is_complete.is_none();
-    is_truncated.then(|| "the export is truncated: its last line is missing".into())
+    let end = header.end.filter(|_| args.replace)?;
+    // A `read_committed` export ends at an open transaction.
+    let old = Partition::read(&args.out).and_then(|it| it.log_end(header.begin)).ok();
+    let end = old.filter(|it| it.last_stable == end).map_or(end, |it| it.end);
+    (next < end)
+        .then(|| format!("no records at offsets {next}..{end}, so the export may be truncated"))
 }
 
 fn config(args: &ImportArgs) -> Result<LogConfig, CliError> {
@@ -199,8 +188,8 @@ struct Loader<'a> {
     records: u64,
     /// The offset after the last record or its batch.
     next: Option<Offset>,
-    /// What the trailer states.
-    is_complete: Option<bool>,
+    /// Whether no trailer has marked the export as incomplete.
+    is_complete: bool,
 }
 
 impl Loader<'_> {
@@ -222,7 +211,7 @@ impl Loader<'_> {
     fn line(&mut self, bytes: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Some(fields) = Fields::parse(bytes)? else { return Ok(()) };
         if let Some(is_complete) = fields.trailer()? {
-            *self.is_complete.get_or_insert(true) &= is_complete;
+            self.is_complete &= is_complete;
             return Ok(());
         }
         let (import, header) = match &mut self.state {

@@ -119,13 +119,31 @@ fn an_incomplete_export_needs_consent() {
     host.write("in", export("--lossless --isolation read_committed"));
     host.refuses("import in d/t-0 --replace", "9..10");
 
-    let killed = erased[..5].join("\n");
     host.edit(&file(3, "log"), |log| log[70] ^= 1);
     let corrupt = [export("--lossless"), export("--keys utf8 --values utf8 --to-offset 7")];
     host.remove(&file(3, "log"));
-    for (index, text) in [killed, export("--lossless")].iter().chain(&corrupt).enumerate() {
+    for (index, text) in [export("--lossless")].iter().chain(&corrupt).enumerate() {
         host.write("in", text);
         host.refuses(&format!("import in out/t-{index}"), "--accept-loss");
         host.exits(0, &format!("import in out/t-{index} --accept-loss"));
     }
+}
+
+#[test]
+fn the_export_of_a_killed_dump_is_refused() {
+    let host = Host::new();
+    host.write(&file(9, "log"), (9..20_000).flat_map(crate::fixture::batch).collect::<Vec<_>>());
+    let mut dump = std::process::Command::new(env!("CARGO_BIN_EXE_alluvium"));
+    dump.args(["dump", "--json", "--lossless"]).arg(host.path("d/t-0"));
+    // A datagram keeps the boundary of each write, after which a kill can end the export.
+    let (reader, writer) = std::os::unix::net::UnixDatagram::pair().unwrap();
+    reader.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    let mut child = dump.stdout(std::os::fd::OwnedFd::from(writer)).spawn().unwrap();
+    let (mut bytes, mut size) = (vec![0; 1 << 20], 0);
+    while size < 65_534 {
+        size += reader.recv(&mut bytes[size..]).unwrap();
+    }
+    child.kill().and_then(|()| child.wait()).unwrap();
+    host.write("in", &bytes[..size]);
+    host.refuses("import in out/t-0", "nothing was imported");
 }

@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum};
 
-use super::{DumpArgs, internal};
+use super::internal;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::text::push_json_string;
@@ -132,10 +132,9 @@ pub(super) fn header(
     Range { start, end }: &Range<Offset>,
     remote: Option<(Offset, Vec<EpochEntry>)>,
     is_labelled: bool,
-    args: &DumpArgs,
+    options: &Options,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    let options = &args.jsonl;
     if options.decode && internal::of_dir(log).or_else(|| internal::of_file(log)).is_none() {
         console.note(
             log,
@@ -165,17 +164,14 @@ pub(super) fn header(
         console
             .print(format_args!(",\"log_start\":{start},\"epochs\":{}", serde_json::json!(pairs)));
     }
-    if args.has_trailer() {
-        console.buffer().extend_from_slice(b",\"trailer\":true");
-    }
     end_line(is_labelled.then_some(log), console);
     Ok(())
 }
 
-/// Prints the last line of an export, by which `import` recognizes an incomplete one.
-pub(super) fn trailer(is_complete: bool, args: &DumpArgs, console: &mut Console) {
-    if args.has_trailer() || (!is_complete && args.jsonl.states_encodings()) {
-        console.print(format_args!("{{\"complete\":{is_complete}}}\n"));
+/// Ends an export with the line by which `import` recognizes that records are missing.
+pub(super) fn mark_incomplete(options: &Options, console: &mut Console) {
+    if options.states_encodings() {
+        console.buffer().extend_from_slice(b"{\"complete\":false}\n");
     }
 }
 

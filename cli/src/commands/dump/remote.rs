@@ -90,7 +90,7 @@ fn search(
             &filter.offsets,
             remote,
             printer.is_labelled,
-            args,
+            &args.jsonl,
             printer.console,
         )?;
     }

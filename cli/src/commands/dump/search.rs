@@ -128,9 +128,9 @@ impl<'a> Printer<'a> {
     ) -> Result<T, CliError> {
         let earlier = self.console.take_exit_code();
         let result = print(self);
-        if let Some(is_complete) = self.is_complete.take() {
-            let has_problem = result.is_err() || self.console.has_problems();
-            jsonl::trailer(is_complete && !has_problem, self.args, self.console);
+        let has_problem = result.is_err() || self.console.has_problems();
+        if self.is_complete.take().is_some_and(|it| !it || has_problem) {
+            jsonl::mark_incomplete(&self.args.jsonl, self.console);
         }
         self.console.raise_exit_code(earlier);
         result
@@ -148,7 +148,7 @@ impl<'a> Printer<'a> {
             is_complete &= alluvium_recovery::journal::check_replayed(&Io::new(), path).is_ok();
         }
         self.is_complete = Some(is_complete);
-        jsonl::header(path, offsets, remote, self.is_labelled, args, self.console)
+        jsonl::header(path, offsets, remote, self.is_labelled, &args.jsonl, self.console)
     }
 
     /// Prints the records up to the current end of a log. With `--follow`, returns its tail.
@@ -289,7 +289,7 @@ impl<'a> Printer<'a> {
             jsonl::end_line(self.is_labelled.then_some(log), console);
         }
         self.remaining -= 1;
-        console.spill()
+        console.spill_mid_line()
     }
 }
 

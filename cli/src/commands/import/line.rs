@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use crate::commands::dump::Encoding;
 use crate::values::topic_id;
 
-const HEADER_FIELDS: &str = "begin end keys values topic_id partition log_start epochs trailer";
+const HEADER_FIELDS: &str = "begin end keys values topic_id partition log_start epochs";
 const RECORD_FIELDS: &str =
     "offset timestamp timestamp_type epoch key value headers batch partition decoded maybe_aborted";
 const BATCH_FIELDS: &str =
@@ -28,8 +28,6 @@ pub(super) struct Header {
     pub(super) marks_transactions: bool,
     /// The log start offset and the leader epochs, if earlier records are in remote storage.
     pub(super) remote: Option<(Offset, Vec<EpochEntry>)>,
-    /// Whether the export must end with a trailer.
-    pub(super) has_trailer: bool,
     keys: Option<Encoding>,
     values: Option<Encoding>,
 }
@@ -78,7 +76,6 @@ impl Fields {
                 topic_id: None,
                 marks_transactions: false,
                 remote: None,
-                has_trailer: false,
                 keys,
                 values,
             });
@@ -97,7 +94,6 @@ impl Fields {
             end: self.number("end")?.map(Offset::new),
             topic_id: self.text("topic_id")?.map(topic_id).transpose()?,
             remote: self.remote()?,
-            has_trailer: self.flag("trailer")?,
             marks_transactions: self.get("values").is_some(),
             // `dump` states any other key encoding.
             keys: encoding("keys", keys)?.or(Some(Encoding::Base64)),
