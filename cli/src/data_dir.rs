@@ -324,13 +324,7 @@ pub(crate) fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
     if DirKind::of(dir)? == DirKind::Partition {
         return Ok(vec![dir.to_path_buf()]);
     }
-    let mut paths = Vec::new();
-    for log_dir in log_dirs(dir)? {
-        let partitions = LogDir::new(&log_dir).partitions()?;
-        let names = partitions.iter().filter_map(|partition| partition.path().file_name());
-        paths.extend(names.map(|name| log_dir.join(name)));
-    }
-    Ok(paths)
+    Ok(alluvium_log_manager::repair::partition_paths(dir)?)
 }
 
 /// Fails unless `path` is a partition directory.

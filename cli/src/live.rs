@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+pub(crate) use alluvium_log_manager::repair::is_deleted;
 use alluvium_log_manager::repair::{
     LogFile, Partition, ScanStep, Scanner, is_live, read_io, rechecks,
 };
@@ -58,11 +59,6 @@ fn retry(
         }
         return console.replay(attempt).and(result);
     }
-}
-
-/// Returns whether a running broker has deleted or moved a listed partition.
-pub(crate) fn is_deleted(partition: &Path) -> bool {
-    !partition.exists() && !partition.is_symlink() && partition.parent().is_some_and(is_live)
 }
 
 /// Opens a partition directory for rate-limited reads that spare a running broker's page cache.

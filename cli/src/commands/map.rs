@@ -160,10 +160,7 @@ pub(crate) fn run(args: &MapArgs, console: &mut Console) -> Result<(), CliError>
             Ok(())
         });
         for (id, (bucket, _)) in absent.into_iter().zip(backup.iter().cycle()) {
-            let (path, ranges) = (
-                format!("{}-{}", id.topic, id.partition).into(),
-                stored(bucket, Some(id), console)?,
-            );
+            let (path, ranges) = (id.name().into(), stored(bucket, Some(id), console)?);
             let log_start = ranges.first().map(|it| it.start).unwrap_or_default();
             maps.push(Map { path, log_start, backup: Some(ranges), ..Map::default() });
         }

@@ -137,3 +137,30 @@ fn a_log_that_the_backup_lacks_keeps_its_consumers() {
     host.exits(0, "restore backup s --replace");
     assert_eq!(newer().consumers(), [("worker".into(), 1)]);
 }
+
+#[test]
+fn a_capped_log_stays_local_in_a_new_directory() {
+    let host = Host::new();
+    let config = Config::new().max_bytes(8 << 20, alluvium_store::WhenFull::Fail);
+    Store::open(host.path("s")).unwrap().log_with("log", config).unwrap();
+    host.exits(0, "backup s backup");
+    host.exits(0, "restore backup r");
+    let log = Store::open(host.path("r")).unwrap().log("log").unwrap();
+    assert!(log.raw().config().tiering().copy_disable);
+}
+
+#[test]
+fn a_time_whose_positions_are_deleted_is_refused() {
+    let host = Host::new();
+    add_segment(&host, Record::new("a", "1"));
+    let (consumer, time) = (table(&host).consumer(&"c".repeat(200)).unwrap(), instant());
+    let first = host.path("s/__alluvium_state-0/00000000000000000000.log");
+    for turn in (0..20_000).take_while(|_| first.exists()) {
+        consumer.seek(turn % 2).unwrap();
+    }
+    drop(consumer);
+    host.exits(0, "backup s backup");
+    for (flags, reason) in [("", "replaced whole"), ("--topic log", "are unknown")] {
+        refuses(&host, 2, &format!("restore backup s --replace --to-time {time} {flags}"), reason);
+    }
+}

@@ -24,6 +24,12 @@ impl PartitionId {
         Self { topic: topic.into(), topic_id, partition }
     }
 
+    /// Returns the name of the partition's local directory: `TOPIC-PARTITION`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+
     /// Returns the directory of the partition's objects: `TOPIC-ID/PARTITION`.
     #[must_use]
     pub fn dir(&self) -> String {

@@ -14,6 +14,12 @@ pub fn is_live(dir: &Path) -> bool {
     is_locked(&dir) || PartitionPath::resolve(&dir).is_ok_and(|it| is_locked(it.log_dir()))
 }
 
+/// Returns whether a running broker has deleted or moved a listed partition.
+#[must_use]
+pub fn is_deleted(partition: &Path) -> bool {
+    !partition.exists() && !partition.is_symlink() && partition.parent().is_some_and(is_live)
+}
+
 pub(super) fn is_locked(log_dir: &Path) -> bool {
     matches!(DirLock::holder(log_dir), Ok(Some(holder)) if holder != LockHolder::ThisProcess)
 }

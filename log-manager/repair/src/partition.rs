@@ -306,3 +306,13 @@ pub fn log_dirs(dir: &Path) -> Result<Vec<PathBuf>, RepairError> {
         _ => Err(RepairError::NotKafka(dir.to_path_buf())),
     }
 }
+
+/// Returns the partitions of a log directory or volume, except deleted and stray ones.
+pub fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, RepairError> {
+    let mut paths = Vec::new();
+    for log_dir in log_dirs(dir)? {
+        let partitions = LogDir::new(&log_dir).partitions()?;
+        paths.extend(partitions.iter().filter_map(|it| Some(log_dir.join(it.path().file_name()?))));
+    }
+    Ok(paths)
+}

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_log_manager::{Clock, SystemClock, Timestamp};
+use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{Finding, FindingKind, Findings, NextStep, RestoreReport, Severity};
 use serde_json::{Value, json};
 
@@ -109,7 +110,7 @@ fn omissions(report: &RestoreReport, found: &Findings) -> impl Iterator<Item = S
     {
         lists.entry(text).or_default().insert(subject);
     }
-    let failed = some_of(report.failed.iter().map(|it| format!("{}-{}", it.topic, it.partition)));
+    let failed = some_of(report.failed.iter().map(PartitionId::name));
     [failed].into_iter().chain(lists.into_values().map(some_of)).filter(|it| !it.is_empty())
 }
 

@@ -243,7 +243,7 @@ impl ArchivedLog {
     /// Returns the name of the partition directory, `TOPIC-PARTITION`.
     #[must_use]
     pub fn name(&self) -> String {
-        format!("{}-{}", self.id.topic, self.id.partition)
+        self.id.name()
     }
 
     /// Returns the topic ID, unless the partition had none.
@@ -297,13 +297,14 @@ impl ArchivedLog {
     /// Returns the config for a restored log: the backed-up one without retention limits or
     /// tiering, and then `overrides`.
     pub fn config(&self, overrides: &[(String, String)]) -> Result<LogConfig> {
+        // A store keeps a capped log local with this key.
+        let stays_local = |key: &str| key == "remote.log.copy.disable" && !self.was_tiered();
         let is_dropped =
             |key: &str| ["retention.", "local.", "remote."].iter().any(|it| key.starts_with(it));
         let known = LogConfig::default().to_properties();
-        let kept = self
-            .config
-            .iter()
-            .filter(|(key, _)| known.contains_key(key.as_str()) && !is_dropped(key));
+        let kept = self.config.iter().filter(|(key, _)| {
+            stays_local(key) || (known.contains_key(key.as_str()) && !is_dropped(key))
+        });
         // An unknown policy may have been `compact`, under which no segment expires.
         let is_unknown = self.backup.iter().flat_map(|it| &it.topic).any(|it| it.config.is_none());
         let has_limit = overrides.iter().any(|(key, _)| key.starts_with("retention."));

@@ -181,8 +181,3 @@ impl RestoreSource {
         &self.locations[self.origins[id]]
     }
 }
-
-/// Returns the name of a partition's directory.
-pub(super) fn name(id: &PartitionId) -> String {
-    format!("{}-{}", id.topic, id.partition)
-}

@@ -93,12 +93,12 @@ impl BackupPlan<'_> {
         let topics = &self.options.topics;
         let present: BTreeSet<_> = self.partitions.iter().map(name_of).collect();
         let is_absent = |id: &PartitionId| {
-            (topics.is_empty() || topics.contains(&id.topic)) && !present.contains(&name(id))
+            (topics.is_empty() || topics.contains(&id.topic)) && !present.contains(&id.name())
         };
         let Some((log, node_id)) = self.node.metadata_log().zip(self.node.node_id()) else {
             for gone in last.iter().flat_map(|it| &it.partitions).filter(|it| is_absent(&it.id)) {
                 let text = "it is no longer on this node; its generations stay in the bucket";
-                findings.add(FindingKind::NotCopied, name(&gone.id), text);
+                findings.add(FindingKind::NotCopied, gone.id.name(), text);
             }
             return Ok(());
         };
@@ -124,8 +124,8 @@ impl BackupPlan<'_> {
             );
             reported.extend(earlier.failed.iter().filter(|_| is_read.contains(&true)));
         }
-        for id in absent.extract_if(.., |id| saved.contains(id) || reported.contains(&name(id))) {
-            let name = name(&id);
+        for id in absent.extract_if(.., |id| saved.contains(id) || reported.contains(&id.name())) {
+            let name = id.name();
             if self.options.acceptance(&[&id.topic, &name]).covers(reported.contains(&name)) {
                 findings.add(FindingKind::AcceptedLoss, name, "accepted the loss of its directory");
                 continue;
@@ -137,14 +137,10 @@ impl BackupPlan<'_> {
         }
         if !absent.is_empty() {
             // They can be new, or on a disk that has its own backup.
-            let names = some_of(absent.iter().map(name));
+            let names = some_of(absent.iter().map(PartitionId::name));
             let text = format!("not found, although assigned to this node: {names}");
             findings.add(FindingKind::NotCopied, log.path().display(), text);
         }
         Ok(())
     }
-}
-
-fn name(id: &PartitionId) -> String {
-    format!("{}-{}", id.topic, id.partition)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::repair::{Partition, RepairError, is_live, log_dirs};
+use alluvium_log_manager::repair::{Partition, RepairError, is_deleted, partition_paths};
 use alluvium_log_manager::{DirKind, LogDir, Node};
 use alluvium_segment::{PartitionDirName, PartitionDirState, files};
 
@@ -160,21 +160,6 @@ impl BackupPlan<'_> {
             findings.add(FindingKind::NotCopied, path.display(), text);
         }
     }
-}
-
-/// Returns the partitions of a log directory or volume, except deleted and stray ones.
-fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, RepairError> {
-    let mut paths = Vec::new();
-    for log_dir in log_dirs(dir)? {
-        let partitions = LogDir::new(&log_dir).partitions()?;
-        paths.extend(partitions.iter().filter_map(|it| Some(log_dir.join(it.path().file_name()?))));
-    }
-    Ok(paths)
-}
-
-/// Returns whether a running broker has deleted or moved a listed partition.
-pub(super) fn is_deleted(partition: &Path) -> bool {
-    !partition.exists() && !partition.is_symlink() && partition.parent().is_some_and(is_live)
 }
 
 /// Refuses a bucket in any log directory, because Kafka does not start with a foreign directory.

@@ -1,10 +1,9 @@
 //! Runs a backup plan, and turns the result of each step into findings.
 
 use alluvium_log_manager::LogDir;
-use alluvium_log_manager::repair::Partition;
+use alluvium_log_manager::repair::{Partition, is_deleted};
 
 use super::history::METADATA;
-use super::sources::is_deleted;
 use super::{BackupEvent, BackupPlan, BackupReport, name_of};
 use crate::archive::{
     ArchiveError, Backup, BackupRun, BackupSummary, Cut, FindingKind, Findings, Lease, Result,

@@ -13,10 +13,10 @@ use super::marker::{Markers, OTHER_STEPS};
 use super::risks::STALE;
 use super::step::{Action, Step};
 use super::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition, node};
+use crate::PartitionId;
 use crate::archive::FindingKind::{
     Adapted, NodeMismatch, NotCarriedOver, Retention, Unchecked, Unfinished,
 };
-use crate::archive::restore_source::name;
 use crate::archive::{ExistingPartition, Findings, Restore, Result, Severity};
 
 impl RestorePlan<'_> {
@@ -171,7 +171,7 @@ impl RestorePlan<'_> {
             !replaces && matches!(plan, Err(InstallError::Exists(_)))
         });
         let done = report.restored.iter().map(|it| &it.id).chain(&report.skipped);
-        markers.settled.extend(done.chain(existing).map(name));
+        markers.settled.extend(done.chain(existing).map(PartitionId::name));
         for step in &self.steps {
             // Creating a topic needs a running broker.
             markers.settled.extend((step.action == Action::AwaitTopic).then(|| step.log.name()));

@@ -7,7 +7,6 @@ use alluvium_log_manager::repair::install::UnfinishedRestore;
 use alluvium_segment::files::UNFINISHED_RESTORE;
 
 use crate::PartitionId;
-use crate::archive::restore_source::name;
 use crate::archive::{FindingKind, Findings, Result, some_of};
 
 /// The entry for the steps before and after the partitions.
@@ -27,7 +26,10 @@ pub(super) struct Markers {
 
 impl Markers {
     pub(super) fn new(ids: &[PartitionId]) -> Self {
-        Self { own: ids.iter().map(name).chain([OTHER_STEPS.into()]).collect(), ..Self::default() }
+        Self {
+            own: ids.iter().map(PartitionId::name).chain([OTHER_STEPS.into()]).collect(),
+            ..Self::default()
+        }
     }
 
     /// Marks a locked log directory.

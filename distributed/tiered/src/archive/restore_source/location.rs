@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_segment::files::STORE_STATE_TOPIC;
 
-use super::{RestoreOptions, name};
+use super::RestoreOptions;
 use crate::archive::{
     ArchiveError, ArchivedLog, BackupRun, BucketView, FindingKind, Findings, Result, RunPartition,
     Selection, ViewOptions,
@@ -98,7 +98,7 @@ impl Location {
                 let text = format!(
                     "generation {later} of {} is left out, because its unfinished run would split \
                      transactions; see --generation",
-                    name(id)
+                    id.name()
                 );
                 findings.add(FindingKind::UnusedObjects, self.bucket(), text);
             }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use alluvium_log_manager::metadata::InternalLog;
 use alluvium_segment::files;
 
-use super::{RestoreSource, name};
+use super::RestoreSource;
 use crate::PartitionId;
 use crate::archive::FindingKind::{
     DeletedTopic, MovedPartition, NotBackedUp, NotCarriedOver, OnOtherBrokers,
@@ -35,7 +35,7 @@ impl RestoreSource {
         }
         let Some(image) = self.image().filter(|_| !options.whole_node) else { return };
         let (found, mut absent): (BTreeSet<_>, _) =
-            (self.ids.iter().map(name).collect(), Vec::new());
+            (self.ids.iter().map(PartitionId::name).collect(), Vec::new());
         for topic in image.topics().filter(|it| InternalLog::of_topic(it.name()).is_none()) {
             if named.is_empty() || named.iter().any(|it| it == topic.name()) {
                 let names = topic.partitions().map(|it| format!("{}-{}", topic.name(), it.0));
@@ -88,7 +88,7 @@ impl RestoreSource {
         };
         findings.add(
             MovedPartition,
-            name(id),
+            id.name(),
             format!("it has moved to nodes {replicas:?}: {outcome}"),
         );
         is_skipped

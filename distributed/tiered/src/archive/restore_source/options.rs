@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{DirKind, NodeOptions, Offset, ServerProperties, Timestamp, Uuid};
 
-use super::name;
 use crate::PartitionId;
 use crate::archive::FindingKind::{self, Limit};
 use crate::archive::{ArchiveError, ArchivedLog, Findings, Result, RunChoice, ViewOptions};
@@ -81,7 +80,7 @@ impl RestoreOptions {
         for dir in &self.dirs {
             let has_segments = matches!(DirKind::of(dir), Ok(DirKind::Partition))
                 && Partition::read(dir)?.logs().next().is_some();
-            if has_segments || ids.iter().any(|id| dir.ends_with(name(id))) {
+            if has_segments || ids.iter().any(|id| dir.ends_with(id.name())) {
                 let reason = "it is a partition directory; pass its parent";
                 return Err(ArchiveError::refused(dir.display(), reason));
             }
