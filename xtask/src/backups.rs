@@ -10,7 +10,7 @@ pub(crate) fn run(flags: &flags::Backups) -> Result<()> {
     let mut test = workspace::cargo();
     test.args(["test", "--quiet", "--test=it", "--", "prop_backup::"]);
     test.env("MODEL_SEED", flags.seed.unwrap_or(1).to_string());
-    test.env("BACKUP_HISTORIES", flags.count.unwrap_or(40).to_string());
+    test.env("BACKUP_HISTORIES", flags.count.unwrap_or(50).to_string());
     if !flags.release {
         return workspace::run(&mut test);
     }

@@ -224,7 +224,7 @@ xflags::xflags! {
         cmd ktls {}
         /// Checks scheduled backups of three brokers against a model.
         cmd backups {
-            /// The number of histories; default 40.
+            /// The number of histories; default 50.
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64

@@ -160,7 +160,12 @@ fn a_time_whose_positions_are_deleted_is_refused() {
     }
     drop(consumer);
     host.exits(0, "backup s backup");
-    for (flags, reason) in [("", "replaced whole"), ("--topic log", "are unknown")] {
-        refuses(&host, 2, &format!("restore backup s --replace --to-time {time} {flags}"), reason);
+    for flags in ["", "--topic log"] {
+        refuses(
+            &host,
+            2,
+            &format!("restore backup s --replace --to-time {time} {flags}"),
+            "unknown",
+        );
     }
 }

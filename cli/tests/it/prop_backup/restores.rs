@@ -84,13 +84,10 @@ impl World {
         }
     }
 
-    /// Restores the newest run, and a random older one.
+    /// Restores every kept run.
     pub(super) fn check_runs(&mut self, node: i32, fault: Fault) {
-        let mut runs = Vec::from_iter(self.runs[&node].clone());
-        let newest = runs.pop().unwrap();
-        // The number of runs depends on timing, so it must not affect the random sequence.
-        let older = runs.get(self.below(runs.len().max(1)));
-        for (id, expected) in older.into_iter().chain([&newest]) {
+        assert!(!self.runs[&node].is_empty());
+        for (id, expected) in &self.runs[&node].clone() {
             let restored = self.restore(&[format!("restore b{node} r --run {id}")]);
             self.compare(&restored, expected, fault);
         }
