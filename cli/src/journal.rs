@@ -41,7 +41,9 @@ pub(crate) fn with_pending(
 /// Checks the paths among the arguments, and returns whether it reported anything.
 fn report_pending(args: &ArgMatches, console: &mut Console) -> Result<bool, CliError> {
     let mut is_pending = false;
-    let paths = args.ids().filter_map(|id| args.try_get_many::<PathBuf>(id.as_str()).ok()?);
+    // `doctor --root` locates /proc and /sys, not a log.
+    let ids = args.ids().filter(|id| *id != "root");
+    let paths = ids.filter_map(|id| args.try_get_many::<PathBuf>(id.as_str()).ok()?);
     let targets: BTreeSet<_> = paths.flatten().flat_map(|path| logs_of(path)).collect();
     for (log_dir, only) in targets {
         let report = journal::pending(&Io::new(), &log_dir, only.as_deref())?;

@@ -137,7 +137,7 @@ fn the_export_of_a_killed_dump_is_refused() {
     dump.args(["dump", "--json", "--lossless"]).arg(host.path("d/t-0"));
     // A datagram keeps the boundary of each write, after which a kill can end the export.
     let (reader, writer) = std::os::unix::net::UnixDatagram::pair().unwrap();
-    reader.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    reader.set_read_timeout(Some(std::time::Duration::from_mins(1))).unwrap();
     let mut child = dump.stdout(std::os::fd::OwnedFd::from(writer)).spawn().unwrap();
     let (mut bytes, mut size) = (vec![0; 1 << 20], 0);
     while size < 65_534 {

@@ -50,6 +50,7 @@ fn only_an_old_compacted_replica_is_left_to_replication() {
             assert_eq!(host.exits(0, line).text().contains("not restored: t-0"), !is_restored);
         }
         assert_eq!(host.path("r/t-0").exists(), is_restored, "{replicas:?} {configs:?}");
+        assert!(!host.run("doctor r").text().contains("no directory"));
         assert!(!host.path("r/alluvium-restore-unfinished").exists());
         host.exits(if is_restored { 0 } else { 2 }, "restore b d --topic t");
         host.exits(0, "restore b --node all --accept stale-replica");
@@ -100,7 +101,13 @@ fn a_re_created_topic_gets_its_predecessors_records_only_by_choice() {
     host.exits(0, "backup d b");
     host.exits(0, "restore b r");
     assert!(host.offsets("r/t-0").is_empty() && host.offsets("b --topic t").is_empty());
-    host.refuses("restore b d --topic t", &format!("--topic-id {OLD}"));
+    host.exits(0, "restore b d --topic t");
+    assert_eq!(host.offsets("d/t-0").len(), 9, "the runbook for a deleted topic");
+    host.remove("d/t-0");
+    for lost in ["d", "other"] {
+        host.exits(2, &format!("restore b {lost} --topic t"))
+            .assert_stderr(&format!("--topic-id {OLD}"));
+    }
     for choice in ["--run 1", &format!("--topic-id {OLD}")] {
         host.exits(0, &format!("restore b d --topic t --replace {choice}"));
         assert_eq!(host.offsets("d/t-0").len(), 9);
@@ -185,7 +192,7 @@ fn an_intact_copy_is_preferred_to_a_longer_one_with_a_hole() {
     host.remove(&file(3, "log"));
     host.exits(1, "backup d b/2");
     host.exits(1, "restore b r").assert_stderr("committed offsets 9..10");
-    assert_eq!(host.offsets("r/t-0"), Vec::from_iter(0..9));
+    assert_eq!(host.offsets("r/t-0"), (0..9).collect::<Vec<_>>());
 }
 
 #[test]
@@ -239,4 +246,35 @@ fn the_summary_names_the_groups_and_the_scripts_set_them_with_credentials() {
         output.stdout.ends_with(b"consumer-groups --group=it's\nshare-groups --group=jobs\n"),
         "{output:?}"
     );
+}
+
+#[test]
+fn newer_metadata_of_another_node_counts() {
+    let host = lost(&configured(OLD, &[2, 1], &[COMPACT]));
+    host.rename("b", "all/1");
+    host.node("e", &configured(OLD, &[2, 1], &[COMPACT, ("delete.retention.ms", "1")]));
+    host.write("e/meta.properties", KRAFT.replace("id=1", "id=2"));
+    host.write(
+        "e/__cluster_metadata-0/quorum-state",
+        r#"{"currentVoters":[{"voterId":1},{"voterId":2}]}"#,
+    );
+    host.exits(0, "backup e all/2");
+    host.write("server", "node.id=1");
+    for line in
+        ["restore all --node r --config server", "restore all/1 --node s --metadata-log-dir e"]
+    {
+        host.exits(2, line).assert_stderr("--accept voter");
+        host.exits(0, &format!("{line} --accept voter")).assert_stdout("t-0 (left to replication)");
+    }
+}
+
+#[test]
+fn a_script_fails_if_the_commits_of_its_topic_are_pruned() {
+    let host = Host::with_topic(&[]);
+    host.commit(4);
+    host.exits(0, "backup d b");
+    host.remove("d/t-0");
+    host.node("d", &topic("u", NEW, &[2], 1));
+    host.exits(0, "backup d b --keep 1");
+    host.exits(1, "restore b --topic t --print commits").assert_stderr("auto.offset.reset");
 }

@@ -154,7 +154,7 @@ impl StoreState {
     pub fn log<'a>(&'a self, partition: &'a PartitionPath) -> Option<OfflineLog<'a>> {
         let name = partition.name()?;
         let is_log = name.partition == 0 && name.state == PartitionDirState::Current;
-        is_log.then(|| OfflineLog { state: self, name: &name.topic, partition })
+        is_log.then_some(OfflineLog { state: self, name: &name.topic, partition })
     }
 }
 

@@ -71,17 +71,23 @@ pub(super) fn check(layout: &Layout<'_>) -> Vec<Finding> {
         found.push(Finding::new(Pitfall::UnservedPartition, &layout.dirs[0], text.into()));
     }
     if let Some((image, id)) = image.zip(node.node_id()).filter(|_| layout.is_complete()) {
-        found.extend(absent(&inventory, image, id, &layout.dirs[0]));
+        found.extend(absent(&inventory, image, id, layout));
     }
     found
 }
 
 /// Reports the partitions that are assigned to the node `id`, and have no directory.
-fn absent(inventory: &Inventory, image: &MetadataImage, id: i32, subject: &Path) -> Vec<Finding> {
+fn absent(
+    inventory: &Inventory,
+    image: &MetadataImage,
+    id: i32,
+    layout: &Layout<'_>,
+) -> Vec<Finding> {
     let (replicas, mut found) = (inventory.replicas().iter(), Vec::new());
     // Kafka promotes a future replica whose move was nearly complete.
     let usable = replicas.filter(|it| it.is_current() || is_promoted(it, image));
     let present: BTreeSet<_> = usable.map(|it| (&*it.name.topic, it.name.partition)).collect();
+    let compacts = |topic| layout.node.topic_config(topic).config().cleanup_policy().compacts();
     for (is_alone, outcome) in
         [(true, "serves them empty"), (false, "must copy them from other replicas")]
     {
@@ -95,6 +101,8 @@ fn absent(inventory: &Inventory, image: &MetadataImage, id: i32, subject: &Path)
         });
         let absent: Vec<_> = own
             .filter(|it| !present.contains(&(it.0, it.1)))
+            // A restore leaves these to replication.
+            .filter(|it| !(it.2.isr.iter().any(|it| *it != id) && compacts(it.0)))
             .map(|it| format!("{}-{}", it.0, it.1))
             .collect();
         if !absent.is_empty() {
@@ -102,7 +110,7 @@ fn absent(inventory: &Inventory, image: &MetadataImage, id: i32, subject: &Path)
                 "these partitions of node {id} have no directory, so Kafka {outcome}: {}",
                 some_of(absent)
             );
-            found.push(Finding::new(Pitfall::UnservedPartition, subject, text));
+            found.push(Finding::new(Pitfall::UnservedPartition, &layout.dirs[0], text));
         }
     }
     found

@@ -105,13 +105,16 @@ fn age(report: &RestoreReport) -> String {
 /// Returns one list of names for the failures, and one for each reason of an omission.
 fn omissions(report: &RestoreReport, found: &Findings) -> impl Iterator<Item = String> {
     let mut lists = BTreeMap::<_, BTreeSet<_>>::new();
-    for Finding { subject, text, .. } in
+    for Finding { kind, subject, text, .. } in
         found.all().iter().filter(|it| it.severity == Severity::Omission)
     {
-        lists.entry(text).or_default().insert(subject);
+        lists.entry((*kind, text)).or_default().insert(subject);
     }
     let failed = some_of(report.failed.iter().map(PartitionId::name));
-    [failed].into_iter().chain(lists.into_values().map(some_of)).filter(|it| !it.is_empty())
+    let lists = lists.into_iter().map(|((kind, _), names)| {
+        format!("{} ({})", some_of(names), kind.name().replace('-', " "))
+    });
+    [failed].into_iter().chain(lists).filter(|it| !it.is_empty())
 }
 
 fn describe(step: NextStep) -> Option<String> {
@@ -121,8 +124,8 @@ fn describe(step: NextStep) -> Option<String> {
         NextStep::RestoreOtherReplicas => "restore the same backups on the other brokers",
         NextStep::Start => "start the broker, or open the store",
         NextStep::CatchUpBy(time) => &format!(
-            "the compacted replicas must be in sync by {}; otherwise delete them, or deleted keys \
-             can return",
+            "the compacted replicas must be in sync by {}; otherwise, or if delete.retention.ms \
+             was lowered since the backup, delete them, or deleted keys can return",
             Time(time.get())
         ),
         NextStep::SetOffsets => {

@@ -110,7 +110,7 @@ impl Backup {
         progress: &mut dyn FnMut(u64),
     ) -> Result<BackupSummary> {
         let mut summary = self
-            .copy(bucket, dir, config, None, self.acceptance(), &mut |it| progress(it.bytes()))?;
+            .copy(bucket, (dir, config), None, self.acceptance(), &mut |it| progress(it.bytes()))?;
         if self.prunes() {
             summary.deleted_bytes = self.prune(bucket, &summary, &BackupRun::pinned(bucket)?)?;
         }
@@ -142,8 +142,7 @@ impl Backup {
         let (config, dir) = (Self::config(node, partition), &partition.path);
         self.copy(
             bucket,
-            dir,
-            Some(&config),
+            (dir, Some(&config)),
             Some((node, cut.end(dir))),
             self.acceptance(),
             progress,
@@ -173,8 +172,7 @@ impl Backup {
     pub(super) fn copy(
         &self,
         bucket: &Bucket,
-        dir: &Path,
-        config: Option<&TopicConfig>,
+        (dir, config): (&Path, Option<&TopicConfig>),
         source: Option<(&Node, Option<&End>)>,
         accept: Accept,
         progress: &mut dyn FnMut(BackupProgress),

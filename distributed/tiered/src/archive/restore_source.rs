@@ -18,7 +18,7 @@ use alluvium_segment::files::STORE_STATE_TOPIC;
 
 pub use self::commits::GroupOffsets;
 use self::location::Location;
-use self::metadata::SavedMetadata;
+pub(super) use self::metadata::SavedMetadata;
 pub use self::options::{ExistingPartition, RestoreOptions};
 pub use self::topics::SavedTopic;
 use super::{ArchiveError, ArchivedLog, BackupRun, FindingKind, Findings, Result, Selection};
@@ -34,6 +34,8 @@ pub struct RestoreSource {
     pub(super) ids: Vec<PartitionId>,
     /// The newest metadata log in the backups.
     pub(super) metadata: Option<SavedMetadata>,
+    /// For a whole node, a newer metadata log in the backups of the other nodes.
+    pub(super) later_metadata: Option<SavedMetadata>,
     /// The index of the location with each partition's current copy.
     origins: BTreeMap<PartitionId, usize>,
     /// Whether the URLs stand for all backups of a cluster.
@@ -53,10 +55,19 @@ impl RestoreSource {
         let ((ids, origins, metadata), is_cluster) = (Default::default(), expanded != urls[..1]);
         let names_topic_id =
             options.view.selection.topic_id.is_some() || Selection::split_url(urls[0]).is_some();
-        let mut source =
-            Self { options, locations, ids, metadata, origins, is_cluster, names_topic_id };
-        source.check_locations()?;
-        source.read_metadata(findings)?;
+        let mut source = Self {
+            options,
+            locations,
+            ids,
+            metadata,
+            later_metadata: None,
+            origins,
+            is_cluster,
+            names_topic_id,
+        };
+        let others = source.check_locations()?;
+        source.metadata = newest_metadata(&source.locations, findings)?;
+        source.later_metadata = newest_metadata(&others, &mut Findings::default())?;
         source.choose_partitions(findings)?;
         source.options.check_partitions(&source.ids)?;
         if !source.options.view.is_narrowed() && !names_topic_id {
@@ -65,41 +76,33 @@ impl RestoreSource {
         Ok(source)
     }
 
-    /// Refuses backups that do not belong together. For a whole node, keeps that of its ID.
-    fn check_locations(&mut self) -> Result<()> {
+    /// Refuses backups that do not belong together. For a whole node, keeps that of its ID, and
+    /// returns those of its cluster that have newer metadata.
+    fn check_locations(&mut self) -> Result<Vec<Location>> {
         let (options, url) = (&self.options, self.locations[0].bucket().to_string());
         let own = options.server.as_ref().and_then(|it| it.get("node.id")?.parse::<i32>().ok());
-        if options.whole_node && own.is_some() {
-            self.locations.retain(|it| it.node_id() == own);
-        }
+        let is_other =
+            |it: &mut Location| options.whole_node && own.is_some() && it.node_id() != own;
+        let mut others: Vec<_> = self.locations.extract_if(.., is_other).collect();
         let runs = self.locations.iter().filter_map(|it| it.runs.first());
+        others.retain(|other| {
+            runs.clone().zip(&other.runs).any(|(own, it)| {
+                it.cluster_id == own.cluster_id && it.metadata_end > own.metadata_end
+            })
+        });
         let clusters: BTreeSet<_> = runs.map(|it| &it.cluster_id).collect();
         let reason = match self.locations.len() {
             0 => "no backup is of the node.id in --config",
-            1 => return Ok(()),
+            1 => return Ok(others),
             _ if options.whole_node => {
                 "--node restores one backup; pass its URL alone, or --config"
             }
             _ if clusters.len() > 1 || clusters.contains(&None) => {
                 "these backups are not of one Kafka cluster; restore them one at a time"
             }
-            _ => return Ok(()),
+            _ => return Ok(others),
         };
         Err(ArchiveError::refused(url, reason))
-    }
-
-    fn read_metadata(&mut self, findings: &mut Findings) -> Result<()> {
-        let runs = self.locations.iter().flat_map(|it| it.runs.iter().map(move |run| (it, run)));
-        let mut runs: Vec<_> = runs.collect();
-        runs.sort_by_key(|it| Reverse((it.1.metadata_end, it.1.started)));
-        for (location, run) in runs {
-            self.metadata =
-                findings.tolerate(SavedMetadata::read(run, location.bucket()))?.flatten();
-            if self.metadata.is_some() {
-                break;
-            }
-        }
-        Ok(())
     }
 
     fn choose_partitions(&mut self, findings: &mut Findings) -> Result<()> {
@@ -180,4 +183,19 @@ impl RestoreSource {
     pub(super) fn origin(&self, id: &PartitionId) -> &Location {
         &self.locations[self.origins[id]]
     }
+}
+
+fn newest_metadata(
+    locations: &[Location],
+    findings: &mut Findings,
+) -> Result<Option<SavedMetadata>> {
+    let runs = locations.iter().flat_map(|it| it.runs.iter().map(move |run| (it, run)));
+    let mut runs: Vec<_> = runs.collect();
+    runs.sort_by_key(|it| Reverse((it.1.metadata_end, it.1.started)));
+    for (location, run) in runs {
+        if let Some(Some(saved)) = findings.tolerate(SavedMetadata::read(run, location.bucket()))? {
+            return Ok(Some(saved));
+        }
+    }
+    Ok(None)
 }

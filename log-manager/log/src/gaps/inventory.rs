@@ -70,7 +70,7 @@ impl GapCheck<'_> {
                 let is_explained = |ledger: &Ledger| {
                     let mut others = ledger.clone();
                     others.accept(gap.clone());
-                    Ok(has_had_broker(&self.partition.path())
+                    Ok(has_had_broker(self.partition.path())
                         || scan.is_sparse_near(&gap, &others)?)
                 };
                 found.extend(self.decide(gap.clone(), offsets.start, is_explained)?);
@@ -82,7 +82,7 @@ impl GapCheck<'_> {
     /// Returns whether a program that ignores the manifest may have compacted the log.
     pub(crate) fn is_manifest_outdated(&self, scan: &Scan<'_>) -> Result<bool, LogError> {
         let Ledger { manifest, compacted_below: end, .. } = self.ledger;
-        Ok(has_had_broker(&self.partition.path())
+        Ok(has_had_broker(self.partition.path())
             || read_cleaner_checkpoint(self.io, self.partition)? > manifest.cleaned_below
             || scan.is_sparse_near(&(*end..*end), self.ledger)?)
     }

@@ -90,7 +90,7 @@ kinds! {
     Unchecked = "unchecked", Warning;
     /// A marker keeps brokers away from the destination.
     Unfinished = "unfinished", Warning;
-    /// No backup has a partition of the cluster.
+    /// No backup has a partition of the cluster, or a deleted topic's commits.
     NotBackedUp = "not-backed-up", Loss;
     /// The copy is from before a reassignment.
     MovedPartition = "moved-partition", Loss;

@@ -89,7 +89,7 @@ impl<'a> Steps<'a, '_> {
         let progress = &mut |it| (self.observe)(BackupEvent::Progress(it));
         let is_moved =
             |dir: &LogDir| path.file_name().is_some_and(|it| dir.path().join(it).exists());
-        match options.backup.copy(self.bucket, path, Some(&config), source, accept, progress) {
+        match options.backup.copy(self.bucket, (path, Some(&config)), source, accept, progress) {
             Err(error @ ArchiveError::Tiered(TieredError::LeaseLost { .. })) => return Err(error),
             Err(_) if is_deleted(path) && !node.log_dirs().iter().any(is_moved) => {
                 let text = "skipped: the broker deleted it during the run";

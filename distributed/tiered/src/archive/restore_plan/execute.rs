@@ -19,6 +19,9 @@ use crate::archive::FindingKind::{
 };
 use crate::archive::{ExistingPartition, Findings, Restore, Result, Severity};
 
+/// `ConfigResource.Type.GROUP` in Kafka.
+const GROUP_RESOURCE: i8 = 32;
+
 impl RestorePlan<'_> {
     /// Reports what [`execute`](Self::execute) would restore. Writes nothing.
     pub fn dry_run(
@@ -140,7 +143,8 @@ impl RestorePlan<'_> {
         let plans: Vec<_> = report.restored.iter().map(|it| it.plan.clone()).collect();
         if !plans.is_empty() {
             let is_new = installer.is_kafka() && plans.iter().any(|it| it.has_new_id);
-            let saved = is_new.then(|| source.groups_of(&source.user_ids(), findings)).transpose();
+            let saved =
+                is_new.then(|| source.groups_of(&source.user_ids(), false, findings)).transpose();
             let saved = findings.tolerate(saved)?.flatten().unwrap_or_default();
             report.commits = installer.align_commits(&plans, &saved)?;
             let own = observer.finish(installer, &report.restored);
@@ -236,7 +240,7 @@ impl RestorePlan<'_> {
         Ok(())
     }
 
-    /// Names the security settings that the old cluster had, if the destination is another one.
+    /// Names the settings that the old cluster had, if the destination is another one.
     fn report_cluster_state(&self, installer: &Installer, findings: &mut Findings) {
         let cluster = installer.node().log_dirs().iter().find_map(|it| it.identity()?.cluster_id);
         let is_other = self.steps.iter().any(|it| it.incoming.cluster_id != cluster);
@@ -244,6 +248,7 @@ impl RestorePlan<'_> {
         let kinds = [
             ("ACLs", old.has_acls()),
             ("SCRAM credentials", old.has_scram_credentials()),
+            ("group configs", old.configured(GROUP_RESOURCE).next().is_some()),
             ("client quotas", old.has_client_quotas()),
         ];
         for (subject, _) in kinds.into_iter().filter(|it| it.1) {

@@ -13,6 +13,7 @@ use super::RestoredPartition;
 use crate::archive::FindingKind::{
     NodeMismatch, NotBackedUp, NotCarriedOver, ShorterCopy, Skipped, Unchecked, Voter,
 };
+use crate::archive::restore_source::SavedMetadata;
 use crate::archive::{ArchiveError, ArchivedLog, BackupRun, Findings, RestoreSource, Result};
 
 /// Returns the run whose node is restored as a whole.
@@ -87,10 +88,15 @@ pub(super) fn missing_files(
             format!("run {} has no metadata log, which only a broker can fetch again", run.id);
         findings.add(NotCarriedOver, files::METADATA_LOG, text);
     }
-    if let Some((saved, id)) = source.metadata.as_ref().zip(run.node_id)
-        && saved.voters.len() > 1
-        && saved.voters.contains(&id)
-        && missing.iter().any(|it| it.ends_with(files::METADATA_LOG))
+    if !missing.iter().any(|it| it.ends_with(files::METADATA_LOG)) {
+        return Ok(missing);
+    }
+    let node = source.options.node_options().open_dirs(dirs).map_err(InstallError::from)?;
+    let given =
+        node.metadata_log().map(|it| SavedMetadata::of_dir(it.path(), None)).transpose()?.flatten();
+    let mut logs = [&given, &source.later_metadata, &source.metadata].into_iter().flatten();
+    if let Some(id) = run.node_id
+        && let Some(saved) = logs.find(|it| it.voters.len() > 1 && it.voters.contains(&id))
     {
         let text = format!(
             "it is one of the voters {:?}, and would forget its later votes and metadata; unless \

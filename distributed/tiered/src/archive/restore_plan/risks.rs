@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use alluvium_log_manager::metadata::PartitionImage;
 use alluvium_log_manager::repair::install::{Installer, Plan};
 use alluvium_log_manager::{
-    Clock, LogConfig, MetadataLog, Offset, SystemClock, Timestamp, TopicConfig,
+    Clock, LogConfig, MetadataImage, MetadataLog, Node, Offset, SystemClock, Timestamp,
+    TopicConfig, TopicDefaults,
 };
 use alluvium_record_format::{Entries, Entry, Position};
 
@@ -42,22 +43,22 @@ impl<'a> Risks<'a> {
     ) -> bool {
         let (source, node, id) = (self.source, installer.node(), &step.log.id);
         let options = &source.options;
-        let image = node.metadata_log().map(MetadataLog::image).or(source.image());
+        let saved =
+            [&source.metadata, &source.later_metadata].into_iter().flatten().map(|it| &it.log);
+        let image = saved
+            .chain(node.metadata_log())
+            .max_by_key(|it| it.end_offset())
+            .map(MetadataLog::image);
         let assigned = image.and_then(|it| it.topic(&id.topic)?.partition(id.partition));
         let replicas = assigned.map(|it| it.replicas.len()).or(step.log.topic().replication_factor);
         let is_new = plan.has_new_id && step.log.topic_id().is_some();
         step.has_leader =
             (options.whole_node || installer.is_kafka()) && !is_new && replicas > Some(1);
-        let (saved, now) = (step.log.config(&[]).ok(), SystemClock.now());
-        let current = node.topic_config(&id.topic);
-        let is_known = current.unknown().is_none() && !is_assumed(&current, "delete.retention.ms");
-        let compacts =
-            saved.iter().chain([current.config()]).any(|it| it.cleanup_policy().compacts());
-        if !step.has_leader || !compacts || step.log.offsets().is_empty() {
+        if !step.has_leader || step.log.offsets().is_empty() {
             return false;
         }
-        let configs = saved.iter().chain(is_known.then(|| current.config()));
-        let limit = configs.map(LogConfig::delete_retention_ms).min().unwrap_or(0);
+        let Some(limit) = tombstone_lifetime(&step.log, node, image) else { return false };
+        let now = SystemClock.now();
         // The other half is for the download, the startup and the catch-up.
         let time = self.last_in_sync(step).filter(|it| it.get().abs_diff(now.get()) < limit / 2);
         step.deadline = time.map(|it| Timestamp::new(it.get().saturating_add_unsigned(limit)));
@@ -142,6 +143,10 @@ impl<'a> Risks<'a> {
             findings.add(if is_proven { TopicConfigDiffers } else { UnknownConfig }, topic, text);
         }
         let may_expire = is_assumed(&found, "retention.ms") || expired(log, config) > 0;
+        // A dry run has not restored the node's metadata log.
+        if is_unknown && self.source.options.whole_node && self.source.image().is_some() {
+            return Ok(());
+        }
         if is_unknown || (config.cleanup_policy().deletes() && may_expire) {
             let text = "Kafka applies each topic's own retention to the restored records, and \
                         ignores --set; check retention.ms before you start it";
@@ -204,6 +209,27 @@ impl<'a> Risks<'a> {
             findings.add(SplitTransaction, "", format!("{text}: {}; see --run", split.join(", ")));
         }
     }
+}
+
+/// Returns the lowest `delete.retention.ms` in any config, unless none of them compacts.
+fn tombstone_lifetime(
+    log: &ArchivedLog,
+    node: &Node,
+    newest: Option<&MetadataImage>,
+) -> Option<u64> {
+    let (topic, saved) = (&log.id.topic, log.config(&[]).unwrap_or_default());
+    let later =
+        newest.map(|it| TopicDefaults::new(&saved).dynamic(it, None).topic_config(it, topic));
+    let others = [Some(node.topic_config(topic)), later];
+    let mut all = others.iter().flatten().map(TopicConfig::config).chain([&saved]);
+    let known = others
+        .iter()
+        .flatten()
+        .filter(|it| it.unknown().is_none() && !is_assumed(it, "delete.retention.ms"));
+    let limit = known
+        .map(|it| it.config().delete_retention_ms())
+        .fold(saved.delete_retention_ms(), u64::min);
+    all.any(|it| it.cleanup_policy().compacts()).then_some(limit)
 }
 
 fn is_assumed(config: &TopicConfig, key: &str) -> bool {

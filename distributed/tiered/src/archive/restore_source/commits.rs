@@ -11,7 +11,7 @@ use super::RestoreSource;
 use super::copies::current;
 use super::location::Location;
 use crate::PartitionId;
-use crate::archive::FindingKind::{Corrupt, Failed, SourceLoss, UnknownCommits};
+use crate::archive::FindingKind::{Corrupt, Failed, NotBackedUp, SourceLoss, UnknownCommits};
 use crate::archive::generation::NO_TOPIC_ID;
 use crate::archive::{ArchivedLog, BackupRun, Findings, Result, ScratchDir, Selection, some_of};
 
@@ -56,7 +56,7 @@ impl RestoreSource {
         }
         let (mut all, mut left_out) = (BTreeMap::<_, Offsets>::new(), BTreeSet::new());
         let ids: Vec<_> = originals.iter().chain(ids).collect();
-        for (name, group) in self.groups_of(&ids, findings)? {
+        for (name, group) in self.groups_of(&ids, self.options.names_topics(), findings)? {
             let offsets = group.offsets.into_iter().map(|(key, it)| (key, it.offset));
             all.insert((false, name), offsets.collect());
         }
@@ -82,10 +82,12 @@ impl RestoreSource {
         Ok(groups)
     }
 
-    /// Returns the consumer groups, with the last commits of each topic in `ids`.
+    /// Returns the consumer groups, with the last commits of each topic in `ids`. If they
+    /// `are_required`, the pruned commits of a selected, deleted topic are a loss.
     pub(crate) fn groups_of(
         &self,
         ids: &[&PartitionId],
+        are_required: bool,
         findings: &mut Findings,
     ) -> Result<BTreeMap<String, Group>> {
         let selected: BTreeSet<_> = ids.iter().map(|it| &*it.topic).collect();
@@ -96,7 +98,15 @@ impl RestoreSource {
             if logs.is_empty() || (has_runs && scope.runs.iter().all(Option::is_none)) {
                 let text = "no run has these topics together with their commits, so their groups \
                             may start where auto.offset.reset says";
-                scope.topics.iter().for_each(|it| findings.add(UnknownCommits, it.1, text));
+                for (id, name) in &scope.topics {
+                    let is_pruned = are_required
+                        && !logs.is_empty()
+                        && self
+                            .ids
+                            .iter()
+                            .any(|it| it.topic_id == *id && self.run_of(it).is_none());
+                    findings.add(if is_pruned { NotBackedUp } else { UnknownCommits }, name, text);
+                }
             }
             let scratch = download(logs, findings)?;
             let inventory = Inventory::read(&[LogDir::new(scratch.path())], &mut errors);

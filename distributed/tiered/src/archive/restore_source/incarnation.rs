@@ -1,13 +1,14 @@
 //! Chooses among the incarnations of a topic that was deleted and created again.
 
+use alluvium_log_manager::repair::install::InstallError;
 use alluvium_log_manager::{Offset, Timestamp};
 
 use super::RestoreSource;
-use crate::PartitionId;
 use crate::archive::generation::NO_TOPIC_ID;
 use crate::archive::listing::Listing;
 use crate::archive::view::list_topic_ids;
 use crate::archive::{ArchiveError, ArchivedLog, FindingKind, Findings, Result};
+use crate::{ObjectKind, PartitionId};
 
 /// The evidence that a topic ID is the current one, the strongest first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,43 +46,79 @@ impl RestoreSource {
         let mut ranked =
             each.map(|ids| Ok((self.survey(ids)?, ids))).collect::<Result<Vec<_>>>()?;
         ranked.sort();
-        let ((recency, has_records), newest) = ranked[ranked.len() - 1];
+        let ((recency, bytes), newest) = ranked[ranked.len() - 1];
         let (earlier, id) = (&ranked[..ranked.len() - 1], newest[0].topic_id);
         let refuse = |reason| Err(ArchiveError::refused(self.locations[0].bucket(), reason));
         let is_superseded = live.is_some_and(|it| it != id) && recency.later_metadata.is_none();
         if !is_superseded && earlier.iter().any(|it| it.0.0 == recency) {
             return refuse(list_topic_ids(topic));
         }
+        let sizes =
+            ranked.iter().map(|((_, bytes), ids)| format!("{} ({bytes} bytes)", ids[0].topic_id));
+        let choices = format!(
+            "the backups have, oldest first, {}; see --topic-id and --run",
+            sizes.collect::<Vec<_>>().join(", ")
+        );
+        let mut chosen = if is_superseded { &[] } else { newest };
         // An operator who names the topic may have re-created it only to restore its predecessor.
         if self.options.names_topics()
-            && (is_superseded || !has_records)
-            && let Some((_, old)) = ranked.iter().rfind(|it| it.0.1)
+            && (is_superseded || bytes == 0)
+            && let Some((_, old)) = ranked.iter().rfind(|it| it.0.1 > 0)
         {
-            return refuse(format!(
-                "topic {name} was deleted and created again, and the backups have no records of \
-                 the new one; for the deleted one, pass --topic-id {} or an earlier --run",
-                old[0].topic_id
-            ));
+            if !self.undoes_deletion(chosen)? {
+                return refuse(format!(
+                    "topic {name} was deleted and created again, and the backups have no records \
+                     of the new one; pass --run, or restore the deleted one alone with \
+                     --topic-id {}",
+                    old[0].topic_id
+                ));
+            }
+            chosen = old;
         }
-        let text = format!(
-            "the records and commits of its deleted predecessors are left out: {}",
-            list_topic_ids(topic)
-        );
+        let used = chosen.first().map_or("no ID".into(), |it| it.topic_id.to_string());
+        let text = format!("it was deleted and created again; using {used}; {choices}");
         findings.add(FindingKind::RecreatedTopic, name, text);
-        Ok(if is_superseded { &[] } else { newest })
+        Ok(chosen)
     }
 
-    /// Returns the recency of one incarnation, and whether a backup has records of it.
-    fn survey(&self, ids: &[PartitionId]) -> Result<(Recency, bool)> {
+    /// Returns whether the destination is the old cluster, and has not lost the empty `successor`.
+    /// Restoring that one would then change nothing. A script has no destination.
+    fn undoes_deletion(&self, successor: &[PartitionId]) -> Result<bool> {
+        let dirs = &self.options.dirs;
+        if dirs.is_empty() {
+            return Ok(true);
+        }
+        let node = self.options.node_options().open_dirs(dirs).map_err(InstallError::from)?;
+        let cluster = node.log_dirs().iter().find_map(|it| it.identity()?.cluster_id);
+        let is_lost = |id: &PartitionId| {
+            let assigned = node
+                .metadata_log()
+                .and_then(|it| it.image().topic_by_id(id.topic_id)?.partition(id.partition));
+            assigned.zip(node.node_id()).is_some_and(|(it, own)| it.replicas.contains(&own))
+                && node.log_dirs().iter().all(|it| !it.path().join(id.name()).exists())
+        };
+        let is_same =
+            cluster.is_some() && self.locations[0].runs.iter().any(|it| it.cluster_id == cluster);
+        Ok(is_same && !successor.iter().any(is_lost))
+    }
+
+    /// Returns the recency of one incarnation, and the size of its batches in all backups.
+    fn survey(&self, ids: &[PartitionId]) -> Result<(Recency, u64)> {
         let saved_end = self.metadata.as_ref().map(|it| it.log.end_offset().get());
         let is_in_metadata =
             self.image().is_some_and(|it| it.topic_by_id(ids[0].topic_id).is_some());
-        let (mut recency, mut has_records) = (Recency::default(), false);
+        let (mut recency, mut bytes) = (Recency::default(), 0);
         for location in &self.locations {
             for id in ids.iter().filter(|id| location.has(id)) {
                 let (bucket, run) = (location.bucket(), location.run_of(id).map(|it| it.0));
                 let listing = Listing::read(bucket, id)?;
-                has_records |= !listing.segments.is_empty();
+                bytes += listing
+                    .segments
+                    .values()
+                    .flatten()
+                    .filter(|it| it.0 == ObjectKind::Log)
+                    .map(|it| it.1)
+                    .sum::<u64>();
                 recency = recency.max(Recency {
                     later_metadata: run
                         .and_then(|it| it.metadata_end)
@@ -92,7 +129,7 @@ impl RestoreSource {
                 });
             }
         }
-        Ok((recency, has_records))
+        Ok((recency, bytes))
     }
 
     /// Returns the partitions of deleted topics from which `log` was restored.

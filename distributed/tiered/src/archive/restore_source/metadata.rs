@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::Bucket;
 use crate::archive::{BackupRun, Result};
 
-/// An intact metadata log in a backup.
+/// An intact metadata log.
 #[derive(Debug)]
 pub(crate) struct SavedMetadata {
     pub(crate) log: MetadataLog,
@@ -26,13 +26,16 @@ pub(crate) struct SavedMetadata {
 impl SavedMetadata {
     pub(super) fn read(run: &BackupRun, bucket: &Bucket) -> Result<Option<Self>> {
         let Some(scratch) = run.download_metadata(bucket)? else { return Ok(None) };
-        let dir = scratch.path().join(files::METADATA_LOG);
-        let (log, voters) = (MetadataLog::read(&dir), static_voters(&dir).unwrap_or_default());
+        Self::of_dir(&scratch.path().join(files::METADATA_LOG), run.node_id)
+    }
+
+    pub(crate) fn of_dir(dir: &Path, node_id: Option<i32>) -> Result<Option<Self>> {
+        let (log, voters) = (MetadataLog::read(dir), static_voters(dir).unwrap_or_default());
         if !log.problems().is_empty() {
             return Ok(None);
         }
-        let mut saved = Self { log, node_id: run.node_id, voters, last_write: None };
-        let partition = Partition::read(&dir)?;
+        let mut saved = Self { log, node_id, voters, last_write: None };
+        let partition = Partition::read(dir)?;
         let others = partition.others.iter().map(|it| &it.path);
         let snapshot =
             others.filter(|it| it.extension().is_some_and(|it| it == "checkpoint")).max();
