@@ -190,7 +190,7 @@ fn restore(
 ) -> Result<Option<(RestoreReport, Option<u32>)>, CliError> {
     let (urls, dirs) = args.split()?;
     urls.iter().copied().try_for_each(bucket::check_scheme)?;
-    let source = &RestoreSource::open(&urls, args.options(dirs)?, findings)?;
+    let source = &positions::select(RestoreSource::open(&urls, args.options(dirs)?, findings)?)?;
     if let Some(script) = args.print {
         console.print(format_args!("{}", script.render(source, findings)?));
         return Ok(None);

@@ -283,10 +283,32 @@ fn a_resumed_restore_does_not_mix_two_points_in_time() {
     host.exits(0, "backup d b");
     host.remove(host.objects("log")[2].to_str().unwrap());
     host.exits(1, "restore b r");
-    for flags in ["--to-time 1004", "--generation 1", "--set-topic-id AQEBAQEBAQEBAQEBAQEBAQ"] {
+    for flags in ["--to-time 1004", "--set-topic-id AQEBAQEBAQEBAQEBAQEBAQ"] {
         host.refuses(&format!("restore b r --topic a {flags}"), "an earlier run restored it with");
     }
     assert_eq!(host.summary("restore b r --topic a")["already_restored"], true);
+}
+
+#[test]
+fn a_resumed_restore_does_not_mix_two_runs() {
+    for choice in ["--run 1", "--replace"] {
+        let host = Host::new();
+        host.partition("d/a-0");
+        host.exits(0, "backup d b");
+        let flip = || testkit::flip_last(&host.objects("log")[0]);
+        flip();
+        host.exits(1, "restore b r");
+        flip();
+        for topic in ["a", "t"] {
+            host.write(&format!("d/{topic}-0/{:020}.log", 9), batch(9));
+        }
+        host.exits(0, "backup d b");
+        for flags in ["", "--generation 2"] {
+            host.refuses(&format!("restore b r {flags}"), "an earlier run restored it with");
+        }
+        host.exits(0, &format!("restore b r {choice}"));
+        assert_eq!(host.offsets("r/a-0"), host.offsets("r/t-0"));
+    }
 }
 
 #[test]

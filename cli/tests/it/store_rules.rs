@@ -129,11 +129,18 @@ fn a_restore_to_a_time_has_the_positions_of_that_time() {
 #[test]
 fn a_log_that_the_backup_lacks_keeps_its_consumers() {
     let host = Host::new();
+    add_segment(&host, Record::new("a", "1"));
     table(&host).consumer("cache").unwrap();
     host.exits(0, "backup s backup");
     let newer = || Store::open(host.path("s")).unwrap().log("newer").unwrap();
     newer().append([Record::unkeyed("done")]).unwrap();
     newer().consumer("worker").unwrap().ack(0).unwrap();
+    let objects = testkit::files_below(&host.path("backup"));
+    let part =
+        objects.iter().filter(|it| it.extension().is_some_and(|it| it == "log")).max().unwrap();
+    testkit::flip_last(part);
+    host.exits(1, "restore backup s --replace");
+    testkit::flip_last(part);
     host.exits(0, "restore backup s --replace");
     assert_eq!(newer().consumers(), [("worker".into(), 1)]);
 }
@@ -160,7 +167,7 @@ fn a_time_whose_positions_are_deleted_is_refused() {
     }
     drop(consumer);
     host.exits(0, "backup s backup");
-    for flags in ["", "--topic log"] {
+    for (flags, reason) in [("", "replaced whole"), ("--topic log", "are unknown")] {
         refuses(
             &host,
             2,
@@ -168,4 +175,38 @@ fn a_time_whose_positions_are_deleted_is_refused() {
             "unknown",
         );
     }
+}
+
+#[test]
+fn skipping_does_not_finish_a_replacement() {
+    let host = Host::new();
+    host.partition("d/a-0");
+    host.exits(0, "backup d b");
+    testkit::flip_last(&host.objects("log")[0]);
+    host.exits(1, "restore b d --replace");
+    host.run("restore b d --skip-existing").assert_stderr("restore t-0 with --replace");
+    host.exits(1, "verify d").assert_stdout("unfinished-restore");
+}
+
+#[test]
+fn rolled_back_remote_records_return_only_by_choice() {
+    let host = Host::new();
+    for run in 1..=2 {
+        let options = Store::options().tiered_storage(host.path("tier").to_str().unwrap());
+        let store = options.open(host.path("s")).unwrap();
+        let log = store.log_with("log", Config::new().local_retention_bytes(1)).unwrap();
+        store.atomic().append(&log, [Record::unkeyed("a")]).commit().unwrap();
+        log.raw().roll().unwrap();
+        store.run_maintenance().and_then(|()| store.close()).unwrap();
+        if run == 1 {
+            host.exits(0, "backup s b");
+        }
+    }
+    host.exits(1, "restore b local").assert_stderr("remote-records");
+    host.exits(0, "restore b s --topic log --replace --tiered tier --run 1")
+        .assert_stderr("atomic writes are undone");
+    host.exits(0, "backup s b");
+    host.exits(2, "restore b r --tiered tier").assert_stderr("rolled-back");
+    host.exits(0, "restore b r --tiered tier --run latest");
+    assert_eq!(host.offsets("r/log-0"), [0]);
 }

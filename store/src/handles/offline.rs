@@ -143,6 +143,13 @@ impl StoreState {
         changes.into_iter().map(encode).collect()
     }
 
+    /// Returns whether `log` has atomic writes that it lacked in the `saved` state.
+    #[must_use]
+    pub fn has_later_commits(&self, log: &str, saved: &Self) -> bool {
+        let last = |it: &Self| it.entries.offsets(key::decision(log, "")).map(|it| it.1).max();
+        last(self) > last(saved)
+    }
+
     /// Returns the change that makes the store report lost entries.
     #[must_use]
     pub fn loss_marker() -> StateChange {

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use alluvium_log_manager::repair::install::{Incoming, Installer, Staging, create_dir_all, parent};
+use alluvium_log_manager::LogDir;
+use alluvium_log_manager::repair::install::{Incoming, Installer, Staging, create_dir_all};
 use alluvium_record_format::{Batch, Position};
 use alluvium_segment::files::{META_PROPERTIES, STORE_STATE_TOPIC};
-use alluvium_store::{StateChange, Store, StoreState};
+use alluvium_store::StoreState;
 use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{
     ArchivedLog, ExistingPartition, FindingKind, Findings, RestorePlan, RestoreSource,
@@ -15,6 +16,28 @@ use alluvium_tiered::archive::{
 
 use crate::error::CliError;
 use crate::store_state;
+
+/// Leaves a store's state log in place if it also serves logs that are not restored. The restored
+/// logs then get their entries one by one, which an interrupted restore can repeat.
+pub(super) fn select(mut source: RestoreSource) -> Result<RestoreSource, CliError> {
+    let (options, ids) = (source.options(), source.partitions());
+    let replaces = options.existing == ExistingPartition::Replace && ids.len() > 1;
+    let Some(dir) = options
+        .dirs
+        .first()
+        .filter(|it| replaces && it.is_dir() && !it.join(META_PROPERTIES).exists())
+    else {
+        return Ok(source);
+    };
+    let found = LogDir::new(dir).partitions()?;
+    let present: BTreeSet<_> = found.iter().filter_map(|it| Some(&*it.name()?.topic)).collect();
+    if present.contains(STORE_STATE_TOPIC)
+        && !present.is_subset(&ids.iter().map(|it| &*it.topic).collect())
+    {
+        source.exclude(STORE_STATE_TOPIC);
+    }
+    Ok(source)
+}
 
 /// Fails if the plan would break a store's rules. Writes nothing.
 pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<(), CliError> {
@@ -60,17 +83,17 @@ fn check_replacement(
     if existing.is_empty() {
         return Ok(());
     }
-    if has_state_log {
-        let findings = plan.findings();
-        let failure = findings.all().iter().find(|it| it.severity == Severity::Failure);
-        return failure.map_or(Ok(()), |it| {
-            Err(refusal(
-                dir,
-                format!("a store is replaced whole, or log by log with --topic: {it}"),
-            ))
-        });
+    let (state, findings) =
+        (if has_state_log { None } else { StoreState::of_store(dir)? }, plan.findings());
+    if let Some(it) = findings.all().iter().find(|it| it.severity == Severity::Failure)
+        && (has_state_log || state.is_some())
+    {
+        return Err(refusal(
+            dir,
+            format!("a store is replaced whole, or log by log with --topic: {it}"),
+        ));
     }
-    let Some(state) = StoreState::of_store(dir)? else { return Ok(()) };
+    let Some(state) = state else { return Ok(()) };
     existing.iter().try_for_each(|it| store_state::check_replacement(&state, it))
 }
 
@@ -131,7 +154,6 @@ pub(super) fn restore(
     if installer.is_kafka() {
         return Ok(());
     }
-    store_state::append(installer, &entries_of_other_logs(restored)?)?;
     let ids = restored.iter().map(|it| it.id.clone()).collect();
     for (log, logs) in source.store_states(&lacking_entries(source, ids))? {
         let (url, mut incoming) = (log.url(), Incoming::new(STORE_STATE_TOPIC, 0));
@@ -150,6 +172,11 @@ pub(super) fn restore(
         if changes.is_empty() {
             continue;
         }
+        for id in logs.iter().filter(|it| current.has_later_commits(&it.topic, &saved)) {
+            let text = "later atomic writes are undone here, but not in the logs and consumers \
+                        that stay; seek those consumers back";
+            findings.add(FindingKind::SeveralCuts, id.name(), text);
+        }
         if path.is_none() {
             let staging = Staging::create(&installer.plan(&incoming)?.path)?;
             create_dir_all(staging.partition())?;
@@ -160,21 +187,4 @@ pub(super) fn restore(
         findings.add(FindingKind::Adapted, &incoming.name, text);
     }
     Ok(())
-}
-
-/// Returns the changes by which the logs that were not restored keep their entries of a replaced
-/// state log. A restore of the state log alone replaces all entries.
-fn entries_of_other_logs(restored: &[RestoredPartition]) -> Result<Vec<StateChange>, CliError> {
-    let state = restored.iter().find(|it| it.id.topic == STORE_STATE_TOPIC && restored.len() > 1);
-    let paths = state.and_then(|it| Some((it.plan.set_aside.as_ref()?, &it.plan.path)));
-    let Some((old, new)) = paths else { return Ok(Vec::new()) };
-    let names: BTreeSet<_> = restored.iter().map(|it| &*it.id.topic).collect();
-    let mut others = Store::open_read_only(parent(new))?.log_names()?;
-    others.retain(|it| !names.contains(it.as_str()));
-    if others.is_empty() {
-        return Ok(Vec::new());
-    }
-    let (old, new) = (StoreState::read(old)?, StoreState::read(new)?);
-    let marker = (!old.is_settled()).then(StoreState::loss_marker);
-    Ok(marker.into_iter().chain(others.iter().flat_map(|it| new.restore(it, &old))).collect())
 }

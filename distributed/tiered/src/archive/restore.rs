@@ -21,6 +21,9 @@ use crate::TieredError;
 /// Identifies a partition directory that an unfinished run has already moved into place.
 const RECEIPT: &str = "receipt";
 
+pub(super) const OTHER_RESTORE: &str = "an earlier run restored it with another generation, limit \
+    or topic ID; repeat those options and the --run of that time, or pass --replace";
+
 /// Restores partitions into a node's log directories, through an [`Installer`].
 ///
 /// Until [`finish`](Self::finish), another `Restore` can resume from the downloaded segments.
@@ -93,20 +96,17 @@ impl Restore {
     ) -> Result<(RestoreSummary, Plan)> {
         let (is_dry_run, name) = (self.is_dry_run, log.name());
         let installer = self.installer()?;
-        let options = describe_options(log, incoming.new_topic_id.or(incoming.topic_id));
         if let Some(out) = installer.find(&incoming.name)? {
-            let earlier = earlier_options(log, &out);
-            if earlier.as_ref() == Some(&options) {
+            let is_same = is_same_restore(log, incoming, &out);
+            if is_same == Some(true) {
                 let mut again = incoming.clone();
                 (again.replace, again.log_dir) = (true, None);
                 let plan = installer.plan(&again)?;
                 self.restored.push(work_for(&out));
                 return Ok((RestoreSummary { downloaded_bytes: 0, was_complete: true }, plan));
             }
-            if earlier.is_some() && !incoming.replace {
-                let reason = "an earlier run restored it with another generation, limit or topic \
-                              ID; repeat those options, or pass --replace";
-                return Err(ArchiveError::refused(out.display(), reason));
+            if is_same.is_some() && !incoming.replace {
+                return Err(ArchiveError::refused(out.display(), OTHER_RESTORE));
             }
         }
         let plan = installer.plan(incoming)?;
@@ -128,7 +128,8 @@ impl Restore {
             .or_else(|error| remove_dir(&work).and(Err(error)))?;
         // The installer may edit the segments, which are links to the downloads.
         remove_dir(&downloads)?;
-        let receipt = receipt(log, &staged).map_err(TieredError::io("stat", &staged))? + &options;
+        let receipt = receipt(log, &staged).map_err(TieredError::io("stat", &staged))?
+            + &describe_options(log, incoming);
         replace_file(&Io::new(), &work.join(RECEIPT), receipt.as_bytes())?;
         let plan = installer.install(incoming, &staged)?;
         self.restored.push(work);
@@ -186,9 +187,20 @@ fn earlier_options(log: &ArchivedLog, out: &Path) -> Option<String> {
 }
 
 /// Returns the options that a resumed restore must share with the interrupted one.
-fn describe_options(log: &ArchivedLog, topic_id: Option<Uuid>) -> String {
-    let (generation, limits) = (log.chosen_generation.unwrap_or(0), &log.limits);
-    format!("{generation} {} {} {}", limits.start, limits.end, topic_id.unwrap_or_default())
+fn describe_options(log: &ArchivedLog, incoming: &Incoming) -> String {
+    let (generation, limits) = (log.generation().map_or(0, |it| it.0), &log.limits);
+    // Later remote segments extend only a generation that the caller has not chosen.
+    let extension = if log.has_remote_tier && log.chosen_generation.is_none() { "+" } else { "" };
+    let topic_id = incoming.new_topic_id.or(incoming.topic_id).unwrap_or_default();
+    format!("{generation}{extension} {} {} {topic_id}", limits.start, limits.end)
+}
+
+/// Returns whether an unfinished restore has put the same state at `out`, if it has put any.
+pub(super) fn is_same_restore(log: &ArchivedLog, incoming: &Incoming, out: &Path) -> Option<bool> {
+    let (earlier, own) = (earlier_options(log, out)?, describe_options(log, incoming));
+    // Earlier releases write 0 for the newest generation.
+    let unnumbered = earlier.strip_prefix("0 ").filter(|_| log.chosen_generation.is_none());
+    Some(earlier == own || unnumbered == Some(own.split_once(' ')?.1))
 }
 
 /// Fills `staged` with `.log` files. Returns their size, and the bytes that were downloaded.

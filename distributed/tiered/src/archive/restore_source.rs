@@ -136,6 +136,11 @@ impl RestoreSource {
         &self.ids
     }
 
+    /// Removes a topic from the selection.
+    pub fn exclude(&mut self, topic: &str) {
+        self.ids.retain(|it| it.topic != topic);
+    }
+
     /// Returns the options.
     #[must_use]
     pub const fn options(&self) -> &RestoreOptions {

@@ -108,6 +108,10 @@ kinds! {
     StaleReplica = "stale-replica", Refusal;
     /// The destination's topic would delete records that the old one kept.
     TopicConfigDiffers = "topic-config-differs", Refusal;
+    /// An unfinished restore has installed another state of the partition.
+    OtherRestore = "other-restore", Refusal;
+    /// Remote segments have records that their log no longer had at its last backup.
+    RolledBack = "rolled-back", Refusal;
     /// The node is a voter, and its quorum may be alive.
     Voter = "voter", Refusal;
 }
@@ -118,6 +122,7 @@ impl FindingKind {
         Self::StaleReplica,
         Self::TopicConfigDiffers,
         Self::Voter,
+        Self::RolledBack,
         Self::SplitTransaction,
         Self::CompactedPastLimit,
         Self::RemoteRecords,

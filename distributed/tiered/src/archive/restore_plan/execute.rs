@@ -13,7 +13,6 @@ use super::marker::{Markers, OTHER_STEPS};
 use super::risks::STALE;
 use super::step::{Action, Step};
 use super::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition, node};
-use crate::PartitionId;
 use crate::archive::FindingKind::{
     Adapted, NodeMismatch, NotCarriedOver, Retention, Unchecked, Unfinished,
 };
@@ -51,7 +50,7 @@ impl RestorePlan<'_> {
         if self.is_refused() {
             return self.dry_run(observer, findings);
         }
-        let mut markers = Markers::new(&self.source.ids);
+        let mut markers = Markers::new(&self.source.ids, self.replaces());
         self.restore_files(&mut markers, observer)?;
         let mut restore = self.open(Locking::Always)?;
         for dir in restore.installer()?.node().log_dirs() {
@@ -65,12 +64,17 @@ impl RestorePlan<'_> {
             Err(error) => findings.add_error(&error),
         }
         self.settle(installer, &report, &mut markers, findings);
-        markers.finish(!self.files.is_empty() || !report.restored.is_empty(), findings)?;
+        let has_changed = !self.files.is_empty() || !report.restored.is_empty();
+        markers.finish(has_changed, findings).unwrap_or_else(|error| findings.add_error(&error));
         self.advise(installer, &mut report, findings)?;
-        if report.failed.is_empty() && !findings.has(Unfinished) {
+        if !report.next_steps.contains(&NextStep::Repeat) {
             restore.finish()?;
         }
         Ok(report)
+    }
+
+    fn replaces(&self) -> bool {
+        self.source.options.existing == ExistingPartition::Replace
     }
 
     fn is_refused(&self) -> bool {
@@ -169,21 +173,24 @@ impl RestorePlan<'_> {
         markers: &mut Markers,
         findings: &mut Findings,
     ) {
-        let replaces = self.source.options.existing == ExistingPartition::Replace;
         let existing = report.failed.iter().filter(|id| {
             let plan = installer.plan(&Incoming::new(&id.topic, id.partition));
-            !replaces && matches!(plan, Err(InstallError::Exists(_)))
+            !self.replaces() && matches!(plan, Err(InstallError::Exists(_)))
         });
-        let done = report.restored.iter().map(|it| &it.id).chain(&report.skipped);
-        markers.settled.extend(done.chain(existing).map(PartitionId::name));
-        for step in &self.steps {
-            // Creating a topic needs a running broker.
-            markers.settled.extend((step.action == Action::AwaitTopic).then(|| step.log.name()));
-            if step.deadline.is_some_and(|it| it <= SystemClock.now())
-                && markers.settled.remove(&step.log.name())
-            {
+        // Creating a topic needs a running broker.
+        let waiting = self.steps.iter().filter(|it| it.action == Action::AwaitTopic);
+        for id in waiting.map(|it| &it.log.id).chain(existing).chain(&report.skipped) {
+            markers.settle(id, self.replaces());
+        }
+        let late =
+            self.steps.iter().filter(|it| it.deadline.is_some_and(|it| it <= SystemClock.now()));
+        let late: BTreeSet<_> = late.map(|it| &it.log.id).collect();
+        for RestoredPartition { id, .. } in &report.restored {
+            if late.contains(id) {
                 let text = format!("the restore took too long: {STALE}; delete its directory");
-                findings.add(NodeMismatch, step.log.name(), text);
+                findings.add(NodeMismatch, id.name(), text);
+            } else {
+                markers.settle(id, true);
             }
         }
     }
@@ -211,9 +218,19 @@ impl RestorePlan<'_> {
         let has_limit = source.options.settings.iter().any(|it| it.0.starts_with("retention."));
         if !has_limit && restored.iter().any(|it| it.plan.path.join(files::STORED_CONFIG).exists())
         {
-            let text = "the restored logs have no retention limit; Kafka applies the topic's own, \
-                        so check retention.ms before you start it";
-            findings.add(Retention, self.dirs[0].display(), text);
+            let advice = if restored
+                .iter()
+                .any(|it| source.run_of(&it.id).is_none_or(|it| it.node_id.is_some()))
+            {
+                "Kafka applies the topic's own, so check retention.ms before you start it"
+            } else {
+                "set retention.ms or retention.bytes again if they need one"
+            };
+            findings.add(
+                Retention,
+                self.dirs[0].display(),
+                format!("the restored logs have no retention limit; {advice}"),
+            );
         }
         let image = installer.node().metadata_log().map(MetadataLog::image);
         let mut assigned =

@@ -25,11 +25,14 @@ pub(super) struct Markers {
 }
 
 impl Markers {
-    pub(super) fn new(ids: &[PartitionId]) -> Self {
-        Self {
-            own: ids.iter().map(PartitionId::name).chain([OTHER_STEPS.into()]).collect(),
-            ..Self::default()
-        }
+    pub(super) fn new(ids: &[PartitionId], replaces: bool) -> Self {
+        let own = ids.iter().map(|id| entry(id, replaces)).chain([OTHER_STEPS.into()]);
+        Self { own: own.collect(), ..Self::default() }
+    }
+
+    /// Settles a partition. An unfinished replacement stays pending unless `is_replaced` is set.
+    pub(super) fn settle(&mut self, id: &PartitionId, is_replaced: bool) {
+        self.settled.extend([entry(id, false), entry(id, is_replaced)]);
     }
 
     /// Marks a locked log directory.
@@ -58,4 +61,8 @@ impl Markers {
         }
         Ok(())
     }
+}
+
+fn entry(id: &PartitionId, replaces: bool) -> String {
+    id.name() + if replaces { " with --replace" } else { "" }
 }

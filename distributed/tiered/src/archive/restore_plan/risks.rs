@@ -15,7 +15,7 @@ use crate::archive::FindingKind::{
     Adapted, LeftToReplication, RemoteRecords, Retention, SeveralCuts, SplitTransaction,
     StaleReplica, TopicConfigDiffers, UnknownConfig,
 };
-use crate::archive::{ArchivedLog, Findings, RestoreSource, Result, some_of};
+use crate::archive::{ArchivedLog, BackupRun, Findings, RestoreSource, Result, some_of};
 
 pub(super) const STALE: &str = "the leader may have removed tombstones that this copy lacks \
     (delete.retention.ms), so deleted keys would return";
@@ -261,4 +261,12 @@ pub(super) fn may_lack_values(log: &ArchivedLog, active: Option<Offset>) -> Resu
         }
     }
     Ok(next < log.offsets().end.get())
+}
+
+/// Returns the end of a store's backup, if segments that were uploaded before `run` exceed it.
+pub(super) fn rolled_back_from(log: &ArchivedLog, run: &BackupRun) -> Option<Offset> {
+    // A follower can lag behind the uploads of its leader.
+    let end = log.backup.as_ref().filter(|it| it.cluster_id.is_none())?.offsets.end;
+    let mut later = log.extents().iter().filter(|it| it.offsets.end > end);
+    later.any(|it| it.segment.event_timestamp < run.started).then_some(end)
 }

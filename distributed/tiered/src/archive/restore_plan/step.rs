@@ -8,11 +8,13 @@ use alluvium_log_manager::{LogConfig, Timestamp};
 use alluvium_segment::files;
 
 use super::node;
-use super::risks::{Risks, may_lack_values};
+use super::risks::{Risks, may_lack_values, rolled_back_from};
 use crate::PartitionId;
 use crate::archive::FindingKind::{
-    Adapted, CompactedPastLimit, Corrupt, NotCarriedOver, ShorterCopy, Skipped, SourceLoss,
+    Adapted, CompactedPastLimit, Corrupt, NotCarriedOver, OtherRestore, RolledBack, ShorterCopy,
+    Skipped, SourceLoss,
 };
+use crate::archive::restore::{OTHER_RESTORE, is_same_restore};
 use crate::archive::{ArchivedLog, ExistingPartition, Findings, Restore, RestoreSource, Result};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +75,13 @@ impl Step {
                 .filter(|it| it.1.generation == number)
                 .map_or(created, |it| it.0.started)
         });
+        if let Some(offset) = origin.run_of(id).and_then(|it| rolled_back_from(&log, it.0)) {
+            let text = format!(
+                "the log ended at offset {offset} in its last backup, but older uploads continue \
+                 it; --run latest leaves them out"
+            );
+            of_copy.add(RolledBack, name, text);
+        }
         let (incoming, action, findings) =
             (log.incoming(&config), Action::Fail, Findings::default());
         Ok(Self {
@@ -141,6 +150,9 @@ impl Step {
             let text = "skipped: the topic was deleted and created again after the backup";
             self.findings.add(NotCarriedOver, log.name(), text);
             return Ok(Action::Skip);
+        }
+        if !incoming.replace && is_same_restore(log, incoming, &plan.path) == Some(false) {
+            self.findings.add(OtherRestore, log.name(), OTHER_RESTORE);
         }
         if source.has_moved(&log.id, &mut self.findings) {
             return Ok(Action::Fail);

@@ -1,5 +1,6 @@
 //! Reads the metadata log of a run, with the node's place in the quorum.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
@@ -17,7 +18,7 @@ pub(crate) struct SavedMetadata {
     pub(crate) log: MetadataLog,
     pub(crate) node_id: Option<i32>,
     /// The node IDs of the static or dynamic quorum.
-    pub(crate) voters: Vec<i32>,
+    pub(crate) voters: BTreeSet<i32>,
     /// The time of the last batch. An idle controller writes two per second, so this shows when the
     /// node was last part of its cluster.
     pub(crate) last_write: Option<Timestamp>,
@@ -30,7 +31,8 @@ impl SavedMetadata {
     }
 
     pub(crate) fn of_dir(dir: &Path, node_id: Option<i32>) -> Result<Option<Self>> {
-        let (log, voters) = (MetadataLog::read(dir), static_voters(dir).unwrap_or_default());
+        let (log, voters) =
+            (MetadataLog::read(dir), listed_voters(dir, node_id).unwrap_or_default());
         if !log.problems().is_empty() {
             return Ok(None);
         }
@@ -59,17 +61,20 @@ impl SavedMetadata {
     }
 }
 
-fn static_voters(dir: &Path) -> Option<Vec<i32>> {
+/// Returns the voters that the election state shows. Only a static quorum lists them all.
+fn listed_voters(dir: &Path, own: Option<i32>) -> Option<BTreeSet<i32>> {
     let state: Value =
         serde_json::from_slice(&std::fs::read(dir.join(files::QUORUM_STATE)).ok()?).ok()?;
-    state["currentVoters"]
-        .as_array()?
-        .iter()
-        .map(|it| it["voterId"].as_i64()?.try_into().ok())
-        .collect()
+    let id = |it: &Value| i32::try_from(it.as_u64()?).ok();
+    match state["currentVoters"].as_array() {
+        Some(all) => all.iter().map(|it| id(&it["voterId"])).collect(),
+        None => {
+            Some([own?, id(&state["votedId"])?].into_iter().chain(id(&state["leaderId"])).collect())
+        }
+    }
 }
 
-fn dynamic_voters(entry: &Entry<'_>) -> Option<Vec<i32>> {
+fn dynamic_voters(entry: &Entry<'_>) -> Option<BTreeSet<i32>> {
     let Entry::Batch(batch) = entry else { return None };
     batch.records().ok()?.flatten().find_map(|it| {
         match ControlRecord::parse(it.key(), it.value()) {
