@@ -198,7 +198,7 @@ fn restore(
     let plan = RestorePlan::new(source)?;
     positions::check(source, &plan)?;
     console.hold_errors();
-    let progress = Progress::new(plan.installs().map(|it| it.1.size_bytes()).sum());
+    let progress = Progress::new(plan.installs().map(|it| it.log.size_bytes()).sum());
     let output = &mut Output { args, source, progress, console };
     let report =
         if args.dry_run { plan.dry_run(output, findings) } else { plan.execute(output, findings) };

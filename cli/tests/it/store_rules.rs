@@ -168,12 +168,7 @@ fn a_time_whose_positions_are_deleted_is_refused() {
     drop(consumer);
     host.exits(0, "backup s backup");
     for (flags, reason) in [("", "replaced whole"), ("--topic log", "are unknown")] {
-        refuses(
-            &host,
-            2,
-            &format!("restore backup s --replace --to-time {time} {flags}"),
-            "unknown",
-        );
+        refuses(&host, 2, &format!("restore backup s --replace --to-time {time} {flags}"), reason);
     }
 }
 
@@ -198,6 +193,7 @@ fn rolled_back_remote_records_return_only_by_choice() {
         store.atomic().append(&log, [Record::unkeyed("a")]).commit().unwrap();
         log.raw().roll().unwrap();
         store.run_maintenance().and_then(|()| store.close()).unwrap();
+        drop(log);
         if run == 1 {
             host.exits(0, "backup s b");
         }

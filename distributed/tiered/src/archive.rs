@@ -53,7 +53,9 @@ pub use log::{ArchivedLog, Extent};
 pub use loss::Loss;
 pub use node_backup::{AcceptLoss, BackupEvent, BackupPlan, BackupReport, NodeBackup};
 pub use restore::{Restore, RestoreSummary};
-pub use restore_plan::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition};
+pub use restore_plan::{
+    NextStep, PlannedPartition, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition,
+};
 pub use restore_source::{
     ExistingPartition, GroupOffsets, RestoreOptions, RestoreSource, SavedTopic,
 };

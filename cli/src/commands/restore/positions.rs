@@ -45,10 +45,11 @@ pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<()
     if dir.join(META_PROPERTIES).exists() {
         return Ok(());
     }
-    let ids: Vec<_> = plan.installs().map(|it| it.0.clone()).collect();
-    let state_log = plan.installs().find(|it| it.0.topic == STORE_STATE_TOPIC);
+    let ids: Vec<_> = plan.installs().map(|it| it.id.clone()).collect();
+    let state_log = plan.installs().find(|it| it.id.topic == STORE_STATE_TOPIC);
     if state_log.is_some_and(|it| {
-        (it.2 && options.to_time.is_none()) || options.from_offset.is_some_and(|it| it.get() > 0)
+        (it.is_rewound && options.to_time.is_none())
+            || options.from_offset.is_some_and(|it| it.get() > 0)
     }) {
         let reason = "an offset limit would drop positions and limits from the state log; select \
                       another log with --topic";
@@ -58,7 +59,7 @@ pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<()
         check_replacement(plan, dir, state_log.is_some())?;
     }
     if options.to_offset.is_some() && !source.store_states(&ids)?.is_empty() {
-        plan.installs().filter(|it| it.2).try_for_each(|it| check_end(it.1))?;
+        plan.installs().filter(|it| it.is_rewound).try_for_each(|it| check_end(it.log))?;
     }
     if options.to_time.is_some() {
         for (log, logs) in source.store_states(&lacking_entries(source, ids))? {
@@ -78,7 +79,7 @@ fn check_replacement(
     dir: &Path,
     has_state_log: bool,
 ) -> Result<(), CliError> {
-    let existing = plan.installs().map(|it| dir.join(it.1.name())).filter(|it| it.exists());
+    let existing = plan.installs().map(|it| dir.join(it.log.name())).filter(|it| it.exists());
     let existing: Vec<_> = existing.collect();
     if existing.is_empty() {
         return Ok(());

@@ -47,6 +47,18 @@ pub struct RestorePlan<'a> {
     risks: Risks<'a>,
 }
 
+/// A partition that a [`RestorePlan`] will install.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct PlannedPartition<'a> {
+    /// The partition in the backup.
+    pub id: &'a PartitionId,
+    /// Its records within the limits.
+    pub log: &'a ArchivedLog,
+    /// Whether a limit ends it before its backup does.
+    pub is_rewound: bool,
+}
+
 impl<'a> RestorePlan<'a> {
     /// Compares the source with its destination. Writes nothing there, and takes no lock.
     pub fn new(source: &'a RestoreSource) -> Result<Self> {
@@ -89,10 +101,10 @@ impl<'a> RestorePlan<'a> {
         &self.dirs
     }
 
-    /// Returns the partitions to install, each with whether a limit ends it before its backup does.
-    pub fn installs(&self) -> impl Iterator<Item = (&PartitionId, &ArchivedLog, bool)> {
+    /// Returns the partitions to install.
+    pub fn installs(&self) -> impl Iterator<Item = PlannedPartition<'_>> {
         let steps = self.steps.iter().filter(|it| it.action == Action::Install);
-        steps.map(|it| (&it.log.id, &it.log, it.is_rewound))
+        steps.map(|it| PlannedPartition { id: &it.log.id, log: &it.log, is_rewound: it.is_rewound })
     }
 
     fn open(&self, locking: Locking) -> Result<Restore> {
