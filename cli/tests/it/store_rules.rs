@@ -192,6 +192,7 @@ fn rolled_back_remote_records_return_only_by_choice() {
         let log = store.log_with("log", Config::new().local_retention_bytes(1)).unwrap();
         store.atomic().append(&log, [Record::unkeyed("a")]).commit().unwrap();
         log.raw().roll().unwrap();
+        log.append([Record::unkeyed("b")]).unwrap();
         store.run_maintenance().and_then(|()| store.close()).unwrap();
         drop(log);
         if run == 1 {
@@ -204,5 +205,5 @@ fn rolled_back_remote_records_return_only_by_choice() {
     host.exits(0, "backup s b");
     host.exits(2, "restore b r --tiered tier").assert_stderr("rolled-back");
     host.exits(0, "restore b r --tiered tier --run latest");
-    assert_eq!(host.offsets("r/log-0"), [0]);
+    assert_eq!(host.offsets("r/log-0"), [0, 2]);
 }
