@@ -96,17 +96,7 @@ impl RestoreSource {
             let (logs, mut errors) = (self.coordinator_logs(OFFSETS, scope, findings)?, Vec::new());
             let has_runs = self.locations.iter().any(|it| !it.runs.is_empty());
             if logs.is_empty() || (has_runs && scope.runs.iter().all(Option::is_none)) {
-                let text = "no run has these topics together with their commits, so their groups \
-                            may start where auto.offset.reset says";
-                for (id, name) in &scope.topics {
-                    let is_pruned = are_required
-                        && !logs.is_empty()
-                        && self
-                            .ids
-                            .iter()
-                            .any(|it| it.topic_id == *id && self.run_of(it).is_none());
-                    findings.add(if is_pruned { NotBackedUp } else { UnknownCommits }, name, text);
-                }
+                self.report_no_commits(scope, are_required && !logs.is_empty(), findings);
             }
             let scratch = download(logs, findings)?;
             let inventory = Inventory::read(&[LogDir::new(scratch.path())], &mut errors);
@@ -127,6 +117,16 @@ impl RestoreSource {
             report(&errors, findings);
         }
         Ok(all)
+    }
+
+    fn report_no_commits(&self, scope: &Scope<'_>, are_required: bool, findings: &mut Findings) {
+        let text = "no run has these topics together with their commits, so their groups may start \
+                    where auto.offset.reset says";
+        for (id, name) in &scope.topics {
+            let is_deleted = |it: &PartitionId| it.topic_id == *id && self.run_of(it).is_none();
+            let is_pruned = are_required && self.ids.iter().any(is_deleted);
+            findings.add(if is_pruned { NotBackedUp } else { UnknownCommits }, name, text);
+        }
     }
 
     /// Returns the start offsets of each share group in the topics of `ids`.
