@@ -132,3 +132,20 @@ fn an_overtaken_copy_has_the_markers_that_the_cleaner_has_used() {
         assert_eq!(split == ["t-0"], is_split, "{sealed}");
     }
 }
+
+#[test]
+fn an_abort_after_the_cut_explains_a_removed_record() {
+    let host = Host::with_topic(&[("cleanup.policy", "compact")]);
+    append(&host, "t", &transactional(9));
+    host.exits(0, "backup d b");
+    let node = Node::options().open(host.path("d")).unwrap();
+    let partitions = [Partition::read(&host.path("d/t-0")).unwrap()];
+    let cut = Cut::take(&node, &partitions);
+    remove_segments(&host, &[0, 3, 6]);
+    host.write(&file(0, "log"), batch(8));
+    host.write(&file(10, "log"), abort(10));
+    let (bucket, mut backup) = (Bucket::open(&host.url()).unwrap(), Backup::default());
+    backup.skips_losses = true;
+    let summary = backup.partition_at(&bucket, &node, &partitions[0], &cut, &mut drop).unwrap();
+    assert_eq!((summary.offsets.end.get(), summary.losses), (10, vec![]));
+}

@@ -158,7 +158,8 @@ impl Change<'_> {
     fn facts(&self) -> Result<Facts> {
         let partition = list(self.dir)?;
         Ok(Facts {
-            end: if partition.is_live { partition.end_offset()? } else { self.new.offsets.end },
+            // A marker after the cut can explain a removal, even if the broker has stopped since.
+            end: partition.end_offset()?.max(self.new.offsets.end),
             partition,
             epochs: read_valid_epochs(self.dir)?,
             evidence: Evidence::read(&Io::new(), self.dir)?,
