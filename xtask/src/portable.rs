@@ -67,6 +67,8 @@ pub(crate) fn fallbacks() -> Result<()> {
 pub(crate) fn macos() -> Result<()> {
     let mut check = workspace::cargo();
     check.args(["check", "--workspace", "--all-features", "--quiet", "--target", MACOS]);
+    // The history checker injects faults through seccomp.
+    check.arg("--exclude=xtask-histories");
     // Compiling C code would need Apple's SDK.
     workspace::skip_c_libraries(&mut check, MACOS);
     if let Some(rustc) = macos_rustc() {
