@@ -16,6 +16,7 @@ use super::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredParti
 use crate::archive::FindingKind::{
     Adapted, NodeMismatch, NotCarriedOver, Retention, Unchecked, Unfinished,
 };
+use crate::archive::backup::cluster_of;
 use crate::archive::{ExistingPartition, Findings, Restore, Result, Severity};
 
 /// `ConfigResource.Type.GROUP` in Kafka.
@@ -259,7 +260,7 @@ impl RestorePlan<'_> {
 
     /// Names the settings that the old cluster had, if the destination is another one.
     fn report_cluster_state(&self, installer: &Installer, findings: &mut Findings) {
-        let cluster = installer.node().log_dirs().iter().find_map(|it| it.identity()?.cluster_id);
+        let cluster = cluster_of(installer.node());
         let is_other = self.steps.iter().any(|it| it.incoming.cluster_id != cluster);
         let Some(old) = self.source.image().filter(|_| is_other) else { return };
         let kinds = [
