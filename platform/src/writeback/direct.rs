@@ -7,7 +7,6 @@ use crate::return_on_linux;
 
 /// The result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "the fallback proves nothing"))]
 pub(super) enum OnDisk {
     Equal,
     Different,
