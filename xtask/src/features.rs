@@ -4,18 +4,16 @@ use anyhow::{Result, bail};
 use xtask::tools::Tool;
 use xtask::workspace;
 
-/// Checks every crate with no features, its defaults and each single feature, using `cargo hack`.
-/// `lint` covers all features together.
+/// Checks every product crate with no features, its defaults and each single feature, using
+/// `cargo hack`. `lint` covers all features together.
 pub(crate) fn run() -> Result<()> {
     if let Some(reason) = Tool::Hack.missing() {
         bail!("{reason}");
     }
     let mut hack = workspace::cargo();
     hack.args(["hack", "check", "--workspace", "--each-feature"]);
-    hack.args(
-        ["xtask", "xtask-rig", "xtask-checks", "xtask-bench", "quickstart", "long-poll"]
-            .map(|it| format!("--exclude={it}")),
-    );
+    let tooling = workspace::packages()?.into_iter().filter(|it| !it.is_default);
+    hack.args(tooling.map(|it| format!("--exclude={}", it.name)));
     // The other crates only forward the cloud features, and each would recompile the HTTP client.
     hack.args(["--exclude-features", "cloud,s3,gcs,azure"]);
     // Each set of features would compile the C libraries again.
