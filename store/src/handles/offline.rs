@@ -57,6 +57,12 @@ pub struct StoreState {
 }
 
 impl StoreState {
+    /// Returns whether a store may open `dir`, which need not exist. It never opens a broker's.
+    #[must_use]
+    pub fn applies_to(dir: &Path) -> bool {
+        refuse_broker(dir).is_ok()
+    }
+
     /// Reads the state of the store in `dir`. Returns `None` for any other directory.
     ///
     /// # Errors
@@ -64,7 +70,7 @@ impl StoreState {
     /// Fails if the state log cannot be read for a reason other than corruption.
     pub fn of_store(dir: &Path) -> Result<Option<Self>> {
         let state_log = dir.join(TopicPartition::new(NAME, 0).to_string());
-        if refuse_broker(dir).is_err() {
+        if !Self::applies_to(dir) {
             return Ok(None);
         }
         if state_log.try_exists().map_err(Error::io("open", &state_log))? {

@@ -6,7 +6,7 @@ use std::path::Path;
 use alluvium_log_manager::LogDir;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Staging, create_dir_all};
 use alluvium_record_format::{Batch, Position};
-use alluvium_segment::files::{META_PROPERTIES, STORE_STATE_TOPIC};
+use alluvium_segment::files::STORE_STATE_TOPIC;
 use alluvium_store::StoreState;
 use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{
@@ -22,10 +22,8 @@ use crate::store_state;
 pub(super) fn select(mut source: RestoreSource) -> Result<RestoreSource, CliError> {
     let (options, ids) = (source.options(), source.partitions());
     let replaces = options.existing == ExistingPartition::Replace && ids.len() > 1;
-    let Some(dir) = options
-        .dirs
-        .first()
-        .filter(|it| replaces && it.is_dir() && !it.join(META_PROPERTIES).exists())
+    let Some(dir) =
+        options.dirs.first().filter(|it| replaces && it.is_dir() && StoreState::applies_to(it))
     else {
         return Ok(source);
     };
@@ -42,7 +40,7 @@ pub(super) fn select(mut source: RestoreSource) -> Result<RestoreSource, CliErro
 /// Fails if the plan would break a store's rules. Writes nothing.
 pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<(), CliError> {
     let (options, dir) = (source.options(), &plan.log_dirs()[0]);
-    if dir.join(META_PROPERTIES).exists() {
+    if !StoreState::applies_to(dir) {
         return Ok(());
     }
     let ids: Vec<_> = plan.installs().map(|it| it.id.clone()).collect();
