@@ -106,12 +106,18 @@ fn later_records_wait_for_the_next_run_unless_compaction_has_used_them() {
 
 #[test]
 fn an_overtaken_copy_has_the_markers_that_the_cleaner_has_used() {
-    for (sealed, marker, is_shared, visible, is_split) in [
-        ("_________kt", commit(11), false, &[9, 10][..], false),
-        ("__________t", commit(11), true, &[10], true),
-        ("_________tk", abort(11), true, &[10], false),
-        ("_________kt", Vec::new(), true, &[9], false),
-    ] {
+    let other = |batch| patched(batch, 43, &78_i64.to_be_bytes());
+    let both = || [transactional(9), other(transactional(10))].concat();
+    let rows = [
+        (segment("_________kt"), commit(11), false, &[9, 10][..], false),
+        (segment("__________t"), commit(11), true, &[10], true),
+        (segment("_________tk"), abort(11), true, &[10], false),
+        (segment("_________kt"), Vec::new(), true, &[9], false),
+        (both(), [other(commit(11)), commit(12), batch(13)].concat(), false, &[9, 10], false),
+        (both(), [other(commit(11)), abort(12)].concat(), true, &[10], false),
+        (both(), [commit(11), other(abort(12))].concat(), true, &[9], true),
+    ];
+    for (row, (sealed, marker, is_shared, visible, is_split)) in rows.into_iter().enumerate() {
         let host = Host::with_topic(&[("cleanup.policy", "compact")]);
         host.partition("d/a-0");
         let (node, options) =
@@ -120,7 +126,7 @@ fn an_overtaken_copy_has_the_markers_that_the_cleaner_has_used() {
         let mut compact = |event: BackupEvent<'_>| {
             if matches!(event, BackupEvent::Partition(it, _) if it.topic() == "a") {
                 remove_segments(&host, &[0, 3, 6, 9]);
-                host.write(&file(0, "log"), segment(sealed));
+                host.write(&file(0, "log"), &sealed);
                 host.write(&file(11, "log"), marker.clone());
                 append(&host, "a", &if is_shared { transactional(9) } else { batch(9) });
             }
@@ -128,8 +134,8 @@ fn an_overtaken_copy_has_the_markers_that_the_cleaner_has_used() {
         let mut findings = Findings::default();
         let plan = options.plan(&node, &host.path("d"), &host.url(), &mut findings).unwrap();
         let split = plan.run(&bucket, &mut findings, &mut compact).unwrap().run.split;
-        assert_eq!(host.offsets("b --topic t"), visible, "{sealed}");
-        assert_eq!(split == ["t-0"], is_split, "{sealed}");
+        assert_eq!(host.offsets("b --topic t"), visible, "row {row}");
+        assert_eq!(split == ["t-0"], is_split, "row {row}");
     }
 }
 

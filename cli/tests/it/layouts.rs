@@ -8,7 +8,9 @@ use alluvium_record_format::Offset;
 use alluvium_segment::DirLock;
 
 use crate::disk::files;
-use crate::fixture::{EPOCHS, Host, POINTS, REPAIRS, STARTS, file, requires};
+use crate::fixture::{
+    EPOCHS, Host, POINTS, REPAIRS, STARTS, abort, batch, file, requires, transactional,
+};
 
 fn symlinked() -> Host {
     let host = Host::new();
@@ -103,6 +105,19 @@ fn a_catalog_protects_the_log_start_whatever_the_config_says() {
             assert!(host.path(&file(3, "log")).exists(), "{command}{flags}");
         }
     }
+}
+
+#[test]
+fn an_import_does_not_expose_an_aborted_remote_transaction() {
+    let host = Host::with_topic(&[("remote.storage.enable", "true")]);
+    host.write(&file(0, "log"), [batch(0), batch(1), transactional(2)].concat());
+    host.write(&file(3, "log"), [batch(3), abort(4), batch(5)].concat());
+    host.run("recover --all d/t-0");
+    for extension in ["log", "index", "timeindex"] {
+        host.remove(&file(0, extension));
+    }
+    host.write("export", host.exits(0, "dump --json --lossless d/t-0").stdout);
+    host.refuses("import export d/t-0 --replace", "would be read as committed");
 }
 
 #[test]

@@ -23,6 +23,13 @@ fn add_segment(host: &Host, record: Record<'_>) {
     log.raw().roll().unwrap();
 }
 
+fn append_state(host: &Host, key: &str, value: Option<&[u8]>) {
+    let installer = Installer::open(&host.path("s"), Node::options(), Locking::Always).unwrap();
+    let inventory = Inventory::read(installer.node().log_dirs(), &mut Vec::new());
+    let entry = (key.into(), value.map(Vec::from));
+    installer.append(inventory.partitions("__alluvium_state")[&0], &[entry]).unwrap();
+}
+
 fn refuses(host: &Host, code: i32, line: &str, reason: &str) {
     let before = state_but_lock(&host.path("s"));
     host.exits(code, line).assert_stderr(reason);
@@ -88,11 +95,7 @@ fn an_interrupted_atomic_write_is_left_to_the_store() {
     table(&host).consumer("cache").unwrap();
     host.exits(0, "backup s backup");
     host.write("export", host.exits(0, "dump --json --lossless s/log-0").stdout);
-    let installer = Installer::open(&host.path("s"), Node::options(), Locking::Always).unwrap();
-    let inventory = Inventory::read(installer.node().log_dirs(), &mut Vec::new());
-    let tentative = (b"/commit/log/commit/7".to_vec(), Some(b"1".to_vec()));
-    installer.append(inventory.partitions("__alluvium_state")[&0], &[tentative]).unwrap();
-    drop(installer);
+    append_state(&host, "/commit/log/commit/7", Some(b"1"));
     let lines = [
         "truncate s/log-0 --to 0",
         "import export s/log-0 --replace",
@@ -124,6 +127,20 @@ fn a_restore_to_a_time_has_the_positions_of_that_time() {
         let log = Store::open(host.path(dir)).unwrap().log("log").unwrap();
         assert_eq!(["early", "late"].map(|it| log.consumer(it).unwrap().position()), [1, 0]);
     }
+}
+
+#[test]
+fn a_time_inside_an_atomic_write_is_refused() {
+    let host = Host::new();
+    add_segment(&host, Record::new("a", "1"));
+    table(&host).consumer("cache").unwrap();
+    let [inside, after] = [Some(&b"1"[..]), None].map(|position| {
+        append_state(&host, "/commit/log/consumer/cache", position);
+        format!("restore backup s --topic log --replace --to-time {}", instant())
+    });
+    host.exits(0, "backup s backup");
+    refuses(&host, 2, &inside, "an atomic write was moving a consumer");
+    host.exits(0, &after);
 }
 
 #[test]
