@@ -22,6 +22,7 @@ mod error;
 mod finding;
 mod generation;
 mod history;
+mod identity;
 mod lease;
 mod listing;
 mod log;

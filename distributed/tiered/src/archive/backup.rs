@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use alluvium_log_manager::repair::{Partition, rechecks};
-use alluvium_log_manager::{Io, Node, NodeKind, Offset, TopicConfig, UnknownConfig};
+use alluvium_log_manager::{Io, Node, Offset, TopicConfig, UnknownConfig};
 use alluvium_record_format::ProducerId;
 use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::validate_topic;
@@ -16,6 +16,7 @@ use super::accept::{Accept, Verdict};
 use super::copy::Copier;
 use super::cut::End;
 use super::generation::{Generation, NO_TOPIC_ID};
+use super::identity::cluster_of;
 use super::listing::Listing;
 use super::loss::{Change, lost_tail};
 use super::unproven::Keeper;
@@ -316,12 +317,6 @@ fn newest_valid(
         }
     }
     Ok(None)
-}
-
-/// Returns the ID of the Kafka cluster that a node belongs to.
-pub(super) fn cluster_of(node: &Node) -> Option<String> {
-    let mut dirs = node.log_dirs().iter().filter(|_| node.kind() != NodeKind::Standalone);
-    dirs.find_map(|dir| dir.identity()?.cluster_id)
 }
 
 /// Lists a partition's objects. One that has lost its `partition.metadata` continues its backup.

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::generation::{encode_lines, read_lines};
+use super::identity::cluster_id;
 use super::{ArchiveError, BackupRun, Result};
 use crate::{Bucket, TieredError};
 
@@ -297,10 +298,6 @@ fn busy(bucket: &Bucket, key: &str, lease: &Value) -> ArchiveError {
          in {seconds} s, or delete this object to break the lease"
     );
     ArchiveError::refused(bucket.url_of(key), reason)
-}
-
-fn cluster_id(node: &Node) -> Option<String> {
-    node.log_dirs().iter().find_map(|dir| dir.identity()?.cluster_id)
 }
 
 fn compare_owner(bucket: &Bucket, lease: &Value, node: &Node, is_lenient: bool) -> Result<()> {

@@ -5,10 +5,10 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{Clock, LogDir, Node, SystemClock, Timestamp};
-use alluvium_segment::files;
 use serde_json::{Value, json};
 
 use super::generation::{read_lines, write_lines};
+use super::identity::{cluster_of, known_voters, real_path};
 use super::node_files::{self, NodeFile};
 use super::{ArchiveError, Backup, BackupSummary, Result};
 use crate::error::Fault;
@@ -83,7 +83,7 @@ impl BackupRun {
             id: 0,
             started: now,
             finished: now,
-            cluster_id: super::backup::cluster_of(node),
+            cluster_id: cluster_of(node),
             node_id: node.node_id(),
             metadata_end: node.metadata_log().map(|it| it.end_offset().get()),
             is_controller: is_controller(node).unwrap_or(false),
@@ -295,10 +295,8 @@ impl BackupRun {
 }
 
 fn is_controller(node: &Node) -> Option<bool> {
-    let state = std::fs::read(node.metadata_log()?.path().join(files::QUORUM_STATE)).ok()?;
-    let (state, id) = (serde_json::from_slice::<Value>(&state).ok()?, node.node_id()?);
-    let mut voters = state["currentVoters"].as_array().into_iter().flatten();
-    Some(state["leaderId"] == id || voters.any(|it| it["voterId"] == id))
+    let id = node.node_id()?;
+    Some(known_voters(node.metadata_log()?.path(), Some(id)).contains(&id))
 }
 
 pub(super) fn key(id: u32) -> String {
@@ -307,8 +305,4 @@ pub(super) fn key(id: u32) -> String {
 
 pub(super) fn generations(runs: &[BackupRun]) -> BTreeSet<(PartitionId, u32)> {
     runs.iter().flat_map(|it| &it.partitions).map(|it| (it.id.clone(), it.generation)).collect()
-}
-
-fn real_path(dir: &Path) -> PathBuf {
-    dir.canonicalize().or_else(|_| std::path::absolute(dir)).unwrap_or_else(|_| dir.into())
 }

@@ -16,7 +16,7 @@ use super::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredParti
 use crate::archive::FindingKind::{
     Adapted, NodeMismatch, NotCarriedOver, Retention, Unchecked, Unfinished,
 };
-use crate::archive::backup::cluster_of;
+use crate::archive::identity::cluster_of;
 use crate::archive::{ExistingPartition, Findings, Restore, Result, Severity};
 
 /// `ConfigResource.Type.GROUP` in Kafka.

@@ -13,6 +13,7 @@ use super::RestoredPartition;
 use crate::archive::FindingKind::{
     NodeMismatch, NotBackedUp, NotCarriedOver, ShorterCopy, Skipped, Unchecked, Voter,
 };
+use crate::archive::identity::real_path;
 use crate::archive::restore_source::SavedMetadata;
 use crate::archive::{ArchiveError, ArchivedLog, BackupRun, Findings, RestoreSource, Result};
 
@@ -52,27 +53,18 @@ fn find_unread<'a>(
     dirs: &'a [PathBuf],
     metadata: Option<usize>,
 ) -> Option<(&'a Path, String)> {
-    let home = resolve(&server.stated_metadata_dir()?);
+    let home = real_path(&server.stated_metadata_dir()?);
     let stated: Vec<_> =
-        server.stated_log_dirs().map(|it| resolve(&it)).chain([home.clone()]).collect();
-    if let Some(dir) = dirs.iter().find(|it| !stated.contains(&resolve(it))) {
+        server.stated_log_dirs().map(|it| real_path(&it)).chain([home.clone()]).collect();
+    if let Some(dir) = dirs.iter().find(|it| !stated.contains(&real_path(it))) {
         return Some((
             dir,
             "it is not in the log.dirs of --config, so Kafka would not read it".into(),
         ));
     }
-    let dir = dirs.get(metadata?).filter(|it| resolve(it) != home)?;
+    let dir = dirs.get(metadata?).filter(|it| real_path(it) != home)?;
     let reason = "by its log.dirs and metadata.log.dir, Kafka expects the metadata log in";
     Some((dir, format!("{reason} {}", home.display())))
-}
-
-/// Resolves the symlinks in the part of `path` that exists.
-fn resolve(path: &Path) -> PathBuf {
-    let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
-    let real = path
-        .ancestors()
-        .find_map(|it| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?)));
-    real.unwrap_or(path)
 }
 
 /// Returns the node's own files that `dirs` lack, and reports a voter that would forget its votes.

@@ -7,9 +7,9 @@ use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
 use alluvium_log_manager::{MetadataLog, Timestamp};
 use alluvium_record_format::{ControlRecord, Entry};
 use alluvium_segment::files;
-use serde_json::Value;
 
 use crate::Bucket;
+use crate::archive::identity::known_voters;
 use crate::archive::{BackupRun, Result};
 
 /// An intact metadata log.
@@ -31,8 +31,7 @@ impl SavedMetadata {
     }
 
     pub(crate) fn of_dir(dir: &Path, node_id: Option<i32>) -> Result<Option<Self>> {
-        let (log, voters) =
-            (MetadataLog::read(dir), listed_voters(dir, node_id).unwrap_or_default());
+        let (log, voters) = (MetadataLog::read(dir), known_voters(dir, node_id));
         if !log.problems().is_empty() {
             return Ok(None);
         }
@@ -58,19 +57,6 @@ impl SavedMetadata {
             }
         }
         Ok(())
-    }
-}
-
-/// Returns the voters that the election state shows. Only a static quorum lists them all.
-fn listed_voters(dir: &Path, own: Option<i32>) -> Option<BTreeSet<i32>> {
-    let state: Value =
-        serde_json::from_slice(&std::fs::read(dir.join(files::QUORUM_STATE)).ok()?).ok()?;
-    let id = |it: &Value| i32::try_from(it.as_u64()?).ok();
-    match state["currentVoters"].as_array() {
-        Some(all) => all.iter().map(|it| id(&it["voterId"])).collect(),
-        None => {
-            Some([own?, id(&state["votedId"])?].into_iter().chain(id(&state["leaderId"])).collect())
-        }
     }
 }
 

@@ -1,0 +1,41 @@
+//! Identifies a node: its cluster, its directories and its place in the quorum.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use alluvium_log_manager::{Node, NodeKind};
+use alluvium_segment::files;
+use serde_json::Value;
+
+/// Returns the cluster ID with which a node was formatted, even a standalone one.
+pub(super) fn cluster_id(node: &Node) -> Option<String> {
+    node.log_dirs().iter().find_map(|dir| dir.identity()?.cluster_id)
+}
+
+/// Returns the ID of the Kafka cluster that a node belongs to.
+pub(super) fn cluster_of(node: &Node) -> Option<String> {
+    cluster_id(node).filter(|_| node.kind() != NodeKind::Standalone)
+}
+
+/// Makes `path` absolute, and resolves the symlinks in the part that exists.
+pub(super) fn real_path(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
+    let real = path.ancestors().find_map(|it| {
+        let mut real = it.canonicalize().ok()?;
+        real.extend(path.strip_prefix(it).ok()?);
+        Some(real)
+    });
+    real.unwrap_or(path)
+}
+
+/// Returns the voters in a metadata log's election state. Only a static quorum lists them all.
+pub(super) fn known_voters(metadata_log: &Path, own: Option<i32>) -> BTreeSet<i32> {
+    let bytes = std::fs::read(metadata_log.join(files::QUORUM_STATE)).unwrap_or_default();
+    let state: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let id = |it: &Value| i32::try_from(it.as_u64()?).ok();
+    let (leader, voted) = (id(&state["leaderId"]), id(&state["votedId"]));
+    match state["currentVoters"].as_array() {
+        Some(all) => all.iter().filter_map(|it| id(&it["voterId"])).chain(leader).collect(),
+        None => [leader, voted, voted.and(own)].into_iter().flatten().collect(),
+    }
+}
