@@ -96,6 +96,8 @@ fn a_re_created_topic_gets_its_predecessors_records_only_by_choice() {
     host.exits(0, "backup d b");
     host.exits(0, "restore b elsewhere");
     assert!(!host.path("elsewhere/t-0").exists());
+    host.write("formatted/meta.properties", KRAFT);
+    host.exits(2, "restore b formatted --topic t").assert_stderr("created again");
 
     re_create(&host);
     host.exits(0, "backup d b");
@@ -104,7 +106,7 @@ fn a_re_created_topic_gets_its_predecessors_records_only_by_choice() {
     host.exits(0, "restore b d --topic t");
     assert_eq!(host.offsets("d/t-0").len(), 9, "the runbook for a deleted topic");
     host.remove("d/t-0");
-    for lost in ["d", "other"] {
+    for lost in ["d", "other", "formatted"] {
         host.exits(2, &format!("restore b {lost} --topic t"))
             .assert_stderr(&format!("--topic-id {OLD}"));
     }

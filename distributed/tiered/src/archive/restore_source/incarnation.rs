@@ -5,6 +5,7 @@ use alluvium_log_manager::{Offset, Timestamp};
 
 use super::RestoreSource;
 use crate::archive::generation::NO_TOPIC_ID;
+use crate::archive::identity::cluster_id;
 use crate::archive::listing::Listing;
 use crate::archive::view::list_topic_ids;
 use crate::archive::{ArchiveError, ArchivedLog, FindingKind, Findings, Result};
@@ -65,7 +66,7 @@ impl RestoreSource {
             && (is_superseded || bytes == 0)
             && let Some((_, old)) = ranked.iter().rfind(|it| it.0.1 > 0)
         {
-            if !self.undoes_deletion(chosen)? {
+            if !self.undoes_deletion(if is_superseded { old } else { newest })? {
                 return refuse(format!(
                     "topic {name} was deleted and created again, and the backups have no records \
                      of the new one; pass --run, or restore the deleted one alone with \
@@ -81,25 +82,27 @@ impl RestoreSource {
         Ok(chosen)
     }
 
-    /// Returns whether the destination is the old cluster, and has not lost the empty `successor`.
-    /// Restoring that one would then change nothing. A script has no destination.
-    fn undoes_deletion(&self, successor: &[PartitionId]) -> Result<bool> {
+    /// Returns whether the destination is the old cluster, and has lost none of `partitions`.
+    /// Restoring the empty successor would then change nothing. A script has no destination.
+    fn undoes_deletion(&self, partitions: &[PartitionId]) -> Result<bool> {
         let dirs = &self.options.dirs;
         if dirs.is_empty() {
             return Ok(true);
         }
         let node = self.options.node_options().open_dirs(dirs).map_err(InstallError::from)?;
-        let cluster = node.log_dirs().iter().find_map(|it| it.identity()?.cluster_id);
+        let cluster = cluster_id(&node);
         let is_lost = |id: &PartitionId| {
-            let assigned = node
-                .metadata_log()
-                .and_then(|it| it.image().topic_by_id(id.topic_id)?.partition(id.partition));
-            assigned.zip(node.node_id()).is_some_and(|(it, own)| it.replicas.contains(&own))
-                && node.log_dirs().iter().all(|it| !it.path().join(id.name()).exists())
+            let topic = node.metadata_log().and_then(|it| it.image().topic(&id.topic));
+            // A newly formatted disk has no evidence that the replica belongs elsewhere.
+            let may_be_assigned = topic.zip(node.node_id()).is_none_or(|(it, own)| {
+                it.id() == id.topic_id
+                    && it.partition(id.partition).is_some_and(|it| it.replicas.contains(&own))
+            });
+            may_be_assigned && node.log_dirs().iter().all(|it| !it.path().join(id.name()).exists())
         };
         let is_same =
             cluster.is_some() && self.locations[0].runs.iter().any(|it| it.cluster_id == cluster);
-        Ok(is_same && !successor.iter().any(is_lost))
+        Ok(is_same && !partitions.iter().any(is_lost))
     }
 
     /// Returns the recency of one incarnation, and the size of its batches in all backups.
