@@ -162,9 +162,11 @@ impl RestoreArgs {
         // A mistyped or unmounted backup must not become a log directory.
         let is_ambiguous = !self.node
             && dirs.len() > usize::from(self.print.is_none())
-            && (!more.is_empty() || dirs.iter().any(|it| is_managed(it)));
+            && (!more.is_empty()
+                || (dirs.len() > 1 && !dirs[0].exists())
+                || dirs.iter().any(|it| is_managed(it)));
         if let Some(path) = dirs.first().filter(|it| is_ambiguous && !is_managed(it)) {
-            let reason = "neither a backup nor a log directory".into();
+            let reason = "neither a backup nor a log directory; check the path".into();
             return Err(CliError::Unsupported { path: path.clone(), reason });
         }
         Ok(([&*self.url].into_iter().chain(more).collect(), dirs))

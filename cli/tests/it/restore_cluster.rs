@@ -75,7 +75,9 @@ fn one_backup_says_what_it_lacks() {
     host.exits(0, "restore b/2 --print commits").assert_stderr("__consumer_offsets are left out");
     host.exits(2, "restore b/1 --node n --config two").assert_stderr("node.id");
     host.exits(2, "restore b n --run 1").assert_stderr("pass a time");
-    host.exits(2, "restore b/1 b/typo d").assert_stderr("neither a backup nor a log directory");
+    for line in ["restore b/1 b/typo d", "restore b/1 b/typo blank"] {
+        host.exits(2, line).assert_stderr("neither a backup nor a log directory");
+    }
 }
 
 #[test]
