@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, Plan};
 use alluvium_log_manager::{Inline, Log, LogConfig, Node, Offset, Uuid};
 use alluvium_platform::sync::sync_all;
@@ -129,7 +130,7 @@ impl Restore {
         // The installer may edit the segments, which are links to the downloads.
         remove_dir(&downloads)?;
         let receipt = receipt(log, &staged).map_err(TieredError::io("stat", &staged))?
-            + &describe_options(log, incoming);
+            + &format!("{}\n{bytes}", describe_options(log, incoming));
         replace_file(&Io::new(), &work.join(RECEIPT), receipt.as_bytes())?;
         let plan = installer.install(incoming, &staged)?;
         self.restored.push(work);
@@ -180,10 +181,15 @@ fn receipt(log: &ArchivedLog, dir: &Path) -> io::Result<String> {
     fs::symlink_metadata(dir).map(|it| format!("{} {}\n", it.ino(), log.url()))
 }
 
-/// Returns the options with which an unfinished run restored `log` to `out`.
+/// Returns the options with which an unfinished run restored `log` to `out`. A partition that has
+/// shrunk since is treated like any other existing one.
 fn earlier_options(log: &ArchivedLog, out: &Path) -> Option<String> {
     let stored = fs::read_to_string(work_for(out).join(RECEIPT)).ok()?;
-    stored.strip_prefix(&receipt(log, out).ok()?).map(Into::into)
+    let rest = stored.strip_prefix(&receipt(log, out).ok()?)?;
+    // Earlier releases write no size.
+    let (options, restored) = rest.split_once('\n').unwrap_or((rest, "0"));
+    let found: u64 = Partition::survey(out).ok()?.logs().map(|it| it.1.bytes).sum();
+    (found >= restored.parse().ok()?).then(|| options.into())
 }
 
 /// Returns the options that a resumed restore must share with the interrupted one.
@@ -254,7 +260,7 @@ fn recover(
     let (start, end) = (log.offsets.start, log.offsets.end);
     // Compaction can remove the batches at either end. Empty segments preserve the offsets.
     let first = log.extents.first().is_none_or(|it| it.base > start).then_some(start);
-    let found = alluvium_log_manager::repair::Partition::read(staged)?.end_offset()?;
+    let found = Partition::read(staged)?.end_offset()?;
     for base in first.into_iter().chain((found < end).then_some(end)) {
         let path = log_path(staged, base);
         ownership::open_or_create(&path).map_err(TieredError::io("create", &path))?;

@@ -14,7 +14,7 @@ use super::risks::STALE;
 use super::step::{Action, Step};
 use super::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition, node};
 use crate::archive::FindingKind::{
-    Adapted, NodeMismatch, NotCarriedOver, Retention, Unchecked, Unfinished,
+    Adapted, Failed, NodeMismatch, NotCarriedOver, Retention, Unchecked, Unfinished,
 };
 use crate::archive::identity::cluster_of;
 use crate::archive::{ExistingPartition, Findings, Restore, Result, Severity};
@@ -182,6 +182,11 @@ impl RestorePlan<'_> {
         let waiting = self.steps.iter().filter(|it| it.action == Action::AwaitTopic);
         for id in waiting.map(|it| &it.log.id).chain(existing).chain(&report.skipped) {
             markers.settle(id, self.replaces());
+        }
+        for id in &report.skipped {
+            if !self.replaces() && markers.awaits_replacement(id) {
+                findings.add(Failed, id.name(), "its replacement is unfinished; pass --replace");
+            }
         }
         let late =
             self.steps.iter().filter(|it| it.deadline.is_some_and(|it| it <= SystemClock.now()));

@@ -35,6 +35,11 @@ impl Markers {
         self.settled.extend([entry(id, false), entry(id, is_replaced)]);
     }
 
+    /// Returns whether an earlier restore has left the replacement of this partition unfinished.
+    pub(super) fn awaits_replacement(&self, id: &PartitionId) -> bool {
+        self.earlier.contains(&entry(id, true))
+    }
+
     /// Marks a locked log directory.
     pub(super) fn add(&mut self, dir: &Path) -> Result<()> {
         if !dir.is_dir() || !self.dirs.insert(dir.into()) {
