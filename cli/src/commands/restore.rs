@@ -197,8 +197,8 @@ fn restore(
         console.print(format_args!("{}", script.render(source, findings)?));
         return Ok(None);
     }
-    let plan = RestorePlan::new(source)?;
-    positions::check(source, &plan)?;
+    let mut plan = RestorePlan::new(source)?;
+    plan.add_findings(positions::check(source, &plan)?);
     console.hold_errors();
     let progress = Progress::new(plan.installs().map(|it| it.log.size_bytes()).sum());
     let output = &mut Output { args, source, progress, console };

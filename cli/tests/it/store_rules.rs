@@ -196,7 +196,7 @@ fn skipping_does_not_finish_a_replacement() {
     host.exits(0, "backup d b");
     testkit::flip_last(&host.objects("log")[0]);
     host.exits(1, "restore b d --replace");
-    host.run("restore b d --skip-existing").assert_stderr("restore t-0 with --replace");
+    host.exits(2, "restore b d --skip-existing").assert_stderr("restore t-0 with --replace");
     host.exits(1, "verify d").assert_stdout("unfinished-restore");
 }
 
@@ -217,10 +217,39 @@ fn rolled_back_remote_records_return_only_by_choice() {
         }
     }
     host.exits(1, "restore b local").assert_stderr("remote-records");
-    host.exits(0, "restore b s --topic log --replace --tiered tier --run 1")
-        .assert_stderr("atomic writes are undone");
+    host.exits(0, "restore b s --topic log --replace --tiered tier --run 1");
     host.exits(0, "backup s b");
     host.exits(2, "restore b r --tiered tier").assert_stderr("rolled-back");
     host.exits(0, "restore b r --tiered tier --run latest");
     assert_eq!(host.offsets("r/log-0"), [0, 2]);
+}
+
+#[test]
+fn one_side_of_an_atomic_write_is_undone_only_by_choice() {
+    let host = Host::new();
+    let process = |offset| {
+        let store = Store::open(host.path("s")).unwrap();
+        let [input, output, other] = ["in", "out", "other"].map(|it| store.log(it).unwrap());
+        for log in [&input, &other] {
+            log.append([Record::unkeyed("order")]).unwrap();
+        }
+        let (worker, invoice) = (input.consumer("worker").unwrap(), Record::unkeyed("invoice"));
+        store.atomic().append(&output, [invoice]).ack(&worker, offset).commit().unwrap();
+    };
+    Store::open(host.path("s")).unwrap().log("out").unwrap();
+    host.exits(0, "backup s b");
+    process(0);
+    refuses(&host, 2, "restore b s --replace --topic out", "stay in in");
+    host.exits(0, "backup s b");
+    host.exits(0, "restore b s --replace --topic out");
+    process(1);
+    refuses(&host, 2, "restore b s --replace --topic in", "stay in out");
+    refuses(&host, 2, "restore b s --replace --topic out", "stay in in");
+    host.exits(0, "restore b s --replace --topic other");
+    host.exits(0, "restore b s --replace --topic in,out");
+    process(1);
+    host.remove("s/out-0");
+    refuses(&host, 2, "restore b s --skip-existing", "--accept partial-rollback");
+    host.exits(0, "restore b s --topic out --accept partial-rollback");
+    assert_eq!(host.offsets("s/out-0"), [0]);
 }

@@ -85,6 +85,10 @@ pub(crate) mod key {
         format!("{log}/")
     }
 
+    pub(crate) fn log_of(key: &str) -> Option<&str> {
+        key.split_once('/').map(|it| it.0).filter(|it| !it.is_empty())
+    }
+
     /// Returns the prefix of all consumers if `name` is empty.
     pub(crate) fn consumer(log: &str, name: &str) -> String {
         format!("{log}/consumer/{name}")

@@ -1,6 +1,6 @@
 //! The store's rules, for tools that change the files of a closed store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -149,11 +149,26 @@ impl StoreState {
         changes.into_iter().map(encode).collect()
     }
 
-    /// Returns whether `log` has atomic writes that it lacked in the `saved` state.
+    /// Returns the other logs that may keep their part of an atomic write if only `logs` return to
+    /// the `saved` state. The state does not show which logs and consumers shared a write.
     #[must_use]
-    pub fn has_later_commits(&self, log: &str, saved: &Self) -> bool {
-        let last = |it: &Self| it.entries.offsets(key::decision(log, "")).map(|it| it.1).max();
-        last(self) > last(saved)
+    pub fn split_by_rollback(&self, logs: &[&str], saved: &Self) -> BTreeSet<&str> {
+        let has_commits = |log: &str| {
+            let last = |it: &Self| it.entries.offsets(key::decision(log, "")).map(|it| it.1).max();
+            last(self) > last(saved)
+        };
+        let has_acks = |log: &str| {
+            let old: BTreeMap<_, _> = saved.entries.offsets(key::consumer(log, "")).collect();
+            let mut new = self.entries.offsets(key::consumer(log, ""));
+            new.any(|(key, position)| position > old.get(key).copied().unwrap_or(0))
+        };
+        let undoes_commits = logs.iter().any(|it| has_commits(it));
+        let undoes_any = undoes_commits || logs.iter().any(|it| has_acks(it));
+        let mut others: BTreeSet<_> =
+            self.entries.under(String::new()).filter_map(|it| key::log_of(it.0)).collect();
+        others.retain(|it| !logs.contains(it));
+        others.retain(|it| (undoes_any && has_commits(it)) || (undoes_commits && has_acks(it)));
+        others
     }
 
     /// Returns the change that makes the store report lost entries.

@@ -11,7 +11,7 @@ use alluvium_store::StoreState;
 use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{
     ArchivedLog, ExistingPartition, FindingKind, Findings, RestorePlan, RestoreSource,
-    RestoredPartition, ScratchDir, Severity,
+    RestoredPartition, ScratchDir, Severity, some_of,
 };
 
 use crate::error::CliError;
@@ -37,11 +37,11 @@ pub(super) fn select(mut source: RestoreSource) -> Result<RestoreSource, CliErro
     Ok(source)
 }
 
-/// Fails if the plan would break a store's rules. Writes nothing.
-pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<(), CliError> {
+/// Fails if the plan would break a store's rules, and returns its risks. Writes nothing.
+pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<Findings, CliError> {
     let (options, dir) = (source.options(), &plan.log_dirs()[0]);
     if !StoreState::applies_to(dir) {
-        return Ok(());
+        return Ok(Findings::default());
     }
     let ids: Vec<_> = plan.installs().map(|it| it.id.clone()).collect();
     let state_log = plan.installs().find(|it| it.id.topic == STORE_STATE_TOPIC);
@@ -53,18 +53,48 @@ pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<()
                       another log with --topic";
         return Err(refusal(dir, reason.into()));
     }
-    if options.existing == ExistingPartition::Replace {
-        check_replacement(plan, dir, state_log.is_some())?;
+    let staying = if state_log.is_some() { None } else { StoreState::of_store(dir)? };
+    if options.existing == ExistingPartition::Replace && (state_log.is_some() || staying.is_some())
+    {
+        check_replacement(plan, dir, staying.as_ref())?;
     }
     if options.to_offset.is_some() && !source.store_states(&ids)?.is_empty() {
         plan.installs().filter(|it| it.is_rewound).try_for_each(|it| check_end(it.log))?;
     }
-    if options.to_time.is_some() {
-        for (log, logs) in source.store_states(&lacking_entries(source, ids))? {
-            read_saved(source, log, &logs)?;
+    check_saved(source, ids, staying.as_ref())
+}
+
+/// Compares the saved entries of the logs `ids` with the state log that stays in place.
+fn check_saved(
+    source: &RestoreSource,
+    ids: Vec<PartitionId>,
+    staying: Option<&StoreState>,
+) -> Result<Findings, CliError> {
+    let (mut findings, has_time) = (Findings::default(), source.options().to_time.is_some());
+    if staying.is_none() && !has_time {
+        return Ok(findings);
+    }
+    let (mut ids, mut states) = (lacking_entries(source, ids), Vec::new());
+    for (log, logs) in source.store_states(&ids)? {
+        ids.retain(|it| !logs.contains(it));
+        states.push((read_saved(source, log, &logs)?, logs));
+    }
+    // A whole run without a state log is older than every atomic write.
+    ids.retain(|id| source.run_of(id).is_some_and(|it| !it.is_partial));
+    states.push((StoreState::default(), ids));
+    for (saved, logs) in states {
+        let names: Vec<_> = logs.iter().map(|it| &*it.topic).collect();
+        let others = staying.map(|it| it.split_by_rollback(&names, &saved)).unwrap_or_default();
+        if !others.is_empty() {
+            let text = format!(
+                "later atomic writes may be undone here but stay in {}, so consumers would skip or \
+                 repeat work; restore those logs too, with --replace",
+                some_of(others)
+            );
+            findings.add(FindingKind::PartialRollback, some_of(names), text);
         }
     }
-    Ok(())
+    Ok(findings)
 }
 
 fn refusal(path: impl AsRef<Path>, reason: String) -> CliError {
@@ -75,25 +105,21 @@ fn refusal(path: impl AsRef<Path>, reason: String) -> CliError {
 fn check_replacement(
     plan: &RestorePlan<'_>,
     dir: &Path,
-    has_state_log: bool,
+    staying: Option<&StoreState>,
 ) -> Result<(), CliError> {
     let existing = plan.installs().map(|it| dir.join(it.log.name())).filter(|it| it.exists());
     let existing: Vec<_> = existing.collect();
     if existing.is_empty() {
         return Ok(());
     }
-    let (state, findings) =
-        (if has_state_log { None } else { StoreState::of_store(dir)? }, plan.findings());
-    if let Some(it) = findings.all().iter().find(|it| it.severity == Severity::Failure)
-        && (has_state_log || state.is_some())
-    {
+    if let Some(it) = plan.findings().all().iter().find(|it| it.severity == Severity::Failure) {
         return Err(refusal(
             dir,
             format!("a store is replaced whole, or log by log with --topic: {it}"),
         ));
     }
-    let Some(state) = state else { return Ok(()) };
-    existing.iter().try_for_each(|it| store_state::check_replacement(&state, it))
+    let Some(state) = staying else { return Ok(()) };
+    existing.iter().try_for_each(|it| store_state::check_replacement(state, it))
 }
 
 /// Fails if the log ends inside a transaction, because the store would abort all of it.
@@ -170,11 +196,6 @@ pub(super) fn restore(
             logs.iter().flat_map(|it| current.restore(&it.topic, &saved)).collect();
         if changes.is_empty() {
             continue;
-        }
-        for id in logs.iter().filter(|it| current.has_later_commits(&it.topic, &saved)) {
-            let text = "later atomic writes are undone here, but not in the logs and consumers \
-                        that stay; seek those consumers back";
-            findings.add(FindingKind::SeveralCuts, id.name(), text);
         }
         if path.is_none() {
             let staging = Staging::create(&installer.plan(&incoming)?.path)?;

@@ -95,6 +95,11 @@ impl<'a> RestorePlan<'a> {
         all
     }
 
+    /// Adds the findings of the caller's own checks.
+    pub fn add_findings(&mut self, findings: Findings) {
+        self.findings.append(findings);
+    }
+
     /// Returns the destination's log directories.
     #[must_use]
     pub fn log_dirs(&self) -> &[PathBuf] {

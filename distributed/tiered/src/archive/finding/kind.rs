@@ -112,6 +112,8 @@ kinds! {
     OtherRestore = "other-restore", Refusal;
     /// Remote segments have records that their log no longer had at its last backup.
     RolledBack = "rolled-back", Refusal;
+    /// Atomic writes may be undone in the restored logs of a store, but not in the others.
+    PartialRollback = "partial-rollback", Refusal;
     /// The node is a voter, and its quorum may be alive.
     Voter = "voter", Refusal;
 }
@@ -123,6 +125,7 @@ impl FindingKind {
         Self::TopicConfigDiffers,
         Self::Voter,
         Self::RolledBack,
+        Self::PartialRollback,
         Self::SplitTransaction,
         Self::CompactedPastLimit,
         Self::RemoteRecords,
