@@ -280,3 +280,58 @@ fn a_script_fails_if_the_commits_of_its_topic_are_pruned() {
     host.exits(0, "backup d b --keep 1");
     host.exits(1, "restore b --topic t --print commits").assert_stderr("auto.offset.reset");
 }
+
+#[test]
+fn a_resumed_restore_does_not_trust_a_partition_that_has_shrunk() {
+    for base in [0, 3, 6] {
+        let host = Host::new();
+        host.partition("d/a-0");
+        host.exits(0, "backup d b");
+        let part = host.objects("log").pop().unwrap();
+        testkit::flip_last(&part);
+        host.exits(1, "restore b r");
+        testkit::flip_last(&part);
+        let done = ["r/a-0", "r/t-0"].into_iter().find(|it| host.path(it).exists()).unwrap();
+        host.remove(&format!("{done}/{base:020}.log"));
+        host.exits(2, "restore b r").assert_stderr("already exists");
+        host.exits(0, "restore b r --replace");
+        assert_eq!(host.offsets(done).len(), 9);
+    }
+}
+
+#[test]
+fn the_cleaner_checkpoint_stands_for_an_unknown_default_policy() {
+    for was_compacted in [false, true] {
+        let host = Host::with_topic(&[]);
+        host.node("d", &configured(OLD, &[2, 1], &[("delete.retention.ms", "1")]));
+        if was_compacted {
+            host.write("d/cleaner-offset-checkpoint", "0\n1\nt 0 6\n");
+        }
+        host.exits(0, "backup d b");
+        host.exits(0, "restore b --node r");
+        assert_eq!(host.path("r/t-0").exists(), !was_compacted);
+    }
+}
+
+#[test]
+fn the_config_shows_a_voter_without_election_state() {
+    let host = lost(&topic("t", OLD, &[1], 1));
+    for (voters, code) in [("2@b:1, 1@a:1", 2), ("2@b:1,3@c:1", 0)] {
+        host.write("server", format!("node.id=1\ncontroller.quorum.voters={voters}"));
+        let run = host.exits(code, "restore b --node r --config server");
+        assert_eq!(run.stderr.contains("--accept voter"), code == 2);
+    }
+}
+
+#[test]
+fn more_partitions_and_another_cluster_get_a_warning() {
+    let host = lost(&topic("t", OLD, &[1], 1));
+    let mut wider = topic("t", NEW, &[1], 1);
+    wider.push(wider[1].clone().with("PartitionId", 1));
+    host.node("n", &wider);
+    host.write("n/meta.properties", KRAFT.replace("test", "other"));
+    host.exits(0, "restore b n").assert_stderr("keys map to other ones");
+    host.remove("d");
+    host.rename("n", "d");
+    host.run("backup d b --accept-loss").assert_stderr("--run 1 has the old one");
+}

@@ -211,7 +211,7 @@ impl Backup {
         generation.has_transactions |= !late_commits.is_empty();
         generation.config = config.map(known_config).unwrap_or_default();
         generation.cluster_id = node.and_then(cluster_of);
-        generation.topic = node.zip(config).map(|(node, it)| TopicInfo::of(node, &id.topic, it));
+        generation.topic = node.zip(config).map(|(node, it)| TopicInfo::of(node, &id, it));
         // The only in-sync replica commits each record at once, whatever its checkpoint says.
         let own_id = node.and_then(Node::node_id);
         generation

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{Node, NodeKind};
+use alluvium_log_manager::config_def::split_voter;
+use alluvium_log_manager::{Node, NodeKind, ServerProperties};
 use alluvium_segment::files;
 use serde_json::Value;
 
@@ -38,4 +39,10 @@ pub(super) fn known_voters(metadata_log: &Path, own: Option<i32>) -> BTreeSet<i3
         Some(all) => all.iter().filter_map(|it| id(&it["voterId"])).chain(leader).collect(),
         None => [leader, voted, voted.and(own)].into_iter().flatten().collect(),
     }
+}
+
+/// Returns the voters of the static quorum that a config states.
+pub(super) fn stated_voters(server: &ServerProperties) -> BTreeSet<i32> {
+    let entries = server.get("controller.quorum.voters").unwrap_or_default().split(',');
+    entries.filter_map(|it| Some(split_voter(it.trim())?.0)).collect()
 }

@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log_manager::{ConfigSource, LogConfig, MetadataLog, Node, TopicConfig};
+use alluvium_log_manager::{
+    CheckpointKind, ConfigSource, Io, LogConfig, MetadataLog, Node, TopicConfig, TopicPartition,
+};
 use serde_json::{Value, json};
+
+use crate::PartitionId;
 
 /// A topic's layout and stated config.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,11 +22,14 @@ pub struct TopicInfo {
     /// The values that came from `server.properties` or a dynamic broker config, if they were
     /// saved.
     pub inherited: Option<BTreeMap<String, String>>,
+    /// Whether the cleaner had compacted the partition under a `cleanup.policy` that the backup
+    /// could not see.
+    pub looks_compacted: bool,
 }
 
 impl TopicInfo {
-    pub(super) fn of(node: &Node, topic: &str, config: &TopicConfig) -> Self {
-        let image = node.metadata_log().map(MetadataLog::image);
+    pub(super) fn of(node: &Node, id: &PartitionId, config: &TopicConfig) -> Self {
+        let (image, topic) = (node.metadata_log().map(MetadataLog::image), &*id.topic);
         let found = image.and_then(|it| it.topic(topic)).filter(|_| config.unknown().is_none());
         // A stored config has every key, so its default values say nothing.
         let defaults = LogConfig::default().to_properties();
@@ -45,6 +52,7 @@ impl TopicInfo {
             partitions: first.and(found).map(|it| it.partitions().size_hint().0),
             replication_factor: first
                 .map(|it| it.replicas.len().saturating_sub(it.adding_replicas.len())),
+            looks_compacted: is_assumed(config, "cleanup.policy") && was_cleaned(node, id),
             config: config.unknown().is_none().then_some(stated),
             inherited: Some(
                 inherited.map(|(key, it)| (key.to_owned(), it.value.clone())).collect(),
@@ -62,6 +70,7 @@ impl TopicInfo {
         json!({
             "partitions": self.partitions, "replication_factor": self.replication_factor,
             "config": self.config, "inherited": self.inherited,
+            "looks_compacted": self.looks_compacted,
         })
     }
 
@@ -72,8 +81,20 @@ impl TopicInfo {
             replication_factor: count("replication_factor"),
             config: serde_json::from_value(json["config"].clone()).ok(),
             inherited: serde_json::from_value(json["inherited"].clone()).ok(),
+            looks_compacted: json["looks_compacted"] == true,
         })
     }
+}
+
+/// Returns whether a source that was not read could override this key.
+pub(super) fn is_assumed(config: &TopicConfig, key: &str) -> bool {
+    config.assumed().iter().any(|it| it.0 == key)
+}
+
+fn was_cleaned(node: &Node, id: &PartitionId) -> bool {
+    let (io, key) = (Io::new(), TopicPartition::new(&*id.topic, id.partition));
+    let mut all = node.log_dirs().iter().flat_map(|it| it.checkpoint(&io, CheckpointKind::Cleaner));
+    all.any(|it| it.offset(&key).is_some())
 }
 
 pub(super) fn without_defaults(config: &BTreeMap<String, String>) -> BTreeMap<String, String> {

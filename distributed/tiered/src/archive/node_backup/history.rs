@@ -21,7 +21,13 @@ impl BackupPlan<'_> {
     ) -> Result<()> {
         let mut last = findings.tolerate(run.predecessor(bucket))?.flatten();
         // The lease has checked that the operator allows another cluster, whose runs stay.
-        last.take_if(|it| it.cluster_id.iter().zip(&run.cluster_id).any(|it| it.0 != it.1));
+        if let Some(other) =
+            last.take_if(|it| it.cluster_id.iter().zip(&run.cluster_id).any(|it| it.0 != it.1))
+        {
+            let text =
+                format!("it now backs up another cluster; --run {} has the old one", other.id);
+            findings.add(FindingKind::AcceptedLoss, bucket, text);
+        }
         last.iter().try_for_each(|last| self.compare_disks(run, last, bucket, findings))?;
         if self.is_partial && self.options.topics.is_empty() {
             return Ok(());

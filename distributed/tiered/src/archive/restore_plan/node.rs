@@ -13,7 +13,7 @@ use super::RestoredPartition;
 use crate::archive::FindingKind::{
     NodeMismatch, NotBackedUp, NotCarriedOver, ShorterCopy, Skipped, Unchecked, Voter,
 };
-use crate::archive::identity::real_path;
+use crate::archive::identity::{real_path, stated_voters};
 use crate::archive::restore_source::SavedMetadata;
 use crate::archive::{ArchiveError, ArchivedLog, BackupRun, Findings, RestoreSource, Result};
 
@@ -86,14 +86,15 @@ pub(super) fn missing_files(
     let node = source.options.node_options().open_dirs(dirs).map_err(InstallError::from)?;
     let given =
         node.metadata_log().map(|it| SavedMetadata::of_dir(it.path(), None)).transpose()?.flatten();
-    let mut logs = [&given, &source.later_metadata, &source.metadata].into_iter().flatten();
+    let logs = [&given, &source.later_metadata, &source.metadata].into_iter().flatten();
+    let stated = source.options.server.as_ref().map(stated_voters).unwrap_or_default();
+    let mut quorums = logs.map(|it| (&it.voters | &stated, it));
     if let Some(id) = run.node_id
-        && let Some(saved) = logs.find(|it| it.voters.len() > 1 && it.voters.contains(&id))
+        && let Some((voters, saved)) = quorums.find(|it| it.0.len() > 1 && it.0.contains(&id))
     {
         let text = format!(
-            "it is one of the voters {:?}, and would forget its later votes and metadata; unless \
-             the whole quorum is lost, replace it as a new voter, and restore without --node",
-            saved.voters
+            "it is one of the voters {voters:?}, and would forget its later votes and metadata; \
+             unless the whole quorum is lost, replace it as a new voter, and restore without --node"
         );
         // A cluster with one broker is meant to be restored node by node.
         let kind = if saved.log.image().brokers().count() == 1 { Unchecked } else { Voter };

@@ -13,8 +13,9 @@ use alluvium_record_format::{Entries, Entry, Position};
 use super::step::{Action, Step};
 use crate::archive::FindingKind::{
     Adapted, LeftToReplication, RemoteRecords, Retention, SeveralCuts, SplitTransaction,
-    StaleReplica, TopicConfigDiffers, UnknownConfig,
+    StaleReplica, TopicConfigDiffers, Unchecked, UnknownConfig,
 };
+use crate::archive::topic::is_assumed;
 use crate::archive::{ArchivedLog, BackupRun, Findings, RestoreSource, Result, some_of};
 
 pub(super) const STALE: &str = "the leader may have removed tombstones that this copy lacks \
@@ -57,7 +58,10 @@ impl<'a> Risks<'a> {
         if !step.has_leader || step.log.offsets().is_empty() {
             return false;
         }
-        let Some(limit) = tombstone_lifetime(&step.log, node, image) else { return false };
+        let looks_compacted = options.server.is_none() && step.log.topic().looks_compacted;
+        let Some(limit) = tombstone_lifetime(&step.log, node, image, looks_compacted) else {
+            return false;
+        };
         let now = SystemClock.now();
         // The other half is for the download, the startup and the catch-up.
         let time = self.last_in_sync(step).filter(|it| it.get().abs_diff(now.get()) < limit / 2);
@@ -125,6 +129,15 @@ impl<'a> Risks<'a> {
             return Ok(());
         }
         let topic = &log.id.topic;
+        let image = installer.node().metadata_log().map(MetadataLog::image);
+        if plan.has_new_id
+            && let Some(old) = log.topic().partitions
+            && let Some(new) = image.and_then(|it| it.topic(topic))
+            && new.partitions().size_hint().0 > old
+        {
+            let text = format!("it now has more partitions than {old}, so keys map to other ones");
+            findings.add(Unchecked, topic, text);
+        }
         let found = installer.node().topic_config(topic);
         let (config, is_unknown) = (found.config(), found.unknown().is_some());
         if plan.has_new_id
@@ -211,11 +224,12 @@ impl<'a> Risks<'a> {
     }
 }
 
-/// Returns the lowest `delete.retention.ms` in any config, unless none of them compacts.
+/// Returns the lowest `delete.retention.ms` in any config, unless the topic is not compacted.
 fn tombstone_lifetime(
     log: &ArchivedLog,
     node: &Node,
     newest: Option<&MetadataImage>,
+    looks_compacted: bool,
 ) -> Option<u64> {
     let (topic, saved) = (&log.id.topic, log.config(&[]).unwrap_or_default());
     let later =
@@ -229,11 +243,7 @@ fn tombstone_lifetime(
     let limit = known
         .map(|it| it.config().delete_retention_ms())
         .fold(saved.delete_retention_ms(), u64::min);
-    all.any(|it| it.cleanup_policy().compacts()).then_some(limit)
-}
-
-fn is_assumed(config: &TopicConfig, key: &str) -> bool {
-    config.assumed().iter().any(|it| it.0 == key)
+    (looks_compacted || all.any(|it| it.cleanup_policy().compacts())).then_some(limit)
 }
 
 /// Returns the number of leading extents that have exceeded `retention.ms`.

@@ -44,7 +44,7 @@ impl RestoreSource {
         }
         if !absent.is_empty() {
             let text = format!("the cluster also had {}", some_of(absent));
-            self.report_absent("other brokers' partitions", &text, findings);
+            self.report_absent("partitions that the backups lack", &text, findings);
         }
         let is_gone = |id: &&PartitionId| {
             image.topic_by_id(id.topic_id).is_none() && self.run_of(id).is_none()
