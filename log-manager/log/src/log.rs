@@ -230,6 +230,8 @@ pub(crate) struct Shared {
     state: Option<Mutex<StateStore>>,
     /// Whether the log stores its own config. In a managed log directory, the broker owns it.
     stores_config: AtomicBool,
+    /// The caller's keys while a standalone log's config is unknown. The lock orders its changes.
+    pending_keys: Mutex<Option<LogConfig>>,
     owns_state: bool,
     copies: Copies,
     /// Whether the manager, instead of the last clone, waits for background tasks.

@@ -165,3 +165,38 @@ fn a_limit_deletes_nothing_after_an_interrupted_change_to_compaction() {
     manager.alter_topic_config("t", [("retention.bytes", Some("0"))]).unwrap();
     assert!(!create(&manager, 1).config().cleanup_policy().deletes());
 }
+
+#[test]
+fn a_config_that_was_unreadable_at_open_is_not_replaced_by_the_suspended_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, keys) = (dir.path().join("t-0"), [("cleanup.policy", "compact"), (TIME, "5")]);
+    let stored = LogConfig::from_properties(keys).unwrap();
+    drop(Log::options().config(stored).open(&path).unwrap());
+    let file = path.join("alluvium-config.properties");
+    let intact = std::fs::read(&file).unwrap();
+    std::fs::write(&file, "").unwrap();
+
+    let log = Log::options().config(one("segment.ms", "7")).open(&path).unwrap();
+    log.alter_config([("flush.ms", Some("8"))]).unwrap();
+    assert!(std::fs::read(&file).unwrap().is_empty());
+    std::fs::write(&file, intact).unwrap();
+    log.alter_config([("flush.messages", Some("9"))]).unwrap();
+    drop(log);
+
+    let named = [("segment.ms", "7"), ("flush.ms", "8"), ("flush.messages", "9")];
+    let expected = LogConfig::from_properties(keys.into_iter().chain(named)).unwrap();
+    assert_eq!(Log::options().open(&path).unwrap().config(), expected);
+}
+
+#[test]
+fn an_unreadable_cleaner_checkpoint_does_not_suspend_retention_permanently() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, checkpoint) = (dir.path().join("t-0"), dir.path().join("cleaner-offset-checkpoint"));
+    std::fs::write(&checkpoint, "corrupt").unwrap();
+    let log = Log::options().config(one(TIME, "-1")).open(&path).unwrap();
+    assert!(!log.config().cleanup_policy().deletes());
+    std::fs::remove_file(checkpoint).unwrap();
+    log.alter_config([("retention.bytes", Some("5"))]).unwrap();
+    assert!(log.config().cleanup_policy().deletes());
+    assert_eq!(limits(&log), (None, Some(5)));
+}

@@ -4,9 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_node::{
-    CleanupPolicy, DirKind, LogConfig, Node, PartitionPath, StoredConfig, TopicConfig,
-};
+use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig};
 use alluvium_segment::Io;
 use alluvium_segment::files::{META_PROPERTIES, is_managed};
 
@@ -67,21 +65,22 @@ impl Log {
         }
         let given = if config.is_empty() { config.as_defaults() } else { config };
         if self.is_unhosted {
-            return self.put_in_effect(&given, None);
+            // A host orders its own calls.
+            return self.put_in_effect(&given);
         }
         let (shared, dir) = (&self.shared, self.shared.dir.path());
-        let mut is_stored = may_store(&dir, shared.owns_state);
-        // An unknown config has suspended cleanup, until the caller's keys settle it.
-        let mut policy = None;
-        if self.config().cleanup_policy() == CleanupPolicy::NONE {
-            let found = find(&PartitionPath::listed(dir))?;
-            if found.unknown().is_some() {
-                let found = found.with_keys(&given)?;
-                policy = Some(found.config().cleanup_policy());
-                is_stored &= found.unknown().is_none();
-            }
+        let mut pending = shared.pending_keys.lock();
+        if let Some(earlier) = &*pending {
+            // The config in effect has suspended cleanup, so it is no base for the stored one.
+            let keys = given.layered_over(earlier)?;
+            let (config, is_known) = resolve(&PartitionPath::listed(dir.clone()), &keys)?;
+            self.put_in_effect(&config)?;
+            *pending = (!is_known).then_some(keys);
+        } else {
+            self.put_in_effect(&given)?;
         }
-        self.put_in_effect(&given, policy)?;
+        let is_stored = pending.is_none() && may_store(&dir, shared.owns_state);
+        drop(pending);
         shared.stores_config.fetch_or(is_stored, Ordering::AcqRel);
         shared.check_open()?;
         shared.store_config().inspect_err(|error| {
@@ -101,22 +100,11 @@ impl Log {
         }
     }
 
-    fn put_in_effect(
-        &self,
-        given: &LogConfig,
-        policy: Option<CleanupPolicy>,
-    ) -> Result<(), LogError> {
-        let shared = &self.shared;
-        // Concurrent changes of different keys must all apply. A host orders its own calls.
-        let one_at_a_time = (!self.is_unhosted).then(|| shared.writer.lock());
-        let before = self.config();
-        let mut config = self.effective_config(given.layered_over(&before)?.complete());
-        if let Some(policy) = policy {
-            config = config.to_builder().cleanup_policy(policy).build()?;
-        }
+    fn put_in_effect(&self, given: &LogConfig) -> Result<(), LogError> {
+        let (shared, before) = (&self.shared, self.config());
+        let config = self.effective_config(given.layered_over(&before)?.complete());
         let flushes_sooner = config.flush_ms() < before.flush_ms();
         shared.config.store(Arc::new(config));
-        drop(one_at_a_time);
         if flushes_sooner {
             // A pending timer would fire too late.
             shared.is_flush_scheduled.store(false, Ordering::Release);
@@ -126,12 +114,17 @@ impl Log {
     }
 }
 
+/// The config that a log is opened with.
+pub(super) struct Resolved {
+    pub(super) config: LogConfig,
+    pub(super) must_store: bool,
+    /// The caller's keys, if the rest is unknown.
+    pub(super) pending_keys: Option<LogConfig>,
+}
+
 impl LogOptions {
-    /// Returns the partition's config with the caller's keys, and whether the log must store it.
-    pub(super) fn resolve_config(
-        &self,
-        partition: &PartitionPath,
-    ) -> Result<(LogConfig, bool), LogError> {
+    /// Returns the partition's config with the caller's keys.
+    pub(super) fn resolve_config(&self, partition: &PartitionPath) -> Result<Resolved, LogError> {
         let path = partition.path();
         DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
         let (given, has_keeper) = (self.config.clone().unwrap_or_default(), self.keeper.is_some());
@@ -139,12 +132,11 @@ impl LogOptions {
             // The caller has consulted the node, or the node has nothing to add.
             if partition.has_catalog()? { given.tiered() } else { given.clone() }
         } else {
-            let found = find(partition)?.with_keys(&given)?;
-            if let Some(reason) = found.unknown() {
-                trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
-                return Ok((found.config().clone(), false));
+            let (config, is_known) = resolve(partition, &given)?;
+            if !is_known {
+                return Ok(Resolved { config, must_store: false, pending_keys: Some(given) });
             }
-            keeping_siblings(partition, &given, found.config())?
+            config
         };
         // An empty config resets a standalone log's retention, but never to a shorter one.
         if self.config.is_some()
@@ -155,14 +147,18 @@ impl LogOptions {
             let reset = config.to_builder().retention_ms(given.keeping(&config).retention_ms());
             let reset = reset.retention_bytes(None).build()?;
             if reset != config {
-                return Ok((reset, self.owns_state()));
+                return Ok(Resolved {
+                    config: reset,
+                    must_store: self.owns_state(),
+                    pending_keys: None,
+                });
             }
         }
-        let is_stored = !given.is_empty()
+        let must_store = !given.is_empty()
             && self.owns_state()
             && may_store(path, true)
             && (StoredConfig::is_needed_for(&given) || StoredConfig::exists(path));
-        Ok((config, is_stored))
+        Ok(Resolved { config, must_store, pending_keys: None })
     }
 }
 
@@ -202,10 +198,16 @@ fn keeping_siblings(
     Ok(given.layered_over(&found.keeping(&sibling))?.complete())
 }
 
-fn find(partition: &PartitionPath) -> Result<TopicConfig, LogError> {
-    let found = node_of(partition)?.config(partition);
-    found.check_read(partition.path())?;
-    Ok(found)
+/// Returns the node's config with the `given` keys, and whether it is known.
+fn resolve(partition: &PartitionPath, given: &LogConfig) -> Result<(LogConfig, bool), LogError> {
+    let (found, path) = (node_of(partition)?.config(partition), partition.path());
+    found.check_read(path)?;
+    let found = found.with_keys(given)?;
+    if let Some(reason) = found.unknown() {
+        trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
+        return Ok((found.config().clone(), false));
+    }
+    Ok((keeping_siblings(partition, given, found.config())?, true))
 }
 
 fn node_of(partition: &PartitionPath) -> Result<Node, LogError> {

@@ -16,6 +16,7 @@ use alluvium_segment::{
     SegmentError, ownership,
 };
 
+use super::configure::Resolved;
 use super::gap_state::Gaps;
 use super::journaled::Member;
 use super::pending_deletions::PendingDeletions;
@@ -145,10 +146,10 @@ impl LogOptions {
         let partition = open_partition(path.path(), &lock, &pool)?;
         let is_untracked = self.is_first_host(&path)?;
         self.resolve_copies(pool.io(), &path)?;
-        let (config, stores_config) = self.resolve_config(&path)?;
+        let resolved = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
         let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
-        let load_config = self.load_config(&config, state).evidence(&evidence);
+        let load_config = self.load_config(&resolved.config, state).evidence(&evidence);
         let loaded = load(&partition, &load_config.untracked_syncs(is_untracked), progress)
             .map_err(|source| LogError::Load { source })?;
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
@@ -163,7 +164,7 @@ impl LogOptions {
             health.fail(&Arc::new(LogError::File { source }));
             health.check()?;
         }
-        let opening = Opening { partition, config, health, state, store, stores_config, gaps };
+        let opening = Opening { partition, resolved, health, state, store, gaps };
         let log = self.start(opening, loaded)?;
         log.shared.find_missing_at_open(state, evidence)?;
         log.finish_open(state.clean)?;
@@ -231,8 +232,8 @@ impl LogOptions {
     }
 
     fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {
-        let Opening { partition, config, health, state, store, stores_config, gaps } = opening;
-        let (dir, now) = (partition.path(), self.clock.now());
+        let Opening { partition, resolved, health, state, store, gaps } = opening;
+        let (config, dir, now) = (resolved.config, partition.path(), self.clock.now());
         let monotonic_ms = self.clock.monotonic_ms();
         let mut jitter = Jitter::new(RandomState::new().hash_one(&dir));
         let jitter_ms = config.roll_jitter_ms(jitter.next());
@@ -240,8 +241,7 @@ impl LogOptions {
         let segments = Arc::new(SegmentList::new(&loaded.segments));
         let local_start = loaded.log_start_offset.max(segments.first().base_offset());
         let (owner, owns_state) = (Arc::new(partition.own()?), self.owns_state());
-        let last = Arc::clone(segments.active());
-        let active = owner.reopen(last, config.segment(), birth)?;
+        let active = owner.reopen(Arc::clone(segments.active()), config.segment(), birth)?;
         let backlog = bytes_past(&segments, loaded.recovery_point, loaded.resume_point);
         let mut effects = Effects::default();
         if loaded.epochs.is_dirty() {
@@ -283,7 +283,8 @@ impl LogOptions {
             backlog: Backlog::new(self.recovery_budget_bytes, backlog),
             keeper: self.keeper,
             state: store.map(Mutex::new),
-            stores_config: AtomicBool::new(stores_config),
+            stores_config: AtomicBool::new(resolved.must_store),
+            pending_keys: Mutex::new(resolved.pending_keys),
             owns_state,
             copies: self.copies.unwrap_or_default(),
             is_detached: AtomicBool::new(false),
@@ -307,11 +308,10 @@ impl LogOptions {
 /// Everything that is resolved before a log starts, other than its loaded segments.
 struct Opening {
     partition: Arc<PartitionDir>,
-    config: LogConfig,
+    resolved: Resolved,
     health: DirHealth,
     state: LogState,
     store: Option<StateStore>,
-    stores_config: bool,
     gaps: Gaps,
 }
 
