@@ -1,15 +1,15 @@
 //! Detects and loads cold file ranges, whose pages are not in the page cache.
 
-use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use alluvium_platform::cache::{page_bytes, read_may_block, stat, try_read_cached};
+use alluvium_platform::cache::{page_bytes, stat, try_read_cached};
 use alluvium_segment::page_cache;
 
 use crate::buffers::Staged;
 use crate::file_slice::FileSlice;
+use crate::read_ahead::is_cached;
 use crate::response::len_u64;
 
 /// The number of bytes checked, and loaded if necessary, at a time.
@@ -64,14 +64,4 @@ impl Window {
             }
         }
     }
-}
-
-/// Returns whether a byte range is cached.
-///
-/// The query needs ownership or write access, and a seccomp filter can forbid it. The first and the
-/// last byte then decide.
-pub(crate) fn is_cached(file: &File, bytes: &Range<u64>) -> bool {
-    page_cache::is_resident(file, bytes.clone()).unwrap_or_else(|_denied| {
-        !read_may_block(file, bytes.start) && !read_may_block(file, bytes.end - 1)
-    })
 }

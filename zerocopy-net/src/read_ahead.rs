@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use alluvium_platform::blocking;
+use alluvium_platform::cache::read_may_block;
 use alluvium_segment::page_cache;
 use tracing::debug;
 
-use crate::cold::is_cached;
 use crate::file_slice::FileSlice;
 
 /// The number of consecutive in-order slices after which a reader counts as sequential.
@@ -144,4 +144,14 @@ impl Drop for ReadAhead {
     fn drop(&mut self) {
         self.evict_prefetched(u64::MAX);
     }
+}
+
+/// Returns whether a byte range is cached.
+///
+/// The query needs ownership or write access, and a seccomp filter can forbid it. The first and the
+/// last byte then decide.
+pub(crate) fn is_cached(file: &File, bytes: &Range<u64>) -> bool {
+    page_cache::is_resident(file, bytes.clone()).unwrap_or_else(|_denied| {
+        !read_may_block(file, bytes.start) && !read_may_block(file, bytes.end - 1)
+    })
 }
