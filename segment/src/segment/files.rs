@@ -165,9 +165,12 @@ impl Segment {
         let dir = self.dir.pin();
         let from = dir.join(self.name(kind).to_string());
         let to = dir.join(self.name(kind).with_suffix(suffix).to_string());
+        // An earlier segment with this base offset has the same `.deleted` name, so its delayed
+        // deletion can unlink the file before a retry.
+        let may_be_missing = kind != FileKind::Log || (suffix == Suffix::Deleted && from == to);
         match self.dir.io().rename(&from, &to) {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::NotFound && kind != FileKind::Log => {}
+            Err(error) if error.kind() == ErrorKind::NotFound && may_be_missing => {}
             Err(error) => return Err(SegmentError::file(IoOp::Rename, &from, error)),
         }
         self.suffixes[slot(kind)].store(suffix.to_u8(), Ordering::Release);

@@ -293,3 +293,36 @@ fn a_valid_gap_that_a_full_disk_keeps_from_the_ledger_never_becomes_a_loss() {
         assert_eq!(disk.open_clean().missing_offsets().unwrap(), []);
     }
 }
+
+/// Two segments of one base offset share their `.deleted` name.
+#[test]
+fn an_interrupted_deletion_resumes_after_its_predecessor_is_unlinked() {
+    for truncates in [false, true] {
+        let (disk, log) = Disk::with_log();
+        // The empty roll and the truncation leave segments that wait for their deletion.
+        log.roll().unwrap();
+        follow_three_segments(&log);
+        log.truncate_to(Offset::new(3)).unwrap();
+        for batch in &l3()[1..] {
+            follow(&log, batch);
+            log.roll().unwrap();
+        }
+        log.update_high_watermark(log.log_end_offset()).unwrap();
+        log.increment_log_start_offset(Offset::new(3)).unwrap();
+        let delete = || {
+            if truncates {
+                log.truncate_to(Offset::new(6)).map(drop)
+            } else {
+                log.delete_segments_below_start().map(drop)
+            }
+        };
+        disk.faults.fail_once(ErrorKind::StorageFull, |call| {
+            matches!(call, IoCall::Rename { from, .. } if from.extension().unwrap() == "index")
+        });
+        delete().unwrap_err();
+        log.delete_pending_files().unwrap();
+        delete().unwrap();
+        assert_eq!(bases(&log), if truncates { [0, 3, 6] } else { [3, 6, 9] });
+        assert_eq!(read(&disk.reopen(log), 3).unwrap(), [(3, 5)]);
+    }
+}
