@@ -144,7 +144,7 @@ impl Client {
             ErrorKind::Conflict => Outcome::Conflict,
             ErrorKind::OutOfRange => Outcome::OutOfRange,
             _ if error.shortage().is_some() => Outcome::Shortage,
-            _ => panic!("{call:?} failed: {error:?}"),
+            _ => panic!("{call:?} failed: {error:?}; {}", self.store.health()),
         })
     }
 
