@@ -270,7 +270,7 @@ impl Java {
 fn a_jvm_and_this_process_exclude_each_other() {
     let version = Command::new("javac").arg("-version").output();
     if !version.is_ok_and(|output| output.status.success()) {
-        println!("skipped: there is no JDK to hold the lock");
+        testkit::skip_without("java", "there is no JDK to hold the lock");
         return;
     }
     let temp = tempfile::tempdir().unwrap();

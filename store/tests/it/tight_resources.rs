@@ -17,7 +17,6 @@ pub(crate) fn options() -> Options {
 }
 
 /// Reruns the calling test with an 8 MiB tmpfs at `disk`. Returns `true` in that child process.
-#[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
 pub(crate) fn is_on_small_disk() -> bool {
     if child_argument().is_some() {
         return true;
@@ -45,7 +44,7 @@ pub(crate) fn is_on_small_disk() -> bool {
             return false;
         }
     }
-    eprintln!("skipped: cannot mount a tmpfs in a namespace of its own");
+    testkit::skip_without("mount", "tmpfs cannot be mounted in a new namespace");
     false
 }
 

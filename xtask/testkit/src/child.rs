@@ -23,7 +23,6 @@ pub fn delegate(test: &str) -> bool {
 /// Like [`delegate`], with the child's `TMPDIR` on a new file system in a private mount namespace.
 ///
 /// Skips the test if the file system cannot be mounted.
-#[expect(clippy::print_stderr, reason = "reports why the test is skipped")]
 pub fn delegate_on(file_system: &str, options: &str, test: &str) -> bool {
     if is_child(test) {
         return false;
@@ -42,7 +41,7 @@ pub fn delegate_on(file_system: &str, options: &str, test: &str) -> bool {
             return true;
         }
     }
-    eprintln!("skipped: cannot mount a {file_system} in a namespace of its own");
+    crate::skip_without("mount", &format!("{file_system} cannot be mounted in a new namespace"));
     true
 }
 
@@ -66,4 +65,5 @@ fn is_child(test: &str) -> bool {
 fn assert_passed(output: &Output) {
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success(), "{}\n{stdout}{stderr}", output.status);
+    assert!(!stdout.contains("running 0 tests"), "no test has the given name");
 }

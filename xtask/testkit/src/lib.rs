@@ -3,6 +3,7 @@
 
 pub mod child;
 mod executor;
+mod fork;
 pub mod heap;
 mod recorder;
 mod samples;
@@ -17,9 +18,21 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use executor::block_on;
+pub use fork::Fork;
 pub use recorder::Values;
 pub use samples::{at_offset, one_record, three_batches};
 pub use spans::traced;
+
+/// Reports that a test lacks a prerequisite, such as `java`, `mount` or `strace`.
+///
+/// Fails the test instead if `TESTKIT_REQUIRE` lists `need`, as it does in CI.
+#[track_caller]
+#[expect(clippy::print_stderr, reason = "reports why the test is skipped")]
+pub fn skip_without(need: &str, reason: &str) {
+    let required = std::env::var("TESTKIT_REQUIRE").unwrap_or_default();
+    assert!(required.split(',').all(|it| it != need), "TESTKIT_REQUIRE has {need}, but {reason}");
+    eprintln!("skipped: {reason}");
+}
 
 /// Decodes hexadecimal digits. Whitespace and `|` may separate them.
 pub fn hex(text: &str) -> Vec<u8> {

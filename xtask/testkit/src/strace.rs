@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 /// Returns whether `strace` works here, and otherwise prints why the test is skipped.
-#[expect(clippy::print_stdout, reason = "reports a skipped test")]
 pub fn is_available() -> bool {
     let status = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
     let works = status.as_ref().is_ok_and(std::process::ExitStatus::success);
     if !works {
-        println!("not traced: strace does not work here: {status:?}");
+        crate::skip_without("strace", &format!("strace does not work here: {status:?}"));
     }
     works
 }
