@@ -29,6 +29,7 @@ fn main() -> ExitCode {
 
 /// Runs the broker, then returns without waiting for requests stuck in blocking code.
 fn start(args: &Args) -> anyhow::Result<()> {
+    alluvium_platform::seccomp::probe();
     raise_descriptor_limit();
     let runtime = tokio::runtime::Runtime::new()?;
     let ended = runtime.block_on(run(args));

@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    alluvium_platform::seccomp::probe();
     alluvium::run(std::env::args_os())
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use crate::file_system::FileSystem;
@@ -87,7 +88,7 @@ pub fn allocate(file: &File, position: u64, len: u64) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Starts writing the file's dirty pages to disk. The fallback does nothing.
+/// Starts writing the file's dirty pages to disk. Does nothing on overlayfs or in the fallback.
 ///
 /// # Errors
 ///
@@ -103,10 +104,25 @@ pub fn start_writeback(file: &File) -> io::Result<()> {
 /// # Errors
 ///
 /// Returns the error from `sync_file_range`. A later sync reports a writeback error only through
-/// another descriptor that was already open.
+/// another descriptor that was already open. On overlayfs, the call uses `msync`, and fails without
+/// `/proc` or the permission to write the file.
 pub fn write_back(file: &File, position: u64, len: u64) -> io::Result<()> {
-    return_on_linux!(sys::sync_file_range(file, (position, len), libc::SYNC_FILE_RANGE_WAIT_AFTER));
+    return_on_linux!(if FileSystem::of(file) == FileSystem::Overlay {
+        // The overlay's own inode has no pages. A mapping reaches those of the real file, but
+        // `msync` ignores the mapping of a read-only descriptor.
+        let writable = File::options().read(true).write(true).open(path_of(file))?;
+        let end = if len == 0 { u64::MAX } else { position.saturating_add(len) };
+        let start = position - position % crate::cache::page_bytes();
+        sys::msync(&writable, start..end.min(file.metadata()?.len()))
+    } else {
+        sys::sync_file_range(file, (position, len), libc::SYNC_FILE_RANGE_WAIT_AFTER)
+    });
     Ok(())
+}
+
+/// Returns the path that opens `file` again on Linux, even after a rename.
+pub(crate) fn path_of(file: &File) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
 /// Returns the `open` flags with which a write bypasses the page cache and is durable on return,
@@ -160,10 +176,7 @@ pub fn can_sync_file_system(file: &File) -> bool {
 /// Returns the error from `fstat`, `mmap` or `msync`.
 pub fn write_back_mappings(file: &File) -> io::Result<()> {
     return_on_linux!(Ok(()));
-    match usize::try_from(file.metadata()?.len()).map_err(io::Error::other)? {
-        0 => Ok(()),
-        len => sys::msync(file, len),
-    }
+    sys::msync(file, 0..file.metadata()?.len())
 }
 
 /// Returns whether the file is known to be on ext2, ext3 or ext4.
@@ -213,4 +226,45 @@ fn the_end_of_data_is_past_every_written_byte() {
         let end = end_of_data(&file, 0..len);
         assert!(end > position && (crate::is_portable() || end < position + (4 << 20)), "{end}");
     }
+}
+
+#[test]
+fn a_range_is_written_back_on_overlayfs() {
+    use std::fs;
+
+    const MIB: u64 = 1 << 20;
+    let layers = tempfile::tempdir().unwrap();
+    let options = ["lowerdir", "upperdir", "workdir"].map(|it| {
+        fs::create_dir(layers.path().join(it)).unwrap();
+        format!("{it}={}", layers.path().join(it).display())
+    });
+    // An overlay cannot be the upper layer of another, and tmpfs has no writeback.
+    let kind = FileSystem::of(&File::open(layers.path()).unwrap());
+    let test = "file::a_range_is_written_back_on_overlayfs";
+    if !matches!(kind, FileSystem::Ext4 | FileSystem::Xfs | FileSystem::Btrfs | FileSystem::Overlay)
+    {
+        return testkit::skip_without(
+            "disk",
+            "the temporary directory is not known to be on a disk",
+        );
+    }
+    if kind != FileSystem::Overlay
+        && testkit::child::delegate_on("overlay", &options.join(","), test)
+    {
+        return;
+    }
+    let (path, bytes) = (layers.path().join("file"), vec![1; 12 << 20]);
+    fs::write(&path, &bytes).unwrap();
+    let file = File::open(&path).unwrap();
+    write_back(&file, 4 * MIB + 1, 4 * MIB - 1).unwrap();
+    // The kernel counts a page each time that it becomes dirty.
+    let dirtied = || {
+        let text = fs::read_to_string("/proc/thread-self/io").unwrap();
+        let count = text.lines().find_map(|it| it.strip_prefix("write_bytes: "));
+        count.unwrap().parse::<u64>().unwrap()
+    };
+    let before = dirtied();
+    io::Write::write_all(&mut File::options().write(true).open(path).unwrap(), &bytes).unwrap();
+    assert!(dirtied() - before >= 4 * MIB);
+    write_back(&file, u64::MAX, 0).unwrap();
 }

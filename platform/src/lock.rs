@@ -155,6 +155,19 @@ pub fn is_locked_by_other_process(path: &std::path::Path) -> bool {
     false
 }
 
+/// Marks a file as used by this process, until this descriptor and its mappings are closed.
+///
+/// The mark is a shared OFD lock. The fallback, and a file system without locks, set none.
+pub fn mark_in_use(file: &File) {
+    drop(set_description_lock(file, Kind::Read));
+}
+
+/// Returns whether another process is known to have called [`mark_in_use`] for the file.
+#[must_use]
+pub fn is_marked_by_other_process(file: &File) -> bool {
+    matches!(description_holder(file), Some(Ok(Some(it))) if it.pid != Some(std::process::id()))
+}
+
 /// Returns whether a lock on this directory excludes every process that can open it.
 /// A network file system keeps such a lock on one host.
 #[must_use]

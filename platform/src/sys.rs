@@ -1,7 +1,7 @@
 //! Safe wrappers for the system calls and instructions that `rustix` lacks.
 
-#[cfg(target_os = "linux")]
-mod seccomp;
+#[cfg(all(target_os = "linux", feature = "probe"))]
+pub(crate) mod probe;
 #[cfg(target_os = "linux")]
 pub(crate) mod tls;
 
@@ -11,6 +11,8 @@ use std::os::fd::AsRawFd;
 use std::ptr;
 
 use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, munmap};
+
+use crate::seccomp::OptionalCall;
 
 /// The page counts that `cachestat` returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,9 +54,9 @@ struct CacheStatRange {
 
 /// The system call number of `cachestat` (Linux 6.5) on architectures with unified numbering.
 #[cfg(target_os = "linux")]
-static CACHESTAT: Option<seccomp::OptionalCall> =
+const CACHESTAT: Option<libc::c_long> =
     if cfg!(any(target_arch = "x86_64", target_arch = "aarch64", target_arch = "riscv64")) {
-        Some(seccomp::OptionalCall::new(451))
+        Some(451)
     } else {
         None
     };
@@ -67,7 +69,8 @@ static CACHESTAT: Option<seccomp::OptionalCall> =
 /// file that the caller neither owns nor may write to.
 #[cfg(target_os = "linux")]
 pub(crate) fn cachestat(file: &File, position: u64, len: u64) -> io::Result<CacheStat> {
-    let number = CACHESTAT.as_ref().ok_or(io::ErrorKind::Unsupported)?.permitted()?;
+    let number = CACHESTAT.filter(|_| OptionalCall::Cachestat.is_allowed());
+    let number = number.ok_or(io::ErrorKind::Unsupported)?;
     let range = CacheStatRange { position, len };
     let mut stat = CacheStat::default();
     let no_flags: libc::c_uint = 0;
@@ -85,9 +88,10 @@ pub(crate) fn cachestat(file: &File, position: u64, len: u64) -> io::Result<Cach
 ///
 /// # Errors
 ///
-/// Returns the error from `mmap` or `mincore`, or `Unsupported` if a seccomp filter would kill the
-/// process for the call.
+/// Returns the error from `mmap` or `mincore`, or `Unsupported` under a seccomp filter, unless the
+/// host has [allowed](OptionalCall::allow) the call.
 pub fn mincore(file: &File, position: u64, resident: &mut [u8]) -> io::Result<()> {
+    OptionalCall::Mincore.check()?;
     let len = resident.len().checked_mul(rustix::param::page_size());
     let len = len.filter(|len| *len > 0).ok_or(io::ErrorKind::InvalidInput)?;
     with_mapping(file, position, len, |map| resident_pages(map, resident))
@@ -103,21 +107,30 @@ pub fn is_memory_resident<T>(memory: &[T]) -> bool {
     let len = skipped + size_of_val(memory);
     let mut resident = vec![0_u8; len.div_ceil(page)];
     let start = start.wrapping_byte_sub(skipped);
-    let is_known = resident_pages(start, &mut resident).is_ok();
+    let is_known =
+        OptionalCall::Mincore.is_allowed() && resident_pages(start, &mut resident).is_ok();
     memory.is_empty() || (is_known && resident.iter().all(|page| page & 1 == 1))
 }
 
-/// Calls `mincore` for as many pages as `resident` has bytes.
+/// Calls `mincore` for as many pages as `resident` has bytes. The call must be allowed.
 fn resident_pages(start: *mut libc::c_void, resident: &mut [u8]) -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    {
-        static MINCORE: seccomp::OptionalCall = seccomp::OptionalCall::new(libc::SYS_mincore);
-        MINCORE.permitted()?;
-    }
     let len = resident.len() * rustix::param::page_size();
     // SAFETY: the kernel does not access the range, and `resident` has a byte for each page of it.
     let status = unsafe { libc::mincore(start, len, resident.as_mut_ptr().cast()) };
     if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Returns whether the calling thread may have a seccomp filter.
+pub(crate) fn is_filtered() -> bool {
+    #[cfg(target_os = "linux")]
+    // SAFETY: this request has no arguments and changes nothing.
+    match unsafe { libc::prctl(libc::PR_GET_SECCOMP) } {
+        // A kernel without seccomp returns `EINVAL`. Any other error comes from a filter.
+        ..0 => io::Error::last_os_error().raw_os_error() != Some(libc::EINVAL),
+        mode => mode > 0,
+    }
+    #[cfg(not(target_os = "linux"))]
+    false
 }
 
 /// Returns the bytes that this thread has read from storage, or 0 if they are not counted.
@@ -130,10 +143,14 @@ pub(crate) fn thread_read_bytes() -> u64 {
     u64::try_from(usage.ru_inblock).unwrap_or(0) * 512
 }
 
-/// Writes back the modified pages in the first `len` bytes. All shared mappings of a file use the
-/// same pages, so a temporary one covers them.
-pub(crate) fn msync(file: &File, len: usize) -> io::Result<()> {
-    with_mapping(file, 0, len, |map| {
+/// Writes back the modified pages of a range that starts at a page boundary. All shared mappings
+/// of a file use the same pages, so a temporary one covers them.
+pub(crate) fn msync(file: &File, bytes: std::ops::Range<u64>) -> io::Result<()> {
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    let len = usize::try_from(bytes.end - bytes.start).map_err(io::Error::other)?;
+    with_mapping(file, bytes.start, len, |map| {
         // SAFETY: `map` is a mapping of `len` bytes.
         let synced = unsafe { rustix::mm::msync(map, len, MsyncFlags::SYNC) };
         synced.map_err(|errno| crate::shortage::failed_sync(errno.into()))

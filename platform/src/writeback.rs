@@ -12,6 +12,7 @@ use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 
+use rustix::fs::{OFlags, fcntl_getfl};
 use rustix::param::page_size;
 
 use self::direct::OnDisk;
@@ -34,7 +35,13 @@ use crate::{Shortage, sync};
 /// # Errors
 ///
 /// Returns the error of a read or write. The file is then as a power failure could have left it.
+/// Returns `InvalidInput` for a file in append mode, where Linux ignores the position of a write.
 pub fn repeat_lost_writes(file: &File, from: u64) -> io::Result<bool> {
+    if fcntl_getfl(file)?.contains(OFlags::APPEND) {
+        let reason =
+            "cannot repeat the writes of a file in append mode; open it with `write(true)`";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+    }
     let before = file.metadata()?;
     if from >= before.len() {
         return Ok(false);
@@ -195,4 +202,13 @@ fn the_content_and_the_modification_time_stay_the_same() {
         let after = file.metadata().unwrap();
         assert_eq!((after.len(), after.modified().unwrap()), (found.len() as u64, time));
     }
+}
+
+#[test]
+fn a_file_in_append_mode_is_refused_unchanged() {
+    let path = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&path, "batch").unwrap();
+    let file = File::options().read(true).append(true).open(&path).unwrap();
+    assert_eq!(repeat_lost_writes(&file, 0).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    assert_eq!(std::fs::read(&path).unwrap(), b"batch");
 }

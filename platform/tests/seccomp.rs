@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Write};
 
 use alluvium_platform::cache::{is_memory_resident, mincore, stat};
-use alluvium_platform::is_portable;
+use alluvium_platform::seccomp::OptionalCall;
 use alluvium_platform::writeback::repeat_lost_writes;
 use testkit::child::delegate;
 use testkit::seccomp::{forbid_cache_queries, install};
@@ -29,15 +29,34 @@ fn a_fatal_query_is_an_error() {
     repeat_lost_writes(&file, 0).unwrap();
 }
 
+fn can_query() -> bool {
+    let mut pages = [0];
+    mincore(&cached_file(), 0, &mut pages).is_ok() && pages == [1]
+}
+
 #[test]
-fn a_filter_on_other_calls_keeps_the_queries() {
-    if delegate("a_filter_on_other_calls_keeps_the_queries") {
+fn any_filter_stops_the_queries_until_the_host_allows_them() {
+    if delegate("any_filter_stops_the_queries_until_the_host_allows_them") {
         return;
     }
-    install(&[libc::SYS_reboot], libc::SECCOMP_RET_KILL_PROCESS, 0).unwrap();
-    let mut pages = [0];
-    let is_cached = mincore(&cached_file(), 0, &mut pages).is_ok() && pages == [1];
-    assert_eq!(is_cached, !is_portable());
+    install(&[libc::SYS_clone, libc::SYS_clone3], libc::SECCOMP_RET_KILL_PROCESS, 0).unwrap();
+    assert!(!can_query());
+    install(&[libc::SYS_prctl], libc::SECCOMP_RET_ERRNO | libc::EPERM.unsigned_abs(), 0).unwrap();
+    assert!(!can_query());
+    OptionalCall::Mincore.allow();
+    assert!(can_query() && !OptionalCall::Cachestat.is_allowed());
+}
+
+#[test]
+#[cfg(feature = "probe")]
+fn a_probe_allows_only_the_calls_that_the_filter_spares() {
+    if delegate("a_probe_allows_only_the_calls_that_the_filter_spares") {
+        return;
+    }
+    install(&[libc::SYS_mincore], libc::SECCOMP_RET_KILL_PROCESS, 0).unwrap();
+    alluvium_platform::seccomp::probe();
+    assert!(!can_query());
+    assert_eq!(OptionalCall::Cachestat.is_allowed(), !alluvium_platform::is_portable());
 }
 
 /// A full copy-on-write disk refuses even an overwrite.

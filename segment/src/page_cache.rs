@@ -63,7 +63,8 @@ impl Residency {
 /// # Errors
 ///
 /// Returns `PermissionDenied` if the caller neither owns the file nor has write access,
-/// `Unsupported` if a seccomp filter forbids the query, and `InvalidInput` for a descending range.
+/// `Unsupported` under a [seccomp filter](alluvium_platform::seccomp) unless the host has allowed
+/// the query, and `InvalidInput` for a descending range.
 pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
     let page_bytes = page_bytes();
     let pages = pages_of(&bytes, page_bytes)?;

@@ -16,13 +16,14 @@ const MAX_COLUMNS: usize = 100;
 const VAGUE_NAMES: [&str; 5] = ["mod.rs", "util.rs", "utils.rs", "common.rs", "helpers.rs"];
 
 /// The non-test files that may contain unsafe code. ARCHITECTURE.md gives the reasons.
-const UNSAFE_FILES: [&str; 7] = [
+const UNSAFE_FILES: [&str; 8] = [
     "platform/src/sys.rs",
-    "platform/src/sys/seccomp.rs",
+    "platform/src/sys/probe.rs",
     "platform/src/sys/tls.rs",
     "segment/src/dir_lock.rs",
     "sparse-index/src/map.rs",
     // Only tests use these.
+    "xtask/testkit/src/fork.rs",
     "xtask/testkit/src/heap.rs",
     "xtask/testkit/src/seccomp.rs",
 ];

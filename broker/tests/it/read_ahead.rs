@@ -46,6 +46,7 @@ fn fetch_cold(mode: ReadAheadMode) -> Option<InMemory> {
 
 /// Flushes the only log and evicts it from the page cache.
 fn cold_log(data: &Path) -> Option<File> {
+    alluvium_platform::seccomp::allow_cache_queries();
     let log = File::open(data.join("t-0/00000000000000000000.log")).unwrap();
     log.sync_all().unwrap();
     let len = log.metadata().unwrap().len();

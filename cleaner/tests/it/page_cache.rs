@@ -34,6 +34,7 @@ const BATCHES: i64 = 40;
 
 /// Writes uncached 0.5 MiB segments in which half the batches are superseded, and an active one.
 fn fill(fixture: &Fixture) -> Vec<Arc<Segment>> {
+    alluvium_segment::platform::seccomp::allow_cache_queries();
     let value = "v".repeat(12_000);
     let mut segments = Vec::new();
     for number in 0..SEGMENTS {

@@ -202,6 +202,7 @@ fn a_swap_that_never_finishes_is_reported() {
 
 #[test]
 fn reads_do_not_fill_the_page_cache() {
+    alluvium_platform::seccomp::allow_cache_queries();
     let host = running();
     host.edit(&file(6, "log"), |log| log.extend((9..8000).flat_map(batch)));
     let log = File::open(host.path(&file(6, "log"))).unwrap();

@@ -17,6 +17,7 @@ const PAGES: u64 = 64;
 
 /// Creates an uncached log of zeros. Returns `None` on an in-memory file system.
 fn cold() -> Option<TempDir> {
+    alluvium_platform::seccomp::allow_cache_queries();
     let dir = scratch(&[(LOG, &vec![0; 4096 * usize::try_from(PAGES).unwrap()])]);
     let file = File::open(dir.path().join(LOG)).unwrap();
     file.sync_all().unwrap();

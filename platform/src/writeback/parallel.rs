@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 use std::thread;
@@ -33,7 +32,7 @@ pub(super) fn clear_stored(file: &File, start: u64, suspects: &mut [bool]) {
     let next = || steps.lock().ok()?.next();
     let compare = || -> io::Result<()> {
         // Each thread sets `O_DIRECT`, which a duplicated descriptor would share.
-        let file = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+        let file = File::open(crate::file::path_of(file))?;
         let mut memory = MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?;
         // A device fills contiguous memory faster: a virtio disk nearly three times as fast.
         #[cfg(target_os = "linux")]

@@ -4,6 +4,7 @@ use super::*;
 
 #[test]
 fn both_system_calls_find_the_same_pages() {
+    alluvium_platform::seccomp::allow_cache_queries();
     let file = tempfile::tempfile().unwrap();
     file.set_len(page_bytes() * 40_000).unwrap();
     for page in [0, 1, 5, 20_000, 39_999] {

@@ -29,6 +29,7 @@ fn cold() -> File {
 }
 
 fn chill(file: &File) {
+    alluvium_platform::seccomp::allow_cache_queries();
     file.sync_all().unwrap();
     fadvise(file, 0, None, Advice::Random).unwrap();
     fadvise(file, 0, None, Advice::DontNeed).unwrap();
@@ -121,6 +122,7 @@ fn an_uncached_write_is_read_back_and_evicted_once_it_is_on_disk() {
 
 #[test]
 fn a_segment_reports_the_residency_of_each_file() {
+    alluvium_platform::seccomp::allow_cache_queries();
     let (_fixture, mut active) = Fixture::with_active();
     active.append(&one_record()).unwrap();
     let segment = active.seal().unwrap();
@@ -134,6 +136,7 @@ fn a_segment_reports_the_residency_of_each_file() {
 
 #[test]
 fn an_empty_segment_has_no_pages() {
+    alluvium_platform::seccomp::allow_cache_queries();
     let (_fixture, active) = Fixture::with_active();
     let log = active.segment().residency().unwrap();
     assert_eq!((log.page_count, log.resident.len()), (0, 0));
@@ -141,6 +144,7 @@ fn an_empty_segment_has_no_pages() {
 
 #[test]
 fn a_segment_reports_a_missing_log_file() {
+    alluvium_platform::seccomp::allow_cache_queries();
     let fixture = Fixture::with_log(&one_record());
     let segment = fixture.open(0);
     std::fs::remove_file(fixture.path("00000000000000000000.log")).unwrap();
@@ -150,6 +154,7 @@ fn a_segment_reports_a_missing_log_file() {
 
 #[test]
 fn an_uncached_walk_and_append_leave_the_log_out_of_memory() {
+    alluvium_platform::seccomp::allow_cache_queries();
     let fixture = Fixture::on_disk();
     let mut active = fixture.create(0, every_batch());
     active.set_uncached(true);

@@ -30,6 +30,7 @@ pub(crate) fn file_of(bytes: &[u8]) -> Arc<File> {
 
 /// Creates an uncached file with this content and minimal kernel read-ahead.
 pub(crate) fn cold_file_of(bytes: &[u8]) -> Arc<File> {
+    alluvium_platform::seccomp::allow_cache_queries();
     // Use the build directory, because tmpfs never evicts pages.
     let mut file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     file.write_all(bytes).unwrap();

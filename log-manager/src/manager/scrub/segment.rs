@@ -48,7 +48,7 @@ impl SegmentScrub {
     pub(super) fn run(&mut self, budget: i64, notify: &mut Notify<'_>) -> Read {
         let from = self.position;
         let cached = self.cached_pages(budget);
-        let is_done = match self.walk(budget, notify) {
+        let is_done = match self.walk(budget, cached.is_none(), notify) {
             Ok(is_done) => is_done,
             // Deleted concurrently by retention, compaction or truncation.
             Err(SegmentError::Gone { .. } | SegmentError::Truncated { .. }) => true,
@@ -70,10 +70,16 @@ impl SegmentScrub {
         Read { bytes: bytes.max(1), is_done }
     }
 
-    /// Returns whether the end is reached.
-    fn walk(&mut self, budget: i64, notify: &mut Notify<'_>) -> Result<bool, SegmentError> {
+    /// Returns whether the end is reached. With `is_uncached`, the kernel evicts what it reads.
+    fn walk(
+        &mut self,
+        budget: i64,
+        is_uncached: bool,
+        notify: &mut Notify<'_>,
+    ) -> Result<bool, SegmentError> {
         let indexes = (self.segment.offset_index()?, self.segment.time_index()?);
-        let mut walker = self.segment.walk(self.position)?;
+        let walker = self.segment.walk(self.position)?;
+        let mut walker = if is_uncached { walker.uncached() } else { walker };
         let from = i64::from(self.position.get());
         while let Some(entry) = walker.next_entry()? {
             let found = Found::of(&entry);

@@ -1,4 +1,4 @@
-//! The guide's programs, and its server as a process.
+//! The guide's programs, and its server as a process under a strict seccomp filter.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -16,6 +16,7 @@ struct Server(Child, String);
 impl Server {
     fn start(dir: &Path) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_long-poll"));
+        testkit::seccomp::sandbox(&mut command);
         let mut child = command.arg(dir).stdout(Stdio::piped()).spawn().unwrap();
         let address = BufReader::new(child.stdout.take().unwrap()).lines().next();
         Self(child, address.unwrap().unwrap())
