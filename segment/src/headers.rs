@@ -236,7 +236,7 @@ struct Scratch {
 
 impl Scratch {
     fn take() -> Self {
-        let mut bytes = SPARE.take();
+        let mut bytes = SPARE.try_with(Cell::take).unwrap_or_default();
         bytes.resize(SCRATCH_BYTES, 0);
         Self { bytes }
     }
@@ -244,7 +244,8 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        SPARE.set(std::mem::take(&mut self.bytes));
+        // Fails only while the thread is exiting.
+        let _ = SPARE.try_with(|spare| spare.set(std::mem::take(&mut self.bytes)));
     }
 }
 

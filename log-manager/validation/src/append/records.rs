@@ -1,6 +1,6 @@
 //! Record iteration for validation, with any codec.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 
 use alluvium_record_format::{
     Batch, Codec, Decompressor, LegacyEntry, LegacyRecord, PartialRecord, Record, RecordStream,
@@ -83,14 +83,15 @@ pub(super) fn for_each_message(
 
 /// Calls `run` with this thread's decompressor, then releases any oversized buffers.
 fn with_decompressor<T>(run: impl FnOnce(&mut Decompressor) -> T) -> T {
-    DECOMPRESSOR.with_borrow_mut(|decompressor| {
-        let result = run(decompressor);
-        decompressor.trim();
-        result
-    })
+    let mut decompressor = DECOMPRESSOR.try_with(Cell::take).ok().flatten().unwrap_or_default();
+    let result = run(&mut decompressor);
+    decompressor.trim();
+    // Fails only while the thread is exiting.
+    let _ = DECOMPRESSOR.try_with(|spare| spare.set(Some(decompressor)));
+    result
 }
 
 thread_local! {
     /// Codec state is expensive to create, so each appending thread reuses its own.
-    static DECOMPRESSOR: RefCell<Decompressor> = RefCell::default();
+    static DECOMPRESSOR: Cell<Option<Box<Decompressor>>> = const { Cell::new(None) };
 }

@@ -1,6 +1,6 @@
 //! Scans batches for the first record that matches a timestamp.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::fs::File;
 use std::path::PathBuf;
 
@@ -50,25 +50,25 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
     ) -> Result<Option<FoundRecord>, SegmentError> {
         let generation = self.segment.generation();
         let file = self.segment.log_file()?;
-        WORK.with_borrow_mut(|work| {
-            let found = self.segment.log().truncations().retrying(|| {
-                // Discard the previous search's data.
-                work.filled = 0;
-                if self.segment.skips_corruption() {
-                    self.run_skipping(&file, work, from)
-                } else {
-                    self.run_in(&file, work, from, after)
-                }
-            });
-            if work.buffer.capacity() > LARGE_BYTES || work.decompressed.capacity() > LARGE_BYTES {
-                *work = Work::default();
+        let mut work = WORK.try_with(Cell::take).ok().flatten().unwrap_or_default();
+        let found = self.segment.log().truncations().retrying(|| {
+            // Discard the previous search's data.
+            work.filled = 0;
+            if self.segment.skips_corruption() {
+                self.run_skipping(&file, &mut work, from)
+            } else {
+                self.run_in(&file, &mut work, from, after)
             }
-            let found = found?;
-            if let Some(Hit { record, is_first_of_segment: true }) = found {
-                self.segment.cache_first_record(record, generation);
-            }
-            Ok(found.map(|hit| hit.record))
-        })
+        });
+        if work.buffer.capacity() <= LARGE_BYTES && work.decompressed.capacity() <= LARGE_BYTES {
+            // Fails only while the thread is exiting.
+            let _ = WORK.try_with(|spare| spare.set(Some(work)));
+        }
+        let found = found?;
+        if let Some(Hit { record, is_first_of_segment: true }) = found {
+            self.segment.cache_first_record(record, generation);
+        }
+        Ok(found.map(|hit| hit.record))
     }
 
     /// Searches the valid batches. Fails if the first match may be in a corrupt range.
@@ -371,7 +371,7 @@ impl Work {
 }
 
 thread_local! {
-    static WORK: RefCell<Work> = RefCell::default();
+    static WORK: Cell<Option<Box<Work>>> = const { Cell::new(None) };
 }
 
 /// The bytes read past an estimated match, to allow for records of different sizes.
