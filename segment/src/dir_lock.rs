@@ -201,6 +201,12 @@ impl DirLock {
         &self.held.dir
     }
 
+    /// Returns the ID of the device that holds the locked directory (`st_dev`).
+    #[must_use]
+    pub fn device(&self) -> u64 {
+        self.held.dir_id.device
+    }
+
     /// Locks a mutex common to all holders of this lock and returns its guard.
     ///
     /// Hold it while updating a file that the partitions share, such as a checkpoint. The mutex is
@@ -279,7 +285,7 @@ pub enum LockError {
         holder: LockHolder,
     },
     /// A system call failed.
-    #[error("cannot lock {}", path.display())]
+    #[error("cannot lock {}{}", path.display(), remedy_for(source))]
     #[non_exhaustive]
     Io {
         /// The lock file.
@@ -294,6 +300,17 @@ impl LockError {
     #[must_use]
     pub fn held(dir: &Path, holder: LockHolder) -> Self {
         Self::Held { path: dir.join(LOCK_FILE), holder }
+    }
+}
+
+/// Explains the lock file to a caller that owns only a log's own directory, such as a volume.
+fn remedy_for(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+            " (a log needs write access to this file in its parent directory; grant that, or put \
+             the log in a subdirectory of a writable directory)"
+        }
+        _ => "",
     }
 }
 
@@ -320,13 +337,11 @@ struct Held {
 /// Creates the permit that sparse-index requires before it maps a file.
 #[expect(unsafe_code, reason = "mapping an index is sound only while its directory is locked")]
 fn map_permit(held: &Arc<Held>) -> MapPermit {
-    // SAFETY: the permit requires that no other writer changes or shortens a mapped index file.
-    // The lock on `.lock` excludes other processes, including a Kafka broker, and `held`
-    // keeps it until the last mapping is dropped. Within this process, a `Claim` gives each
-    // partition to one `PartitionDir`, which gives each segment to one `Segment`. That maps a file
-    // at most once at a time (`IndexSlot`) and otherwise changes it only while it is unmapped.
-    // A process that shares `.lock` is excluded by the lock that the `Claim` holds.
-    // An index without a permit is excluded by the `Claim` and by the `flock` of each mapping.
+    // SAFETY: only a `Segment` of a writable `PartitionDir` gets the permit. It holds this lock and
+    // the partition's `Claim`, which exclude Kafka and Alluvium in other processes, and it detaches
+    // the surviving views before it releases them. In this process, every truncation goes through
+    // an index object or `Io::set_len`, and so through `MappedFiles`. Code that ignores the locks
+    // and truncates the file itself is a limit that the README states.
     unsafe { MapPermit::new(Arc::clone(held)) }
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{CorruptClass, Corruption, Offset, Position};
-use alluvium_sparse_index::IndexError;
+use alluvium_sparse_index::{IndexError, Refusal};
 
 /// An error from a segment operation.
 #[derive(Debug, thiserror::Error)]
@@ -223,7 +223,7 @@ impl SegmentError {
             IndexError::Corrupt { .. }
             | IndexError::Replaced { .. }
             | IndexError::Changed { .. } => true,
-            _ => false,
+            _ => source.refusal() == Some(Refusal::Outdated),
         }
     }
 

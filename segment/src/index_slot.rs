@@ -84,6 +84,13 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
         }
     }
 
+    /// Closes the index, and returns it if another owner keeps it alive.
+    pub(crate) fn close(&self) -> Option<Arc<T>> {
+        let mut gate = self.gate.lock();
+        self.value.store(None);
+        std::mem::take(&mut *gate).upgrade()
+    }
+
     /// Forgets the open index while the caller holds the slot.
     pub(crate) fn clear_held(&self, gate: &mut Weak<T>) {
         self.value.store(None);

@@ -19,6 +19,7 @@ use alluvium_platform::blocking;
 use alluvium_platform::cache::{Advice, advise};
 use alluvium_platform::shortage::failed_sync;
 use alluvium_platform::sync::{sync_data, sync_dir};
+use alluvium_sparse_index::MappedFiles;
 use rustix::fs::OFlags;
 
 use self::cold::read_cached_or;
@@ -363,12 +364,12 @@ impl Io {
     ///
     /// # Errors
     ///
-    /// Returns the error from `ftruncate`.
+    /// Returns the error from [`MappedFiles::set_len`], which protects the readers of an index.
     pub fn set_len(&self, file: &File, path: &dyn Fn() -> PathBuf, len: u64) -> io::Result<()> {
         if let Some((hook, path)) = self.named(path) {
             limit(hook, &IoCall::SetLen { path: &path, len })?;
         }
-        file.set_len(len)
+        MappedFiles::set_len(file, len)
     }
 
     /// Makes the file's content and length durable.

@@ -407,6 +407,7 @@ impl Segment {
 
 impl Drop for Segment {
     fn drop(&mut self) {
+        self.detach_views();
         self.dir.forget(self.base);
     }
 }

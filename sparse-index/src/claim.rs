@@ -1,6 +1,6 @@
 //! Reserves the indexes of an open partition for its writer, even while their files are closed.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -21,24 +21,32 @@ impl DirClaim {
     /// Claims the directory with this canonical path. Returns `None` if it is already claimed.
     #[must_use]
     pub fn acquire(dir: PathBuf) -> Option<Self> {
-        let is_free = claimed().insert(dir.clone());
-        is_free.then(|| Self(dir))
+        let mut claimed = claimed();
+        if claimed.contains_key(&dir) {
+            return None;
+        }
+        claimed.insert(dir.clone(), 1);
+        Some(Self(dir))
     }
 
     /// Follows a rename, if `from` is the claimed path.
+    ///
+    /// If `to` is already claimed, it stays so until both claims are dropped.
     pub fn renamed(&mut self, from: &Path, to: &Path) {
         if self.0 == from {
-            let mut claimed = claimed();
-            claimed.remove(from);
-            claimed.insert(to.into());
-            self.0 = to.into();
+            claimed().entry(to.into()).and_modify(|it| *it = it.saturating_add(1)).or_insert(1);
+            *self = Self(to.into());
         }
     }
 }
 
 impl Drop for DirClaim {
     fn drop(&mut self) {
-        claimed().remove(&self.0);
+        let mut claimed = claimed();
+        match claimed.get_mut(&self.0) {
+            Some(count @ 2..) => *count = count.saturating_sub(1),
+            _ => drop(claimed.remove(&self.0)),
+        }
     }
 }
 
@@ -61,12 +69,13 @@ fn is_claimed(index: &Path) -> bool {
     let is_of_segment = parts.next().is_some_and(|it| it.len() == 20 && it.parse::<u64>().is_ok())
         && matches!(parts.next(), Some("index" | "timeindex" | "txnindex"));
     is_of_segment
-        && (claimed().contains(dir)
+        && (claimed().contains_key(dir)
             || is_locked_by_other_process(dir)
             || is_locked_by_other_process(&dir.with_file_name(DirClaim::LOCK_FILE)))
 }
 
-fn claimed() -> MutexGuard<'static, BTreeSet<PathBuf>> {
-    static CLAIMED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+/// Returns the number of claims on each path.
+fn claimed() -> MutexGuard<'static, BTreeMap<PathBuf, usize>> {
+    static CLAIMED: Mutex<BTreeMap<PathBuf, usize>> = Mutex::new(BTreeMap::new());
     CLAIMED.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -140,7 +140,7 @@ pub enum Refusal {
     #[error("this entry at the base offset would be read as padding; skip it, lookups imply it")]
     Padding,
 
-    /// Another writer has changed the file since this index read it.
+    /// Another writer has changed the file since this index read it, or the index is detached.
     #[error("another writer has changed the index; open it again")]
     Outdated,
 }

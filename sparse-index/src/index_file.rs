@@ -1,15 +1,16 @@
 //! A memory-mapped file of fixed-size entries, used by the offset and time indexes.
 
 mod locked;
+mod open;
 mod padding;
 
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::fs::{File, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use alluvium_platform::blocking;
 use alluvium_platform::cache::page_bytes;
@@ -20,7 +21,8 @@ use rustix::fs::OFlags;
 use zerocopy::IntoBytes;
 
 pub(crate) use self::locked::LockedFile;
-use crate::map::{Map, MapPermit, View};
+use crate::map::{Map, View};
+use crate::mapped_files::Inode;
 use crate::offset_index::check_length;
 use crate::{IndexError, Refusal};
 
@@ -30,7 +32,8 @@ use crate::{IndexError, Refusal};
 /// and length are unchanged.
 #[derive(Debug)]
 pub(crate) struct IndexFile {
-    map: Map,
+    map: Arc<Map>,
+    inode: Arc<Inode>,
     /// The length to which appends may grow the file.
     capacity_bytes: AtomicU32,
     entry_len: u8,
@@ -44,89 +47,11 @@ pub(crate) struct IndexFile {
 #[derive(Debug)]
 pub(crate) struct Writer {
     path: PathBuf,
-    /// Device and inode.
-    identity: (u64, u64),
     /// The byte range known to have disk blocks allocated.
     reserved: Range<u64>,
 }
 
 impl IndexFile {
-    /// Creates an empty file that can grow to `max_bytes`, rounded down to whole entries.
-    pub(crate) fn create(
-        path: &Path,
-        entry_len: usize,
-        max_bytes: u32,
-        permit: &MapPermit,
-    ) -> Result<Self, IndexError> {
-        let len = initial_capacity(path, entry_len, max_bytes)?;
-        let file = crate::ownership::create_new(path)
-            .map_err(|source| IndexError::io("create", path, 0, source))?;
-        let created = Self::from_file(path, &file, 0, entry_len, len, permit)?;
-        created.store_capacity(len);
-        Ok(created)
-    }
-
-    fn new(map: Map, entry_len: usize, writes: MappedWrites, writer: Writer) -> Self {
-        let capacity_bytes = u32::try_from(map.file_bytes()).unwrap_or(u32::MAX).into();
-        let entry_len = u8::try_from(entry_len).unwrap_or(u8::MAX);
-        let (has_stale_entries, writer) = (AtomicBool::new(false), Mutex::new(writer));
-        Self { map, capacity_bytes, entry_len, writes, has_stale_entries, writer }
-    }
-
-    /// Opens the file at its current length, which can later grow to `max_bytes`. Entries are
-    /// invisible until published.
-    pub(crate) fn open(
-        path: &Path,
-        entry_len: usize,
-        max_bytes: u32,
-        permit: &MapPermit,
-    ) -> Result<Self, IndexError> {
-        let file = open_existing(path)?;
-        let len = checked_len(path, &file, entry_len)?;
-        Self::from_file(path, &file, len, entry_len, whole_entries(max_bytes, entry_len), permit)
-    }
-
-    fn from_file(
-        path: &Path,
-        file: &File,
-        len: u64,
-        entry_len: usize,
-        max_len: u64,
-        permit: &MapPermit,
-    ) -> Result<Self, IndexError> {
-        let (len, max_len) = (usize_of(len), usize_of(max_len));
-        let identity = identity_of(path, file)?;
-        locked::lock_for_mapping(path, file)?;
-        let map = Map::new(file, len, max_len, permit.clone())
-            .map_err(|source| IndexError::io("map", path, 0, source))?;
-        let writer = Writer { path: path.to_path_buf(), identity, reserved: 0..0 };
-        Ok(Self::new(map, entry_len, MappedWrites::of(file), writer))
-    }
-
-    /// Opens a sealed segment's index, reading it into memory if it is small.
-    pub(crate) fn open_sealed(
-        path: &Path,
-        entry_len: usize,
-        permit: &MapPermit,
-    ) -> Result<Self, IndexError> {
-        let file = open_to_read(path).map_err(|source| IndexError::io("open", path, 0, source))?;
-        let len = checked_len(path, &file, entry_len)?;
-        // A small index is read into memory, because a mapping would use a full page anyway.
-        if len > page_bytes() {
-            return Self::open(path, entry_len, 0, permit);
-        }
-        let len = usize_of(len);
-        let mut words = vec![0_u64; len.div_ceil(size_of::<u64>())];
-        if let Some(bytes) = words.as_mut_bytes().get_mut(..len) {
-            file.read_exact_at(bytes, 0)
-                .map_err(|source| IndexError::io("read", path, 0, source))?;
-        }
-        let identity = identity_of(path, &file)?;
-        let writer = Writer { path: path.to_path_buf(), identity, reserved: 0..0 };
-        let map = Map::in_memory(words, len);
-        Ok(Self::new(map, entry_len, MappedWrites::CopyOnWrite, writer))
-    }
-
     /// Returns a view of the published entries.
     pub(crate) fn view(&self) -> View<'_> {
         self.map.view()
@@ -158,21 +83,28 @@ impl IndexFile {
         self.map.publish(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
-    /// Publishes and returns every slot, including padding. Used only while opening the index.
-    pub(crate) fn slots(&self) -> View<'_> {
-        self.publish(self.entries_in(self.map.file_bytes()));
-        self.map.view()
-    }
-
     /// Acquires the writer lock.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Writer> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Acquires the writer lock for a modification. Fails for an in-memory index.
+    /// Acquires the writer lock for a modification. Fails for an in-memory or detached index.
     pub(crate) fn writer(&self) -> Result<MutexGuard<'_, Writer>, IndexError> {
         let writer = self.lock();
+        if self.map.is_detached() {
+            return Err(writer.refused(Refusal::Outdated));
+        }
         if self.map.is_in_memory() { Err(writer.refused(Refusal::Sealed)) } else { Ok(writer) }
+    }
+
+    /// Moves the entries of a mapped index into memory.
+    pub(crate) fn detach(&self) -> Result<(), IndexError> {
+        let writer = self.lock();
+        // Another program can have shortened the file.
+        let found = writer.path.metadata().ok().filter(|it| self.inode.is(it));
+        let readable_bytes = found.map_or(usize::MAX, |it| usize_of(it.len()));
+        let detached = self.map.detach(&self.inode.lock(), readable_bytes);
+        detached.map_err(|source| writer.io("map", 0, source))
     }
 
     /// Updates the path after a rename.
@@ -310,9 +242,13 @@ impl IndexFile {
             return Ok(false);
         }
         let file = self.reopen_to_resize(writer)?;
-        self.map.resize(&file, usize_of(len)).map_err(|source| writer.io("resize", len, source))?;
+        self.resize_map(&file, usize_of(len)).map_err(|source| writer.io("resize", len, source))?;
         writer.reserved.end = writer.reserved.end.min(len);
         Ok(true)
+    }
+
+    fn resize_map(&self, file: &File, bytes: usize) -> io::Result<()> {
+        self.map.resize(&self.inode.lock(), file, bytes)
     }
 
     /// Truncates the file after its last entry.
@@ -357,7 +293,7 @@ impl IndexFile {
         let end = from.saturating_add(step).max(until).next_multiple_of(page_bytes());
         let end = self.whole(end.min(u64_of(self.capacity_bytes())));
         let (file, old) = (self.reopen_to_resize(writer)?, self.map.file_bytes());
-        let resize = |len| if usize_of(end) > old { self.map.resize(&file, len) } else { Ok(()) };
+        let resize = |len| if usize_of(end) > old { self.resize_map(&file, len) } else { Ok(()) };
         resize(usize_of(end)).map_err(|source| writer.io("extend", from, source))?;
         if let Err(source) = reserve(&file, from, end.saturating_sub(from)) {
             // On a full tmpfs, even reading a hole through a mapping raises `SIGBUS`.
@@ -372,7 +308,7 @@ impl IndexFile {
         let file = open_existing(&writer.path)?;
         let metadata = file.metadata().map_err(|source| writer.io("open", 0, source))?;
         let path = || writer.path.clone();
-        if (metadata.dev(), metadata.ino()) != writer.identity {
+        if !self.inode.is(&metadata) {
             return Err(IndexError::Replaced { path: path() });
         }
         let (expected, found) = (self.file_bytes(), metadata.len());
@@ -410,13 +346,6 @@ impl Writer {
     }
 }
 
-/// Returns the capacity for `max_bytes`, unless that holds no entry.
-fn initial_capacity(path: &Path, entry_len: usize, max_bytes: u32) -> Result<u64, IndexError> {
-    let (bytes, min, max) = (u64::from(max_bytes), u64_of(entry_len), MAX_FILE_BYTES);
-    let refusal = || IndexError::refused(path, Refusal::Length { bytes, min, max });
-    Some(whole_entries(max_bytes, entry_len)).filter(|len| *len > 0).ok_or_else(refusal)
-}
-
 /// Rounds `max_bytes` down to a multiple of `entry_len`.
 pub(crate) fn whole_entries(max_bytes: u32, entry_len: usize) -> u64 {
     let (max_bytes, entry_len) = (u64::from(max_bytes).min(MAX_FILE_BYTES), u64_of(entry_len));
@@ -445,15 +374,13 @@ pub(crate) fn open_to_read(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path)
 }
 
-fn identity_of(path: &Path, file: &File) -> Result<(u64, u64), IndexError> {
-    let metadata = file.metadata().map_err(|source| IndexError::io("open", path, 0, source))?;
-    Ok((metadata.dev(), metadata.ino()))
+fn metadata_of(path: &Path, file: &File) -> Result<Metadata, IndexError> {
+    file.metadata().map_err(|source| IndexError::io("open", path, 0, source))
 }
 
 /// Returns the file length, or an error if it exceeds the maximum index size.
 pub(crate) fn checked_len(path: &Path, file: &File, entry_len: usize) -> Result<u64, IndexError> {
-    let metadata = file.metadata().map_err(|source| IndexError::io("open", path, 0, source))?;
-    let len = metadata.len();
+    let len = metadata_of(path, file)?.len();
     if len > MAX_FILE_BYTES {
         let at = Position::new(u32::try_from(MAX_FILE_BYTES).unwrap_or(u32::MAX));
         let kind = CorruptKind::index_length(len, entry_len);

@@ -18,6 +18,7 @@ mod index_file;
 mod lazy;
 #[expect(unsafe_code, reason = "the one module that maps files; each use is proved there")]
 mod map;
+mod mapped_files;
 mod neighbours;
 mod offset_index;
 mod offset_index_file;
@@ -44,6 +45,7 @@ pub use entry::{AbortedTxn, OffsetEntry, TimeEntry};
 pub use error::{IndexError, Refusal};
 pub use lazy::LazyIndex;
 pub use map::MapPermit;
+pub use mapped_files::MappedFiles;
 pub use neighbours::OffsetNeighbours;
 pub use offset_index::{OffsetEntries, OffsetIndex};
 pub use offset_index_file::OffsetIndexFile;

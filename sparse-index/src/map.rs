@@ -9,6 +9,8 @@
 //!   generation changed during its lookup.
 //! - Before the file shrinks, pages that a reader may still access are replaced with anonymous
 //!   pages. This prevents `SIGBUS`.
+//! - Before any other code shortens the file, [`Mappings`] detaches the map: readers switch to a
+//!   copy, and anonymous pages replace the whole mapping.
 
 use core::any::Any;
 use core::ffi::c_void;
@@ -23,8 +25,10 @@ use std::sync::{Arc, OnceLock};
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::mm::{MapFlags, ProtFlags, mmap, mmap_anonymous};
 use rustix::param::page_size;
+use zerocopy::IntoBytes;
 
-use crate::index_file::LockedFile;
+use crate::index_file::{LockedFile, u64_of};
+use crate::mapped_files::Mappings;
 use crate::published::{Published, State};
 
 /// Proof of exclusive access to a directory's index files, required to memory-map them.
@@ -44,8 +48,8 @@ impl MapPermit {
     ///
     /// # Safety
     ///
-    /// While `lock` is alive, a file opened with this permit must be written or truncated only
-    /// through the single index object that opened it. This applies to all processes.
+    /// Until an index opened with this permit is dropped or detached, its file must be shortened
+    /// only by this process, through an index object or [`MappedFiles`](crate::MappedFiles).
     #[must_use]
     pub unsafe fn new<L: Any + Send + Sync>(lock: Arc<L>) -> Self {
         Self { _lock: lock }
@@ -66,6 +70,10 @@ pub(crate) struct Map {
     memory: Memory,
     /// Supersedes `memory`, which earlier readers may still use.
     full: OnceLock<Box<MmapRaw>>,
+    /// Supersedes both mappings once the map is detached.
+    copy: OnceLock<Box<[AtomicU64]>>,
+    /// Whether the index accesses 8-byte words. Concurrent atomics must have the same width.
+    is_wide: bool,
     /// The maximum file length. A multiple of the page size for a mapping.
     reserved_bytes: usize,
     /// The file length, at most `reserved_bytes`.
@@ -87,15 +95,17 @@ enum Memory {
 }
 
 impl Map {
-    /// Maps `file`, whose length is `file_bytes`, and may grow to `max_bytes`.
+    /// Maps `file`, which may grow to `max_bytes`. The caller has read its length, `file_bytes`,
+    /// while holding `mappings`.
     ///
     /// Maps nothing if both are 0, because `memmap2` would spend a mapping on the empty range.
     pub(crate) fn new(
+        mappings: &mut Mappings,
         file: &File,
-        file_bytes: usize,
-        max_bytes: usize,
+        (file_bytes, max_bytes): (usize, usize),
+        entry_len: usize,
         permit: MapPermit,
-    ) -> io::Result<Self> {
+    ) -> io::Result<Arc<Self>> {
         let reserved_bytes = round_up(file_bytes.max(max_bytes))?;
         let memory = match round_up(file_bytes.max(max_bytes.min(SMALL_MAPPING_BYTES)))? {
             0 => Memory::Heap(Box::default()),
@@ -106,15 +116,14 @@ impl Map {
         {
             disable_readahead(pages, 0, pages.len());
         }
-        Ok(Self {
+        Ok(mappings.register(Self {
             memory,
+            is_wide: entry_len == size_of::<AtomicU64>(),
             reserved_bytes,
             file_bytes: AtomicUsize::new(file_bytes),
-            published: Published::new(),
-            full: OnceLock::new(),
-            anonymous_from: AtomicUsize::new(usize::MAX),
             permit: Some(permit),
-        })
+            ..Self::in_memory(Vec::new(), 0)
+        }))
     }
 
     /// Wraps the first `bytes` of a heap buffer as a read-only index.
@@ -126,6 +135,8 @@ impl Map {
             file_bytes: AtomicUsize::new(bytes.min(reserved_bytes)),
             published: Published::new(),
             full: OnceLock::new(),
+            copy: OnceLock::new(),
+            is_wide: false,
             anonymous_from: AtomicUsize::new(usize::MAX),
             permit: None,
         }
@@ -164,6 +175,40 @@ impl Map {
         self.permit.is_none()
     }
 
+    /// Returns whether readers use a copy, so that the map can no longer change its file.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.copy.get().is_some()
+    }
+
+    /// Copies the valid bytes, up to `readable_bytes`, and gives up the file's pages.
+    ///
+    /// After an error, only a lookup that is already running can still access the file.
+    pub(crate) fn detach(&self, _locked: &Mappings, readable_bytes: usize) -> io::Result<()> {
+        if self.is_in_memory() || self.is_private() {
+            return Ok(());
+        }
+        // Set first, so that a reader of an anonymous page finds its view changed.
+        self.copy.get_or_init(|| self.copy_of(self.view().valid_bytes().min(readable_bytes)));
+        self.map_anonymous_from(0)
+    }
+
+    fn copy_of(&self, bytes: usize) -> Box<[AtomicU64]> {
+        if self.is_wide {
+            return self
+                .words64(bytes)
+                .iter()
+                .map(|it| it.load(Ordering::Relaxed).into())
+                .collect();
+        }
+        let join = |pair: &[AtomicU32]| {
+            let half = |at| pair.get(at).map_or(0, |it: &AtomicU32| it.load(Ordering::Relaxed));
+            let mut word = 0_u64;
+            word.as_mut_bytes().copy_from_slice([half(0), half(1)].as_bytes());
+            AtomicU64::new(word)
+        };
+        self.words32(bytes).chunks(2).map(join).collect()
+    }
+
     /// Makes the first `valid_bytes` visible to readers. The caller must have stored them.
     pub(crate) fn publish(&self, valid_bytes: u32) {
         self.published.publish(self.clamp(valid_bytes));
@@ -175,15 +220,20 @@ impl Map {
     }
 
     /// Sets the file length to `new_bytes` or the valid length, whichever is greater. Fails if that
-    /// exceeds the maximum length.
-    pub(crate) fn resize(&self, file: &File, new_bytes: usize) -> io::Result<()> {
-        if new_bytes > self.reserved_bytes || self.is_in_memory() {
+    /// exceeds the maximum length, or if the map is detached.
+    pub(crate) fn resize(
+        &self,
+        mappings: &Mappings,
+        file: &File,
+        new_bytes: usize,
+    ) -> io::Result<()> {
+        if new_bytes > self.reserved_bytes || self.is_in_memory() || self.is_detached() {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let state = self.published.latest();
         let new_bytes = new_bytes.max(usize::try_from(state.valid_bytes).unwrap_or(usize::MAX));
         let old_bytes = self.file_bytes();
-        let set_len = |len| file.set_len(u64::try_from(len).unwrap_or(u64::MAX));
+        let set_len = |len| mappings.set_len(file, u64_of(len), Some(self));
         let map_fully = || MmapOptions::new().len(self.reserved_bytes).map_raw(file);
         let full = (new_bytes > self.current().1).then(map_fully).transpose()?;
         // Only after a truncation can a reader's view extend past the valid length.
@@ -211,7 +261,7 @@ impl Map {
 
     /// Returns a view of the currently valid bytes.
     pub(crate) fn view(&self) -> View<'_> {
-        View { map: self, state: self.published.seen() }
+        View { map: self, state: self.published.seen(), is_detached: self.is_detached() }
     }
 
     /// Returns the `N` words at byte `at` for writing, or `None` past the end of the file.
@@ -255,10 +305,11 @@ impl Map {
     fn words64(&self, bytes: usize) -> &[AtomicU64] {
         let (start, len) = self.current();
         let count = words_in(bytes.min(len), WORD64);
-        // SAFETY: the memory is page-aligned or a slice of `AtomicU64`. The words are within
-        // `len` bytes, which stay readable and writable while `self` is borrowed. Only this index
-        // modifies them (`MapPermit::new`), through the kernel or atomics of one width per map.
-        // Every bit pattern is a valid `AtomicU64`.
+        // SAFETY: the memory is page-aligned or a slice of `AtomicU64`, and its `len` bytes are
+        // freed only with `self`. The file has had a length of at least `bytes`. Before it shrinks,
+        // `resize` or `detach` replaces the pages that it loses: `new` registers every mapping with
+        // `Mappings`, and `MapPermit::new` excludes all other truncations. Rust code accesses these
+        // addresses only through atomics of one width, for which every bit pattern is valid.
         unsafe { slice::from_raw_parts(start.cast(), count) }
     }
 
@@ -293,8 +344,8 @@ impl Map {
         for pages in self.mappings().filter(|pages| from < end.min(pages.len())) {
             let (at, len) = (address(pages, from), end.min(pages.len()).saturating_sub(from));
             let offset = u64::try_from(from).unwrap_or(u64::MAX);
-            // SAFETY: as in `map_anonymous_from`. `MapPermit` rules out external writes and
-            // truncation.
+            // SAFETY: as in `map_anonymous_from`. The file has these pages, because `resize` has
+            // set its length to `byte` and still holds `Mappings`.
             unsafe { mmap(at, len, READ_WRITE, MapFlags::SHARED | MapFlags::FIXED, file, offset)? };
             disable_readahead(pages, from, len);
         }
@@ -302,15 +353,15 @@ impl Map {
         Ok(())
     }
 
-    /// Returns the address and size of the largest memory.
+    /// Returns the address and size of the memory that a new reader uses.
     #[inline]
     fn current(&self) -> (*mut c_void, usize) {
-        match (self.full.get(), &self.memory) {
-            (Some(pages), _) => (address(pages, 0), pages.len()),
-            (None, Memory::Mapped(pages) | Memory::Private(pages)) => {
+        match (self.copy.get(), self.full.get().map(|pages| &**pages), &self.memory) {
+            (None, Some(pages), _)
+            | (None, None, Memory::Mapped(pages) | Memory::Private(pages)) => {
                 (address(pages, 0), pages.len())
             }
-            (None, Memory::Heap(words)) => {
+            (Some(words), ..) | (None, None, Memory::Heap(words)) => {
                 (words.as_ptr().cast_mut().cast(), size_of_val(&**words))
             }
         }
@@ -351,6 +402,7 @@ impl fmt::Debug for Map {
 pub(crate) struct View<'a> {
     map: &'a Map,
     state: State,
+    is_detached: bool,
 }
 
 impl<'a> View<'a> {
@@ -373,9 +425,9 @@ impl<'a> View<'a> {
         self.state.generation
     }
 
-    /// Returns whether the view has not been truncated, so the words read from it are consistent.
+    /// Returns whether the map was neither truncated nor detached, so the reads are consistent.
     pub(crate) fn is_unchanged(&self) -> bool {
-        self.map.published.is_unchanged(self.state)
+        self.map.published.is_unchanged(self.state) && self.map.is_detached() == self.is_detached
     }
 }
 

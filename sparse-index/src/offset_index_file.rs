@@ -297,7 +297,7 @@ impl OffsetIndexFile {
     }
 
     fn opened(base: Offset, file: IndexFile) -> Self {
-        let entries = count_entries(file.slots().words64());
+        let entries = count_entries(file.view().words64());
         file.publish(entries);
         Self::from_file(base, file)
     }

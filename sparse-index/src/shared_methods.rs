@@ -78,6 +78,18 @@ macro_rules! shared_methods {
                 self.file.flush()
             }
 
+            /// Copies the entries of a mapped index into memory, so that any process may change its
+            /// file. Lookups keep their results, and changes fail with [`Refusal::Outdated`].
+            ///
+            /// Does nothing if the index is not mapped.
+            ///
+            /// # Errors
+            ///
+            /// Fails if the mapping cannot be replaced. Later lookups use the copy regardless.
+            pub fn detach(&self) -> Result<(), IndexError> {
+                self.file.detach()
+            }
+
             /// Updates the path after the file or its directory has been renamed.
             pub fn set_path(&self, path: std::path::PathBuf) {
                 self.file.set_path(path);

@@ -204,7 +204,7 @@ impl TimeIndexFile {
     }
 
     fn from_file(base: Offset, file: IndexFile) -> Self {
-        let entries = count_entries(file.slots().words32());
+        let entries = count_entries(file.view().words32());
         file.publish(entries);
         Self { base, file }
     }

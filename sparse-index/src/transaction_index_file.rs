@@ -14,7 +14,9 @@ use zerocopy::IntoBytes;
 use crate::claim::check_unclaimed;
 use crate::entry::{StoredTxn, TXN_ENTRY_LEN};
 use crate::index_file::{LockedFile, checked_len, open_to_read};
-use crate::{AbortedTxn, CollectedTxns, IndexError, MapPermit, Refusal, TransactionIndex};
+use crate::{
+    AbortedTxn, CollectedTxns, IndexError, MapPermit, MappedFiles, Refusal, TransactionIndex,
+};
 
 /// A segment's `.txnindex` file: the transactions whose ABORT marker is in the segment.
 ///
@@ -110,7 +112,7 @@ impl TransactionIndexFile {
         let io = |source| IndexError::io("write", &path, 0, source);
         let file = crate::ownership::open_or_create(&path).map_err(io)?;
         file.write_all_at(stored.as_bytes(), 0).map_err(io)?;
-        file.set_len(byte_of(stored.len())).map_err(io)?;
+        MappedFiles::set_len(&file, byte_of(stored.len())).map_err(io)?;
         self.is_written.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -281,7 +283,7 @@ impl TransactionIndexFile {
 /// Truncates the file to `at` bytes if it exists.
 fn truncate_file(path: &Path, at: u64) -> Result<(), IndexError> {
     let Some(file) = open_if_exists(path)? else { return Ok(()) };
-    file.set_len(at).map_err(|source| IndexError::io("resize", path, at, source))
+    MappedFiles::set_len(&file, at).map_err(|source| IndexError::io("resize", path, at, source))
 }
 
 fn open_if_exists(path: &Path) -> Result<Option<File>, IndexError> {

@@ -118,6 +118,8 @@ impl Segment {
         let mut log = self.log.hold();
         self.log.close(&mut log);
         self.deleted.store(true, Ordering::Release);
+        drop(log);
+        self.detach_views();
     }
 
     /// Renames one file. A missing index is skipped.

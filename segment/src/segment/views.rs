@@ -96,7 +96,8 @@ impl fmt::Debug for TimeIndexView {
 impl Segment {
     /// Returns a view of the offset index, opening it if necessary.
     ///
-    /// The view of a small sealed index is a snapshot and does not reflect later changes.
+    /// The view of a small sealed index is a snapshot and does not reflect later changes. Any
+    /// other view becomes a snapshot when the segment is dropped or recovery changes it.
     ///
     /// # Errors
     ///
@@ -116,5 +117,13 @@ impl Segment {
         let gone = || SegmentError::Gone { path: self.path(crate::FileKind::TimeIndex) };
         let hints = Guard::into_inner(self.load_time_index()?).ok_or_else(gone)?;
         Ok(TimeIndexView { hints })
+    }
+
+    /// Closes both indexes, and turns the remaining views into snapshots. The next writer of the
+    /// files may be in another process, which cannot protect a mapping in this one.
+    pub(super) fn detach_views(&self) {
+        // After an error, lookups use the snapshot regardless.
+        drop(self.offset_index.close().and_then(|it| Some(it.owned()?.detach())));
+        drop(self.time_index.close().and_then(|it| Some(it.owned()?.detach())));
     }
 }

@@ -23,7 +23,7 @@ impl IndexFile {
     /// Makes the file reopen with exactly the published entries.
     pub(super) fn settle_padding(&self, writer: &mut Writer) -> Result<(), IndexError> {
         let valid_bytes = u64_of(self.map.view().valid_bytes());
-        if self.map.is_in_memory() || valid_bytes == self.file_bytes() {
+        if self.map.is_in_memory() || self.map.is_detached() || valid_bytes == self.file_bytes() {
             return Ok(());
         }
         let is_ambiguous = match self.len() {

@@ -8,10 +8,10 @@ use std::io::Write;
 use std::path::Path;
 
 use alluvium_record_format::Offset;
-use alluvium_sparse_index::{IndexError, OffsetIndexFile};
+use alluvium_sparse_index::{IndexError, MappedFiles, OffsetIndexFile, Refusal, TimeIndexFile};
 use testkit::child;
 
-use crate::support::{Dir, at};
+use crate::support::{Dir, at, refusal, time};
 
 /// Fills the file system until there is no room for another page.
 fn fill(path: &Path) {
@@ -110,4 +110,55 @@ fn a_sealed_index_in_memory_and_a_view_outlive_their_file() {
     assert_eq!(index.lookup(Offset::new(7)), at(5, 118));
     let view = alluvium_sparse_index::OffsetIndex::new(Offset::new(0), &bytes);
     assert_eq!(view.lookup(Offset::new(7)), at(5, 118));
+}
+
+#[test]
+fn a_padded_index_opens_on_a_full_disk() {
+    if child::delegate_on("tmpfs", "size=256k", "map_faults::a_padded_index_opens_on_a_full_disk") {
+        return;
+    }
+    let (dir, base) = (Dir::new(), Offset::new(0));
+    dir.offset_index(0, 1 << 20).append(at(1, 1)).unwrap();
+    drop(dir.time_index(0, 1 << 20));
+    fill(&dir.path("filler"));
+    let path = dir.path("00000000000000000000.index");
+    assert_eq!(OffsetIndexFile::open(&path, base, 0, &dir.permit).unwrap().len(), 1);
+    let times = TimeIndexFile::open(&path.with_extension("timeindex"), base, 0, &dir.permit);
+    assert!(times.unwrap().is_empty());
+}
+
+#[test]
+fn concurrent_lookups_keep_their_results_while_other_code_shortens_the_files() {
+    if child::delegate(
+        "map_faults::concurrent_lookups_keep_their_results_while_other_code_shortens_the_files",
+    ) {
+        return;
+    }
+    for last in [1, 341, 1025, 20_001].repeat(5) {
+        let dir = Dir::new();
+        let (offsets, times) = (dir.offset_index(0, 1 << 20), dir.time_index(0, 1 << 20));
+        for number in 1..=last {
+            offsets
+                .append(at(number, 1))
+                .and_then(|()| times.maybe_append(time(number, number)))
+                .unwrap();
+        }
+        let path = dir.path("00000000000000000000.index");
+        let shorten = || {
+            let second = OffsetIndexFile::open(&path, Offset::new(0), 0, &dir.permit).unwrap();
+            second.reset(0).unwrap();
+            let file = fs::File::options().write(true).open(path.with_extension("timeindex"));
+            MappedFiles::set_len(&file.unwrap(), 0).unwrap();
+        };
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(shorten);
+            let during = (1..=last).cycle().take_while(|_| !writer.is_finished());
+            for number in during.chain(1..=last) {
+                assert_eq!(offsets.lookup(number.into()), at(number, 1));
+                assert_eq!(times.lookup(number.into()), Some(time(number, number)));
+            }
+        });
+        assert_eq!(refusal(offsets.append(at(last + 1, 1))), Refusal::Outdated);
+        assert_eq!(refusal(times.trim_to_valid_size()), Refusal::Outdated);
+    }
 }

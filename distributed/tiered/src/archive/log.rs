@@ -437,7 +437,7 @@ impl ArchivedLog {
     ) -> Result<std::fs::File> {
         let failed = TieredError::io("write", path);
         let mut file = alluvium_segment::ownership::open_or_create(path).map_err(&failed)?;
-        file.set_len(0).map_err(&failed)?;
+        alluvium_segment::sparse_index::MappedFiles::set_len(&file, 0).map_err(&failed)?;
         for bytes in extents.iter().flat_map(|extent| self.read(extent)) {
             let bytes = bytes?;
             file.write_all(&bytes).map_err(&failed)?;
