@@ -9,8 +9,12 @@ use alluvium_cleaner::{CleanError, CleanOptions, clean};
 use alluvium_log_manager::{
     BrokerConfig, Copies, Log, LogConfig, LogManager, NewLog, ReadOptions, TopicPartition,
 };
-use alluvium_record_format::{BatchBuilder, BatchSettings, Position, SimpleRecord, Timestamp};
-use alluvium_recovery::{LoadConfig, LoadError, LoadedLog, journal, load, plan};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, Position, SimpleRecord, Timestamp, Uuid,
+};
+use alluvium_recovery::{
+    LoadConfig, LoadError, LoadedLog, MetaProperties, PartitionMetadata, journal, load, plan,
+};
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, PartitionDir, files};
 use tempfile::{TempDir, tempdir};
 
@@ -249,6 +253,39 @@ fn clean_refuses_a_log_that_is_not_known_to_be_compacted() {
             let root = written(host, settings, 9);
             assert!(matches!(compact(root.path(), 6, 0), Err(CleanError::Refused { .. })));
         }
+    }
+}
+
+#[test]
+fn clean_compacts_a_composed_log_unless_its_disk_shows_a_broker() {
+    let id = Uuid::from_bytes([7; 16]);
+    let (identity, topic) =
+        (MetaProperties::new("c", 1, id).to_text(), PartitionMetadata::new(id).to_text());
+    let ours = (files::META_PROPERTIES, &*identity);
+    let kafkas = (files::META_PROPERTIES, &*format!("#Thu Jan 01\n{identity}"));
+    let (topic_id, entry) = (("t-0/partition.metadata", &*topic), "0\n1\nt 0 3\n");
+    let checkpoints = [files::RECOVERY_POINTS, files::CLEANER_OFFSETS].map(|it| (it, entry));
+    for (present, kept) in [
+        (&[ours][..], Some(1)),
+        (&[kafkas], Some(1)),
+        (&checkpoints, Some(1)),
+        (&[ours, topic_id, checkpoints[0], (files::CLEAN_SHUTDOWN, "")], Some(1)),
+        (&[kafkas, topic_id], None),
+        (&[ours, (files::HIGH_WATERMARKS, entry)], None),
+    ] {
+        let root = tempdir().unwrap();
+        let dir = partition(root.path());
+        let segments = [0, 3].map(|base| {
+            let mut active =
+                ActiveSegment::create(&dir, base.into(), DEFAULTS.segment, Birth::default())
+                    .unwrap();
+            active.append(&[0, 1, 2].map(|it| batch(base + it, Some(b"v"))).concat()).unwrap();
+            active.seal().unwrap()
+        });
+        present.iter().try_for_each(|it| fs::write(root.path().join(it.0), it.1)).unwrap();
+        let report = clean(&segments, &CleanOptions::new(0.into(), 3.into(), NOW));
+        assert!(matches!(report, Ok(_) | Err(CleanError::Refused { .. })), "{report:?}");
+        assert_eq!(report.ok().map(|it| it.counts.records_written), kept, "{present:?}");
     }
 }
 

@@ -79,7 +79,8 @@ impl Recorded {
             offsets: StoredOffsets::resolve(io, &path, entry, has_marker)?,
             evidence: Evidence::read(io, &path)?,
             may_be_tiered: may_be_tiered || Self::has_catalog(&path)?,
-            has_host: key.is_some() || has_any(&path, &HOST_FILES)?,
+            has_host: (key.is_some() && has_any(log_dir, &LOG_DIR_HOST_FILES)?)
+                || has_any(&path, &HOST_FILES)?,
             path,
         })
     }
@@ -106,6 +107,20 @@ impl Recorded {
 
 /// The files in a partition directory that only a host creates.
 const HOST_FILES: [&str; 2] = [files::LOG_STATE, files::STORED_CONFIG];
+
+/// The files in a log directory that show a manager or a broker. A program that composes its own
+/// log may write the others: an identity, a clean-shutdown marker and its checkpoints.
+const LOG_DIR_HOST_FILES: [&str; 9] = [
+    files::HIGH_WATERMARKS,
+    files::METADATA_LOG,
+    files::BOOTSTRAP,
+    files::BROKER_TOPICS,
+    files::BROKER_LOG_DIRS,
+    files::CLUSTER_MARKER,
+    files::ONLY_COPY,
+    files::JOURNAL[0],
+    files::JOURNAL[1],
+];
 
 pub(super) fn dir_name(dir: &Path) -> Option<PartitionDirName> {
     PartitionDirName::parse(dir.file_name()?.to_str()?)
