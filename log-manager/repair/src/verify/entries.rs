@@ -112,7 +112,7 @@ impl<'f> Entries<'f> {
         loop {
             let bytes = self.reader.bytes(position_of(self.position), len * BLOCK_ENTRIES)?;
             let whole = bytes.len() / len;
-            let zeros = bytes.iter().position(|byte| *byte != 0).unwrap_or(bytes.len()) / len;
+            let zeros = leading_zeros(bytes) / len;
             self.position += (zeros * len) as u64;
             skipped += zeros as u64;
             if zeros < whole || whole == 0 {
@@ -132,4 +132,12 @@ impl<'f> Entries<'f> {
             findings.add(FindingKind::IndexLength, self.path(), self.position, detail);
         }
     }
+}
+
+/// Counts the zeros at the start of `bytes`. Padding has megabytes, so it compares whole blocks.
+fn leading_zeros(bytes: &[u8]) -> usize {
+    static ZEROS: [u8; 1024] = [0; 1024];
+    let blocks = bytes.chunks(ZEROS.len()).take_while(|block| **block == ZEROS).count();
+    let skipped = blocks * ZEROS.len();
+    skipped + bytes[skipped..].iter().take_while(|byte| **byte == 0).count()
 }
