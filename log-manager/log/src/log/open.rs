@@ -91,6 +91,9 @@ impl Log {
 impl LogOptions {
     /// Opens or creates the log in a partition directory, and recovers it if necessary.
     ///
+    /// The parent of `dir` must be writable, because the log creates `.lock` there. On a volume at
+    /// `/data`, open `/data/events-0`.
+    ///
     /// The parent log directory stays locked until all clones of the log and all slices read from
     /// it are dropped. That excludes Kafka, but not sibling logs:
     /// [`DirLock::acquire_by_partition`]. In a directory of Kafka or a `LogManager`, the log reads
@@ -164,7 +167,8 @@ impl LogOptions {
             health.fail(&Arc::new(LogError::File { source }));
             health.check()?;
         }
-        let opening = Opening { partition, resolved, health, state, store, gaps };
+        let opening =
+            Opening { partition, device: lock.device(), resolved, health, state, store, gaps };
         let log = self.start(opening, loaded)?;
         log.shared.find_missing_at_open(state, evidence)?;
         log.finish_open(state.clean)?;
@@ -232,7 +236,7 @@ impl LogOptions {
     }
 
     fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {
-        let Opening { partition, resolved, health, state, store, gaps } = opening;
+        let Opening { partition, device, resolved, health, state, store, gaps } = opening;
         let (config, dir, now) = (resolved.config, partition.path(), self.clock.now());
         let monotonic_ms = self.clock.monotonic_ms();
         let mut jitter = Jitter::new(RandomState::new().hash_one(&dir));
@@ -280,7 +284,7 @@ impl LogOptions {
             journal: self.journal.map(|journal| Member::new(journal, &dir, this.clone())),
             flushed: AtomicI64::new(loaded.recovery_point.get()),
             recovery_point: AtomicI64::new(loaded.recovery_point.get()),
-            backlog: Backlog::new(self.recovery_budget_bytes, backlog),
+            backlog: Backlog::new(device, self.recovery_budget_bytes, backlog),
             keeper: self.keeper,
             state: store.map(Mutex::new),
             stores_config: AtomicBool::new(resolved.must_store),
@@ -308,6 +312,7 @@ impl LogOptions {
 /// Everything that is resolved before a log starts, other than its loaded segments.
 struct Opening {
     partition: Arc<PartitionDir>,
+    device: u64,
     resolved: Resolved,
     health: DirHealth,
     state: LogState,

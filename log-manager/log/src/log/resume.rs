@@ -1,5 +1,6 @@
 //! Advances the point from which recovery scans: `docs/internals/recovery.md#resume-points`.
 
+mod dispatcher;
 mod pacer;
 
 use std::fs::File;
@@ -29,6 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The bytes of one log that are past its resume point.
 #[derive(Debug)]
 pub(super) struct Backlog {
+    /// The device ID of the log directory.
+    device: u64,
     bytes: AtomicU64,
     /// `None` if the log stores no points by itself.
     budget_bytes: Option<u64>,
@@ -36,8 +39,8 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub(super) fn new(budget_bytes: Option<u64>, bytes: u64) -> Arc<Self> {
-        Arc::new(Self { bytes: bytes.into(), budget_bytes, is_queued: false.into() })
+    pub(super) fn new(device: u64, budget_bytes: Option<u64>, bytes: u64) -> Arc<Self> {
+        Arc::new(Self { device, bytes: bytes.into(), budget_bytes, is_queued: false.into() })
     }
 
     /// Counts an append. The caller holds the writer lock.
@@ -116,7 +119,7 @@ impl Shared {
             && !backlog.is_queued.swap(true, Ordering::SeqCst)
         {
             let task = task_of(self, "advance the resume point", Self::advance_queued);
-            if !pacer::add(self.health.dir(), backlog, task, delay) {
+            if !dispatcher::add(self.health.dir(), backlog, task, delay) {
                 backlog.is_queued.store(false, Ordering::SeqCst);
             }
         }

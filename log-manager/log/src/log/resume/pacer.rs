@@ -1,15 +1,7 @@
 //! Decides which log of a log directory advances its resume point, and when.
-//!
-//! A directory has one thread while any of its logs has a backlog. The log's `Background` is not
-//! used: it may run inline in an append, and writeback would delay its `flush.ms` timers.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
-
-use parking_lot::Mutex;
 
 use super::{Backlog, MIN_BYTES};
 use crate::Task;
@@ -17,12 +9,16 @@ use crate::Task;
 /// The time without appends after which a burst has ended.
 const QUIET: Duration = Duration::from_secs(5);
 /// The time between two checks, and between the points of two logs with small backlogs.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// From this backlog on, writing the data costs more than the syncs of a point.
 const LARGE_BYTES: u64 = 4 << 20;
 
-/// The logs that each directory's thread has yet to pick up.
-static ARRIVALS: Mutex<BTreeMap<PathBuf, Vec<Queued>>> = Mutex::new(BTreeMap::new());
+/// The logs of one log directory that have a backlog.
+#[derive(Default)]
+pub(super) struct Pacer(Vec<Queued>);
+
+/// The logs that a pacer has found due at one check.
+pub(super) struct Turn(Vec<Queued>);
 
 struct Queued {
     backlog: Weak<Backlog>,
@@ -34,44 +30,33 @@ struct Queued {
     busy: (u64, Instant),
 }
 
-/// Queues a log, which is not due before `delay`. Returns `false` if no thread can be started.
-pub(super) fn add(dir: &Path, backlog: &Arc<Backlog>, advance: Task, delay: Duration) -> bool {
-    let mut arrivals = ARRIVALS.lock();
-    if !arrivals.contains_key(dir) {
-        let (dir, thread) = (dir.to_owned(), thread::Builder::new().name("log-resume".into()));
-        if thread.spawn(move || run(&dir)).is_err() {
-            return false;
-        }
+impl Pacer {
+    /// Queues a log, which is not due before `delay`.
+    pub(super) fn add(&mut self, backlog: &Arc<Backlog>, advance: Task, delay: Duration) {
+        self.0.push(Queued { not_before: Instant::now() + delay, ..Queued::new(backlog, advance) });
     }
-    arrivals
-        .entry(dir.into())
-        .or_default()
-        .push(Queued { not_before: Instant::now() + delay, ..Queued::new(backlog, advance) });
-    true
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes the next log that is due, and those that no longer have a backlog.
+    pub(super) fn take_turn(&mut self, now: Instant) -> Option<Turn> {
+        // These are closed, or have got a point in another way.
+        let mut due: Vec<_> = self.0.extract_if(.., |it| it.refresh(now) < MIN_BYTES).collect();
+        due.extend(next(&self.0, now).map(|index| self.0.swap_remove(index)));
+        (!due.is_empty()).then_some(Turn(due))
+    }
 }
 
-fn run(dir: &Path) {
-    let mut logs = Vec::new();
-    loop {
-        let mut arrivals = ARRIVALS.lock();
-        logs.append(arrivals.entry(dir.into()).or_default());
-        if logs.is_empty() {
-            arrivals.remove(dir);
-            return;
-        }
-        drop(arrivals);
-        let now = Instant::now();
-        // These are closed, or have got a point in another way. Their tasks do no I/O.
-        logs.extract_if(.., |it| it.refresh(now) < MIN_BYTES).for_each(|it| it.advance.run());
-        let mut cleared = 0;
-        if let Some(index) = next(&logs, now) {
-            let Queued { backlog, advance, bytes, .. } = logs.swap_remove(index);
+impl Turn {
+    /// Advances the points, and returns the time until the directory's next turn.
+    pub(super) fn run(&mut self) -> Duration {
+        let cleared = self.0.drain(..).map(|Queued { backlog, advance, bytes, .. }| {
             advance.run();
-            cleared = bytes.saturating_sub(backlog.upgrade().map_or(0, |it| it.bytes()));
-        }
-        if cleared < LARGE_BYTES {
-            thread::sleep(PAUSE);
-        }
+            bytes.saturating_sub(backlog.upgrade().map_or(0, |it| it.bytes()))
+        });
+        if cleared.max() < Some(LARGE_BYTES) { PAUSE } else { Duration::ZERO }
     }
 }
 
@@ -114,7 +99,7 @@ impl Queued {
 #[test]
 fn a_log_is_due_after_its_burst_or_at_half_the_budget() {
     const MIB: usize = 1 << 20;
-    let backlogs = [1, 32].map(|mib| Backlog::new(Some(100 << 20), mib << 20));
+    let backlogs = [1, 32].map(|mib| Backlog::new(0, Some(100 << 20), mib << 20));
     let mut logs = backlogs.each_ref().map(|it| Queued::new(it, Task::new("test", || {})));
     let mut now = Instant::now();
     for (appended, due) in [
