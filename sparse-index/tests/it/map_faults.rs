@@ -137,16 +137,16 @@ fn concurrent_lookups_keep_their_results_while_other_code_shortens_the_files() {
     for last in [1, 341, 1025, 20_001].repeat(5) {
         let dir = Dir::new();
         let (offsets, times) = (dir.offset_index(0, 1 << 20), dir.time_index(0, 1 << 20));
+        let path = dir.path("00000000000000000000.index");
+        let empty = OffsetIndexFile::open(&path, Offset::new(0), 0, &dir.permit).unwrap();
         for number in 1..=last {
             offsets
                 .append(at(number, 1))
                 .and_then(|()| times.maybe_append(time(number, number)))
                 .unwrap();
         }
-        let path = dir.path("00000000000000000000.index");
         let shorten = || {
-            let second = OffsetIndexFile::open(&path, Offset::new(0), 0, &dir.permit).unwrap();
-            second.reset(0).unwrap();
+            empty.trim_to_valid_size().unwrap();
             let file = fs::File::options().write(true).open(path.with_extension("timeindex"));
             MappedFiles::set_len(&file.unwrap(), 0).unwrap();
         };
