@@ -11,16 +11,21 @@ mod logs;
 mod names;
 mod store_workload;
 mod stores;
+mod tally;
 mod workload;
 
+use std::collections::BTreeSet;
 use std::path::{self, Path, PathBuf};
+use std::{panic, thread};
 
 use anyhow::Result;
 use fs_err as fs;
 use xtask::release::{RELEASES, Release};
 use xtask::{flags, workspace};
+use xtask_rig::kafka::Kafka;
 use xtask_rig::tally::{Tally, same_text};
 
+use self::tally::ReleaseTally;
 use crate::conformance::Alluvium;
 use crate::golden::pack;
 
@@ -44,27 +49,37 @@ pub(crate) fn run(flags: &flags::Compat) -> Result<()> {
         return write(&work.path().join("fixture"), fixture, &cli, &executable("alluvium-broker")?);
     }
     let alluvium = Alluvium::at(cli);
-    let broker: Option<PathBuf> =
-        (!flags.no_broker).then(|| executable("alluvium-broker")).transpose()?;
-    let mut total = Tally::default();
-    for release in &RELEASES {
-        println!("format {}, written by {}", release.format, release.commit);
-        let tally = check(release, &work.join(release.commit), &alluvium, broker.as_deref())?;
-        total = total.merge(&tally);
-    }
-    total.finish()
+    let broker = if flags.no_broker {
+        None
+    } else {
+        Some((executable("alluvium-broker")?, Kafka::ready()?))
+    };
+    let literals = names::string_literals()?;
+    let check =
+        |it: &Release| check(it, &work.join(it.commit), &alluvium, broker.as_ref(), &literals);
+    thread::scope(|scope| {
+        let threads = RELEASES.each_ref().map(|it| (it, scope.spawn(move || check(it))));
+        let mut total = Tally::default();
+        for (Release { format, commit, .. }, thread) in threads {
+            let tally = thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload))?;
+            println!("format {format}, written by {commit}: {} checks", tally.checks());
+            total = total.merge(&tally);
+        }
+        total.finish()
+    })
 }
 
 fn check(
     release: &Release,
     work: &Path,
     alluvium: &Alluvium,
-    broker: Option<&Path>,
+    broker: Option<&(PathBuf, Kafka)>,
+    literals: &BTreeSet<String>,
 ) -> Result<Tally> {
     let fixture = release.dir();
     pack::unpack(&fixture.join("data.tar.zst"), work)?;
-    let mut tally = Tally::default();
-    names::check(&fixture, &mut tally)?;
+    let mut tally = ReleaseTally { format: release.format, counts: Tally::default() };
+    names::check(&fixture, literals, &mut tally);
     logs::check(work, release.format, alluvium, &mut tally);
     tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
     if release.format >= 4 {
@@ -77,13 +92,13 @@ fn check(
         stores::check(work, alluvium, &mut tally);
         tally.check("group offsets", broker::check_stored_offsets(work, alluvium));
     }
-    if let Some(broker) = broker {
-        tally.check("broker", broker::check(work, broker));
+    if let Some((broker, kafka)) = broker {
+        tally.check("broker", broker::check(work, broker, kafka));
         tally.check("broker flags", names::check_broker_flags(&fixture, broker));
     } else {
-        tally.skip("broker", "--no-broker was given");
+        tally.counts.skip("broker", "--no-broker was given");
     }
-    Ok(tally)
+    Ok(tally.counts)
 }
 
 fn write(work: &Path, fixture: &Path, cli: &Path, broker: &Path) -> Result<()> {

@@ -40,11 +40,11 @@ const SETTINGS: [&str; 3] = [
 ];
 
 /// Starts the broker twice on the directory and compares what a client sees.
-pub(super) fn check(work: &Path, binary: &Path) -> Result<()> {
-    let (kafka, data) = (Kafka::ready()?, work.join("broker"));
+pub(super) fn check(work: &Path, binary: &Path, kafka: &Kafka) -> Result<()> {
+    let data = work.join("broker");
     let first_unused = next_producer_id(&data)?;
-    serve(&kafka, binary, &data, |client| compare(&data, &describe(client)?))?;
-    serve(&kafka, binary, &data, |client| {
+    serve(kafka, binary, &data, |client| compare(&data, &describe(client)?))?;
+    serve(kafka, binary, &data, |client| {
         compare(&data, &describe(client)?)?;
         client.run(&["open", "producer"])?;
         let sent = client.send("producer", "ledger", &[Seen::sample(RECORDS, NOW)])?;
@@ -83,6 +83,7 @@ pub(super) fn write(work: &Path, binary: &Path, alluvium: &Alluvium) -> Result<(
         }
         record(&data, &describe(client)?)
     })?;
+    fs::remove_file(data.with_extension("log"))?;
     record(&work.join("groups"), &stored_offsets(work, alluvium)?)
 }
 
@@ -92,7 +93,7 @@ fn serve(
     data: &Path,
     body: impl FnOnce(&mut Client) -> Result<()>,
 ) -> Result<()> {
-    let log = workspace::scratch().join("compat-broker.log");
+    let log = data.with_extension("log");
     let broker = Broker::start(binary, data, &log, &SETTINGS)?;
     body(&mut Client::start(kafka, &broker.bootstrap())?)?;
     broker.stop()

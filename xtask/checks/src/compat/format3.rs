@@ -10,16 +10,16 @@ use fs_err as fs;
 use serde_json::Value;
 use xtask::workspace;
 use xtask_rig::kafka::copy_tree;
-use xtask_rig::tally::Tally;
 
 use self::workload::{BUCKET, CAP_BYTES, COMMITTED, POWER_CUT, RUNS, STATE, UNDECIDED};
 use super::store_workload::open;
 use super::stores::{check_store, describe, restore, same_records};
+use super::tally::ReleaseTally;
 use super::{cli, compare, read, record};
 use crate::conformance::Alluvium;
 
 /// Runs the checks that need an unopened store first, each on a copy.
-pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut Tally) {
+pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut ReleaseTally) {
     for (name, is_committed) in [(UNDECIDED, false), (COMMITTED, true), (POWER_CUT, true)] {
         tally.check(&format!("{name}, atomic write"), check_atomic_write(work, name, is_committed));
     }

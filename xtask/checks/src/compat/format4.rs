@@ -13,7 +13,6 @@ use alluvium_store::{Log, Store, read_partition};
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use xtask::workspace;
-use xtask_rig::tally::Tally;
 
 use self::workload::{
     EXPIRED_BUCKET, HELD_BUCKET, IDLE_COUNT, LEASE_DIR, MANY, MANY_KILLED, TENTATIVE, TORN, TRIMS,
@@ -23,6 +22,7 @@ use super::format3::workload::{BUCKET, RUNS, STATE};
 use super::format3::{check_atomic_write, open_copy};
 use super::store_workload::open;
 use super::stores::{check_store, describe, restore};
+use super::tally::ReleaseTally;
 use super::{cli, compare, read, record};
 use crate::conformance::Alluvium;
 
@@ -32,7 +32,7 @@ const STORES: [&str; 4] = [MANY, MANY_KILLED, TENTATIVE, TORN];
 const SEPARATOR_PRODUCER: i64 = (1 << 62) - 1;
 
 /// Runs the checks. Call this before those of format 3, which change [`STATE`] and [`BUCKET`].
-pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut Tally) {
+pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut ReleaseTally) {
     for name in [MANY, MANY_KILLED] {
         tally.check(&format!("{name}, key indexes"), check_key_indexes(work, name));
         tally.check(&format!("{name}, idle list"), check_idle_list(work, name));

@@ -14,8 +14,8 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{ProducerStateConfig, TopicPartition};
 use anyhow::{Result, ensure};
 use xtask_rig::kafka::copy_tree;
-use xtask_rig::tally::Tally;
 
+use super::tally::ReleaseTally;
 use super::workload::{NOW, check_append, describe, fill};
 use super::{cli, compare, record};
 use crate::conformance::Alluvium;
@@ -25,7 +25,7 @@ const TOPICS: [(&str, &str); 4] =
     [("plain", "delete"), ("compacted", "compact"), ("trimmed", "delete"), ("empty", "delete")];
 
 /// Opens each directory twice. The second open reads any state files that the first one added.
-pub(super) fn check(work: &Path, format: u8, alluvium: &Alluvium, tally: &mut Tally) {
+pub(super) fn check(work: &Path, format: u8, alluvium: &Alluvium, tally: &mut ReleaseTally) {
     for shutdown in ["clean", "killed"] {
         let standalone = work.join(format!("standalone-{shutdown}"));
         let managed = work.join(format!("managed-{shutdown}"));

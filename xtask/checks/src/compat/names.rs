@@ -6,17 +6,15 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use xtask::workspace;
-use xtask_rig::tally::Tally;
 
 use super::read;
+use super::tally::ReleaseTally;
 
-/// Checks the CLI's flags against its parser, and the other names against the sources.
-pub(super) fn check(fixture: &Path, tally: &mut Tally) -> Result<()> {
+/// Checks the CLI's flags against its parser, and the other names against [`string_literals`].
+pub(super) fn check(fixture: &Path, literals: &BTreeSet<String>, tally: &mut ReleaseTally) {
     tally.check("CLI flags", all_present(&fixture.join("cli-flags.txt"), &cli_flags()));
-    let literals = string_literals()?;
-    tally.check("metric names", all_present(&fixture.join("metrics.txt"), &literals));
-    tally.check("finding codes", all_present(&fixture.join("finding-codes.txt"), &literals));
-    Ok(())
+    tally.check("metric names", all_present(&fixture.join("metrics.txt"), literals));
+    tally.check("finding codes", all_present(&fixture.join("finding-codes.txt"), literals));
 }
 
 /// Checks the broker's flags against its `--help`.
@@ -74,7 +72,7 @@ fn broker_flags(broker: &Path) -> Result<BTreeSet<String>> {
 }
 
 /// Returns the single-line string literals in the product's `src` directories.
-fn string_literals() -> Result<BTreeSet<String>> {
+pub(super) fn string_literals() -> Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
     for path in workspace::files()? {
         let is_product = !path.starts_with("xtask") && path.iter().any(|part| part == "src");

@@ -9,9 +9,10 @@ use alluvium_store::{Log, Store, StoredRecord};
 use anyhow::{Context, Result, ensure};
 use xtask::workspace;
 use xtask_rig::kafka::copy_tree;
-use xtask_rig::tally::{Tally, same_text};
+use xtask_rig::tally::same_text;
 
 use super::store_workload::{TIERED_BUCKET, open, record_at, with_extension};
+use super::tally::ReleaseTally;
 use super::workload::NOW;
 use super::{cli, compare, record};
 use crate::conformance::Alluvium;
@@ -52,7 +53,7 @@ const CONFIG_KEYS: [&str; 14] = [
 
 /// Checks each bucket, and then each store. The restores come first, because opening the tiered
 /// store changes its bucket.
-pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut Tally) {
+pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut ReleaseTally) {
     for bucket in ["backup-bucket", TIERED_BUCKET] {
         tally.check(bucket, cli::verify_bucket(alluvium, &work.join(bucket)));
     }
