@@ -7,6 +7,7 @@ mod broker;
 mod cli;
 mod format3;
 mod format4;
+mod format5;
 mod logs;
 mod names;
 mod store_workload;
@@ -82,6 +83,9 @@ fn check(
     names::check(&fixture, literals, &mut tally);
     logs::check(work, release.format, alluvium, &mut tally);
     tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 5 {
+        format5::check(work, alluvium, &mut tally);
+    }
     if release.format >= 4 {
         format4::check(work, alluvium, &mut tally);
     }
@@ -113,6 +117,7 @@ fn write(work: &Path, fixture: &Path, cli: &Path, broker: &Path) -> Result<()> {
     format3::record_all(work, alluvium)?;
     format4::workload::write(work, cli)?;
     format4::record_all(work)?;
+    format5::write(work, alluvium)?;
     broker::write(work, broker, alluvium)?;
     names::write(fixture, broker)?;
     pack::pack(work, &fixture.join("data.tar.zst"))

@@ -2,7 +2,7 @@
 
 pub(super) mod workload;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use alluvium_store::{ErrorKind, Record, Store};
 use anyhow::{Context, Result, ensure};
@@ -51,11 +51,17 @@ pub(super) fn record_all(work: &Path, alluvium: &Alluvium) -> Result<()> {
 
 /// Copies a store out of the fixture, applies `change` to the copy and opens it.
 pub(super) fn open_copy(work: &Path, name: &str, change: fn(&Path) -> Result<()>) -> Result<Store> {
+    let copy = copy_out(work, name)?;
+    change(&copy)?;
+    open(&copy)
+}
+
+/// Copies a directory out of the fixture, in place of the previous copy.
+pub(super) fn copy_out(work: &Path, name: &str) -> Result<PathBuf> {
     let copy = work.with_extension("copy");
     workspace::empty_dir(&copy)?;
     copy_tree(&work.join(name), &copy)?;
-    change(&copy)?;
-    open(&copy)
+    Ok(copy)
 }
 
 /// Checks that the interrupted atomic write took effect in both logs and the consumer, or in none.
