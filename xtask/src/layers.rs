@@ -1,5 +1,5 @@
-//! `layers`: checks that dependencies point down, that manifests are complete, and that a user's
-//! manifest for a release still resolves.
+//! `layers`: checks that dependencies point down, that manifests are complete, that a user's
+//! manifest for a release still resolves, and that the user chooses the TLS provider.
 
 use anyhow::{Result, bail};
 use serde_json::Value;
@@ -66,6 +66,7 @@ pub(crate) fn run() -> Result<()> {
     }
     check_releases(&mut findings)?;
     check_store(&mut findings)?;
+    check_tls_providers(&packages, &mut findings)?;
     for finding in &findings {
         println!("{finding}");
     }
@@ -101,6 +102,26 @@ fn check_store(findings: &mut Vec<String>) -> Result<()> {
     Ok(())
 }
 
+/// Checks that no published crate enables a rustls provider, except for a cloud bucket. With a
+/// second provider, the application's own `ClientConfig::builder()` panics.
+fn check_tls_providers(packages: &[Package], findings: &mut Vec<String>) -> Result<()> {
+    const CLOUD: [&str; 4] = ["cloud", "s3", "gcs", "azure"];
+    const PROVIDERS: [&str; 3] = ["ring", "aws_lc_rs", "custom-provider"];
+    let mut tree = workspace::cargo();
+    tree.args(["tree", "--quiet", "--edges=normal", "--prefix=none", "--format={p} {f}"]);
+    for package @ Package { name, .. } in packages.iter().filter(|it| it.is_published) {
+        let features = package.features().filter(|it| !CLOUD.contains(it));
+        tree.args(["--package", name]).args(features.map(|it| format!("--features={name}/{it}")));
+    }
+    let text = String::from_utf8(workspace::output(&mut tree)?)?;
+    let rustls = text.lines().filter(|it| it.starts_with("rustls "));
+    if let Some(name) = rustls.flat_map(|it| it.split([' ', ','])).find(|it| PROVIDERS.contains(it))
+    {
+        findings.push(format!("a library enables rustls's `{name}`; only a cloud feature may"));
+    }
+    Ok(())
+}
+
 /// Checks that each released crate keeps its name, path and features, and a compatible version.
 fn check_releases(findings: &mut Vec<String>) -> Result<()> {
     let current = Manifests::of(workspace::root())?;
@@ -121,7 +142,8 @@ fn check_dependencies(package: &Package, findings: &mut Vec<String>) {
         findings.push(format!("{name}: has no layer; give it one in xtask/src/layers.rs"));
     }
     let is_test_helper = |it: &Value| it["name"] == "testkit" && it["kind"] == "dev";
-    let ours = list(package, "dependencies")
+    let ours = package
+        .list("dependencies")
         .iter()
         .filter(|it| !it["path"].is_null() && !is_test_helper(it));
     for dependency in ours.filter_map(|it| it["name"].as_str()) {
@@ -133,17 +155,13 @@ fn check_dependencies(package: &Package, findings: &mut Vec<String>) {
 
 /// A lower requirement would let Cargo choose a version without the items that the crate uses.
 fn check_requirements(package: &Package, all: &[Package], findings: &mut Vec<String>) {
-    for dependency in list(package, "dependencies") {
+    for dependency in package.list("dependencies") {
         let ours = all.iter().find(|it| it.is_published && dependency["name"] == it.name);
         if let Some(lower) = ours.filter(|it| dependency["req"] != format!("^{}", it.version)) {
             findings
                 .push(format!("{}: must require {} {}", package.name, lower.name, lower.version));
         }
     }
-}
-
-fn list<'a>(package: &'a Package, key: &str) -> &'a [Value] {
-    package.json[key].as_array().map_or(&[], Vec::as_slice)
 }
 
 fn is_above(upper: &str, lower: &str) -> bool {
@@ -166,8 +184,8 @@ fn check_manifest(package: &Package, findings: &mut Vec<String>) {
     demand(json["readme"] == "README.md", "readme = \"README.md\"");
     demand(json["license"].is_string(), "license.workspace = true");
     demand(json["rust_version"].is_string(), "rust-version.workspace = true");
-    demand((1..=5).contains(&list(package, "keywords").len()), "keywords: one to five");
-    demand((1..=5).contains(&list(package, "categories").len()), "categories: one to five");
+    demand((1..=5).contains(&package.list("keywords").len()), "keywords: one to five");
+    demand((1..=5).contains(&package.list("categories").len()), "categories: one to five");
     demand(text.lines().any(|line| line.starts_with("include = ")), "include = [...]");
     demand(text.contains("[lints]\nworkspace = true"), "[lints] workspace = true");
     demand(text.contains("[package.metadata.docs.rs]"), "[package.metadata.docs.rs] all-features");

@@ -247,3 +247,15 @@ pub struct Package {
     /// The crate's entry in the output of `cargo metadata`.
     pub json: Value,
 }
+
+impl Package {
+    /// Returns the names of the crate's features.
+    pub fn features(&self) -> impl Iterator<Item = &str> {
+        self.json["features"].as_object().into_iter().flatten().map(|(name, _)| name.as_str())
+    }
+
+    /// Returns an array of the crate's metadata, such as `dependencies` or `targets`.
+    pub fn list(&self, key: &str) -> &[Value] {
+        self.json[key].as_array().map_or(&[], Vec::as_slice)
+    }
+}
