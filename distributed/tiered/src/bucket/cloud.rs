@@ -32,7 +32,8 @@ pub(super) fn connect(
     // The three builders have the same methods but no common trait.
     macro_rules! build {
         ($builder:expr, $with_name:ident) => {{
-            // Fails only if the application has installed its own provider.
+            // `object_store` cannot pass a provider to reqwest, which panics without a default.
+            // This fails only if a default is installed already.
             drop(rustls::crypto::ring::default_provider().install_default());
             // Stop retrying early enough to report the cause instead of a timeout.
             let mut retry = object_store::RetryConfig::default();
