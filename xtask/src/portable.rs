@@ -38,12 +38,17 @@ const LINUX_ONLY: &[&str] = &[
 /// Name filters for slow tests of platform-independent logic, which the `test` stage covers.
 const SLOW: &[&str] = &["crash::after_a_crash_at_any_step", "memory::"];
 
-/// Runs the tests with all features, and with the fallbacks forced.
+/// Runs the tests of `test-all` and `test-tools` with the fallbacks forced.
 pub(crate) fn fallbacks() -> Result<()> {
     println!("fallbacks: skipping the Linux-only tests {LINUX_ONLY:?} and the slow tests {SLOW:?}");
     let mut failed = Vec::new();
-    let mut executables = test::executables(&["--all-features", "--tests"])?;
-    executables.extend(test::executables(&["--all-features", "--test=shortages"])?);
+    let mut executables = Vec::new();
+    for targets in ["--tests", "--test=shortages"] {
+        let mut cargo = workspace::cargo_with_all_features("test")?;
+        executables.extend(test::executables(cargo.arg(targets))?);
+    }
+    // The tooling has no features, so its tests are those of the gate.
+    executables.extend(test::tool_executables()?);
     for (manifest, executable) in executables {
         let dir = manifest.parent().context("a manifest has no directory")?;
         let name = workspace::name(dir);

@@ -1,6 +1,7 @@
 //! `test`: runs the groups of tests that the gate and the campaigns consist of.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
@@ -9,21 +10,25 @@ use xtask::{flags, workspace};
 /// The variables that seed the property tests, the store's model test and the simulation.
 pub(crate) const SEED_VARIABLES: [&str; 3] = ["PROPTEST_RNG_SEED", "MODEL_SEED", "SIMULATION_SEED"];
 
-/// `--all-features` would also select another LZ4 decoder, and recompile every crate above it.
-const CLOUD_FEATURES: &str = "--features=alluvium/s3,alluvium/gcs,alluvium/azure";
-
 /// Runs one group.
 pub(crate) fn run(flags: &flags::Test) -> Result<()> {
     let seed = flags.seed.unwrap_or(1).to_string();
-    let cargo_test = |args: &[&str]| {
-        let mut cargo = workspace::cargo();
-        cargo.args(["test", "--quiet", "--no-fail-fast"]).args(args);
+    let run = |cargo: &mut Command, args: &[&str]| {
+        cargo.arg("--no-fail-fast").args(args);
         workspace::run(cargo.envs(SEED_VARIABLES.map(|name| (name, &seed))))
     };
+    let cargo_test = |args: &[&str]| run(workspace::cargo().args(["test", "--quiet"]), args);
+    let with_features = |targets| run(&mut workspace::cargo_with_all_features("test")?, &[targets]);
     match flags.group.as_deref().unwrap_or("product") {
         "product" => cargo_test(&[]),
-        "cloud" => cargo_test(&["--workspace", CLOUD_FEATURES, "--test=cloud"]),
-        "all-features" => cargo_test(&["--workspace", "--all-features"]),
+        "cloud" => with_features("--test=cloud"),
+        // `packaged` runs the doctests with all features.
+        "all-features" => {
+            let additive = with_features("--tests");
+            // Only record-format calls the LZ4 decoder that the remaining feature replaces.
+            let codecs = ["--package=alluvium-record-format", "--all-features", "--tests"];
+            additive.and(cargo_test(&codecs))
+        }
         "tools" => tools(),
         "random" => {
             let filters = random_modules()?;
@@ -40,21 +45,27 @@ pub(crate) fn run(flags: &flags::Test) -> Result<()> {
 
 /// Runs the tests of the crates under `xtask`.
 fn tools() -> Result<()> {
-    for (manifest, executable) in executables(&["--tests"])? {
+    for (manifest, executable) in tool_executables()? {
         let dir = manifest.parent().context("a manifest has no directory")?;
-        if dir.starts_with(workspace::root().join("xtask")) {
-            workspace::run(workspace::command(executable).current_dir(dir).arg("--quiet"))?;
-        }
+        workspace::run(workspace::command(executable).current_dir(dir).arg("--quiet"))?;
     }
     Ok(())
 }
 
-/// Builds test executables, and returns each with its manifest.
-pub(crate) fn executables(selection: &[&str]) -> Result<Vec<(PathBuf, PathBuf)>> {
-    let mut build = workspace::cargo();
+/// Returns the [`executables`] of the crates under `xtask`.
+pub(crate) fn tool_executables() -> Result<Vec<(PathBuf, PathBuf)>> {
     // A subset of the workspace would select other features and be recompiled.
-    build.args(["test", "--workspace", "--no-run", "--quiet"]).args(selection);
-    workspace::test_executables(build.args(["--message-format", "json-render-diagnostics"]))
+    let args = ["test", "--quiet", "--workspace", "--tests"];
+    let mut all = executables(workspace::cargo().args(args))?;
+    all.retain(|(manifest, _)| manifest.starts_with(workspace::root().join("xtask")));
+    Ok(all)
+}
+
+/// Builds the executables of a `cargo test` command, and returns each with its manifest.
+pub(crate) fn executables(cargo: &mut Command) -> Result<Vec<(PathBuf, PathBuf)>> {
+    workspace::test_executables(
+        cargo.args(["--no-run", "--message-format=json-render-diagnostics"]),
+    )
 }
 
 /// Returns whether a source file has tests that depend on a seed.

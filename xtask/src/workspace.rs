@@ -46,9 +46,42 @@ pub fn cargo_in_copy(dir: &Path) -> Command {
     let mut cargo = cargo();
     cargo.current_dir(dir).env("CARGO_TARGET_DIR", dir.join("target"));
     cargo.env("CARGO_BUILD_BUILD_DIR", root().join(target()));
-    // Cargo hashes the wrapper into artifact names, so the copies never overwrite the originals.
-    cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
+    // Cargo names artifacts by workspace-relative paths, so it would take another copy's newer ones
+    // for this copy's. It also hashes the wrapper's path into the names.
+    let wrapper = root().join(dir).join(".rustc-wrapper");
+    // The link may exist already. Cargo reports a missing one.
+    drop(std::os::unix::fs::symlink("/usr/bin/env", &wrapper));
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
     cargo
+}
+
+/// Returns a cargo command with the [`additive_features`], whose executables no other build
+/// replaces. It shares the crates below the cloud clients, and their tests, with `cargo test`.
+pub fn cargo_with_all_features(subcommand: &str) -> Result<Command> {
+    let mut cargo = cargo();
+    cargo.env("CARGO_TARGET_DIR", scratch().join(ALL_FEATURES_DIR));
+    cargo.env("CARGO_BUILD_BUILD_DIR", root().join(target()));
+    cargo.args([subcommand, "--quiet"]).args(additive_features()?);
+    // A test contains the path in `CARGO_BIN_EXE_*`, which is not part of the test's file name. A
+    // distinct profile keeps a build for another output directory from sharing that file.
+    for package in ["alluvium", "alluvium-broker"] {
+        cargo.arg(format!("--config=profile.dev.package.{package}.codegen-units=3"));
+    }
+    Ok(cargo)
+}
+
+/// The output directory of [`cargo_with_all_features`], in [`scratch`].
+const ALL_FEATURES_DIR: &str = "all-features";
+
+/// Returns the flags for every product feature except `lz4-safe-decode`. That one replaces the
+/// default decoder, and would recompile every crate above record-format.
+pub fn additive_features() -> Result<Vec<String>> {
+    let mut flags = Vec::new();
+    for package in packages()?.iter().filter(|it| it.is_default) {
+        let features = package.features().filter(|it| *it != "lz4-safe-decode");
+        flags.extend(features.map(|it| format!("--features={}/{it}", package.name)));
+    }
+    Ok(flags)
 }
 
 /// Builds an executable with the dev profile and returns its path.
@@ -58,11 +91,8 @@ pub fn build_executable(name: &str) -> Result<PathBuf> {
 
 /// Like [`build_executable`], with the cloud clients. Also builds `example`.
 pub fn build_with_all_features(name: &str, example: &str) -> Result<PathBuf> {
-    // A separate output directory keeps a concurrent task from replacing the executable.
-    let (mut cargo, out) = (cargo(), scratch().join("all-features"));
-    cargo.env("CARGO_TARGET_DIR", &out).env("CARGO_BUILD_BUILD_DIR", root().join(target()));
-    run(as_tested(&mut cargo, name).args(["--all-features", "--example", example]))
-        .map(|()| out.join("debug").join(name))
+    run(cargo_with_all_features("build")?.args(["--bin", name, "--example", example]))?;
+    Ok(scratch().join(ALL_FEATURES_DIR).join("debug").join(name))
 }
 
 /// Like [`build_executable`], from a copy of our crates in `dir`.
