@@ -101,6 +101,13 @@ xflags::xflags! {
 
         /// Builds each release against the current crates that Cargo would resolve for it.
         cmd mixes {}
+        /// Runs the last release's integration tests and examples against the current crates.
+        cmd released {
+            /// Runs only those of this crate, such as `alluvium-segment`.
+            repeated --package name: String
+        }
+        /// Type-checks each published crate with the lowest versions that it requires.
+        cmd minimal {}
         /// Runs the doctests of the packaged crates, and an outside project that uses them.
         cmd packaged {}
         /// Checks dependency licences, sources, duplicates and advisories against `deny.toml`.

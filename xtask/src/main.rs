@@ -20,11 +20,13 @@ mod ktls;
 mod layers;
 mod lint;
 mod micro;
+mod minimal;
 mod mixes;
 mod mutants;
 mod packaged;
 mod portable;
 mod raft_example;
+mod released;
 mod schedules;
 mod semver;
 mod shortages;
@@ -90,6 +92,8 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Msrv(_) => targets::msrv(),
         Cmd::Targets(_) => targets::run(),
         Cmd::Mixes(_) => mixes::run(),
+        Cmd::Minimal(_) => minimal::run(),
+        Cmd::Released(flags) => released::run(&flags),
         Cmd::Packaged(_) => packaged::run(),
         Cmd::Deny(deny) => deny::run(&deny),
         Cmd::Semver(semver) => semver::run(&semver),

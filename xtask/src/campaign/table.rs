@@ -108,6 +108,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
     Campaign {
         name: "backup",
         stages: &[
+            stage("test-cloud", "test cloud", &[]),
             stage("tiered", "tiered", KAFKA),
             stage("drills", "drills", KAFKA),
             stage("doctor", "drills --doctor", KAFKA),
@@ -120,6 +121,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Paths("store", &["src/services/backup", "src/log/backup_copy", "examples/tiered_log"]),
             Paths(CHECKS, &["drills", "tiered"]),
             Paths("", &["cli/tests/it/prop_backup", "xtask/src/backups"]),
+            Paths("", &["cli/tests/cloud", "distributed/tiered/tests/cloud", "xtask/src/test"]),
             RIG,
         ],
     },
@@ -151,16 +153,19 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("msrv", "msrv", &[Tool::OldestRust]),
             stage("targets", "targets", &[Tool::CrossRust, Tool::Aarch64]),
             stage("mixes", "mixes", &[]),
+            stage("minimal", "minimal", &[]),
             stage("features", "features", &[Hack]),
             stage("packaged", "packaged", &[]),
             stage("test-all", "test all-features", ALL_TESTS),
             stage("fallbacks", "fallbacks", ALL_TESTS),
+            stage("released", "released", ALL_TESTS),
         ],
         inputs: &[
             Interfaces,
             Crates(&["platform"]),
             Paths("store/guides", &["embedding.md", "durability.md"]),
             Paths("xtask", &["no-codecs", "no-std", "outside"]),
+            Paths(RUNNER, &["minimal", "release", "released"]),
             Paths(
                 RUNNER,
                 &["docs", "features", "mixes", "packaged", "portable", "targets", "test"],
