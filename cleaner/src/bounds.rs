@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alluvium_record_format::Offset;
-use alluvium_segment::{PartitionDir, Segment, SegmentError, Suffix};
+use alluvium_segment::{Segment, SegmentError, Suffix};
 
 use crate::{CleanError, CleanOptions};
 
@@ -23,7 +23,8 @@ pub(crate) fn check(segments: &[Arc<Segment>], options: &CleanOptions) -> Result
         return Ok(());
     }
     if options.compacts == Some(false) {
-        return Err(not_compacted(dir));
+        let reason = format!("{NOT_COMPACTED}; if that is wrong, set `CleanOptions::compacted`");
+        return Err(CleanError::refused(dir, reason));
     }
     if let Some(stale) = segments.iter().find(|it| !is_current(it)).map(|it| it.base_offset()) {
         return Err(CleanError::refused(
@@ -80,6 +81,4 @@ pub(crate) fn flush(segments: &[Arc<Segment>], options: &CleanOptions) -> Result
     newer.try_for_each(|segment| segment.flush_log()).and_then(|()| dir.sync_names())
 }
 
-pub(crate) fn not_compacted(dir: &PartitionDir) -> CleanError {
-    CleanError::refused(dir, "its `cleanup.policy` lacks `compact`")
-}
+pub(crate) const NOT_COMPACTED: &str = "its `cleanup.policy` lacks `compact`";

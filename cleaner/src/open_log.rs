@@ -28,7 +28,7 @@ pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
     loop {
         let view = log.cleaning_view().map_err(|source| CleanError::Log { source })?;
         if !view.config.cleanup_policy().compacts() {
-            return Err(crate::bounds::not_compacted(log.dir()));
+            return Err(CleanError::refused(log.dir(), crate::bounds::NOT_COMPACTED));
         }
         let options =
             CleanOptions::of_log(log, &view, &DirtyRange::of(log, &view, checkpoint, now)?, now)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Node, NodeKind, PartitionPath};
+use alluvium_log_manager::{Node, PartitionPath};
 use alluvium_record_format::Offset;
 use alluvium_recovery::FileError;
 use alluvium_recovery::evidence::{Recorded, StateFile, StoredOffsets};
@@ -26,8 +26,7 @@ pub(crate) fn resolve(
     }
     let recorded = Recorded::read(dir.io(), &path).map_err(file_error)?;
     options.high_watermark = given.high_watermark.or_else(|| recorded.high_watermark());
-    // A disk of Kafka can have lost its checkpoints. Its partitions still have their topic IDs.
-    if given.has_topic() || !(recorded.has_host || path.join(files::PARTITION_METADATA).exists()) {
+    if given.has_topic() || !recorded.has_host {
         return Ok(options);
     }
     let unknown = |reason: &dyn std::fmt::Display| {
@@ -36,11 +35,7 @@ pub(crate) fn resolve(
     };
     let partition = PartitionPath::listed(recorded.path);
     let node = Node::options().open_dirs(&[partition.log_dir().to_path_buf()]);
-    let node = node.map_err(|error| unknown(&error))?;
-    if !recorded.has_host && node.kind() == NodeKind::Standalone {
-        return Ok(options);
-    }
-    let topic = node.config(&partition);
+    let topic = node.map_err(|error| unknown(&error))?.config(&partition);
     topic.check_read(&path).map_err(file_error)?;
     match topic.unknown() {
         Some(reason) if given.compacts.is_none() && !given.dry_run => Err(unknown(reason)),

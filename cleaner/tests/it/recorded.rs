@@ -265,12 +265,15 @@ fn clean_compacts_a_composed_log_unless_its_disk_shows_a_broker() {
     let kafkas = (files::META_PROPERTIES, &*format!("#Thu Jan 01\n{identity}"));
     let (topic_id, entry) = (("t-0/partition.metadata", &*topic), "0\n1\nt 0 3\n");
     let checkpoints = [files::RECOVERY_POINTS, files::CLEANER_OFFSETS].map(|it| (it, entry));
+    let epochs = ("t-0/leader-epoch-checkpoint", "0\n1\n0 0\n");
     for (present, kept) in [
         (&[ours][..], Some(1)),
-        (&[kafkas], Some(1)),
+        (&[kafkas, topic_id], Some(1)),
         (&checkpoints, Some(1)),
         (&[ours, topic_id, checkpoints[0], (files::CLEAN_SHUTDOWN, "")], Some(1)),
-        (&[kafkas, topic_id], None),
+        (&[ours, epochs], Some(1)),
+        (&[kafkas, topic_id, epochs], None),
+        (&[checkpoints[0], epochs], None),
         (&[ours, (files::HIGH_WATERMARKS, entry)], None),
     ] {
         let root = tempdir().unwrap();

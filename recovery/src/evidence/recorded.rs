@@ -79,7 +79,7 @@ impl Recorded {
             offsets: StoredOffsets::resolve(io, &path, entry, has_marker)?,
             evidence: Evidence::read(io, &path)?,
             may_be_tiered: may_be_tiered || Self::has_catalog(&path)?,
-            has_host: (key.is_some() && has_any(log_dir, &LOG_DIR_HOST_FILES)?)
+            has_host: (key.is_some() && shows_manager(log_dir, &path)?)
                 || has_any(&path, &HOST_FILES)?,
             path,
         })
@@ -108,8 +108,19 @@ impl Recorded {
 /// The files in a partition directory that only a host creates.
 const HOST_FILES: [&str; 2] = [files::LOG_STATE, files::STORED_CONFIG];
 
-/// The files in a log directory that show a manager or a broker. A program that composes its own
-/// log may write the others: an identity, a clean-shutdown marker and its checkpoints.
+/// Returns whether a manager or a broker has used the partition in `dir`.
+///
+/// A program that composes its own log may write an identity, a clean-shutdown marker and its
+/// checkpoints, so none of those suffices.
+fn shows_manager(log_dir: &Path, dir: &Path) -> Result<bool, FileError> {
+    let checkpoints = [files::RECOVERY_POINTS, files::LOG_STARTS, files::CLEANER_OFFSETS];
+    // An operator can have deleted the high watermarks, but a host also tracks leader epochs.
+    Ok(has_any(log_dir, &LOG_DIR_HOST_FILES)?
+        || (has_any(dir, &[files::LEADER_EPOCHS])?
+            && (has_any(log_dir, &checkpoints)? || has_any(dir, &[files::PARTITION_METADATA])?)))
+}
+
+/// The files in a log directory that only a host creates.
 const LOG_DIR_HOST_FILES: [&str; 9] = [
     files::HIGH_WATERMARKS,
     files::METADATA_LOG,
