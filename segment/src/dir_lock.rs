@@ -338,10 +338,9 @@ struct Held {
 #[expect(unsafe_code, reason = "mapping an index is sound only while its directory is locked")]
 fn map_permit(held: &Arc<Held>) -> MapPermit {
     // SAFETY: only a `Segment` of a writable `PartitionDir` gets the permit. It holds this lock and
-    // the partition's `Claim`, which exclude Kafka and Alluvium in other processes, and it detaches
-    // the surviving views before it releases them. In this process, every truncation goes through
-    // an index object or `Io::set_len`, and so through `MappedFiles`. Code that ignores the locks
-    // and truncates the file itself is a limit that the README states.
+    // the partition's `Claim`, so no other process opens a log there, and it detaches the surviving
+    // views before it releases them. In this process, every truncation goes through `MappedFiles`.
+    // The locks are advisory: `docs/reference/host-process.md` states what they cannot exclude.
     unsafe { MapPermit::new(Arc::clone(held)) }
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use alluvium_platform::cache::page_bytes;
-use alluvium_platform::file::{MappedWrites, end_of_data};
+use alluvium_platform::file::{MappedWrites, allocate, end_of_data};
 use alluvium_platform::sync::sync_all;
 use zerocopy::IntoBytes;
 
@@ -108,11 +108,16 @@ impl IndexFile {
         let lengths = (usize_of(len), usize_of(max_len));
         let map = Map::new(&mut mappings, file, lengths, entry_len, permit.clone())
             .map_err(|source| IndexError::io("map", path, 0, source))?;
-        // A hole is padding. On a full tmpfs, reading it through the mapping raises `SIGBUS`.
+        // On a full tmpfs, reading a hole through the mapping raises `SIGBUS`. A hole at the end is
+        // padding and stays unread. A corrupt file can have others, which get their blocks now.
         let is_sparse = metadata.blocks().saturating_mul(STAT_BLOCK_BYTES) < len;
         let data_bytes = if is_sparse { end_of_data(file, 0..len) } else { len };
+        let writes = MappedWrites::of(file);
+        if is_sparse && data_bytes > 0 && writes == MappedWrites::InPlace {
+            allocate(file, 0, data_bytes).map_err(|it| IndexError::io("extend", path, 0, it))?;
+        }
         let opened = Self::new(path, Arc::clone(&inode), map, entry_len, usize_of(data_bytes));
-        Ok(Self { writes: MappedWrites::of(file), ..opened })
+        Ok(Self { writes, ..opened })
     }
 
     fn new(

@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use alluvium_record_format::Offset;
@@ -120,7 +121,11 @@ fn a_padded_index_opens_on_a_full_disk() {
     let (dir, base) = (Dir::new(), Offset::new(0));
     dir.offset_index(0, 1 << 20).append(at(1, 1)).unwrap();
     drop(dir.time_index(0, 1 << 20));
+    let holed = dir.path("holed");
+    fs::File::create(&holed).unwrap().write_all_at(&[1; 8], 1 << 16).unwrap();
     fill(&dir.path("filler"));
+    let error = OffsetIndexFile::open(&holed, base, 0, &dir.permit).unwrap_err();
+    assert!(matches!(error, IndexError::DiskFull { .. }), "{error}");
     let path = dir.path("00000000000000000000.index");
     assert_eq!(OffsetIndexFile::open(&path, base, 0, &dir.permit).unwrap().len(), 1);
     let times = TimeIndexFile::open(&path.with_extension("timeindex"), base, 0, &dir.permit);
