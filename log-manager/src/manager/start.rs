@@ -145,7 +145,8 @@ impl ManagerOptions {
             self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
         }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
-        let background = Arc::new(hosting::Lease::new(self.background));
+        let device = dirs.iter().find_map(|dir| dir.lock()).map_or(0, |lock| lock.device());
+        let background = Arc::new(hosting::Lease::on_device(self.background, device));
         if let (Some(start), [dir]) = (self.journal, dirs.as_slice()) {
             dir.start_journal(io, background.clone(), &*start);
         }

@@ -54,13 +54,28 @@ pub trait Background: fmt::Debug + Send + Sync {
     fn after(&self, delay_ms: u64, task: Task);
 }
 
-/// Returns the default executor: one thread per process, or [`Inline`] if it cannot be spawned.
+/// Returns a shared executor with one thread, or [`Inline`] if it cannot be spawned.
 ///
 /// The thread ends, and discards its pending tasks, when the last returned handle is dropped.
 #[must_use]
 pub fn process_default() -> Arc<dyn Background> {
-    static SCHEDULER: Mutex<Weak<Scheduler>> = Mutex::new(Weak::new());
-    let mut shared = SCHEDULER.lock();
+    default_for(0)
+}
+
+/// The most default executors. One disk can have a device ID for each directory, as with Btrfs
+/// subvolumes.
+const MAX_DEFAULTS: usize = 8;
+
+/// Returns the default executor of a device. The devices past [`MAX_DEFAULTS`] share the last one.
+fn default_for(device: u64) -> Arc<dyn Background> {
+    static SCHEDULERS: Mutex<Vec<(u64, Weak<Scheduler>)>> = Mutex::new(Vec::new());
+    let mut all = SCHEDULERS.lock();
+    all.retain(|(_, it)| it.strong_count() > 0);
+    let index = all.iter().position(|it| it.0 == device).unwrap_or(all.len().min(MAX_DEFAULTS - 1));
+    if index == all.len() {
+        all.push((device, Weak::new()));
+    }
+    let shared = &mut all[index].1;
     match shared.upgrade().map_or_else(|| Scheduler::start(1).map(Arc::new), Ok) {
         Ok(scheduler) => {
             *shared = Arc::downgrade(&scheduler);
@@ -82,7 +97,14 @@ impl Lease {
     /// Holds `background`, or else the [`process_default`].
     #[must_use]
     pub fn new(background: Option<Arc<dyn Background>>) -> Self {
-        Self(Mutex::new(Some(background.unwrap_or_else(process_default))))
+        Self::on_device(background, 0)
+    }
+
+    /// Holds `background`, or else the executor that the logs on a device (`st_dev`) share, so that
+    /// a stalled disk delays no other. Up to eight devices get their own thread.
+    #[must_use]
+    pub fn on_device(background: Option<Arc<dyn Background>>, device: u64) -> Self {
+        Self(Mutex::new(Some(background.unwrap_or_else(|| default_for(device)))))
     }
 
     /// Drops the handle, which can wait for a running task. Later tasks are discarded.
@@ -110,4 +132,18 @@ impl Background for Inline {
     fn after(&self, _delay_ms: u64, task: Task) {
         task.run();
     }
+}
+
+#[test]
+fn each_device_has_its_own_default_thread_up_to_the_limit() {
+    let leases: Vec<_> = (1..=100).chain([1]).map(|it| Lease::on_device(None, it)).collect();
+    let thread_of = |lease: &Lease| {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        lease
+            .after(0, Task::new("test", move || sender.send(std::thread::current().id()).unwrap()));
+        receiver.recv().unwrap()
+    };
+    let threads: Vec<_> = leases.iter().map(thread_of).collect();
+    assert!(threads[0] != threads[1] && threads[0] == threads[100]);
+    assert_eq!(threads.iter().collect::<std::collections::HashSet<_>>().len(), MAX_DEFAULTS);
 }

@@ -262,7 +262,7 @@ impl LogOptions {
             dir: partition,
             config: ArcSwap::from_pointee(config),
             clock: self.clock,
-            background: alluvium_tasks::Lease::new(self.background),
+            background: alluvium_tasks::Lease::on_device(self.background, device),
             host: OnceLock::new(),
             compaction_guard: OnceLock::new(),
             cleaning: Mutex::default(),

@@ -107,10 +107,7 @@ fn every_view_slice_and_index_stays_readable() {
             }
             let (name, call) = program.rng.choice(group).unwrap();
             let outcome = call(&mut program);
-            #[expect(clippy::print_stderr, reason = "shows the calls before a fatal signal")]
-            {
-                eprintln!("seed {seed}: {name}: {outcome:?}");
-            }
+            eprintln!("seed {seed}: {name}: {outcome:?}");
             unproven.retain(|it| it != name || outcome.is_err());
             program.kept.check();
         }
