@@ -132,6 +132,8 @@ fn exchange_jobs(move_job: fn(&Store, &Log, &Consumer, u64)) {
         for job_read in worker.tail().take(100) {
             move_job(&store, to, &worker, job_read.unwrap().offset);
         }
+        // This worker frees no more segments, so the other's last jobs could wait forever.
+        store.log_with(from.name(), Config::queue().max_bytes(2 * CAP, WhenFull::Wait)).unwrap();
     };
     let counts = || queues.each_ref().map(|it| it.consumer("c").unwrap().records().count());
     let before = counts();

@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use alluvium_recovery::journal::JournalOutcome::{self, Conflict, Repaired, Restored};
-use alluvium_store::log_manager::{self, BrokerConfig, LogManager};
+use alluvium_store::log_manager::{
+    self, BrokerConfig, Clock, LogManager, ManualClock, SystemClock,
+};
 use alluvium_store::record_format::Offset;
 use alluvium_store::{Config, ErrorKind, Log, Record, Store, read_partition};
 use tempfile::TempDir;
@@ -35,7 +38,9 @@ fn numbers(log: &Log) -> Vec<u64> {
 /// Returns a store whose log has ten records in three segments, all in the journal.
 fn filled(config: Config) -> (TempDir, Store, Log) {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(&dir).unwrap();
+    // With a running clock, the store would checkpoint its idle journal on a slow machine.
+    let clock = Arc::new(ManualClock::new(SystemClock::default().now()));
+    let store = Store::options().clock(clock).open(&dir).unwrap();
     let log = store.log_with("log", small_segments(config)).unwrap();
     append(&log, 0..10);
     (dir, store, log)
