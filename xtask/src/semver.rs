@@ -10,7 +10,7 @@ mod surface;
 use anyhow::{Context, Result, ensure};
 use xtask::release::manifests::Manifests;
 use xtask::release::{RELEASES, check_out};
-use xtask::{flags, patch, workspace};
+use xtask::{flags, workspace};
 
 use self::listing::Listing;
 use self::surface::Surface;
@@ -20,7 +20,7 @@ use self::surface::Surface;
 /// With `--write`, first records the named releases, or all releases if none is named.
 pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
     let home = workspace::scratch().join("semver");
-    // All commits share one target directory, so third-party crates are compiled once.
+    // All older commits share one target directory, so third-party crates are compiled once.
     let (tree, target) = (home.join("tree"), home.join("target"));
     let listing_of = |commit: &str| {
         check_out(commit, &home, &tree).with_context(|| {
@@ -49,9 +49,8 @@ pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
             baselines.push((release.commit, Listing::read(&release.dir())?));
         }
     }
-    patch::copy_sources(&tree)?;
     // A released item still works after it is hidden.
-    let new = Listing::of(&rustdoc::generate(&tree, &target, true)?);
+    let new = Listing::of(&rustdoc::generate(workspace::root(), &home.join("current"), true)?);
     let only = flags.package.as_ref().map(|name| name.replace('-', "_"));
     let (mut counts, removed) = (Vec::new(), Surface::default());
     for (commit, old) in &baselines {

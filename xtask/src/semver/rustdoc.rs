@@ -59,15 +59,22 @@ pub(super) fn generate(root: &Path, target: &Path, with_hidden: bool) -> Result<
     packages.retain(|package| package.is_published && package.name != "alluvium");
     let mut doc = workspace::cargo();
     doc.current_dir(root).env("CARGO_TARGET_DIR", target);
-    doc.env("RUSTC_BOOTSTRAP", "1");
+    doc.env("RUSTDOC", workspace::root().join("xtask/src/semver/rustdoc.sh"));
     let hidden = if with_hidden { " --document-hidden-items" } else { "" };
     doc.env(
         "RUSTDOCFLAGS",
         format!("-Zunstable-options --output-format json --cap-lints allow{hidden}"),
     );
     doc.args(["doc", "--quiet", "--no-deps", "--all-features", "--lib"]);
-    workspace::skip_host_c_libraries(&mut doc)?;
-    workspace::run(doc.args(packages.iter().flat_map(|package| ["--package", &package.name])))?;
+    if root == workspace::root() {
+        // These targets select the features of `lint`, whose third-party crates are then reused.
+        doc.env("CARGO_BUILD_BUILD_DIR", root.join(workspace::target()));
+        doc.args(["--workspace", "--example", "batch"]);
+    } else {
+        workspace::skip_host_c_libraries(&mut doc)?;
+        doc.args(packages.iter().flat_map(|package| ["--package", &package.name]));
+    }
+    workspace::run(&mut doc)?;
     let mut crates = Crates::new();
     for package in packages {
         let name = package.name.replace('-', "_");
