@@ -87,7 +87,7 @@ pub(crate) fn run(flags: &flags::Mutants) -> Result<()> {
 fn mutants(package: &str) -> Command {
     let mut mutants = workspace::cargo();
     mutants.args(["mutants", "--package", package, "--test-package", package, "--jobs", "1"]);
-    mutants.args(["--timeout", TIMEOUT, "--profile", "mutants", "--all-features"]);
+    mutants.args(["--timeout", TIMEOUT, "--profile", "edit", "--all-features"]);
     // Each doctest is a separate executable, which would add hours.
     mutants.args(["--colors", "never", RUNNER, "--cargo-arg=--test=it", "--cargo-test-arg=--"]);
     mutants.args(["--cargo-test-arg=-Zunstable-options", "--cargo-test-arg=--fail-fast"]);
