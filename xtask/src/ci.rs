@@ -31,9 +31,13 @@ const STYLE: &[Stage] = &[
 const LINT: &[Stage] = &[stage("lint", "lint", &[]), stage("lint-tools", "lint-tools", &[])];
 
 const TESTS: &[Stage] = &[
+    // With this first, the time of each later stage is that of its run.
+    stage("build", "test build", &[]),
     stage("test", "test", &[]),
     stage("test-tools", "test tools", &[]),
-    stage("test-cloud", "test cloud", &[]),
+];
+
+const CHECKS: &[Stage] = &[
     stage("conformance", "conformance", &[]),
     stage("replay", "replay", &[]),
     stage("compaction", "replay-compaction", &[]),
@@ -49,7 +53,7 @@ const TESTS: &[Stage] = &[
 ];
 
 /// The phases of the gate. A failure ends the run after its phase.
-const GATE: [&[Stage]; 3] = [STYLE, LINT, TESTS];
+const GATE: [&[Stage]; 4] = [STYLE, LINT, TESTS, CHECKS];
 
 /// Runs the selected stages and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
@@ -61,15 +65,17 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stage::install(&if flags.quick { GATE.concat() } else { phases.concat() });
     }
     let mut runner = Runner::new(std::env::current_exe()?, 1);
-    for phase in &phases {
-        let has_failed = runner.has_failed();
-        for stage in phase {
-            if has_failed {
+    for (number, phase) in phases.into_iter().enumerate() {
+        if runner.has_failed() {
+            for stage in &phase {
                 runner.skip(stage, "an earlier stage failed".into());
-            } else {
-                runner.run(stage)?;
             }
+            continue;
         }
+        // A traced stage uses one core. Those of the gate share no file with its other stages.
+        let is_traced = |stage: &Stage| number < GATE.len() && stage.needs.contains(&Strace);
+        let (traced, others): (Vec<_>, Vec<_>) = phase.into_iter().partition(is_traced);
+        runner.run_concurrently(&others, &traced)?;
     }
     let result = runner.finish(!installs);
     for campaign in due {

@@ -38,8 +38,8 @@ xflags::xflags! {
         }
         /// Runs a group of tests.
         cmd test {
-            /// `product` (the default) is `cargo test`. The others are `tools`, `cloud`, `random`
-            /// and `all-features`; see `docs/reference/ci.md`.
+            /// `product` (the default) is `cargo test`. The others are `build`, `tools`, `cloud`,
+            /// `random` and `all-features`; see `docs/reference/ci.md`.
             optional group: String
             /// The seed of the property and model tests; default 1.
             optional --seed seed: u64

@@ -124,6 +124,18 @@ impl Runner {
         Ok(())
     }
 
+    /// Runs two lists of stages concurrently, each in its order.
+    pub(crate) fn run_concurrently(&mut self, first: &[Stage], second: &[Stage]) -> Result<()> {
+        let mut other = Self::new(self.program.clone(), self.seed);
+        std::thread::scope(|scope| {
+            let thread = scope.spawn(|| second.iter().try_for_each(|it| other.run(it)));
+            let result = first.iter().try_for_each(|it| self.run(it));
+            result.and(thread.join().expect("the thread only runs stages"))
+        })?;
+        self.outcomes.append(&mut other.outcomes);
+        Ok(())
+    }
+
     pub(crate) fn skip(&mut self, stage: &Stage, reason: String) {
         println!("== {}: skipped, {reason}", stage.name);
         let (name, task, status) = (stage.name, stage.task_with(self.seed), Status::Skipped);
@@ -203,5 +215,7 @@ mod tests {
         assert_eq!(runner.finish(false).unwrap_err().to_string(), "1 of 2 stages were skipped");
         runner.run(&stage("third", "false", &[])).unwrap();
         assert_eq!(runner.finish(true).unwrap_err().to_string(), "1 of 3 stages failed");
+        runner.run_concurrently(&[stage("a", "true", &[])], &[stage("b", "false", &[])]).unwrap();
+        assert_eq!(runner.finish(true).unwrap_err().to_string(), "2 of 5 stages failed");
     }
 }

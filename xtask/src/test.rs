@@ -29,6 +29,11 @@ pub(crate) fn run(flags: &flags::Test) -> Result<()> {
             let codecs = ["--package=alluvium-record-format", "--all-features", "--tests"];
             additive.and(cargo_test(&codecs))
         }
+        "build" => {
+            let args = ["build", "--quiet", "--workspace", "--tests", "--example=quickstart"];
+            let programs = ["--bin=xtask-checks", "--bin=xtask-histories"];
+            workspace::run(workspace::cargo().args(args).args(programs))
+        }
         "tools" => tools(),
         "random" => {
             let filters = random_modules()?;
@@ -38,7 +43,8 @@ pub(crate) fn run(flags: &flags::Test) -> Result<()> {
             Ok(())
         }
         other => bail!(
-            "unknown group `{other}`; the groups are product, tools, cloud, random and all-features"
+            "unknown group `{other}`; the groups are product, build, tools, cloud, random and \
+             all-features"
         ),
     }
 }
