@@ -39,7 +39,7 @@ fn numbers(log: &Log) -> Vec<u64> {
 fn filled(config: Config) -> (TempDir, Store, Log) {
     let dir = tempfile::tempdir().unwrap();
     // With a running clock, the store would checkpoint its idle journal on a slow machine.
-    let clock = Arc::new(ManualClock::new(SystemClock::default().now()));
+    let clock = Arc::new(ManualClock::new(SystemClock.now()));
     let store = Store::options().clock(clock).open(&dir).unwrap();
     let log = store.log_with("log", small_segments(config)).unwrap();
     append(&log, 0..10);
