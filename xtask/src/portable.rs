@@ -29,6 +29,9 @@ const LINUX_ONLY: &[&str] = &[
     // `fallocate`.
     "preallocation::a_",
     "preallocation::recovery_",
+    // `SEEK_HOLE` and `fallocate`, which keep a mapping from reading a hole on a full tmpfs.
+    "map_faults::a_hole_inside_an_index",
+    "map_faults::a_padded_index_opens",
     // Stores through a mapping. The fallback writes each index entry with `pwrite`.
     "resources::an_append_needs_the_path_only",
     // `/proc/self/io`.

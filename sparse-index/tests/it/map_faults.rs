@@ -121,15 +121,24 @@ fn a_padded_index_opens_on_a_full_disk() {
     let (dir, base) = (Dir::new(), Offset::new(0));
     dir.offset_index(0, 1 << 20).append(at(1, 1)).unwrap();
     drop(dir.time_index(0, 1 << 20));
-    let holed = dir.path("holed");
-    fs::File::create(&holed).unwrap().write_all_at(&[1; 8], 1 << 16).unwrap();
     fill(&dir.path("filler"));
-    let error = OffsetIndexFile::open(&holed, base, 0, &dir.permit).unwrap_err();
-    assert!(matches!(error, IndexError::DiskFull { .. }), "{error}");
     let path = dir.path("00000000000000000000.index");
     assert_eq!(OffsetIndexFile::open(&path, base, 0, &dir.permit).unwrap().len(), 1);
     let times = TimeIndexFile::open(&path.with_extension("timeindex"), base, 0, &dir.permit);
     assert!(times.unwrap().is_empty());
+}
+
+#[test]
+fn a_hole_inside_an_index_needs_space() {
+    if child::delegate_on("tmpfs", "size=256k", "map_faults::a_hole_inside_an_index_needs_space") {
+        return;
+    }
+    let dir = Dir::new();
+    let path = dir.path("0.index");
+    fs::File::create(&path).unwrap().write_all_at(&[1; 8], 1 << 16).unwrap();
+    fill(&dir.path("filler"));
+    let error = OffsetIndexFile::open(&path, Offset::new(0), 0, &dir.permit).unwrap_err();
+    assert!(matches!(error, IndexError::DiskFull { .. }), "{error}");
 }
 
 #[test]
