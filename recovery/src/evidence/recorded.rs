@@ -113,11 +113,8 @@ const HOST_FILES: [&str; 2] = [files::LOG_STATE, files::STORED_CONFIG];
 /// A program that composes its own log may write an identity, a clean-shutdown marker and its
 /// checkpoints, so none of those suffices.
 fn shows_manager(log_dir: &Path, dir: &Path) -> Result<bool, FileError> {
-    let checkpoints = [files::RECOVERY_POINTS, files::LOG_STARTS, files::CLEANER_OFFSETS];
-    // An operator can have deleted the high watermarks, but a host also tracks leader epochs.
-    Ok(has_any(log_dir, &LOG_DIR_HOST_FILES)?
-        || (has_any(dir, &[files::LEADER_EPOCHS])?
-            && (has_any(log_dir, &checkpoints)? || has_any(dir, &[files::PARTITION_METADATA])?)))
+    // An operator can have deleted the checkpoints, but a host also tracks leader epochs.
+    Ok(has_any(log_dir, &LOG_DIR_HOST_FILES)? || has_any(dir, &[files::LEADER_EPOCHS])?)
 }
 
 /// The files in a log directory that only a host creates.
