@@ -276,6 +276,8 @@ fn clean_compacts_a_composed_log_unless_its_disk_shows_a_broker() {
         (&[kafkas, topic_id, epochs], None),
         (&[checkpoints[0], epochs], None),
         (&[ours, (files::HIGH_WATERMARKS, entry)], None),
+        (&[(files::BOOTSTRAP, ""), epochs], None),
+        (&[(files::CLUSTER_MARKER, "")], None),
     ] {
         let root = tempdir().unwrap();
         let dir = partition(root.path());

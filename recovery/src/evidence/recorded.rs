@@ -57,7 +57,9 @@ impl Recorded {
         let path =
             PartitionDir::listed_path(dir).map_err(|e| FileError::io(dir, FileAction::List, e))?;
         let log_dir = path.parent().unwrap_or(&path);
-        let key = StoredOffsets::checkpoint_key(&path).filter(|_| files::is_managed(log_dir));
+        let partition = StoredOffsets::checkpoint_key(&path);
+        let is_brokers = partition.is_some() && has_any(log_dir, &BROKER_FILES)?;
+        let key = partition.filter(|_| files::is_managed(log_dir));
         let mut entries = HashMap::new();
         if let Some(key) = &key {
             for kind in CheckpointKind::ALL {
@@ -79,7 +81,8 @@ impl Recorded {
             offsets: StoredOffsets::resolve(io, &path, entry, has_marker)?,
             evidence: Evidence::read(io, &path)?,
             may_be_tiered: may_be_tiered || Self::has_catalog(&path)?,
-            has_host: (key.is_some() && shows_manager(log_dir, &path)?)
+            has_host: is_brokers
+                || (key.is_some() && shows_manager(log_dir, &path)?)
                 || has_any(&path, &HOST_FILES)?,
             path,
         })
@@ -114,20 +117,20 @@ const HOST_FILES: [&str; 2] = [files::LOG_STATE, files::STORED_CONFIG];
 /// checkpoints, so none of those suffices.
 fn shows_manager(log_dir: &Path, dir: &Path) -> Result<bool, FileError> {
     // An operator can have deleted the checkpoints, but a host also tracks leader epochs.
-    Ok(has_any(log_dir, &LOG_DIR_HOST_FILES)? || has_any(dir, &[files::LEADER_EPOCHS])?)
+    Ok(has_any(log_dir, &MANAGER_FILES)? || has_any(dir, &[files::LEADER_EPOCHS])?)
 }
 
-/// The files in a log directory that only a host creates.
-const LOG_DIR_HOST_FILES: [&str; 9] = [
-    files::HIGH_WATERMARKS,
+/// The files in a managed log directory that only a host creates.
+const MANAGER_FILES: [&str; 4] =
+    [files::HIGH_WATERMARKS, files::ONLY_COPY, files::JOURNAL[0], files::JOURNAL[1]];
+
+/// The files that identify a broker's log directory, even without its identity and checkpoints.
+const BROKER_FILES: [&str; 5] = [
     files::METADATA_LOG,
     files::BOOTSTRAP,
     files::BROKER_TOPICS,
     files::BROKER_LOG_DIRS,
     files::CLUSTER_MARKER,
-    files::ONLY_COPY,
-    files::JOURNAL[0],
-    files::JOURNAL[1],
 ];
 
 pub(super) fn dir_name(dir: &Path) -> Option<PartitionDirName> {
