@@ -1,9 +1,12 @@
 //! Page cache queries, hints and uncached I/O.
 
+mod loader;
+
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 
+pub use self::loader::Loader;
 use crate::return_on_linux;
 pub use crate::sys::{CacheStat, is_memory_resident, mincore, prefetch};
 
