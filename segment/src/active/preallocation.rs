@@ -3,8 +3,12 @@
 //! On ext4, reserving blocks one at a time accounts for a seventh of the cost of an extending
 //! write. `fallocate` with `FALLOC_FL_KEEP_SIZE` avoids that. It changes neither the file's length
 //! nor its content, even after a crash.
+//!
+//! Each step can become its own extent, so the steps are aligned. ext4 reads a large folio that
+//! spans two extents block by block, which doubles the CPU time of a cold fetch.
 
 use std::fs::{File, Metadata};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
 use alluvium_platform::blocking;
@@ -62,18 +66,25 @@ impl Preallocation {
 
     #[cold]
     fn allocate(&mut self, file: &File, size: u32, end: u32) {
-        let until = end.saturating_add((end / STEP_DIVISOR).min(MAX_STEP_BYTES));
-        let len = u64::from(until.saturating_sub(size));
+        let Range { start, end: until } = step_for(size, end);
         self.enough_until = u32::MAX;
         // XFS preallocates speculatively by itself, and other file systems gain nothing.
         if is_on_ext4(file) {
             // A call that fails on a full disk may still have allocated some blocks.
             self.has_allocated = true;
-            if allocate(file, size.into(), len).unwrap_or(false) {
-                self.enough_until = until;
+            if allocate(file, start, until - start).unwrap_or(false) {
+                self.enough_until = until.try_into().unwrap_or(u32::MAX);
             }
         }
     }
+}
+
+/// Returns the bytes to preallocate before a write extends the file from `size` to `end`.
+fn step_for(size: u32, end: u32) -> Range<u64> {
+    let step = 1 << (end / STEP_DIVISOR).clamp(MIN_FILE_BYTES, MAX_STEP_BYTES).ilog2();
+    let until = (u64::from(end) + 1).next_multiple_of(step);
+    let min_step = u64::from(MIN_FILE_BYTES);
+    u64::from(size).next_multiple_of(min_step).min(until - min_step)..until
 }
 
 /// Returns whether a file appears to have blocks allocated past its end.
@@ -84,10 +95,11 @@ pub(crate) fn has_blocks_ahead(file: &Metadata) -> bool {
     file.blocks().saturating_mul(STAT_BLOCK_BYTES) > needed
 }
 
-/// The minimum file size for preallocation, so that many small logs waste no space.
+/// The minimum file size for preallocation, so that many small logs waste no space. It is also the
+/// smallest step.
 const MIN_FILE_BYTES: u32 = 1 << 20;
 
-/// Each step preallocates the file's length divided by this.
+/// A larger step is at most the file's length divided by this.
 const STEP_DIVISOR: u32 = 4;
 
 /// The maximum size of one step.
@@ -99,6 +111,20 @@ const STAT_BLOCK_BYTES: u64 = 512;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn steps_are_adjacent_and_aligned() {
+        let mut ends = vec![1];
+        while let Some(&mib @ ..24) = ends.last() {
+            let position = u32::try_from(mib << 20).unwrap();
+            let step = step_for(position - 5000, position + 11_000);
+            assert_eq!((step.start, step.end % (1 << 20)), (position.into(), 0));
+            ends.push(step.end >> 20);
+        }
+        assert_eq!(ends, [1, 2, 3, 4, 5, 6, 7, 8, 10, 12, 14, 16, 20, 24]);
+        // The first write after a reopen starts anywhere.
+        assert_eq!(step_for(1_500_000, 1_500_100), 1 << 20..2 << 20);
+    }
 
     #[test]
     fn blocks_count_as_given_where_the_call_for_them_failed() {
