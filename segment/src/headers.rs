@@ -257,4 +257,4 @@ thread_local! {
 pub(crate) const SCRATCH_BYTES: usize = 8192 + BatchHeader::LEN;
 
 /// The batch size above which only headers are read: half a block.
-const LARGE_BATCH: u64 = 4096;
+pub(crate) const LARGE_BATCH: u64 = 4096;

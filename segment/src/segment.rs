@@ -6,6 +6,7 @@ mod idle;
 mod indexes;
 mod key_index;
 mod locate;
+mod next_batch;
 mod open_index;
 mod read;
 mod rebuild;

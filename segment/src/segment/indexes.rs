@@ -1,7 +1,8 @@
 //! Lazy access to a segment's indexes, and validation of their entries against the log.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::{
@@ -11,6 +12,7 @@ use alluvium_sparse_index::{
 use arc_swap::Guard;
 
 use super::Segment;
+use super::next_batch::NextBatch;
 use crate::error::{IoOp, SegmentError};
 use crate::headers::BatchAt;
 use crate::names::FileKind;
@@ -29,11 +31,14 @@ pub(crate) enum Hints<I> {
 
 pub(crate) type TimeHints = Hints<TimeIndexFile>;
 
-/// The offset index and the set of its entries that reads have verified.
+/// The offset index and what reads have learned about its log.
 #[derive(Debug)]
 pub(crate) struct OffsetHints {
     index: Hints<OffsetIndexFile>,
     verified: VerifiedEntries,
+    pub(super) next_batch: NextBatch,
+    /// The second in which all pages were last known to be cached.
+    cached_in: AtomicU64,
 }
 
 impl<I> Hints<I> {
@@ -60,7 +65,25 @@ impl<I> Hints<I> {
 
 impl OffsetHints {
     pub(super) fn of(index: Hints<OffsetIndexFile>) -> Self {
-        Self { index, verified: VerifiedEntries::default() }
+        Self {
+            index,
+            verified: VerifiedEntries::default(),
+            next_batch: NextBatch::default(),
+            cached_in: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    /// Loads evicted pages through the blocking handler, at most once a second.
+    ///
+    /// The check costs more than the rest of a read. Under a seccomp filter, it is a thread handoff.
+    pub(super) fn load_pages(&self) {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        let Some(index) = self.mapped() else { return };
+        let now = START.elapsed().as_secs();
+        if self.cached_in.load(Ordering::Relaxed) != now {
+            index.load_pages();
+            self.cached_in.store(now, Ordering::Relaxed);
+        }
     }
 
     /// Returns the index if it is writable.

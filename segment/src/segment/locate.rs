@@ -60,13 +60,24 @@ impl Segment {
         target: Offset,
     ) -> Result<Option<Place>, SegmentError> {
         let generation = self.generation();
+        let mut next_entry = None;
         if let Some(hints) = self.offset_hints()?.as_ref() {
+            if let Some(at) = hints.next_batch.position_of(target, generation)
+                && at < self.size_bytes()
+                && !self.skips_corruption()
+                && let Some(batch) = self.header_at(file, at, 0)?
+                && (batch.base_offset == target && target <= batch.last_offset)
+                && self.is_current(generation)
+            {
+                hints.next_batch.set_after(&batch, generation);
+                return Ok(Some(Place::of(&batch)));
+            }
             // Appends keep the end of the active index cached, so tail reads skip the check.
             if blocking::has_handler()
                 && let Some(index) = hints.owned()
                 && !(self.is_active() && index.is_near_end(target))
             {
-                index.load_pages();
+                hints.load_pages();
             }
             let near = hints.lookup_near(before(target));
             if hints.is_verified(near.slot, generation)
@@ -75,8 +86,17 @@ impl Segment {
             {
                 return Ok(Some(place));
             }
+            next_entry = near.next;
         }
         let found = self.locate(file, target)?;
+        // Where every batch has an entry, verifying those saves more. Another process can truncate
+        // a segment that this one does not own.
+        if let Some(batch) = &found
+            && next_entry.is_none_or(|entry| entry.position > batch.end())
+            && let Some(hints) = self.offset_hints()?.as_ref().filter(|it| it.owned().is_some())
+        {
+            hints.next_batch.set_after(batch, generation);
+        }
         Ok(found.as_ref().map(Place::of))
     }
 

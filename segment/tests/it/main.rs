@@ -10,6 +10,7 @@ mod hints;
 mod lock;
 mod lost_indexes;
 mod many_segments;
+mod next_batch;
 mod offset_limits;
 mod ownership;
 mod pool_sync;
