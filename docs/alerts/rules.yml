@@ -159,10 +159,12 @@ groups:
   - name: sending
     rules:
       - alert: ZeroCopyIsLost
-        expr: rate(net_bytes_copied_total[15m]) > 0.1 * rate(net_bytes_zero_copy_total[15m])
+        expr: >-
+          rate(net_bytes_copied_total[15m]) > 0.1 * (
+            rate(net_bytes_zero_copy_total[15m]) + rate(net_bytes_coalesced_total[15m]) or rate(net_bytes_zero_copy_total[15m]))
         for: 1h
         labels: { severity: warn }
-        annotations: { summary: "Over 10% of sent bytes are copied through user space" }
+        annotations: { summary: "Over 10% of sent bytes are copied because sendfile is unavailable" }
       - alert: SocketsRefuseSendfile
         expr: rate(net_fallbacks_total[15m]) > 1
         for: 1h
@@ -179,7 +181,9 @@ groups:
         labels: { severity: warn }
         annotations: { summary: "A segment was truncated during a send" }
       - alert: HeadersOutweighRecords
-        expr: rate(net_bytes_inline_total[15m]) > rate(net_bytes_zero_copy_total[15m]) + rate(net_bytes_copied_total[15m])
+        expr: >-
+          rate(net_bytes_inline_total[15m]) > rate(net_bytes_copied_total[15m]) + (
+            rate(net_bytes_zero_copy_total[15m]) + rate(net_bytes_coalesced_total[15m]) or rate(net_bytes_zero_copy_total[15m]))
         for: 1h
         labels: { severity: warn }
         annotations: { summary: "Responses are mostly headers: consumers fetch too little at a time" }

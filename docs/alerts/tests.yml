@@ -157,6 +157,10 @@ tests:
       - { series: 'log_cleaner_read_bytes_total{instance="busy"}', values: 0+1e9x600 }
       - { series: 'log_cleaner_written_bytes_total{instance="busy"}', values: 0+5e8x600 }
       - { series: 'log_cleaner_dropped_records_total{instance="busy"}', values: 0+100x600 }
+      - { series: 'net_bytes_coalesced_total{instance="wide"}', values: 0+1e9x600 }
+      - { series: 'net_bytes_copied_total{instance="wide"}', values: 0+1e3x600 }
+      - { series: 'net_bytes_zero_copy_total{instance="wide"}', values: 0+0x600 }
+      - { series: 'net_bytes_inline_total{instance="wide"}', values: 0+1e7x600 }
       - { series: 'net_bytes_copied_total{instance="busy"}', values: 0+0x600 }
       - { series: 'net_bytes_zero_copy_total{instance="busy"}', values: 0+1e9x600 }
       - { series: 'net_bytes_inline_total{instance="busy"}', values: 0+1e6x600 }

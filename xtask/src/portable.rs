@@ -14,14 +14,17 @@ const LINUX_ONLY: &[&str] = &[
     // `sendfile`.
     "bare::a_slice_that_moves_in_small_steps",
     "bare::a_unix_socket_is_sent_to_without_a_copy",
+    "coalescing::a_zero_copy_",
     "fallback::a_file_that_sendfile_refuses",
     "fallback::a_socket_that_takes_none",
     "fallback::bytes_are_counted",
     "runtime::a_connection_that_is_never_full",
     "runtime::a_remainder_slightly_larger",
+    "strace::a_cold_fetch",
     "strace::a_plaintext_fetch_is_sendfile",
     "zero_copy::a_plaintext_fetch_uses_sendfile",
     // Read-ahead and eviction.
+    "loading::",
     "page_cache::output_residency",
     "page_cache::uncached_input",
     "read_ahead::",

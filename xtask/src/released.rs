@@ -17,11 +17,18 @@ use xtask::{flags, patch};
 
 /// The release's tests that must fail, because they expect a wrong result. Empty this list after
 /// each release.
-const CORRECTED: &[Corrected] = &[(
-    "alluvium-platform",
-    "a_filter_on_other_calls_keeps_the_queries",
-    "the library forks its host to learn that a seccomp filter allows `mincore`",
-)];
+const CORRECTED: &[Corrected] = &[
+    (
+        "alluvium-platform",
+        "a_filter_on_other_calls_keeps_the_queries",
+        "the library forks its host to learn that a seccomp filter allows `mincore`",
+    ),
+    (
+        "alluvium-zerocopy-net",
+        "recorder::every_counter_shows_before_it_counts",
+        "the crate has no other counter, such as `net_bytes_coalesced_total`",
+    ),
+];
 
 /// A crate's name, a test's full name, and the wrong result that the test expects.
 type Corrected = (&'static str, &'static str, &'static str);

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
@@ -98,6 +98,11 @@ impl FileSlice {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// Returns the positions of the unsent bytes.
+    pub(crate) const fn bytes(&self) -> Range<u64> {
+        self.position..self.position.saturating_add(self.len)
     }
 
     /// Fails if the segment has been truncated below the end of the slice.

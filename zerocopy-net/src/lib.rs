@@ -2,7 +2,6 @@
 #![forbid(unsafe_code)]
 
 mod buffers;
-#[cfg(feature = "tokio")]
 mod cold;
 mod error;
 mod file_slice;
@@ -22,7 +21,8 @@ pub use alluvium_segment::{self as segment, SegmentSlice};
 pub use error::SendError;
 pub use file_slice::FileSlice;
 pub use metrics::{
-    BYTES_COPIED, BYTES_INLINE, BYTES_ZERO_COPY, COLD_READS, FALLBACKS, TRUNCATED, describe_metrics,
+    BYTES_COALESCED, BYTES_COPIED, BYTES_INLINE, BYTES_ZERO_COPY, COLD_READS, FALLBACKS, TRUNCATED,
+    describe_metrics,
 };
 pub use path::{CopyReason, SendPath};
 pub use read_ahead::ReadAhead;
@@ -30,3 +30,8 @@ pub use response::Response;
 #[cfg(feature = "tokio")]
 pub use sender::TokioSocket;
 pub use sender::{Progress, SocketSender};
+
+/// Locks a mutex of this crate. None guards an invariant that a panic can break.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

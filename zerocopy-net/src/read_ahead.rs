@@ -1,25 +1,25 @@
 //! Read-ahead and drop-behind for sequential log readers.
 
+mod drop_behind;
+
 use std::fs::File;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use alluvium_platform::blocking;
-use alluvium_platform::cache::read_may_block;
-use alluvium_segment::page_cache;
-use tracing::debug;
 
+use self::drop_behind::DropBehind;
+use crate::cold::{MAX_AHEAD_BYTES, Stream, WINDOW_BYTES, follows, is_cached};
 use crate::file_slice::FileSlice;
 
 /// The number of consecutive in-order slices after which a reader counts as sequential.
 const IN_ORDER: u32 = 2;
 
-/// The read-ahead distance.
-const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
-
-/// Detects sequential fetches from one log and asks the kernel to prefetch uncached pages.
+/// Detects sequential fetches from one log, and prefetches uncached pages on a background thread.
 ///
-/// It only issues hints, so it never affects correctness. Keep one per connection and partition.
+/// A [`SocketSender`](crate::SocketSender) prefetches by itself. Use this type for
+/// [drop-behind](Self::dropping_behind), or for slices that you read in another way. It never
+/// affects correctness. Keep one per connection and partition.
 ///
 /// # Examples
 ///
@@ -38,14 +38,13 @@ const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 #[derive(Debug, Default)]
 pub struct ReadAhead {
     file: Weak<File>,
-    /// The previous slice. The next may overlap it, because a fetch often ends inside a batch that
-    /// the consumer then requests again.
+    /// The previous slice.
     last: Range<u64>,
     in_order: u32,
-    /// The position up to which pages have been checked and, if uncached, prefetched.
+    /// The position up to which pages have been found cached.
     checked_until: u64,
-    /// The range that this reader prefetched into the cache.
-    prefetched: Range<u64>,
+    stream: Option<Stream>,
+    behind: DropBehind,
     drops_behind: bool,
 }
 
@@ -56,9 +55,11 @@ impl ReadAhead {
         Self::default()
     }
 
-    /// Enables drop-behind, which evicts prefetched pages once the reader has passed them.
+    /// Enables drop-behind, which evicts the pages that a sequential reader has loaded and passed.
     ///
     /// This keeps a consumer that catches up on a large log from evicting other readers' pages.
+    /// Pages that were cached before the reader came near them stay cached. Where the
+    /// [page cache queries](alluvium_segment::page_cache::residency) are forbidden, all pages do.
     #[must_use]
     pub const fn dropping_behind(mut self) -> Self {
         self.drops_behind = true;
@@ -67,29 +68,27 @@ impl ReadAhead {
 
     /// Records that `slice` is about to be sent. Empty slices are ignored.
     ///
-    /// Cost: a few system calls per 2 MiB. They do not wait for file data, but may wait for file
-    /// system metadata, so the hints go through [`blocking::run`].
+    /// Cost: a few system calls per MiB. They do not wait for file data. Those that may wait for
+    /// the file system go through [`blocking::run`].
     pub fn note(&mut self, slice: &FileSlice) {
         if slice.is_empty() {
             return;
         }
         let is_same = self.file.as_ptr() == Arc::as_ptr(slice.file());
-        let follows = if is_same {
-            self.last.start < slice.position() && slice.position() <= self.last.end
-        } else {
-            slice.position() == 0
-        };
-        self.in_order = if follows { self.in_order.saturating_add(1) } else { 0 };
+        let follows =
+            if is_same { follows(&self.last, slice.position()) } else { slice.position() == 0 };
         if !is_same || !follows {
-            self.evict_prefetched(u64::MAX);
+            self.leave();
             self.file = Arc::downgrade(slice.file());
-            self.checked_until = slice.position();
-            self.prefetched = 0..0;
         }
-        self.last = slice.position()..slice.position().saturating_add(slice.len());
-        if self.in_order >= IN_ORDER {
+        self.in_order = if follows { self.in_order.saturating_add(1) } else { 0 };
+        self.last = slice.bytes();
+        if self.drops_behind {
+            self.behind.survey(slice);
+        }
+        if self.is_in_order() {
             self.prefetch(slice);
-            self.evict_prefetched(slice.position());
+            self.behind.evict_before(slice.file(), slice.position());
         }
     }
 
@@ -99,59 +98,43 @@ impl ReadAhead {
         self.in_order >= IN_ORDER
     }
 
-    /// Prefetches past the slice once half of the read-ahead distance has been consumed.
     fn prefetch(&mut self, slice: &FileSlice) {
-        if self.checked_until > self.last.end.saturating_add(AHEAD_BYTES / 2) {
-            return;
+        self.stream.take_if(|it| it.has_ended());
+        if self.stream.is_none() && self.meets_cold_pages(slice) {
+            self.stream = Some(blocking::run(|| Stream::at(slice)));
         }
-        let file_end = slice.file().metadata().map_or(0, |metadata| metadata.len());
-        let end = self.last.end.saturating_add(AHEAD_BYTES).min(file_end);
-        let bytes = self.checked_until.max(slice.position())..end;
-        self.checked_until = end.max(self.checked_until);
-        if bytes.is_empty() || is_cached(slice.file(), &bytes) {
-            return;
+        if let Some(stream) = &mut self.stream {
+            let prefetch = stream.advance(slice, MAX_AHEAD_BYTES);
+            prefetch.load.skip_to(slice.position());
+            prefetch.load.extend(prefetch.until);
         }
-        let asked = blocking::run(|| {
-            page_cache::is_sequential(slice.file())
-                .and_then(|()| page_cache::will_need(slice.file(), &bytes))
-        });
-        if let Err(error) = asked {
-            debug!(%error, "posix_fadvise failed");
-        }
-        let from =
-            if self.prefetched.end == bytes.start { self.prefetched.start } else { bytes.start };
-        self.prefetched = from..bytes.end;
     }
 
-    /// Evicts the prefetched pages before `position`.
-    fn evict_prefetched(&mut self, position: u64) {
-        let behind = self.prefetched.start..self.prefetched.end.min(position);
-        // Evict in batches, because a call per slice costs more than it saves.
-        let is_due = position == u64::MAX || behind.end >= behind.start + AHEAD_BYTES / 4;
-        if !self.drops_behind || behind.is_empty() || !is_due {
-            return;
+    /// Checks the slice and the window after it, unless an earlier check covered the slice.
+    fn meets_cold_pages(&mut self, slice: &FileSlice) -> bool {
+        if self.last.end < self.checked_until {
+            return false;
         }
-        if let Some(file) = self.file.upgrade()
-            && let Err(error) = blocking::run(|| page_cache::drop_pages(&file, &behind))
-        {
-            debug!(%error, "posix_fadvise failed");
+        let start = self.checked_until.max(slice.position());
+        self.checked_until = self.last.end.saturating_add(WINDOW_BYTES);
+        let file_len = slice.file().metadata().map_or(0, |metadata| metadata.len());
+        let bytes = start..self.checked_until.min(file_len);
+        !bytes.is_empty() && is_cached(slice.file(), &bytes) != Some(true)
+    }
+
+    /// Forgets the current run of slices, and evicts what is left of it.
+    fn leave(&mut self) {
+        (self.stream, self.checked_until) = (None, 0);
+        let mut behind = std::mem::take(&mut self.behind);
+        if let Some(file) = self.file.upgrade().filter(|_| self.is_in_order()) {
+            // The kernel has read past the prefetch.
+            behind.evict_before(&file, self.last.end.saturating_add(2 * MAX_AHEAD_BYTES));
         }
-        self.prefetched.start = behind.end;
     }
 }
 
 impl Drop for ReadAhead {
     fn drop(&mut self) {
-        self.evict_prefetched(u64::MAX);
+        self.leave();
     }
-}
-
-/// Returns whether a byte range is cached.
-///
-/// The query needs ownership or write access, and a seccomp filter can forbid it. The first and the
-/// last byte then decide.
-pub(crate) fn is_cached(file: &File, bytes: &Range<u64>) -> bool {
-    page_cache::is_resident(file, bytes.clone()).unwrap_or_else(|_denied| {
-        !read_may_block(file, bytes.start) && !read_may_block(file, bytes.end - 1)
-    })
 }

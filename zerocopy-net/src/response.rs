@@ -1,16 +1,20 @@
 //! The content of a response and its send progress.
 
+mod prepare;
+mod unread;
+
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
-use std::os::unix::fs::FileExt;
+use std::io::IoSlice;
 
 use bytes::Bytes;
 
+pub(crate) use self::prepare::Policy;
+pub(crate) use self::unread::OnCold;
+use self::unread::Unread;
 use crate::buffers::Staged;
-#[cfg(feature = "tokio")]
-use crate::cold::Window;
 use crate::error::SendError;
 use crate::file_slice::FileSlice;
+use crate::metrics::Counters;
 
 /// A sequence of in-memory bytes and file slices, together with its send progress.
 ///
@@ -36,19 +40,21 @@ pub struct Response {
     remaining: u64,
     sent: u64,
     broken: bool,
-    /// The position in the next file up to which pages are known to be cached.
-    resident_until: u64,
+    /// The number of slices, including those already sent.
+    slices: u32,
+    /// The value of `sent` at which to look for further cold slices.
+    next_plan_at: u64,
 }
 
 /// A non-empty part of a response.
 #[derive(Debug)]
-pub(crate) enum Part {
+enum Part {
     /// In-memory bytes and the number already sent.
     Bytes(Bytes, usize),
-    /// File data read into a buffer for the copying path.
+    /// File data read into a buffer, with the in-memory bytes between the slices.
     Staged(Staged),
     /// File data that has not been read.
-    File(FileSlice),
+    File(Unread),
 }
 
 /// The maximum number of buffers in one vectored write.
@@ -59,7 +65,7 @@ impl Response {
     #[must_use]
     pub const fn new() -> Self {
         let parts = VecDeque::new();
-        Self { parts, remaining: 0, sent: 0, broken: false, resident_until: 0 }
+        Self { parts, remaining: 0, sent: 0, broken: false, slices: 0, next_plan_at: 0 }
     }
 
     /// Appends in-memory bytes and returns the response.
@@ -102,7 +108,9 @@ impl Response {
         let slice = slice.into();
         if !slice.is_empty() {
             self.remaining = self.remaining.saturating_add(slice.len());
-            self.parts.push_back(Part::File(slice));
+            self.slices = self.slices.saturating_add(1);
+            self.next_plan_at = 0;
+            self.parts.push_back(Part::File(Unread::new(slice)));
         }
     }
 
@@ -136,15 +144,7 @@ impl Response {
     /// Returns the first part if it is a file slice.
     pub(crate) fn front_file(&self) -> Option<&FileSlice> {
         match self.parts.front() {
-            Some(Part::File(slice)) => Some(slice),
-            _ => None,
-        }
-    }
-
-    /// Returns the next file slice, unless buffered file data precedes it.
-    pub(crate) fn next_file(&self) -> Option<&FileSlice> {
-        match &self.parts[self.next_file_index()?] {
-            Part::File(slice) => Some(slice),
+            Some(Part::File(unread)) => Some(&unread.slice),
             _ => None,
         }
     }
@@ -167,77 +167,18 @@ impl Response {
         (count, len)
     }
 
-    /// Reads the start of the next slice into a buffer, unless file data is already buffered.
-    ///
-    /// The buffer is sent in one vectored write with the parts before it.
-    pub(crate) fn stage(&mut self) -> Result<(), SendError> {
-        let Some(index) = self.next_file_index() else { return Ok(()) };
-        let Part::File(slice) = &mut self.parts[index] else { return Ok(()) };
-        let position = slice.position();
-        let read = Staged::fill(|buffer| {
-            let len =
-                usize::try_from(slice.len()).map_or(buffer.len(), |len| len.min(buffer.len()));
-            read_at(slice, &mut buffer[..len])
-        });
-        let Some(staged) = read.map_err(|source| SendError::file(position, source))? else {
-            return Err(SendError::Truncated { position, missing: slice.len() });
-        };
-        slice.check()?;
-        slice.advance(len_u64(staged.bytes().len()));
-        if slice.is_empty() {
-            self.parts[index] = Part::Staged(staged);
-            self.resident_until = 0;
-        } else {
-            self.parts.insert(index, Part::Staged(staged));
-        }
-        Ok(())
-    }
-
-    /// Returns the index of the next slice, if it is within the first [`MAX_PIECES`] parts.
-    fn next_file_index(&self) -> Option<usize> {
-        let mut ahead = self.parts.iter().take(MAX_PIECES).enumerate();
-        let (index, part) = ahead.find(|(_, part)| !matches!(part, Part::Bytes(..)))?;
-        matches!(part, Part::File(_)).then_some(index)
-    }
-
-    /// Returns the first window of the next slice, unless it is known to be cached.
-    #[cfg(feature = "tokio")]
-    pub(crate) fn unchecked_window(&self) -> Option<Window> {
-        let Part::File(slice) = &self.parts[self.next_file_index()?] else { return None };
-        (slice.position() >= self.resident_until).then(|| Window::at_start_of(slice))
-    }
-
-    /// Records that the next slice is cached up to file position `until`.
-    #[cfg(feature = "tokio")]
-    pub(crate) const fn note_resident(&mut self, until: u64) {
-        self.resident_until = until;
-    }
-
-    /// Returns how many leading bytes of the first slice are known to be cached.
-    pub(crate) fn front_resident_bytes(&self) -> u64 {
-        let start = self.front_file().map_or(0, FileSlice::position);
-        self.resident_until.saturating_sub(start)
-    }
-
-    /// Consumes `count` sent bytes. Returns how many of them were copied file data.
-    pub(crate) fn advance(&mut self, count: u64) -> u64 {
+    /// Consumes `count` sent bytes, and counts them by the way they were sent.
+    pub(crate) fn advance(&mut self, count: u64, counters: &Counters) {
         debug_assert!(count <= self.remaining, "more was sent than the response has");
         let mut rest = count;
-        let mut copied = 0;
-        while rest > 0 {
-            let Some(front) = self.parts.front_mut() else { break };
-            let taken = front.advance(rest);
-            if matches!(front, Part::Staged(_)) {
-                copied += taken;
+        while let Some(front) = self.parts.front_mut().filter(|_| rest > 0) {
+            rest -= front.advance(rest, counters);
+            if front.len() == 0 {
+                self.parts.pop_front();
             }
-            if front.is_empty() && matches!(self.parts.pop_front(), Some(Part::File(_))) {
-                self.resident_until = 0;
-            }
-            rest -= taken;
         }
         self.remaining = self.remaining.saturating_sub(count);
         self.sent = self.sent.saturating_add(count);
-        copied
     }
 }
 
@@ -252,35 +193,27 @@ impl Part {
     }
 
     /// Consumes up to `count` bytes and returns the number consumed.
-    fn advance(&mut self, count: u64) -> u64 {
+    fn advance(&mut self, count: u64, counters: &Counters) -> u64 {
         let taken = count.min(self.len());
         let memory = usize::try_from(taken).unwrap_or(usize::MAX);
         match self {
-            Self::Bytes(_, sent) => *sent = sent.saturating_add(memory),
-            Self::Staged(staged) => staged.advance(memory),
-            Self::File(slice) => slice.advance(taken),
+            Self::Bytes(_, sent) => {
+                *sent = sent.saturating_add(memory);
+                counters.inline.increment(taken);
+            }
+            Self::Staged(staged) => staged.advance(memory, counters),
+            Self::File(unread) => {
+                unread.slice.advance(taken);
+                counters.zero_copy.increment(taken);
+            }
         }
         taken
     }
 
     fn len(&self) -> u64 {
         match self {
-            Self::File(slice) => slice.len(),
+            Self::File(unread) => unread.slice.len(),
             _ => self.bytes().map_or(0, |bytes| len_u64(bytes.len())),
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-}
-
-/// Reads once from the start of a slice, retrying if interrupted.
-fn read_at(slice: &FileSlice, buffer: &mut [u8]) -> io::Result<usize> {
-    loop {
-        match slice.file().read_at(buffer, slice.position()) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            read => return read,
         }
     }
 }

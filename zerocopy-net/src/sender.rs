@@ -15,10 +15,12 @@ use std::sync::Arc;
 
 use self::cork::Cork;
 use self::refusals::Refusals;
+use crate::cold::Streams;
 use crate::error::SendError;
+use crate::file_slice::FileSlice;
 use crate::metrics::{self, Counters};
 use crate::path::{CopyReason, SendPath};
-use crate::response::Response;
+use crate::response::{OnCold, Policy, Response};
 use crate::warning;
 
 #[cfg(feature = "tokio")]
@@ -36,6 +38,11 @@ const TURN_BYTES: u64 = 1024 * 1024;
 /// socket is corked during a response with several slices. Slices are copied through a buffer if
 /// the stream is wrapped or the kernel rejects `sendfile` for their file. After three consecutive
 /// files are rejected, the sender copies permanently.
+///
+/// In a response with at least three slices, the small ones are copied into a shared write.
+///
+/// Background threads load uncached slices while earlier bytes are sent. If consecutive responses
+/// read an uncached file in order, they also load the data for the next ones.
 ///
 /// `SIGPIPE` must be ignored for a closed peer to produce an error instead of a signal. Rust
 /// programs ignore it by default.
@@ -59,6 +66,7 @@ pub struct SocketSender {
     refusals: Refusals,
     cork: Cork,
     turn_bytes: u64,
+    streams: Streams,
     counters: Counters,
 }
 
@@ -87,6 +95,7 @@ impl SocketSender {
             refusals: Refusals::new(),
             cork: Cork::new(),
             turn_bytes: TURN_BYTES,
+            streams: Streams::default(),
             counters: Counters::new(),
         }
     }
@@ -95,6 +104,13 @@ impl SocketSender {
     #[must_use]
     pub const fn copying(mut self) -> Self {
         self.path = SendPath::Copy(CopyReason::Asked);
+        self
+    }
+
+    /// Disables loading past the slices of a response, for sequential readers of uncached files.
+    #[must_use]
+    pub const fn without_read_ahead(mut self) -> Self {
+        self.streams.disable();
         self
     }
 
@@ -138,7 +154,7 @@ impl SocketSender {
         socket: impl AsFd,
         response: &mut Response,
     ) -> Result<Progress, SendError> {
-        let limits = Limits { budget: self.turn_bytes, never_wait: false };
+        let limits = Limits { budget: self.turn_bytes, on_cold: OnCold::Block };
         Ok(match self.turn(socket.as_fd(), response, limits)? {
             Turn::Done => Progress::Done,
             Turn::Used | Turn::Cold => Progress::Turn,
@@ -193,21 +209,15 @@ impl SocketSender {
         }
     }
 
-    /// Returns whether the next slice must be copied.
-    fn copies(&self, response: &Response) -> bool {
-        self.path != SendPath::ZeroCopy
-            || response
-                .next_file()
-                .is_some_and(|slice| slice.is_copied() || self.refusals.is_last(slice.file()))
-    }
-
-    fn count_bytes(&self, taken: u64, copied: u64) {
-        if copied > 0 {
-            self.counters.copied.increment(copied);
-        }
-        if taken > copied {
-            self.counters.inline.increment(taken - copied);
-        }
+    /// Calls [`Response::prepare`] with this sender's path.
+    fn prepare(
+        &mut self,
+        response: &mut Response,
+        on_cold: OnCold,
+    ) -> Result<Option<u64>, SendError> {
+        let copies = &|slice: &FileSlice| slice.is_copied() || self.refusals.is_last(slice.file());
+        let is_zero_copy = self.path == SendPath::ZeroCopy;
+        response.prepare(&mut self.streams, Policy { on_cold, is_zero_copy, copies })
     }
 }
 
@@ -223,12 +233,11 @@ const fn whole_turn(budget: u64, remaining: u64) -> u64 {
 struct Limits {
     /// The maximum number of bytes to send.
     budget: u64,
-    /// Whether to stop at uncached pages instead of blocking on the disk.
-    never_wait: bool,
+    on_cold: OnCold,
 }
 
 impl Limits {
-    const NONE: Self = Self { budget: u64::MAX, never_wait: false };
+    const NONE: Self = Self { budget: u64::MAX, on_cold: OnCold::Block };
 }
 
 /// Why a turn ended.

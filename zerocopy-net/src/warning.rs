@@ -1,6 +1,6 @@
 //! The rate-limited warning about a fallback from zero-copy to copying.
 
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
@@ -21,7 +21,7 @@ pub(crate) fn zero_copy_lost(reason: CopyReason) {
         CopyReason::Refused(_) => (1, INTERVAL),
     };
     let now = Instant::now();
-    let due = WARNED[kind].lock().unwrap_or_else(PoisonError::into_inner).due(now, interval);
+    let due = crate::lock(&WARNED[kind]).due(now, interval);
     if let Some(suppressed) = due {
         let unsaid = Some(suppressed).filter(|count| *count > 0);
         warn!(%reason, unsaid, "zero-copy is unavailable; falling back to copying");

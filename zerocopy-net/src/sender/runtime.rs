@@ -9,12 +9,10 @@ use tokio::io::{AsyncWrite, Interest};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task;
 
-use super::step::is_cold;
 use super::{Limits, SocketSender, Turn, note_failure};
 use crate::error::SendError;
-use crate::metrics;
 use crate::path::CopyReason;
-use crate::response::{MAX_PIECES, Response};
+use crate::response::{MAX_PIECES, OnCold, Response};
 
 /// A tokio socket: [`TcpStream`] or [`UnixStream`].
 ///
@@ -51,7 +49,7 @@ tokio_socket!(TcpStream, UnixStream);
 impl SocketSender {
     /// Sends the whole response to a tokio socket, yielding after every [`Self::turn_bytes`].
     ///
-    /// Uncached pages are loaded on a blocking thread. This method is cancel safe: sending the same
+    /// Uncached pages are loaded on another thread. This method is cancel safe: sending the same
     /// response again resumes at the next unsent byte.
     ///
     /// # Errors
@@ -82,14 +80,14 @@ impl SocketSender {
         loop {
             let ready = socket.writable().await;
             ready.map_err(|error| SendError::socket(response.sent(), error))?;
-            let limits = Limits { budget: self.turn_bytes, never_wait: true };
+            let limits = Limits { budget: self.turn_bytes, on_cold: OnCold::Wait };
             let tried = socket.try_write_io(|| match self.turn(socket.as_fd(), response, limits) {
                 Ok(Turn::Blocked) => Err(io::ErrorKind::WouldBlock.into()),
                 turn => Ok(turn),
             });
             match tried {
                 Ok(Ok(Turn::Done)) => return Ok(()),
-                Ok(Ok(Turn::Cold)) => warm(response).await,
+                Ok(Ok(Turn::Cold)) => response.loaded().await,
                 Ok(Ok(Turn::Used | Turn::Blocked)) => task::yield_now().await,
                 Ok(Err(error)) => return Err(error),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -126,14 +124,13 @@ impl SocketSender {
     }
 
     async fn write_wrapped_async<W: AsyncWrite + Unpin>(
-        &self,
+        &mut self,
         stream: &mut W,
         response: &mut Response,
     ) -> Result<(), SendError> {
-        if is_cold(response) {
-            warm(response).await;
+        while self.prepare(response, OnCold::Wait)?.is_none() {
+            response.loaded().await;
         }
-        response.stage()?;
         let written = poll_fn(|context| {
             let mut pieces = [IoSlice::new(&[]); MAX_PIECES];
             let (count, _len) = response.front_bytes(&mut pieces);
@@ -144,16 +141,4 @@ impl SocketSender {
             Err(error) => Err(SendError::socket(response.sent(), error)),
         }
     }
-}
-
-/// Loads the next window into the page cache on a blocking thread.
-///
-/// The thread accesses only the file, so the future is safe to drop.
-async fn warm(response: &mut Response) {
-    let Some(window) = response.unchecked_window() else { return };
-    metrics::read_cold();
-    let end = window.end();
-    // This fails during runtime shutdown. The send then blocks on the disk itself.
-    let _warmed = task::spawn_blocking(move || window.warm()).await;
-    response.note_resident(end);
 }

@@ -11,29 +11,20 @@ use crate::error::SendError;
 use crate::path::refusal;
 use crate::response::{MAX_PIECES, Response, len_u64};
 
-/// The maximum number of bytes that one `sendfile` call transfers.
-const MAX_SENDFILE: u64 = 0x7fff_f000;
-
 impl SocketSender {
     /// Retries until a system call sends data or no progress is possible.
     pub(super) fn step(
         &mut self,
         socket: BorrowedFd<'_>,
         response: &mut Response,
-        mut limits: Limits,
+        limits: Limits,
     ) -> Result<Step, SendError> {
         loop {
-            if limits.never_wait && is_cold(response) {
+            let Some(ready) = self.prepare(response, limits.on_cold)? else {
                 return Ok(Step::Cold);
-            }
-            if self.copies(response) {
-                response.stage()?;
-            }
+            };
             let step = if response.front_file().is_some() {
-                if limits.never_wait {
-                    limits.budget = limits.budget.min(response.front_resident_bytes());
-                }
-                self.send_file(socket, response, limits.budget)?
+                self.send_file(socket, response, limits.budget.min(ready))?
             } else {
                 self.send_bytes(socket, response)?
             };
@@ -56,7 +47,7 @@ impl SocketSender {
         let Some(slice) = response.front_file() else { return Ok(None) };
         slice.check()?;
         // Never send past the slice, even if the file is longer.
-        let count = slice.len().min(budget).min(MAX_SENDFILE);
+        let count = slice.len().min(budget);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         match send_file(socket, slice.file(), slice.position(), count) {
             Ok(0) => {
@@ -64,11 +55,9 @@ impl SocketSender {
                 Err(SendError::Truncated { position, missing })
             }
             Ok(moved) => {
-                let moved = len_u64(moved);
                 let intact = slice.check();
-                response.advance(moved);
+                response.advance(len_u64(moved), &self.counters);
                 self.refusals.note_success();
-                self.counters.zero_copy.increment(moved);
                 intact.map(|()| Some(Step::Moved))
             }
             Err(Errno::INTR) => Ok(None),
@@ -99,9 +88,7 @@ impl SocketSender {
                 Err(SendError::socket(response.sent(), source))
             }
             Ok(taken) => {
-                let taken = len_u64(taken);
-                let copied = response.advance(taken);
-                self.count_bytes(taken, copied);
+                response.advance(len_u64(taken), &self.counters);
                 Ok(Some(Step::Moved))
             }
             Err(Errno::INTR) => Ok(None),
@@ -109,21 +96,4 @@ impl SocketSender {
             Err(errno) => Err(SendError::socket(response.sent(), errno.into())),
         }
     }
-}
-
-/// Returns whether the next slice must be read from disk. Checks each window once.
-#[cfg(feature = "tokio")]
-pub(super) fn is_cold(response: &mut Response) -> bool {
-    let Some(window) = response.unchecked_window() else { return false };
-    let resident = window.is_resident();
-    if resident {
-        response.note_resident(window.end());
-    }
-    !resident
-}
-
-/// Returns false, because synchronous sends may block on the disk.
-#[cfg(not(feature = "tokio"))]
-pub(super) const fn is_cold(_response: &mut Response) -> bool {
-    false
 }

@@ -5,7 +5,7 @@ use std::io::{self, IoSlice, Write};
 use super::{SocketSender, note_failure};
 use crate::error::SendError;
 use crate::path::CopyReason;
-use crate::response::{MAX_PIECES, Response, len_u64};
+use crate::response::{MAX_PIECES, OnCold, Response, len_u64};
 
 impl SocketSender {
     /// Copies the whole response to a blocking writer, such as a TLS stream, and flushes.
@@ -39,12 +39,12 @@ impl SocketSender {
     }
 
     fn write_wrapped(
-        &self,
+        &mut self,
         stream: &mut impl Write,
         response: &mut Response,
     ) -> Result<(), SendError> {
         while !response.is_done() {
-            response.stage()?;
+            self.prepare(response, OnCold::Block)?;
             let mut pieces = [IoSlice::new(&[]); MAX_PIECES];
             let (count, _len) = response.front_bytes(&mut pieces);
             match stream.write_vectored(&pieces[..count]) {
@@ -66,9 +66,7 @@ impl SocketSender {
             let source = io::ErrorKind::WriteZero.into();
             return Err(SendError::socket(response.sent(), source));
         }
-        let taken = len_u64(taken);
-        let copied = response.advance(taken);
-        self.count_bytes(taken, copied);
+        response.advance(len_u64(taken), &self.counters);
         Ok(())
     }
 }

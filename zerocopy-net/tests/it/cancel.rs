@@ -34,7 +34,7 @@ impl TokioSocket for Hesitant {
 }
 
 /// Polls up to `count` times, then drops the future.
-async fn polled<T>(count: u32, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn polled<T>(count: u32, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let mut left = count;
     poll_fn(|context| {
@@ -52,7 +52,7 @@ async fn polled<T>(count: u32, future: impl Future<Output = T>) -> Option<T> {
 }
 
 /// Returns a tokio server socket and a non-blocking client socket.
-fn pair() -> (UnixStream, net::UnixStream) {
+pub(crate) fn pair() -> (UnixStream, net::UnixStream) {
     let (server, client) = net::UnixStream::pair().unwrap();
     server.set_nonblocking(true).unwrap();
     client.set_nonblocking(true).unwrap();

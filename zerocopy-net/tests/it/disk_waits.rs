@@ -44,3 +44,18 @@ fn prefetching_is_announced() {
     let mut ahead = ReadAhead::new();
     assert_eq!(waits(|| [0, 100].map(|position| ahead.note(&slice(&file, position, 100)))), 1);
 }
+
+#[test]
+fn under_a_filter_an_index_is_announced_once_a_second() {
+    if testkit::child::delegate("disk_waits::under_a_filter_an_index_is_announced_once_a_second") {
+        return;
+    }
+    testkit::seccomp::forbid_cache_queries();
+    let (partition, began) = (Partition::new(), std::time::Instant::now());
+    let batches: Vec<_> = (0..1500).map(|offset| batch_of(offset, 1, b"v")).collect();
+    let active = partition.active(0, &batches);
+    // This verifies the index entry, so that later reads need no header.
+    read(active.segment(), 9, 1000).unwrap();
+    let count = waits(|| (0..1000).for_each(|_| drop(read(active.segment(), 9, 1000))));
+    assert!((1..=began.elapsed().as_secs() + 2).contains(&count.into()), "{count} waits");
+}

@@ -25,7 +25,7 @@ pub(crate) struct Partition {
 
 impl Partition {
     pub(crate) fn new() -> Self {
-        let log_dir = tempfile::tempdir().unwrap();
+        let log_dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let lock = DirLock::acquire(log_dir.path()).unwrap();
         let path = log_dir.path().join("t-0");
         std::fs::create_dir(&path).unwrap();
@@ -43,7 +43,7 @@ impl Partition {
 
     pub(crate) fn active(&self, base: i64, batches: &[Vec<u8>]) -> ActiveSegment {
         let birth = Birth::at(Timestamp::new(0));
-        let config = SegmentConfig::new().index_interval_bytes(1).max_index_bytes(1024);
+        let config = SegmentConfig::new().index_interval_bytes(1).max_index_bytes(1 << 16);
         let mut active =
             ActiveSegment::create(&self.dir, Offset::new(base), config, birth).unwrap();
         for batch in batches {

@@ -1,9 +1,9 @@
 //! One binary for all integration tests of the crate.
 
 mod bare;
-#[cfg(feature = "tls")]
 #[cfg(feature = "tokio")]
 mod cancel;
+mod coalescing;
 #[cfg(feature = "tokio")]
 mod cold;
 mod disk_waits;
@@ -13,6 +13,9 @@ mod fetches;
 mod kernel_tls;
 #[cfg(all(feature = "tls", feature = "tokio"))]
 mod kernel_tls_stream;
+mod loading;
+#[cfg(feature = "tokio")]
+mod prop_mixes;
 mod prop_responses;
 mod read_ahead;
 mod recorder;

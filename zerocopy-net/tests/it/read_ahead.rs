@@ -105,3 +105,23 @@ fn a_reader_without_the_option_evicts_nothing() {
     drop(ahead);
     assert!(is_resident(&file, 0..12 * MIB).unwrap());
 }
+
+#[test]
+fn drop_behind_keeps_every_page_that_was_cached_before() {
+    use std::os::unix::fs::FileExt;
+    let file = cold();
+    for (position, len) in [(0, 1), (3 * MIB - 5000, 70_000), (7 * MIB + 9, 1), (9 * MIB, 300_000)]
+    {
+        file.read_exact_at(&mut vec![0; len], position).unwrap();
+    }
+    let before = residency(&file, 0..12 * MIB).unwrap();
+    let mut ahead = ReadAhead::new().dropping_behind();
+    for position in (0..12).map(|index| index * MIB) {
+        ahead.note(&slice(&file, position, MIB));
+        file.read_exact_at(&mut vec![0; 1 << 20], position).unwrap();
+    }
+    drop(ahead);
+    let after = residency(&file, 0..12 * MIB).unwrap();
+    assert!(before.resident.into_iter().flatten().all(|page| after.is_resident(page)), "{after:?}");
+    assert!(after.resident_count() < after.page_count / 2, "{after:?}");
+}

@@ -7,6 +7,7 @@ fn every_counter_shows_before_it_counts() {
     let counts = Values::default();
     metrics::with_local_recorder(&counts, alluvium_zerocopy_net::describe_metrics);
     let expected = [
+        "net_bytes_coalesced_total",
         "net_bytes_copied_total",
         "net_bytes_inline_total",
         "net_bytes_zero_copy_total",

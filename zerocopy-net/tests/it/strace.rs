@@ -17,7 +17,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection, StreamOwned};
 use testkit::strace::{self, bytes_by_call};
 
-use crate::support::pattern;
+use crate::support::{evict, pattern};
 use crate::tls::{client_config, made_certificate, server_config};
 
 const MIB: u64 = 1024 * 1024;
@@ -34,7 +34,7 @@ fn a_plaintext_fetch_is_sendfile_and_no_byte_passes_through_the_server() {
         return serve_plaintext(Path::new(&folder));
     }
     let this = "strace::a_plaintext_fetch_is_sendfile_and_no_byte_passes_through_the_server";
-    let Some(calls) = fetch_under_strace(this, false) else { return };
+    let Some(calls) = fetch_under_strace(this, Case::Cached) else { return };
     let records = log_bytes();
     let moved = |call: &str| calls.get(call).copied().unwrap_or(0);
     println!("{records} bytes of records, moved by call: {calls:?}");
@@ -44,14 +44,36 @@ fn a_plaintext_fetch_is_sendfile_and_no_byte_passes_through_the_server() {
 }
 
 #[test]
+fn a_cold_fetch_is_loaded_and_sent_without_a_copy() {
+    if let Some(folder) = env::var_os(SERVE) {
+        return serve_plaintext(Path::new(&folder));
+    }
+    let this = "strace::a_cold_fetch_is_loaded_and_sent_without_a_copy";
+    let Some(calls) = fetch_under_strace(this, Case::Cold) else { return };
+    println!("{} bytes of cold records, moved by call: {calls:?}", log_bytes());
+    assert!(calls["sendfile"] > log_bytes(), "{calls:?}");
+    let copied: u64 = ["read", "pread64", "preadv2"].iter().filter_map(|it| calls.get(*it)).sum();
+    assert!(copied * 100 <= log_bytes(), "{calls:?}");
+}
+
+#[test]
 fn a_tls_fetch_is_copied() {
     if let Some(folder) = env::var_os(SERVE) {
         return serve_tls(Path::new(&folder));
     }
-    let Some(calls) = fetch_under_strace("strace::a_tls_fetch_is_copied", true) else { return };
+    let Some(calls) = fetch_under_strace("strace::a_tls_fetch_is_copied", Case::Tls) else {
+        return;
+    };
     println!("{} bytes of records over TLS, moved by call: {calls:?}", log_bytes());
     assert_eq!(calls.get("sendfile"), None);
     assert!(calls["pread64"] >= log_bytes(), "{calls:?}");
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Case {
+    Cached,
+    Cold,
+    Tls,
 }
 
 fn log_bytes() -> u64 {
@@ -61,13 +83,16 @@ fn log_bytes() -> u64 {
 
 /// Fetches all of a log from a server under `strace`. Returns the bytes that each kind of call
 /// moved, or `None` where there is no `strace`.
-fn fetch_under_strace(test: &str, tls: bool) -> Option<BTreeMap<String, u64>> {
+fn fetch_under_strace(test: &str, case: Case) -> Option<BTreeMap<String, u64>> {
     strace::is_available().then_some(())?;
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let block = pattern(usize::try_from(MIB).unwrap());
     let mut log = File::create(folder.path().join("log")).unwrap();
     for _ in 0..log_bytes() / MIB {
         log.write_all(&block).unwrap();
+    }
+    if case == Case::Cold {
+        evict(&log);
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     fs::write(folder.path().join("address"), listener.local_addr().unwrap().to_string()).unwrap();
@@ -76,7 +101,7 @@ fn fetch_under_strace(test: &str, tls: bool) -> Option<BTreeMap<String, u64>> {
     fs::write(folder.path().join("key"), key).unwrap();
     let server = start(test, folder.path());
     let (stream, _) = listener.accept().unwrap();
-    if tls {
+    if case == Case::Tls {
         let name = ServerName::try_from("localhost").unwrap();
         let connection = ClientConnection::new(client_config(&certificate), name).unwrap();
         fetch_all(StreamOwned::new(connection, stream), &block);
@@ -92,7 +117,9 @@ fn fetch_under_strace(test: &str, tls: bool) -> Option<BTreeMap<String, u64>> {
 fn start(test: &str, folder: &Path) -> Child {
     Command::new("strace")
         .args(["-f", "-e"])
-        .arg("trace=sendfile,read,pread64,write,writev,sendto,sendmsg,splice,io_uring_enter")
+        .arg(
+            "trace=sendfile,read,pread64,preadv2,write,writev,sendto,sendmsg,splice,io_uring_enter",
+        )
         .arg("-o")
         .arg(folder.join("trace"))
         .arg(env::current_exe().unwrap())

@@ -34,10 +34,14 @@ pub(crate) fn cold_file_of(bytes: &[u8]) -> Arc<File> {
     // Use the build directory, because tmpfs never evicts pages.
     let mut file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     file.write_all(bytes).unwrap();
-    file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::Random).unwrap();
-    fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+    evict(&file);
     Arc::new(file)
+}
+
+pub(crate) fn evict(file: &File) {
+    file.sync_all().unwrap();
+    fadvise(file, 0, None, Advice::DontNeed).unwrap();
 }
 
 /// The bytes `from..from + len` of `file`.
