@@ -54,7 +54,7 @@ pub(crate) async fn handle(
         Job { state, peer, header, request: &request, deadline, is_arrival: true, is_posing };
     loop {
         session.collect_changes();
-        let reply = if session.queue.len() > if replicas.is_some() { 10 * WIDE } else { WIDE } {
+        let reply = if session.queue.len() > WIDE {
             state.permits.request.run(|| job.attempt(&mut session)).await
         } else {
             state.usage.busy(|| job.attempt(&mut session))

@@ -26,14 +26,31 @@ impl Local {
         topic: TopicRef<'_>,
         index: i32,
     ) -> Result<Self, ApiError> {
+        Self::find_after(&mut None, state, topic, index)
+    }
+
+    /// Like [`Self::find`], but reuses the `last` topic, because requests group their partitions.
+    pub(super) fn find_after(
+        last: &mut Option<Arc<Topic>>,
+        state: &BrokerState,
+        topic: TopicRef<'_>,
+        index: i32,
+    ) -> Result<Self, ApiError> {
+        last.take_if(|last| match topic {
+            TopicRef::Name(name) => *last.name != *name,
+            TopicRef::Id(id) => last.id != id,
+        });
         let found = match &state.mode {
             Mode::Cluster { replicas, .. } => {
                 return Ok(Self::Replica(replicas.find(topic, index)?));
             }
-            Mode::Standalone(own) => find(&own.topics, topic)?,
+            Mode::Standalone(own) => match last {
+                Some(found) => found,
+                None => last.insert(find(&own.topics, topic)?),
+            },
         };
         let log = found.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?.clone();
-        Ok(Self::Sole(found, log))
+        Ok(Self::Sole(Arc::clone(found), log))
     }
 
     pub(super) fn log(&self) -> &Log {

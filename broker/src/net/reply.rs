@@ -32,7 +32,7 @@ impl ReplyBuilder {
 
     /// Appends a log slice.
     pub(crate) fn slice(&mut self, slice: FileSlice) {
-        let before = std::mem::take(&mut self.bytes);
+        let before = self.bytes.split();
         self.len += before.len() + usize::try_from(slice.len()).unwrap_or(usize::MAX);
         self.parts.push((before, slice));
     }
@@ -58,10 +58,10 @@ impl ReplyBuilder {
         self.write_length();
         let mut response = Response::new();
         for (bytes, slice) in self.parts {
-            response.push_bytes(bytes);
+            response.push_shared(bytes);
             response.push_slice(slice);
         }
-        response.push_bytes(self.bytes);
+        response.push_shared(self.bytes);
         Reply(response)
     }
 }

@@ -58,8 +58,8 @@ async fn serve_requests(
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
-    let (local, mut sender) = (crate::net::canonical(local), SocketSender::new());
     let (readers, remote) = (&Readers::new(state.settings.read_ahead), &RemoteReads::default());
+    let (local, mut sender) = (crate::net::canonical(local), readers.sender());
     let [idle, stall] =
         [state.settings.max_idle_ms, state.settings.stall_ms].map(Duration::from_millis);
     let (timeouts, max_bytes) = (Timeouts { idle, stall }, state.settings.max_request_bytes);

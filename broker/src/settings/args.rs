@@ -67,7 +67,7 @@ pub struct Args {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum ReadAheadMode {
-    /// Give no hints.
+    /// Load only the fetched data.
     None,
     /// Prefetch the data after each fetch.
     #[default]

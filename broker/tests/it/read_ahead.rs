@@ -38,6 +38,10 @@ fn fetch_cold(mode: ReadAheadMode) -> Option<InMemory> {
     }
     let behind = residency(&log, 0..position - MIB).unwrap();
     let ahead = position + MIB / 2..position + MIB;
+    if mode != ReadAheadMode::None {
+        // The prefetch runs on another thread.
+        testkit::eventually(|| is_resident(&log, ahead.clone()).unwrap());
+    }
     Some(InMemory {
         bytes_behind: behind.resident_count() * behind.page_bytes,
         is_ahead: is_resident(&log, ahead).unwrap(),

@@ -20,6 +20,7 @@ use crate::net::{Header, Peer, Reply};
 use crate::replicas::{Changes, Client, FetchPartition, Found, Read, Throttled, diverging};
 use crate::state::BrokerState;
 use crate::tiered::Wanted;
+use crate::topic::Topic;
 
 /// How long a follower's fetch waits for records once it has new offsets to deliver. Responding at
 /// once would double the round trips of a steady producer.
@@ -49,6 +50,8 @@ struct Pass {
     unthrottled_at: Option<Instant>,
     /// See [`Job::racks`].
     racks: Option<Arc<MetadataImage>>,
+    /// See [`Local::find_after`].
+    topic: Option<Arc<Topic>>,
     /// Whether waiting cannot improve the response.
     is_final: bool,
 }
@@ -121,7 +124,8 @@ impl Job<'_> {
         let client = self.request.client();
         let local = match &mut slot.local {
             Some(local) => &*local,
-            unresolved => unresolved.insert(Local::find(
+            unresolved => unresolved.insert(Local::find_after(
+                &mut pass.topic,
                 self.state,
                 slot.topic.as_ref(),
                 slot.position.partition,

@@ -170,4 +170,4 @@ impl FetchPartition {
 }
 
 /// Partition count above which the reads cost several times as much as a thread handoff.
-pub(super) const WIDE: usize = 100;
+pub(super) const WIDE: usize = 1000;

@@ -11,6 +11,9 @@ use crate::net::{Header, Reply, ReplyBuilder};
 use crate::replicas::{Found, Remote};
 use crate::wire::Writer;
 
+/// The size of a partition's fields, without aborted transactions.
+const PARTITION_BYTES: usize = 48;
+
 /// Builds a response with a top-level error and no topics.
 pub(super) fn refused(header: &Header, code: i16) -> Reply {
     let mut reply = ReplyBuilder::new(header, header.version);
@@ -31,6 +34,8 @@ pub(super) fn build(
     let version = header.version;
     let is_flexible = version >= 12;
     let mut reply = ReplyBuilder::new(header, version);
+    // The fields between the slices share this allocation.
+    reply.bytes.reserve(entries.len() * PARTITION_BYTES);
     head(&mut reply, version, codes::NONE, session_id);
     let topics = || entries.chunk_by(|a, b| a.0 == b.0);
     Writer::new(&mut reply.bytes, is_flexible).count(Some(topics().count()));
@@ -91,7 +96,6 @@ fn partition(
     outcome: &Result<Found, ApiError>,
     leader: Option<(i32, i32)>,
 ) {
-    reply.bytes.reserve(64);
     let mut writer = Writer::new(&mut reply.bytes, version >= 12);
     writer.i32(index);
     let found = match outcome {
