@@ -222,7 +222,7 @@ xflags::xflags! {
             /// Fails if a target is missed.
             optional --strict
             /// Runs only the benchmarks whose name contains one of these comma-separated texts.
-            /// `--only restart` runs the restart benchmarks, which `--all` omits.
+            /// `--only restart` and `--only fetch-` add comparisons with Kafka that `--all` omits.
             optional --only name: String
             /// Rounds per short benchmark, at least 501. Longer ones run a fraction of them.
             optional --slices count: usize

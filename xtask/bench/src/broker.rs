@@ -13,14 +13,13 @@ use self::client::{Client, bare_server};
 use super::contest::{Contest, Turn};
 use super::pair::{Bench, Outcome};
 use super::results::{Results, RunWith};
-use super::units::{mib, quantile_us, seconds};
+use super::units::{quantile_us, seconds};
 use crate::clients::{Harness, Running, Side};
 
 const BENCHES: &[(&str, RunWith<Brokers>)] = &[
     ("broker-produce", produce),
     ("broker-produce-cpu", cpu),
     ("broker-produce-p99", latency),
-    ("broker-fetch", fetch),
     ("broker-memory", |brokers, name| {
         let [ours, kafka] = brokers.running.each_ref().map(|(it, _)| resident_kib(it.broker.pid()));
         Ok(Outcome::costs(name, "MiB", ours? / 1024.0, kafka? / 1024.0))
@@ -108,14 +107,4 @@ fn latency(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
         Ok(quantile_us(&mut latencies, 990))
     })?;
     Ok(outcome.count(("requests_per_s", "requests/s"), 1.0 / interval.as_secs_f64()))
-}
-
-fn fetch(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
-    // 2,000 records are a little more than one response.
-    let fetches: i64 = brokers.bench.size(100);
-    Contest::rate(&brokers.bench, name, 1.0, "MiB/s").rounds(40, 9).run(|turn| {
-        let (client, start) = (&mut brokers.clients[turn as usize], Instant::now());
-        let bytes = (0..fetches).map(|it| client.fetch(it * 2_000)).sum::<Result<usize>>()?;
-        Ok(start.elapsed().as_secs_f64() / mib(bytes))
-    })
 }

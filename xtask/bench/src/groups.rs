@@ -8,7 +8,7 @@ use super::{
     scale, search, store, tail, tuning, verify, walk,
 };
 #[cfg(target_os = "linux")]
-use super::{cold, serve};
+use super::{cold, fetch, serve};
 
 type Modules = &'static [&'static [(&'static str, Run)]];
 
@@ -81,8 +81,8 @@ pub(super) const GROUPS: &[Group] = &[
     Group {
         title: "zerocopy-net",
         headline: Some(("serve-1MiB", "fetch response vs sendfile loop")),
-        default: &[serve::BENCHES],
-        full: &[],
+        default: &[serve::BENCHES, fetch::crates::BENCHES],
+        full: &[fetch::crates::VARIANTS, fetch::slices::BENCHES],
     },
     Group { title: "store", headline: None, default: &[store::BENCHES], full: &[] },
     Group {

@@ -21,6 +21,8 @@ mod corpus;
 mod crc_pass;
 mod demo;
 mod durable;
+#[cfg(target_os = "linux")]
+mod fetch;
 mod groups;
 mod growing;
 mod io_count;
@@ -118,6 +120,11 @@ fn run(flags: &flags::Bench) -> Result<()> {
     if flags.only.as_ref().is_some_and(|it| it.contains("restart")) {
         results.heading("restart after a crash");
         restart::run(&bench, &mut results)?;
+    }
+    #[cfg(target_os = "linux")]
+    if flags.only.as_ref().is_some_and(|it| it.contains("fetch")) {
+        results.heading("fetches, compared with a Kafka broker");
+        fetch::brokers::run(&bench, &mut results)?;
     }
     results.finish()
 }

@@ -92,6 +92,14 @@ impl Outcome {
         self.name
     }
 
+    /// Lowers the target to `part` of the limit's speed, if the limit was measured.
+    #[cfg(target_os = "linux")]
+    pub(super) fn or_part_of_limit(self, part: f64) -> Self {
+        let limit = self.counts.iter().find(|it| it.what.0 == "limit");
+        let ratio = limit.map_or(self.target.0, |it| self.target.0.min(part * it.figure));
+        self.target(ratio)
+    }
+
     /// Sets the minimum speed ratio.
     pub(super) const fn target(mut self, ratio: f64) -> Self {
         self.target = Target(ratio);

@@ -298,7 +298,11 @@ impl Slice for Side {
 }
 
 /// Returns this thread's CPU time.
-fn processor_seconds() -> f64 {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
+pub(super) fn processor_seconds() -> f64 {
+    clock_seconds(ClockId::ThreadCPUTime)
+}
+
+pub(super) fn clock_seconds(clock: ClockId) -> f64 {
+    let time = clock_gettime(clock);
     float(time.tv_sec * 1_000_000_000 + time.tv_nsec) / 1e9
 }

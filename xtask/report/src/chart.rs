@@ -1,4 +1,4 @@
-//! Horizontal bar charts of speed ratios, and line charts of time against log size.
+//! Horizontal bar charts of speed ratios, and line charts of time against log or slice size.
 
 use std::path::Path;
 
@@ -33,10 +33,53 @@ impl<'a> Chart<'a> {
         }
     }
 
-    /// Writes the SVG file. Rows that state a log size are drawn as lines.
+    /// Writes the SVG file. Rows that state a size are drawn as lines.
     pub(crate) fn draw(&self, docs: &Path) -> Result<()> {
-        let has_sizes = self.bars.iter().any(|bar| bar.1["counts"]["log_mib"].is_number());
-        if has_sizes { self.draw_lines(docs) } else { self.draw_bars(docs) }
+        let has = |count: &str| self.bars.iter().any(|bar| bar.1["counts"][count].is_number());
+        match (has("log_mib"), has("slice_kib")) {
+            (true, _) => self.draw_lines(docs),
+            (_, true) => self.draw_slices(docs),
+            _ => self.draw_bars(docs),
+        }
+    }
+
+    /// Draws each way of sending on logarithmic axes.
+    fn draw_slices(&self, docs: &Path) -> Result<()> {
+        let points = |key: &str| -> Vec<_> {
+            let point = |row: &Value| {
+                Some((number(&row["counts"]["slice_kib"]), row.pointer(key)?.as_f64()?))
+            };
+            self.bars.iter().filter_map(|bar| point(bar.1)).collect()
+        };
+        let lines = [
+            ("Always copying", SLOWER, points("/counts/copy_us")),
+            ("Always sendfile", RGBColor(0x77, 0x77, 0x77), points("/twin")),
+            ("SocketSender", FASTER, points("/ours")),
+        ];
+        let sizes: Vec<_> = lines[0].2.iter().map(|it| it.0).collect();
+        let all = lines.iter().flat_map(|line| &line.2);
+        let (right, top) = all.fold((0.0, 0.0), |max, it| (it.0.max(max.0), it.1.max(max.1)));
+        let path = docs.join(&self.file);
+        let root = SVGBackend::new(&path, (780, 420)).into_drawing_area();
+        root.fill(&WHITE)?;
+        let x_axis = (0.8..right * 1.3).log_scale().with_key_points(sizes);
+        let mut chart = ChartBuilder::on(&root)
+            .caption(&self.title, ("sans-serif", 21))
+            .margin(14)
+            .x_label_area_size(48)
+            .y_label_area_size(70)
+            .build_cartesian_2d(x_axis, (1.0..top * 1.6).log_scale())?;
+        let (font, whole) = (TextStyle::from(("sans-serif", 16)), |it: &f64| format!("{it:.0}"));
+        let mut mesh = chart.configure_mesh();
+        mesh.disable_mesh().label_style(font.clone());
+        mesh.x_label_formatter(&whole).y_label_formatter(&whole);
+        mesh.x_desc("Slice size (KiB)").y_desc("CPU time per slice (µs)").draw()?;
+        for ((name, color, points), row) in lines.into_iter().zip(0..) {
+            chart.draw_series(points.iter().map(|it| Circle::new(*it, 4, color.filled())))?;
+            chart.plotting_area().draw(&PathElement::new(points, color.stroke_width(2)))?;
+            root.draw_text(name, &font.color(&color), (110, 60 + 22 * row))?;
+        }
+        Ok(root.present()?)
     }
 
     fn draw_lines(&self, docs: &Path) -> Result<()> {

@@ -24,7 +24,8 @@ pub(crate) enum Coverage {
 }
 
 /// The runs that are saved in separate files: the prefix of their names, and their machine line.
-const RUNS: [(&str, &str); 4] = [
+const RUNS: [(&str, &str); 5] = [
+    ("fetch-", "Fetch machine:"),
     ("restart-", "Restart machine:"),
     ("cluster-secured-", "Secured cluster machine:"),
     ("cluster-", "Cluster machine:"),

@@ -53,34 +53,14 @@ impl Client {
         self.sent += 1;
         self.socket.get_mut().write_all(&self.requests[self.sent % self.requests.len()])?;
         read_frame(&mut self.socket, &mut self.response)?;
-        self.check(ERROR_AT)
-    }
-
-    /// Fetches up to 1 MiB with Fetch v4 and returns the response size.
-    pub(super) fn fetch(&mut self, offset: i64) -> Result<usize> {
-        let max_bytes = &(1_i32 << 20).to_be_bytes();
-        // A consumer that does not wait and reads uncommitted records.
-        let options = [&[0xff; 4][..], &[0; 8], max_bytes, &[0]].concat();
-        self.call(&request(
-            1,
-            4,
-            &[&options, TOPIC, PARTITION, &offset.to_be_bytes(), max_bytes],
-        )?)?;
-        // The response starts with the throttle time.
-        self.check(ERROR_AT + 4)?;
-        ensure!(self.response.len() > BATCH_BYTES / 2, "no records at offset {offset}");
-        Ok(self.response.len())
+        let code = self.response.get(ERROR_AT..ERROR_AT + 2);
+        ensure!(code == Some(&[0, 0]), "the broker returned error code {code:?}");
+        Ok(())
     }
 
     fn call(&mut self, request: &[u8]) -> Result<()> {
         self.socket.get_mut().write_all(request)?;
         read_frame(&mut self.socket, &mut self.response)
-    }
-
-    fn check(&self, at: usize) -> Result<()> {
-        let code = self.response.get(at..at + 2);
-        ensure!(code == Some(&[0, 0]), "the broker returned error code {code:?}");
-        Ok(())
     }
 }
 

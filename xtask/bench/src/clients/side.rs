@@ -45,7 +45,7 @@ pub(crate) struct Harness {
 pub(crate) struct Running {
     // Dropped in this order.
     pub(crate) broker: Broker,
-    _data: Data,
+    data: Data,
 }
 
 /// A directory that is deleted on drop.
@@ -71,9 +71,17 @@ impl Harness {
             Side::Ours => (Broker::spawn(&self.binary, &data, &log, &[])?, now),
             Side::Kafka => self.kafka.spawn_as_shipped(&data, &log)?,
         };
-        let running = Running { broker, _data: Data(dir) };
+        let running = Running { broker, data: Data(dir) };
         every(1, "a response", || ask_versions(&TcpStream::connect(running.broker.bootstrap())?))?;
         Ok((running, began.elapsed().as_secs_f64() * 1e3))
+    }
+}
+
+impl Running {
+    /// Returns the broker's log directory.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "for a Linux benchmark"))]
+    pub(crate) fn log_dir(&self) -> PathBuf {
+        self.data.0.join("data")
     }
 }
 

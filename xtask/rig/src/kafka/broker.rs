@@ -35,8 +35,11 @@ impl Kafka {
 
     /// Formats `data` and spawns a broker with Kafka's default config and JVM options. Returns
     /// immediately, with the spawn time.
+    ///
+    /// The kernel sizes the socket buffers, as for our broker. Kafka's default limits its fetches.
     pub fn spawn_as_shipped(&self, data: &Path, log: &Path) -> Result<(Broker, Instant)> {
-        self.spawn(data, log, "", &SHIPPED_OPTIONS)
+        let buffers = "socket.send.buffer.bytes=-1\nsocket.receive.buffer.bytes=-1";
+        self.spawn(data, log, buffers, &SHIPPED_OPTIONS)
     }
 
     pub(super) fn spawn(

@@ -1,0 +1,110 @@
+//! A minimal blocking client for the partitions of one topic.
+
+use std::io::{BufReader, Read, Write};
+use std::net::TcpStream;
+
+use anyhow::{Result, ensure};
+use xtask_rig::wire::{connect, request};
+
+use super::protocol::{self, PARTITION_HEAD, Wanted, batch_at, field, topic_head};
+
+/// The size of a partition in a Produce v3 response.
+const PRODUCED_BYTES: usize = 22;
+
+/// One connection with one request in flight.
+pub(super) struct Client {
+    socket: BufReader<TcpStream>,
+    topic: &'static str,
+    /// Never shrinks, so that no response pays for clearing it.
+    buffer: Vec<u8>,
+}
+
+impl Client {
+    pub(super) fn connect(address: &str, topic: &'static str) -> Result<Self> {
+        Ok(Self { socket: connect(address)?, topic, buffer: Vec::new() })
+    }
+
+    /// Creates the topic with one replica. Its partitions may not have a leader yet.
+    pub(super) fn create(&mut self, partitions: usize) -> Result<()> {
+        let (topic, timeout) = (topic_head(self.topic, partitions)?, 60_000_u32.to_be_bytes());
+        let response = self.call(&request(19, 2, &[&topic, &[0, 1], &[0; 8], &timeout, &[0]])?)?;
+        check(response, topic.len() + 4)
+    }
+
+    /// Appends a batch to each partition with `acks=1`. Returns its offset in the first.
+    pub(super) fn produce(&mut self, partitions: usize, batch: &[u8]) -> Result<i64> {
+        let mut body = topic_head(self.topic, partitions)?;
+        let (start, size) = (body.len() + 4, u32::try_from(batch.len())?.to_be_bytes());
+        for partition in 0..u32::try_from(partitions)? {
+            for part in [&partition.to_be_bytes()[..], &size, &[0; 8], &batch[8..]] {
+                body.extend_from_slice(part);
+            }
+        }
+        let timeout = 30_000_u32.to_be_bytes();
+        let response = self.call(&request(0, 3, &[&[0xff, 0xff, 0, 1], &timeout, &body])?)?;
+        (0..partitions).try_for_each(|it| check(response, start + it * PRODUCED_BYTES + 4))?;
+        Ok(i64::from_be_bytes(field(response, start + 6)?))
+    }
+
+    /// Fetches until no partition has more. Returns the bytes and the number of fetches.
+    pub(super) fn drain(
+        &mut self,
+        first: usize,
+        offsets: &mut [i64],
+        max_bytes: usize,
+    ) -> Result<(usize, usize)> {
+        let (mut total, mut fetches) = (0, 1);
+        while let bytes @ 1.. = self.fetch(first, offsets, max_bytes, 0)? {
+            (total, fetches) = (total + bytes, fetches + 1);
+        }
+        ensure!(total > 0 && offsets.iter().all(|it| *it == offsets[0]), "records are missing");
+        Ok((total, fetches))
+    }
+
+    /// Advances the offsets of the partitions from `first`. Returns the bytes of complete batches.
+    pub(super) fn fetch(
+        &mut self,
+        first: usize,
+        offsets: &mut [i64],
+        max_bytes: usize,
+        wait_ms: u32,
+    ) -> Result<usize> {
+        let (partitions, max_bytes) = (u32::try_from(first)?.., max_bytes.try_into()?);
+        let wanted = |(partition, &offset)| Wanted { partition, offset, max_bytes };
+        let wanted: Vec<_> = partitions.zip(&*offsets).map(wanted).collect();
+        let (start, mut bytes) = (18 + self.topic.len(), 0);
+        let mut rest = &self.call(&protocol::encode(self.topic, wait_ms, &wanted)?)?[start..];
+        while !rest.is_empty() {
+            check(rest, 4)?;
+            let offset = &mut offsets[u32::from_be_bytes(field(rest, 0)?) as usize - first];
+            let len = i32::from_be_bytes(field(rest, PARTITION_HEAD - 4)?).try_into().unwrap_or(0);
+            let (mut records, after) = rest[PARTITION_HEAD..].split_at(len);
+            while let Some((base, next, size)) =
+                batch_at(records).filter(|it| it.2 <= records.len())
+            {
+                ensure!(base == *offset, "expected offset {offset}, received {base}");
+                (*offset, bytes, records) = (next, bytes + size, &records[size..]);
+            }
+            rest = after;
+        }
+        Ok(bytes)
+    }
+
+    fn call(&mut self, request: &[u8]) -> Result<&[u8]> {
+        self.socket.get_mut().write_all(request)?;
+        let mut size = [0; 4];
+        self.socket.read_exact(&mut size)?;
+        let size = u32::from_be_bytes(size) as usize;
+        if self.buffer.len() < size {
+            self.buffer = vec![0; size.next_power_of_two()];
+        }
+        self.socket.read_exact(&mut self.buffer[..size])?;
+        Ok(&self.buffer[..size])
+    }
+}
+
+fn check(response: &[u8], at: usize) -> Result<()> {
+    let code = i16::from_be_bytes(field(response, at)?);
+    ensure!(code == 0, "the server returned error code {code}");
+    Ok(())
+}
