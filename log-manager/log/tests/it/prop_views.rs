@@ -36,7 +36,15 @@ const LOG_CALLS: &[Call] = &[
     ("log append", Program::append_to_log),
     ("log append", Program::append_to_log),
     ("log roll", |it| Ok(it.log()?.roll().map(drop)?)),
-    ("log truncate", |it| Ok(it.log()?.truncate_to(it.offset()).map(drop)?)),
+    ("log truncate", |it| {
+        let log = it.log()?;
+        log.truncate_to(it.offset())?;
+        // The checks compute positions from offsets, so no segment may continue after a gap.
+        if log.segment_list().1.last().unwrap().next_offset()? < log.log_end_offset() {
+            log.roll()?;
+        }
+        Ok(())
+    }),
     ("log resume point", |it| Ok(it.log()?.advance_resume_point().map(drop)?)),
     ("log idle", |it| it.log().map(|log| _ = [(); 2].map(|()| log.close_unused_files()))),
     ("log close", |it| Ok(it.log.take().ok_or("no log")?.close().map(drop)?)),
@@ -96,7 +104,8 @@ fn every_view_slice_and_index_stays_readable() {
     let first: u64 = std::env::var("MODEL_SEED").map_or(1, |it| it.parse().unwrap());
     let groups = [LOG_CALLS, SEGMENT_CALLS, FILE_CALLS];
     let mut unproven: BTreeSet<_> = groups.concat().iter().map(|it| it.0).collect();
-    for seed in first..first + 24 {
+    // The last seed truncates a log inside a gap.
+    for seed in (first..first + 24).chain([677_775]) {
         let (mut program, mut group) = (Program::new(seed), LOG_CALLS);
         program.append_to_log().unwrap();
         for _ in 0..50 {
