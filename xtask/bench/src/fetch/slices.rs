@@ -1,6 +1,6 @@
 //! The sender's CPU time by slice size: `SocketSender`, `sendfile` alone, and copying alone.
 //!
-//! The file exceeds the CPU's caches and is written in batches, and the client copies what it reads.
+//! The file exceeds the CPU's caches and is written in batches. The client copies what it reads.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
