@@ -244,7 +244,7 @@ xflags::xflags! {
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64
-            /// Requires the model to find the known faults of d5596a08.
+            /// Requires the model to find the known faults of d5596a08 and 1da2cb2f.
             optional --release
         }
         /// Checks concurrent calls on a store for linearizability and progress.

@@ -1,13 +1,22 @@
 //! `handover`: hands one directory between the crates, and checks it against a model.
 
+use std::process::{Command, Stdio};
+
 use anyhow::{Result, ensure};
 use fs_err as fs;
 use xtask::{flags, release, workspace};
 
-const FAULTY_RELEASE: &str = "d5596a08";
+/// A release, the directory of the crate with the model, and what that model must report.
+const FAULTY: [(&str, &str, &[&str]); 2] =
+    [("d5596a08", "cleaner", &LOSSES), ("1da2cb2f", "log-manager", &WRONG_CONFIGS)];
 
-/// What the model must report for that release.
-const FAULTS: [&str; 6] = [
+const WRONG_CONFIGS: [&str; 3] = [
+    "a new topic ignores the default of cleanup.policy",
+    "a restart ignores the default of flush.messages",
+    "`Log::open` ignores the override of retention.",
+];
+
+const LOSSES: [&str; 6] = [
     r#"retention loses a record after a manager sets ["max.message.bytes"]"#,
     r#"retention loses a record after a log sets ["retention.bytes"]"#,
     "retention loses a record after a re-creation",
@@ -17,26 +26,32 @@ const FAULTS: [&str; 6] = [
 ];
 
 pub(crate) fn run(flags: &flags::Handover) -> Result<()> {
+    if !flags.release {
+        return workspace::run(test(flags).args(["--test=it", "--", "prop_handover::"]));
+    }
+    let home = workspace::root().join(workspace::scratch()).join("handover");
+    for (commit, dir, faults) in FAULTY {
+        let (tree, mut test) = (home.join(commit), test(flags));
+        release::check_out(commit, &home, &tree)?;
+        let (ours, theirs) = (workspace::root().join(dir), tree.join(dir));
+        fs::copy(ours.join("tests/it/prop_handover.rs"), theirs.join("tests/handover.rs"))?;
+        let (manifest, dependency) =
+            (theirs.join("Cargo.toml"), "\n[dev-dependencies.fastrand]\nworkspace = true\n");
+        fs::write(&manifest, fs::read_to_string(&manifest)? + dependency)?;
+        test.current_dir(theirs).env("CARGO_TARGET_DIR", &home).stderr(Stdio::inherit());
+        let report = String::from_utf8(test.arg("--test=handover").output()?.stdout)?;
+        for fault in faults {
+            ensure!(report.contains(fault), "the model misses a fault of {commit}: {fault}");
+        }
+        println!("handover: the model finds all {} faults of {commit}", faults.len());
+    }
+    Ok(())
+}
+
+fn test(flags: &flags::Handover) -> Command {
     let mut test = workspace::cargo();
     test.env("MODEL_SEED", flags.seed.unwrap_or(1).to_string());
     test.env("HANDOVER_HISTORIES", flags.count.unwrap_or(600).to_string());
     test.args(["test", "--quiet"]);
-    if !flags.release {
-        return workspace::run(test.args(["--test=it", "--", "prop_handover::"]));
-    }
-    let home = workspace::root().join(workspace::scratch()).join("handover");
-    let tree = home.join(FAULTY_RELEASE);
-    release::check_out(FAULTY_RELEASE, &home, &tree)?;
-    let (model, manifest) = ("cleaner/tests/it/prop_handover.rs", tree.join("cleaner/Cargo.toml"));
-    fs::copy(workspace::root().join(model), tree.join("cleaner/tests/handover.rs"))?;
-    let dependency = "\n[dev-dependencies.fastrand]\nworkspace = true\n";
-    fs::write(&manifest, fs::read_to_string(&manifest)? + dependency)?;
-    test.current_dir(tree).env("CARGO_TARGET_DIR", &home).stderr(std::process::Stdio::inherit());
-    let output = test.args(["--package=alluvium-cleaner", "--test=handover"]).output()?;
-    let report = String::from_utf8_lossy(&output.stdout);
-    for fault in FAULTS {
-        ensure!(report.contains(fault), "the model misses a fault of {FAULTY_RELEASE}: {fault}");
-    }
-    println!("handover: the model finds all {} faults of {FAULTY_RELEASE}", FAULTS.len());
-    Ok(())
+    test
 }

@@ -7,6 +7,7 @@ mod checkpoints;
 mod cleaner_checkpoint;
 mod cleaning_gate;
 mod cluster;
+mod config_calls;
 mod config_faults;
 mod dir_identity;
 #[path = "../../log/tests/it/disk.rs"]
@@ -19,6 +20,7 @@ mod manager;
 mod named_keys;
 mod not_loaded;
 mod one_bad_disk;
+mod prop_handover;
 mod recreated_partitions;
 mod scrubber;
 mod shortages;

@@ -190,6 +190,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Paths("", &["distributed/replication/tests", "log-manager/log/schedules"]),
             Paths("", &["cli/tests/it/prop_backup", "xtask/histories"]),
             Paths("", &["cleaner/tests/it/prop_handover", "xtask/src/handover"]),
+            Paths("", &["log-manager/tests/it/prop_handover"]),
             Paths(CHECKS, &["cluster/faults", "crash", "store_calls", "test_data"]),
             Paths(RUNNER, &["backups", "histories", "patch", "schedules", "simulate"]),
             RIG,
