@@ -25,7 +25,7 @@ mod truncate;
 mod unloaded;
 mod unmade;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
@@ -117,16 +117,11 @@ struct Shared {
     deferred: DashMap<TopicPartition, Arc<Mutex<DeferredLog>>>,
     activity: Arc<activity::Activity>,
     known_ends: OffsetCheckpoint,
-    /// The topic configs of the options, which every startup applies again.
-    declared_configs: DashMap<String, LogConfig>,
-    /// The keys that the caller has named for each topic, including the declared ones.
-    topics: RwLock<HashMap<String, LogConfig>>,
+    topics: RwLock<configs::Topics>,
     /// The topic defaults, including those that an earlier manager has stored.
     defaults: LogConfig,
     /// The node as it was at startup.
     node: Node,
-    /// Configs found in partition directories, by topic. New partitions inherit them.
-    stored_configs: DashMap<String, LogConfig>,
     unknown_configs: DashMap<TopicPartition, UnknownConfig>,
     stores_configs: bool,
     detects_tiering: bool,

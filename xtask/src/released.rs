@@ -28,6 +28,21 @@ const CORRECTED: &[Corrected] = &[
         "recorder::every_counter_shows_before_it_counts",
         "the crate has no other counter, such as `net_bytes_coalesced_total`",
     ),
+    (
+        "alluvium-log-manager",
+        "named_keys::a_longer_default_extends_only_a_retention_time_that_the_topic_never_named",
+        "an unrelated override makes a topic ignore a shorter default retention",
+    ),
+    (
+        "alluvium-log-manager",
+        "topic_configs::a_topic_config_survives_restarts_moves_and_new_partitions",
+        "a new topic gets a default that the manager no longer names",
+    ),
+    (
+        "alluvium-log-manager",
+        "topic_configs::a_standalone_logs_cleanup_policy_is_honoured",
+        "`Log::open` with an empty config erases the stored limits",
+    ),
 ];
 
 /// A crate's name, a test's full name, and the wrong result that the test expects.

@@ -7,6 +7,7 @@ mod keys;
 mod layers;
 mod macros;
 mod named;
+mod overrides;
 mod properties;
 mod synonyms;
 mod text;
@@ -272,7 +273,8 @@ impl LogConfig {
         retention_ms: Option<u64>,
         retention_bytes: Option<u64>,
     ) -> Self {
-        Self(Arc::new(Settings { retention_bytes, retention_ms, cleanup_policy, ..*self.0 }))
+        let others = Settings::clone(&self.0);
+        Self(Arc::new(Settings { retention_bytes, retention_ms, cleanup_policy, ..others }))
     }
 
     /// Returns a copy whose retention limits are those of the local tier.

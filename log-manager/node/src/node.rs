@@ -8,6 +8,7 @@ mod copies;
 mod dir_kind;
 mod error;
 mod evidence;
+mod inheritance;
 mod log_dir;
 mod metadata_log;
 mod options;

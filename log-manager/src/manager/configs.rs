@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, TaskKind};
-use alluvium_node::{LogConfig, PartitionPath, StoredConfig, TopicConfig, UnknownConfig};
+use alluvium_node::{
+    LogConfig, NodeError, NodeKind, PartitionPath, StoredConfig, TopicConfig, UnknownConfig,
+};
 use alluvium_platform::Shortage;
 use alluvium_recovery::TopicPartition;
 
@@ -78,7 +80,7 @@ impl LogManager {
                 return Err(error);
             }
         }
-        topics.insert(topic.to_owned(), given);
+        topics.entry(topic).named = Some(given);
         updates.iter().try_for_each(|it| shared.put_in_effect(it))
     }
 
@@ -93,6 +95,40 @@ impl LogManager {
     }
 }
 
+/// What the manager knows about each topic's config, besides the configs of its logs.
+#[derive(Debug)]
+pub(super) struct Topics(HashMap<String, Topic>);
+
+#[derive(Debug, Default)]
+struct Topic {
+    /// The keys of the options, which every startup applies again.
+    declared: Option<LogConfig>,
+    /// The keys that the caller has set or unset, including the declared ones.
+    named: Option<LogConfig>,
+    /// The config found in a partition directory. New partitions inherit it.
+    stored: Option<LogConfig>,
+}
+
+impl Topics {
+    pub(super) fn declared(configs: HashMap<String, LogConfig>) -> Self {
+        let topic =
+            |it: LogConfig| Topic { declared: Some(it.clone()), named: Some(it), stored: None };
+        Self(configs.into_iter().map(|(name, it)| (name, topic(it))).collect())
+    }
+
+    pub(super) fn named(&self, topic: &str) -> Option<&LogConfig> {
+        self.0.get(topic)?.named.as_ref()
+    }
+
+    pub(super) fn remove(&mut self, topic: &str) {
+        self.0.remove(topic);
+    }
+
+    fn entry(&mut self, topic: &str) -> &mut Topic {
+        self.0.entry(topic.to_owned()).or_default()
+    }
+}
+
 /// The config that a log is about to get.
 struct Update {
     partition: TopicPartition,
@@ -100,6 +136,13 @@ struct Update {
     config: LogConfig,
     /// `false` while cleanup stays suspended. Storing the config would make that permanent.
     is_known: bool,
+}
+
+impl Update {
+    fn new(partition: &TopicPartition, log: &Log, config: LogConfig, is_known: bool) -> Self {
+        let config = log.effective_config(config);
+        Self { partition: partition.clone(), log: log.clone(), config, is_known }
+    }
 }
 
 impl Shared {
@@ -113,19 +156,21 @@ impl Shared {
         // Held until all logs have the config, so that concurrent changes apply in one order.
         let mut topics = self.topics.write();
         let (given, updates) = self.plan_change(&topics, topic, config)?;
-        topics.insert(topic.to_owned(), given);
+        topics.entry(topic).named = Some(given);
         first_error(updates.iter().map(|it| self.apply(it)))
     }
 
     /// Validates a change. Returns all of the topic's named keys, and the config of each log.
     fn plan_change(
         &self,
-        topics: &HashMap<String, LogConfig>,
+        topics: &Topics,
         topic: &str,
         config: LogConfig,
     ) -> Result<(LogConfig, Vec<Update>), ManagerError> {
-        let given = match topics.get(topic) {
-            _ if config.is_reset(&self.config.log_defaults()) => self.node.topic_defaults(topic),
+        let given = match topics.named(topic) {
+            _ if config.is_reset(&self.config.log_defaults()) => {
+                self.node.topic_defaults(topic).as_reset()
+            }
             Some(earlier) => config.layered_over(earlier)?,
             None => config,
         };
@@ -152,8 +197,7 @@ impl Shared {
             } else {
                 (given.layered_over(&log.config())?.complete(), true)
             };
-        let config = log.effective_config(config);
-        Ok(Update { partition: partition.clone(), log: log.clone(), config, is_known })
+        Ok(Update::new(partition, log, config, is_known))
     }
 
     fn apply(&self, update: &Update) -> Result<(), ManagerError> {
@@ -176,14 +220,20 @@ impl Shared {
         path: &Path,
     ) -> Result<LogConfig, LogError> {
         let topic = partition.topic();
-        let given = self.topics.read().get(topic).cloned().unwrap_or_default();
+        let named = self.topics.read().named(topic).cloned();
+        let given = named.clone().unwrap_or_default();
         if given.is_complete() && !self.detects_tiering {
             return Ok(given);
         }
+        if self.stores_configs || !given.is_complete() {
+            let prepared =
+                self.node.prepare_partition(self.pool.io(), &PartitionPath::listed(path.into()));
+            prepared.map_err(|error| node_failed(path, error))?;
+        }
         let found = self.find_config(partition, path)?;
-        if found.unknown().is_none() && !given.is_complete() {
+        if found.unknown().is_none() {
             if StoredConfig::exists(path) {
-                self.stored_configs.insert(topic.to_owned(), found.config().clone());
+                self.topics.write().entry(topic).stored = Some(found.deletion_config());
             }
             if found.deletion_config() != *found.config() && !given.names("retention.ms") {
                 tracing::warn!(%partition, "Kafka's default retention is unknown; set `log.retention.ms`");
@@ -194,10 +244,7 @@ impl Shared {
             self.unknown_configs.insert(partition.clone(), reason.clone());
         }
         let mut config = found.config().to_builder();
-        if !self.detects_tiering
-            && found.tiering().stated_by.is_none()
-            && self.topics.read().contains_key(topic)
-        {
+        if !self.detects_tiering && found.tiering().stated_by.is_none() && named.is_some() {
             config = config.remote_storage(given.remote_storage());
         }
         Ok(config.build()?)
@@ -211,7 +258,7 @@ impl Shared {
         let found = match PartitionPath::resolve(path) {
             Ok(path) => self.node.config(&path),
             Err(error) if Shortage::of(&error).is_some() => {
-                return Err(hosting::directory_error(path.into(), std::io::Error::other(error)));
+                return Err(node_failed(path, error));
             }
             Err(_) => self.node.topic_config(partition.topic()),
         };
@@ -253,6 +300,11 @@ impl Shared {
         self.warn_if_unknown(partition);
     }
 
+    /// Stores the current defaults of a log that startup did not load.
+    pub(super) fn configure_deferred(&self, partition: &TopicPartition, log: &Log) {
+        warn_unstored(self.apply_config(&self.topics.read(), partition, log));
+    }
+
     /// Retries the config writes that failed.
     pub(super) fn retry_unstored_configs(&self) {
         if self.has_unstored_configs.swap(false, Ordering::AcqRel) {
@@ -284,15 +336,14 @@ impl Shared {
 
     /// Leaves a topic without partitions with the config that it would have after a restart.
     pub(super) fn forget_topic(&self, topic: &str) {
-        let declared = self.declared_configs.get(topic).map(|it| it.clone());
-        match declared {
-            Some(config) => self.topics.write().insert(topic.to_owned(), config),
-            None => self.topics.write().remove(topic),
-        };
-        self.stored_configs.remove(topic);
         // The node still has the cleaner checkpoint of the deleted topic.
-        if self.node.topic_config(topic).unknown() == Some(&UnknownConfig::LooksCompacted) {
-            self.stored_configs.insert(topic.to_owned(), self.node.topic_defaults(topic));
+        let looks_compacted =
+            self.node.topic_config(topic).unknown() == Some(&UnknownConfig::LooksCompacted);
+        let stored = looks_compacted.then(|| self.node.topic_defaults(topic));
+        let mut topics = self.topics.write();
+        let declared = topics.0.remove(topic).and_then(|it| it.declared);
+        if declared.is_some() || stored.is_some() {
+            *topics.entry(topic) = Topic { named: declared.clone(), declared, stored };
         }
     }
 
@@ -301,7 +352,10 @@ impl Shared {
         let given = self.topics.write();
         let topics: Vec<_> = self.partitions_of.iter().map(|it| it.key().clone()).collect();
         let logs = topics.iter().flat_map(|topic| self.logs_of(topic));
-        first_error(logs.map(|(partition, log)| self.apply_config(&given, &partition, &log)))
+        let applied = logs.map(|(partition, log)| self.apply_config(&given, &partition, &log));
+        // A stale file on a disk without logs would outlast a change of the defaults.
+        let dirs = self.dirs.iter().filter(|it| it.is_live() && StoredConfig::exists(it.path()));
+        first_error(dirs.map(|it| self.store_defaults(it.path())).chain(applied))
     }
 
     /// Returns the online logs and future replicas of a topic.
@@ -318,39 +372,46 @@ impl Shared {
         logs
     }
 
-    /// Applies and stores the caller's keys. A log that has no stored config first inherits that
-    /// of another partition of its topic.
+    /// Applies and stores the caller's keys and the current defaults. A log that has no stored
+    /// config first inherits that of another partition of its topic.
     fn apply_config(
         &self,
-        given: &HashMap<String, LogConfig>,
+        topics: &Topics,
         partition: &TopicPartition,
         log: &Log,
     ) -> Result<(), ManagerError> {
-        let (topic, dir) = (partition.topic(), log.dir().path());
-        let sibling = self.stored_configs.get(topic).map(|it| it.clone());
-        // A standalone log can have stored its config for one partition only.
-        let inherited = sibling
-            .filter(|_| !StoredConfig::exists(&dir))
-            .map(|it| if log.size_bytes() == 0 { it } else { it.keeping(&log.config()) });
-        let config = match (given.get(topic), inherited) {
-            (Some(given), Some(inherited)) => Some(given.layered_over(&inherited)?),
-            (given, inherited) => given.cloned().or(inherited),
-        };
-        config.map_or(Ok(()), |it| self.apply(&self.plan(partition, log, &it)?))?;
-        self.store_defaults(log)
+        let (topic, dir, own) = (partition.topic(), log.dir().path(), log.config());
+        let (named, sibling) =
+            (topics.named(topic), topics.0.get(topic).and_then(|it| it.stored.clone()));
+        if let Some(mut config) = sibling.filter(|_| !StoredConfig::exists(&dir)) {
+            // A standalone log can have stored its config for one partition only.
+            if log.size_bytes() > 0 && !config.deletes_like(&own) {
+                config = config.keeping(&own);
+            }
+            let config = named.map_or(Ok(config.clone()), |it| it.layered_over(&config))?;
+            self.apply(&Update::new(partition, log, config, true))?;
+        } else if let Some(named) = named {
+            self.apply(&self.plan(partition, log, named)?)?;
+        } else if !self.unknown_configs.contains_key(partition) {
+            let is_outdated = StoredConfig::is_outdated(self.pool.io(), &dir, &own);
+            if self.retried(is_outdated.map_err(|it| log_failed(log, node_failed(&dir, it))))? {
+                self.store_config(log, &own)?;
+            }
+        }
+        let relies = log.config().inherited_limits().any(|it| it == "retention.ms");
+        dir.parent().filter(|_| relies).map_or(Ok(()), |it| self.store_defaults(it))
     }
 
-    /// Stores the defaults that a log relies on, if Kafka's would delete more. The next program
+    /// Stores the defaults in a log directory, if a topic would keep any of them. The next program
     /// may name none.
-    fn store_defaults(&self, log: &Log) -> Result<(), ManagerError> {
-        let path = log.dir().path();
+    fn store_defaults(&self, dir: &Path) -> Result<(), ManagerError> {
+        let (kafka, node) = (LogConfig::default(), &self.node);
         // An unknown config may be caused by a corrupt file of defaults, which must stay.
-        let relies = self.node.errors().is_empty()
-            && self.stores_configs
-            && log.config().inherited_limits().any(|it| it == "retention.ms");
-        let Some(dir) = path.parent().filter(|_| relies) else { return Ok(()) };
-        let kafka = LogConfig::default();
-        if kafka.keeping(&self.defaults) == kafka && !StoredConfig::exists(dir) {
+        let may_store =
+            self.stores_configs && node.errors().is_empty() && node.kind() == NodeKind::Standalone;
+        let is_kept =
+            self.defaults.cleanup_policy().compacts() || kafka.keeping(&self.defaults) != kafka;
+        if !(may_store && (is_kept || StoredConfig::exists(dir))) {
             return Ok(());
         }
         let stored = StoredConfig::write(self.pool.io(), dir, &self.defaults);
@@ -372,7 +433,7 @@ impl Shared {
         self.retried(stored)
     }
 
-    fn retried(&self, stored: Result<(), ManagerError>) -> Result<(), ManagerError> {
+    fn retried<T>(&self, stored: Result<T, ManagerError>) -> Result<T, ManagerError> {
         stored.inspect_err(|_| self.has_unstored_configs.store(true, Ordering::Release))
     }
 
@@ -386,6 +447,10 @@ impl Shared {
 /// Runs every step, and returns the first error.
 fn first_error(steps: impl Iterator<Item = Result<(), ManagerError>>) -> Result<(), ManagerError> {
     steps.reduce(Result::and).unwrap_or(Ok(()))
+}
+
+fn node_failed(path: &Path, error: NodeError) -> LogError {
+    hosting::directory_error(path.into(), std::io::Error::other(error))
 }
 
 fn log_failed(log: &Log, source: LogError) -> ManagerError {

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, LogOptions};
+use alluvium_node::{LogConfig, StoredConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
 use alluvium_segment::{PartitionDirName, ownership};
@@ -92,6 +93,8 @@ impl LogManager {
             return Err(ManagerError::Offline { path: dir.path().to_path_buf() });
         }
 
+        // The new partition inherits their config.
+        shared.load_deferred_topic(partition.topic())?;
         let candidates = match &new.dir {
             Some(path) => vec![shared.live_dir(path)?],
             None => shared.emptiest_dirs(),
@@ -202,10 +205,11 @@ impl Shared {
     ) -> Result<Log, ManagerError> {
         let sync_name = || self.sync_name(dir).map_err(|source| dir.file_failed(source));
         // The journal can only recreate a directory that holds nothing but the caller's config.
+        let is_whole = |it: &LogConfig| it.is_complete() && !it.remote_storage();
         let is_journaled = dir.journal.get().is_some()
             && is_made
             && topic_id.is_none()
-            && self.topics.read().get(partition.topic()).is_some_and(|it| !it.remote_storage());
+            && self.topics.read().named(partition.topic()).is_some_and(is_whole);
         if !is_journaled {
             sync_name()?;
         }
@@ -224,7 +228,9 @@ impl Shared {
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         if is_journaled {
-            let journaled = log.journal_creation().map_err(|it| dir.log_failed(partition, it));
+            let journaled =
+                if StoredConfig::exists(path) { Ok(false) } else { log.journal_creation() };
+            let journaled = journaled.map_err(|it| dir.log_failed(partition, it));
             let named =
                 journaled.and_then(|is_durable| if is_durable { Ok(()) } else { sync_name() });
             named.inspect_err(|_| log.abandon())?;

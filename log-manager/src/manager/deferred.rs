@@ -75,7 +75,7 @@ impl Shared {
         let Job { path, partition, is_future } = job;
         let is_plain = self.dirs.len() == 1
             && !(*is_future || self.is_stray.is_some() || path.is_symlink())
-            && !self.topics.read().contains_key(partition.topic());
+            && self.topics.read().named(partition.topic()).is_none();
         let Some(log) = is_plain.then(|| defer(partition, path)).flatten() else { return false };
         self.count_log(partition, dir);
         self.activity.deactivate(partition, (log.segment_count, log.size_bytes));
@@ -111,6 +111,7 @@ impl Shared {
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         self.check_cleaned(partition, dir, &log);
+        self.configure_deferred(partition, &log);
         self.host(partition, log, dir, false)?;
         dir.log_count.fetch_sub(1, Ordering::AcqRel);
         self.deferred.remove(partition);

@@ -18,6 +18,7 @@ use alluvium_segment::{DirLock, FilePool, Io, LockError, ownership};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
+use super::configs::Topics;
 use super::data_dir::DataDir;
 use super::tasks::Schedule;
 use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
@@ -176,11 +177,9 @@ impl ManagerOptions {
                 activity: Arc::default(),
                 known_ends: self.known_ends,
                 emptied: Mutex::default(),
-                declared_configs: self.topics.clone().into_iter().collect(),
-                topics: RwLock::new(self.topics),
-                defaults: node.topic_defaults(""),
+                topics: RwLock::new(Topics::declared(self.topics)),
+                defaults: node.topic_defaults("").as_reset(),
                 node,
-                stored_configs: DashMap::new(),
                 unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,
                 caller_owns_cleanup: self.caller_owns_cleanup,

@@ -57,7 +57,7 @@ impl LogManager {
         partitions.iter().try_for_each(|it| shared.hosted(it).map(drop))?;
         // Highest first, so that the remaining partitions stay numbered from 0.
         self.remove_locked(&changing, partitions.iter().rev(), Shared::unregister)?;
-        shared.declared_configs.remove(topic);
+        shared.topics.write().remove(topic);
         shared.forget_topic(topic);
         Ok(())
     }

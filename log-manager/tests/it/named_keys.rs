@@ -80,11 +80,11 @@ fn a_program_that_names_no_default_deletes_no_more_than_the_last_manager() {
 }
 
 #[test]
-fn a_longer_default_extends_only_a_retention_time_that_the_topic_never_named() {
+fn a_default_changes_only_a_retention_time_that_the_topic_never_named() {
     for (key, expected) in [("max.message.bytes", None), (TIME, Some(WEEK_MS))] {
         let dir = tempfile::tempdir().unwrap();
         start(dir.path(), None).0.alter_topic_config("t", [(key, Some("604800000"))]).unwrap();
-        assert_eq!(limits(&start(dir.path(), Some("5")).1).0, Some(WEEK_MS));
+        assert_eq!(limits(&start(dir.path(), Some("5")).1).0, expected.or(Some(5)));
         for default in [Some("-1"), None] {
             assert_eq!(limits(&start(dir.path(), default).1).0, expected);
         }
@@ -199,4 +199,34 @@ fn an_unreadable_cleaner_checkpoint_does_not_suspend_retention_permanently() {
     log.alter_config([("retention.bytes", Some("5"))]).unwrap();
     assert!(log.config().cleanup_policy().deletes());
     assert_eq!(limits(&log), (None, Some(5)));
+}
+
+#[test]
+fn a_value_that_equals_its_default_or_is_edited_by_hand_is_an_override() {
+    let dir = tempfile::tempdir().unwrap();
+    start(dir.path(), Some("5"))
+        .0
+        .alter_topic_config("t", [("preallocate", Some("false"))])
+        .unwrap();
+    let file = dir.path().join("t-0/alluvium-config.properties");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace("retention.ms=5\n", "retention.ms = -1\r\n")).unwrap();
+    for default in ["-1", "7"] {
+        let overrides = start(dir.path(), Some(default)).1.config().overrides();
+        assert_eq!(overrides, [("preallocate", "false".into()), (TIME, "-1".into())].into());
+    }
+}
+
+#[test]
+fn a_removed_default_compacts_no_topic_that_is_created_alone_or_before_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    create(&start_with(&[dir.path()], one("cleanup.policy", "compact")), 0);
+    fill(&Log::options().open(dir.path().join("alone-0")).unwrap());
+    std::fs::create_dir(dir.path().join("crashed-0")).unwrap();
+    for _ in 0..2 {
+        let manager = start_with(&[dir.path()], LogConfig::default());
+        let mut compacted = manager.partitions();
+        compacted.retain(|it| manager.log(it).unwrap().config().cleanup_policy().compacts());
+        assert_eq!((manager.partitions().len(), compacted), (3, vec![t(0)]));
+    }
 }

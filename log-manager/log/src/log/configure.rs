@@ -65,19 +65,26 @@ impl Log {
         }
         let given = if config.is_empty() { config.as_defaults() } else { config };
         if self.is_unhosted {
-            // A host orders its own calls.
-            return self.put_in_effect(&given);
+            // A host orders its own calls, and decides the defaults.
+            let is_resolved = given.defaults().is_some();
+            self.put_in_effect(if is_resolved {
+                given
+            } else {
+                given.layered_over(&self.config())?
+            });
+            return Ok(());
         }
         let (shared, dir) = (&self.shared, self.shared.dir.path());
         let mut pending = shared.pending_keys.lock();
         if let Some(earlier) = &*pending {
             // The config in effect has suspended cleanup, so it is no base for the stored one.
             let keys = given.layered_over(earlier)?;
-            let (config, is_known) = resolve(&PartitionPath::listed(dir.clone()), &keys)?;
-            self.put_in_effect(&config)?;
+            let partition = PartitionPath::listed(dir.clone());
+            let (config, is_known) = resolve(&node_of(&partition)?, &partition, &keys)?;
+            self.put_in_effect(config);
             *pending = (!is_known).then_some(keys);
         } else {
-            self.put_in_effect(&given)?;
+            self.put_in_effect(given.layered_over(&self.config())?);
         }
         let is_stored = pending.is_none() && may_store(&dir, shared.owns_state);
         drop(pending);
@@ -100,9 +107,9 @@ impl Log {
         }
     }
 
-    fn put_in_effect(&self, given: &LogConfig) -> Result<(), LogError> {
+    fn put_in_effect(&self, config: LogConfig) {
         let (shared, before) = (&self.shared, self.config());
-        let config = self.effective_config(given.layered_over(&before)?.complete());
+        let config = self.effective_config(config.complete());
         let flushes_sooner = config.flush_ms() < before.flush_ms();
         shared.config.store(Arc::new(config));
         if flushes_sooner {
@@ -110,7 +117,6 @@ impl Log {
             shared.is_flush_scheduled.store(false, Ordering::Release);
             effects::schedule_flush(shared);
         }
-        Ok(())
     }
 }
 
@@ -124,36 +130,28 @@ pub(super) struct Resolved {
 
 impl LogOptions {
     /// Returns the partition's config with the caller's keys.
-    pub(super) fn resolve_config(&self, partition: &PartitionPath) -> Result<Resolved, LogError> {
+    pub(super) fn resolve_config(
+        &self,
+        io: &Io,
+        partition: &PartitionPath,
+    ) -> Result<Resolved, LogError> {
         let path = partition.path();
         DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
         let (given, has_keeper) = (self.config.clone().unwrap_or_default(), self.keeper.is_some());
         let config = if given.is_complete() && (has_keeper || !is_managed(partition.log_dir())) {
             // The caller has consulted the node, or the node has nothing to add.
-            if partition.has_catalog()? { given.tiered() } else { given.clone() }
+            let kafka = || given.layered_over(&LogConfig::default().without_overrides());
+            let config = if has_keeper { given.clone() } else { kafka()? };
+            if partition.has_catalog()? { config.tiered() } else { config }
         } else {
-            let (config, is_known) = resolve(partition, &given)?;
+            let node = node_of(partition)?;
+            node.prepare_partition(io, partition).map_err(|it| LogError::directory(path, it))?;
+            let (config, is_known) = resolve(&node, partition, &given)?;
             if !is_known {
                 return Ok(Resolved { config, must_store: false, pending_keys: Some(given) });
             }
             config
         };
-        // An empty config resets a standalone log's retention, but never to a shorter one.
-        if self.config.is_some()
-            && given.is_empty()
-            && !is_managed(partition.log_dir())
-            && config.cleanup_policy().deletes()
-        {
-            let reset = config.to_builder().retention_ms(given.keeping(&config).retention_ms());
-            let reset = reset.retention_bytes(None).build()?;
-            if reset != config {
-                return Ok(Resolved {
-                    config: reset,
-                    must_store: self.owns_state(),
-                    pending_keys: None,
-                });
-            }
-        }
         let must_store = !given.is_empty()
             && self.owns_state()
             && may_store(path, true)
@@ -192,15 +190,20 @@ fn keeping_siblings(
     let (path, dir) = (partition.path(), partition.log_dir());
     let is_needed = !given.is_complete() && is_managed(dir) && !StoredConfig::exists(path);
     let sibling = is_needed.then(|| StoredConfig::of_sibling(&Io::new(), partition)).transpose();
-    let Some(sibling) = sibling.map_err(|it| LogError::directory(dir, it))?.flatten() else {
+    let sibling = sibling.map_err(|it| LogError::directory(dir, it))?.flatten();
+    let Some(sibling) = sibling.filter(|it| !it.deletes_like(found)) else {
         return Ok(found.clone());
     };
     Ok(given.layered_over(&found.keeping(&sibling))?.complete())
 }
 
 /// Returns the node's config with the `given` keys, and whether it is known.
-fn resolve(partition: &PartitionPath, given: &LogConfig) -> Result<(LogConfig, bool), LogError> {
-    let (found, path) = (node_of(partition)?.config(partition), partition.path());
+fn resolve(
+    node: &Node,
+    partition: &PartitionPath,
+    given: &LogConfig,
+) -> Result<(LogConfig, bool), LogError> {
+    let (found, path) = (node.config(partition), partition.path());
     found.check_read(path)?;
     let found = found.with_keys(given)?;
     if let Some(reason) = found.unknown() {

@@ -170,7 +170,8 @@ impl Log {
     /// Fails like a [`flush`](Self::flush).
     pub fn prepare_config_change(&self, config: &LogConfig) -> Result<bool, LogError> {
         let Some(member) = &self.shared.journal else { return Ok(true) };
-        let is_same = member.created_with.lock().as_ref().map(|it| it == config);
+        let is_equal = |it: &LogConfig| it == config && it.overrides() == config.overrides();
+        let is_same = member.created_with.lock().as_ref().map(is_equal);
         if is_same == Some(false) {
             // A replay would recreate a lost directory with the first config.
             self.shared.sync_creation()?;

@@ -149,7 +149,7 @@ impl LogOptions {
         let partition = open_partition(path.path(), &lock, &pool)?;
         let is_untracked = self.is_first_host(&path)?;
         self.resolve_copies(pool.io(), &path)?;
-        let resolved = self.resolve_config(&path)?;
+        let resolved = self.resolve_config(pool.io(), &path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
         let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
         let load_config = self.load_config(&resolved.config, state).evidence(&evidence);

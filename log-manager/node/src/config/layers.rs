@@ -6,8 +6,7 @@ use std::sync::Arc;
 use super::named::topic_keys;
 use super::{CleanupPolicy, ConfigError, LogConfig, LogConfigBuilder, REMOTE_STORAGE, Settings};
 
-const RETENTION_MS: &str = "retention.ms";
-const LIMITS: [&str; 2] = [RETENTION_MS, "retention.bytes"];
+const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
 const POLICY: &str = "cleanup.policy";
 
 impl LogConfig {
@@ -31,16 +30,21 @@ impl LogConfig {
     /// # Ok::<(), ConfigError>(())
     /// ```
     pub fn layered_over(&self, base: &Self) -> Result<Self, ConfigError> {
-        if self.is_complete() {
-            return Ok(self.clone());
+        let merged = if self.is_complete() {
+            self.to_builder()
+        } else {
+            let others = if self.0.named.resets_others { &self.keeping(base) } else { base };
+            let mut named = topic_keys().filter(|key| self.names(key));
+            named.try_fold(others.to_builder(), |config, key| config.copy(key, self))?
+        };
+        match base.defaults() {
+            Some(defaults) => merged.over(defaults),
+            None => merged.build(),
         }
-        let others = if self.0.named.resets_others { &self.keeping(base) } else { base };
-        let mut named = topic_keys().filter(|key| self.names(key));
-        named.try_fold(others.to_builder(), |config, key| config.copy(key, self))?.build()
     }
 
     /// Builds the config that sets and unsets single keys, as Kafka's `IncrementalAlterConfigs`
-    /// does. `None` gives a key its value in `defaults`.
+    /// does. `None` returns a key to the log's default, or else to its value in `defaults`.
     ///
     /// # Errors
     ///
@@ -51,7 +55,11 @@ impl LogConfig {
         defaults: &Self,
     ) -> Result<Self, ConfigError> {
         let change = |mut config: LogConfigBuilder, (key, text): (_, Option<&str>)| {
-            let Some(text) = text else { return config.copy(key, defaults) };
+            let Some(text) = text else {
+                config = config.copy(key, defaults)?;
+                config.0.named.unset(key);
+                return Ok(config);
+            };
             config.0.tiering.set(key, text.trim())?;
             config.properties([(key, text)])
         };
@@ -70,11 +78,12 @@ impl LogConfig {
         self.0.named.is_empty()
     }
 
-    /// Returns whether the config asks for nothing but `defaults`: it names no key, or is a clone
-    /// of them.
+    /// Returns whether the config asks for nothing but `defaults`: it names no key, or is built on
+    /// them and overrides none.
     #[must_use]
     pub fn is_reset(&self, defaults: &Self) -> bool {
-        self.is_empty() || Arc::ptr_eq(&self.0, &defaults.0)
+        self.is_empty()
+            || (self.0.named.resets_others && self == defaults && self.overrides().is_empty())
     }
 
     /// Returns a copy that names every key, and therefore replaces a log's whole config.
@@ -94,7 +103,7 @@ impl LogConfig {
     /// [`BrokerConfig::log_defaults`](super::BrokerConfig::log_defaults) returns such a config.
     #[must_use]
     pub fn as_defaults(&self) -> Self {
-        self.edited(|it| it.named.resets_others = true)
+        self.inheriting(|key| self.names(key)).edited(|it| it.named.resets_others = true)
     }
 
     /// Returns a copy that deletes no record that `other` keeps.
@@ -129,15 +138,9 @@ impl LogConfig {
         self.names(POLICY) || LIMITS.iter().any(|key| self.names(key))
     }
 
-    /// Returns the keys of the retention limits that are copies of a default. A higher default
-    /// raises such a limit.
+    /// Returns the keys of the retention limits that are copies of a default.
     pub fn inherited_limits(&self) -> impl Iterator<Item = &'static str> {
-        LIMITS.into_iter().filter(|key| self.0.named.inherits(key))
-    }
-
-    pub(crate) fn inheriting(&self, is_inherited: impl Fn(&str) -> bool) -> Self {
-        let keys = LIMITS.into_iter().filter(|key| is_inherited(key));
-        self.edited(|it| keys.for_each(|key| it.named.inherit(key)))
+        LIMITS.into_iter().filter(|key| self.inherits(key))
     }
 
     /// Returns the value of any key that has an effect, in text form.
@@ -147,7 +150,7 @@ impl LogConfig {
         self.value(key).or_else(remote).or_else(tiering)
     }
 
-    fn edited(&self, edit: impl FnOnce(&mut Settings)) -> Self {
+    pub(super) fn edited(&self, edit: impl FnOnce(&mut Settings)) -> Self {
         let mut settings = Settings::clone(&self.0);
         edit(&mut settings);
         Self(Arc::new(settings))
@@ -155,14 +158,17 @@ impl LogConfig {
 }
 
 impl LogConfigBuilder {
-    /// Names `key` with its value in `from`.
-    fn copy(self, key: &str, from: &LogConfig) -> Result<Self, ConfigError> {
+    /// Names `key` as `from` does, with its value.
+    pub(super) fn copy(self, key: &str, from: &LogConfig) -> Result<Self, ConfigError> {
         // Its absence has no text form.
-        if key == "internal.segment.bytes" {
-            return Ok(self.internal_segment_bytes(from.internal_segment_bytes()));
-        }
-        let mut copied = self.properties([(key, &*from.text_of(key).unwrap_or_default())])?;
-        if from.0.named.inherits(key) {
+        let mut copied = if key == "internal.segment.bytes" {
+            self.internal_segment_bytes(from.internal_segment_bytes())
+        } else {
+            self.properties([(key, &*from.text_of(key).unwrap_or_default())])?
+        };
+        if from.0.named.is_unset(key) {
+            copied.0.named.unset(key);
+        } else if from.0.named.inherits(key) {
             copied.0.named.inherit(key);
         }
         Ok(copied)

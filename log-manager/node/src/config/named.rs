@@ -3,7 +3,7 @@
 use super::LogConfig;
 
 /// Distinguishes a value that the caller set from an equal default. Ignored in comparisons.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Named {
     /// One bit for each of [`topic_keys`].
     keys: u64,
@@ -11,6 +11,10 @@ pub(super) struct Named {
     pub(super) resets_others: bool,
     /// The keys whose value is a copy of a default, which no caller has named for the topic.
     inherited: u64,
+    /// The keys that take their value from the defaults of the log to which the config is applied.
+    unset: u64,
+    /// The defaults below the overrides, if this is the config of a log.
+    pub(super) defaults: Option<LogConfig>,
 }
 
 const _: () = assert!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len() < 64);
@@ -21,29 +25,51 @@ impl Named {
         let bit = bit(key);
         self.keys |= bit;
         self.inherited &= !bit;
+        self.unset &= !bit;
     }
 
     pub(super) fn inherit(&mut self, key: &str) {
         self.inherited |= bit(key);
     }
 
-    pub(super) fn inherits(self, key: &str) -> bool {
-        self.inherited & bit(key) != 0
+    pub(super) fn inherits(&self, key: &str) -> bool {
+        self.inherited != 0 && self.inherited & bit(key) != 0
     }
 
-    pub(super) const fn record_all(&mut self) {
-        self.keys = u64::MAX;
+    pub(super) fn unset(&mut self, key: &str) {
+        self.inherit(key);
+        self.unset |= bit(key);
     }
 
-    pub(super) fn has(self, key: &str) -> bool {
+    pub(super) fn is_unset(&self, key: &str) -> bool {
+        self.unset != 0 && self.unset & bit(key) != 0
+    }
+
+    /// Names every key as an override.
+    pub(super) fn record_all(&mut self) {
+        *self = Self { keys: u64::MAX, ..Self::default() };
+    }
+
+    /// Makes the unset keys keep the values that they have.
+    pub(super) const fn settle(&mut self) {
+        self.unset = 0;
+    }
+
+    /// Names every key. Those that had no name are inherited from `defaults`.
+    pub(super) fn rest_on(&mut self, defaults: &LogConfig) {
+        let (inherited, defaults) = (self.inherited | !self.keys, Some(defaults.clone()));
+        *self = Self { keys: u64::MAX, inherited, defaults, ..Self::default() };
+    }
+
+    pub(super) fn has(&self, key: &str) -> bool {
         self.keys & bit(key) != 0
     }
 
-    pub(super) const fn has_all(self) -> bool {
+    pub(super) const fn has_all(&self) -> bool {
         self.keys == u64::MAX
     }
 
-    pub(super) const fn is_empty(self) -> bool {
+    pub(super) const fn is_empty(&self) -> bool {
         self.keys == 0
     }
 }

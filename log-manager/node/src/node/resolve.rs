@@ -10,8 +10,8 @@ use super::log_dir::CHECKPOINT_HEADER_BYTES;
 use super::probe::Probe;
 use super::values::{DELETION_KEYS, Values};
 use super::{
-    BrokerTopics, ConfigSource, ConfigValue, Node, NodeError, NodeKind, PartitionPath,
-    StoredConfig, TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
+    BrokerTopics, ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig,
+    TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
 };
 use crate::LogConfig;
 
@@ -47,13 +47,21 @@ impl Node {
         let mut unknown = self.apply_metadata(topic, partition, &mut values, &mut errors);
         let in_metadata = self.metadata.is_some() && unknown.is_none();
 
-        let kafka = values.clone();
-        let is_stored = self.apply_stored(topic, partition, &mut values, &mut errors);
+        let kafka = in_metadata.then(|| values.clone());
+        let file = partition.map_or(Ok(None), |it| StoredConfig::read(&Io::new(), it.path()));
+        let file = file.map_err(|it| errors.push(it)).unwrap_or_default();
+        self.keep_defaults(&mut values, file.as_ref());
+        let defaults = self.build_defaults(values.clone());
+        let of_broker = self.evidence.broker_topics.iter().filter_map(|copy| copy.get(topic));
+        errors.extend(values.apply(ConfigSource::Stored, of_broker.clone().flatten()));
+        let followed = file.map(|it| self.apply_overrides(&mut values, &it));
+        let is_stored = followed.is_some() || of_broker.count() > 0;
+
         let probe = Probe::default();
         let is_foreign = !is_stored && self.is_unformatted_kafka(&probe, partition);
         if !BrokerTopics::agree(self.evidence.broker_topics.iter().map(|copy| copy.get(topic))) {
             unknown = Some(UnknownConfig::CopiesDisagree);
-        } else if is_stored && in_metadata {
+        } else if is_stored && let Some(kafka) = kafka {
             unknown = disagreement(kafka, values.clone());
         } else if is_stored && unknown == Some(UnknownConfig::NotInMetadataLog) {
             // Alluvium created this topic on a Kafka disk.
@@ -83,12 +91,12 @@ impl Node {
         };
         let mut config = self.defaults.conclude(values, errors, facts);
         config.is_standalone = self.kind == NodeKind::Standalone;
-        if config.is_standalone {
-            let is_default = |key: &str| config.values.source(key) > ConfigSource::InternalTopic;
-            config.config = config.config.inheriting(is_default);
-        }
-        config.guesses_retention_time = self.lacks_retention_time()
-            && config.values.source("retention.ms") == ConfigSource::Default;
+        let is_inherited = |key: &str| match (&followed, config.values.source(key)) {
+            (Some(keys), source) => source != ConfigSource::Override && keys.contains(&key),
+            (None, source) => source > ConfigSource::InternalTopic,
+        };
+        config.config = config.config.inheriting(is_inherited).resting_on(&defaults);
+        config.guesses_retention_time = self.guesses_retention_time(&config.values);
         if config.assumed_from.is_none() && !self.has_static_config {
             config.assumed_from = Some(ConfigSource::Default);
         }
@@ -154,42 +162,16 @@ impl Node {
         unreadable.map(|reason| UnknownConfig::Invalid { reason })
     }
 
-    /// Applies the configs that Alluvium stored, and returns whether there were any.
-    fn apply_stored(
-        &self,
-        topic: &str,
-        partition: Option<&PartitionPath>,
-        values: &mut Values,
-        errors: &mut Vec<NodeError>,
-    ) -> bool {
-        let of_broker = self.evidence.broker_topics.iter().filter_map(|copy| copy.get(topic));
-        errors.extend(values.apply(ConfigSource::Stored, of_broker.clone().flatten()));
-        match partition.map(|partition| StoredConfig::read(&Io::new(), partition.path())) {
-            Some(Ok(Some(config))) => {
-                let inherited =
-                    config.inherited_limits().filter(|_| self.kind == NodeKind::Standalone);
-                let raised = |key| Some((key, self.raised(key, &config, values.0.remove(key)?)));
-                let limits: Vec<_> = inherited.filter_map(raised).collect();
-                values.apply_config(ConfigSource::Stored, &config);
-                values.0.extend(limits);
-                return true;
-            }
-            Some(Err(error)) => errors.push(error),
-            _ => {}
+    /// Builds the config to which a topic's unset keys return.
+    fn build_defaults(&self, mut values: Values) -> LogConfig {
+        if self.guesses_retention_time(&values) {
+            values.set(ConfigSource::Default, "retention.ms", "-1");
         }
-        of_broker.count() > 0
+        values.build(&mut Vec::new())
     }
 
-    /// Returns the higher of an inherited limit and a `default` that a caller has chosen.
-    fn raised(&self, key: &str, stored: &LogConfig, default: ConfigValue) -> ConfigValue {
-        let value = stored.value(key).unwrap_or_default();
-        let limit = |text: &str| text.parse().unwrap_or(u64::MAX);
-        let is_chosen = self.has_static_config
-            || LogConfig::default().value(key).as_ref() != Some(&default.value);
-        if is_chosen && limit(&default.value) >= limit(&value) {
-            return default;
-        }
-        ConfigValue { value, source: ConfigSource::Default }
+    fn guesses_retention_time(&self, values: &Values) -> bool {
+        self.lacks_retention_time() && values.source("retention.ms") == ConfigSource::Default
     }
 
     /// Returns whether the checkpointed log start offset suggests segments in remote storage.

@@ -3,16 +3,17 @@
 use std::path::Path;
 
 use alluvium_recovery::{FileError, Properties, replace_file};
-use alluvium_segment::{Io, PartitionDirName, files};
+use alluvium_segment::{Io, files};
 
-use super::values::DELETION_KEYS;
+use super::values::{DELETION_KEYS, is_limit};
 use super::{ConfigSource, NodeError, PartitionPath};
-use crate::LogConfig;
+use crate::{ConfigError, LogConfig};
 
 /// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
 ///
-/// The file lists every topic key, so no later default makes the log delete more. In a log
-/// directory, it holds a manager's defaults. Kafka ignores it.
+/// The file has every value in effect, the keys that are overrides, and the defaults below them:
+/// `docs/format/stored-config.md`. In a log directory, it holds a manager's defaults. Kafka ignores
+/// it.
 ///
 /// # Examples
 ///
@@ -71,8 +72,8 @@ impl StoredConfig {
         if DELETION_KEYS.iter().chain(&[LAST_KEY]).any(|key| stored.value(key).is_none()) {
             return Err(NodeError::IncompleteConfig { path });
         }
-        LogConfig::from_properties(stored.iter().filter(|(key, _)| LogConfig::is_topic_key(key)))
-            .map(|it| Some(it.complete().inheriting(|key| stored.value(&inherited(key)).is_some())))
+        parse(&stored)
+            .map(Some)
             .map_err(|source| NodeError::Config { origin: ConfigSource::Stored, source })
     }
 
@@ -82,12 +83,8 @@ impl StoredConfig {
     ///
     /// Fails like [`read`](Self::read), or if the log directory cannot be listed.
     pub fn of_sibling(io: &Io, partition: &PartitionPath) -> Result<Option<LogConfig>, NodeError> {
-        let (Some(own), dir) = (partition.name(), partition.log_dir()) else { return Ok(None) };
-        let is_sibling = |it: PartitionDirName| it.topic == own.topic && it.state == own.state;
-        let names = super::dir_kind::names(dir)?;
-        let mut siblings =
-            names.iter().filter(|it| PartitionDirName::parse(it).is_some_and(is_sibling));
-        siblings.find_map(|name| Self::read(io, &dir.join(name)).transpose()).transpose()
+        let siblings = partition.siblings_in(partition.log_dir())?;
+        siblings.iter().find_map(|dir| Self::read(io, dir).transpose()).transpose()
     }
 
     /// Replaces the file atomically and durably, unless it already holds `config`.
@@ -104,6 +101,17 @@ impl StoredConfig {
         replace_file(io, &partition_dir.join(Self::FILE_NAME), Self::text(config).as_bytes())
     }
 
+    /// Returns whether the file has other defaults than `config`. A file without any is current.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`read`](Self::read).
+    pub fn is_outdated(io: &Io, dir: &Path, config: &LogConfig) -> Result<bool, NodeError> {
+        let Some(current) = followed_defaults(config) else { return Ok(false) };
+        let stored = Self::read(io, dir)?;
+        Ok(stored.as_ref().and_then(LogConfig::defaults).is_some_and(|it| it != current))
+    }
+
     /// Returns the content of the file.
     #[must_use]
     pub fn text(config: &LogConfig) -> String {
@@ -114,12 +122,43 @@ impl StoredConfig {
         for key in config.inherited_limits() {
             properties.set(&inherited(key), "true");
         }
+        if let Some(defaults) = followed_defaults(config) {
+            properties.set(OVERRIDES, Vec::from_iter(config.overrides().into_keys()).join(","));
+            for (key, value) in defaults.to_properties() {
+                properties.set(&format!("{key}{DEFAULT}"), value);
+            }
+        }
         properties.set(LAST_KEY, "1");
         properties.to_text()
     }
 }
 
-/// Returns the key that marks a limit as a copy of a default.
+fn parse(stored: &Properties) -> Result<LogConfig, ConfigError> {
+    let with_suffix = |suffix: &str| {
+        let pairs = stored.iter().filter_map(|(key, it)| Some((key.strip_suffix(suffix)?, it)));
+        let pairs = pairs.filter(|(key, _)| LogConfig::is_topic_key(key));
+        LogConfig::from_properties(pairs).map(|it| it.complete())
+    };
+    let config = with_suffix("")?;
+    let Some(overrides) = stored.value(OVERRIDES) else {
+        let is_marked = |key: &str| is_limit(key) && stored.value(&inherited(key)).is_some();
+        return Ok(config.inheriting(is_marked));
+    };
+    let is_inherited = |key: &str| overrides.split([',', ' ', '\t']).all(|it| it != key);
+    Ok(config.inheriting(is_inherited).resting_on(&with_suffix(DEFAULT)?))
+}
+
+/// Returns the defaults of a log, unless it overrides every key.
+fn followed_defaults(config: &LogConfig) -> Option<&LogConfig> {
+    config.inherited_keys().next().and(config.defaults())
+}
+
+const OVERRIDES: &str = "overrides";
+
+/// The suffix of the key that holds a default.
+const DEFAULT: &str = ".default";
+
+/// Returns the key that marks a limit as a copy of a default in format 5.
 fn inherited(key: &str) -> String {
     format!("{key}.inherited")
 }

@@ -99,7 +99,9 @@ impl TopicConfig {
         for (key, value) in given.to_properties().into_iter().filter(|it| given.names(it.0)) {
             self.values.set(ConfigSource::Override, key, value);
         }
-        self.config = self.replaced_by(&given.layered_over(&self.deletion_config())?.complete());
+        // The defaults of an unknown config are guesses too.
+        let keys = if self.unknown.is_some() { &given.settled() } else { given };
+        self.config = self.replaced_by(&keys.layered_over(&self.deletion_config())?.complete());
         self.guesses_retention_time = false;
         let has_policy =
             given.names("cleanup.policy") || self.config.cleanup_policy() != CleanupPolicy::NONE;

@@ -34,6 +34,10 @@ use crate::{BrokerConfig, LogConfig, UnknownKey};
 pub struct TopicDefaults {
     pub(super) values: Values,
     pub(super) errors: Vec<NodeError>,
+    /// The defaults that the program has passed.
+    pub(super) given: LogConfig,
+    /// The defaults that an earlier manager has stored in each log directory.
+    pub(super) stored: Vec<LogConfig>,
 }
 
 impl TopicDefaults {
@@ -42,28 +46,23 @@ impl TopicDefaults {
     pub fn new(defaults: &LogConfig) -> Self {
         let mut values = Values::default();
         values.apply_config(ConfigSource::Default, defaults);
-        Self { values, errors: Vec::new() }
+        Self { values, errors: Vec::new(), given: defaults.clone(), stored: Vec::new() }
     }
 
-    /// Like [`new`](Self::new), but an unnamed default deletes no more than the defaults that a
-    /// manager has stored in `dirs`.
+    /// Like [`new`](Self::new), and reads the defaults that a manager has stored in `dirs`.
     pub(super) fn read(given: &LogConfig, dirs: &[LogDir], probe: &Probe) -> Self {
-        let (mut defaults, mut errors) = (given.as_defaults(), Vec::new());
-        let invalid = |source| NodeError::Config { origin: ConfigSource::Stored, source };
+        let mut defaults = Self::new(given);
         // The logs of an unreadable directory are offline, and must not affect the others.
         for dir in dirs.iter().map(LogDir::path) {
             match StoredConfig::read(&Io::new(), dir) {
-                Ok(None) => {}
-                Ok(Some(stored)) => match defaults.layered_over(&stored) {
-                    Ok(layered) => defaults = layered,
-                    Err(source) => errors.push(invalid(source)),
-                },
+                Ok(stored) => defaults.stored.extend(stored),
                 Err(error) => {
-                    errors.extend(probe.failure(error).filter(|_| StoredConfig::exists(dir)));
+                    let error = probe.failure(error).filter(|_| StoredConfig::exists(dir));
+                    defaults.errors.extend(error);
                 }
             }
         }
-        Self { errors, ..Self::new(&defaults) }
+        defaults
     }
 
     /// Applies the cluster's dynamic configs, and then those of the broker `node_id`.

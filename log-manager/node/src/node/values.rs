@@ -15,6 +15,11 @@ pub(super) const DELETION_KEYS: [&str; 5] = [
     "min.compaction.lag.ms",
 ];
 
+/// Returns whether a topic key is `retention.ms` or `retention.bytes`.
+pub(super) fn is_limit(key: &str) -> bool {
+    key.starts_with("retention.")
+}
+
 /// Where a config value was set. The variants are in order of precedence, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -124,6 +129,14 @@ impl Values {
 
     pub(super) fn source(&self, key: &str) -> ConfigSource {
         self.0.get(key).map_or(ConfigSource::Default, |value| value.source)
+    }
+}
+
+impl LogConfig {
+    /// Returns whether retention and compaction delete the same records under both configs.
+    #[must_use]
+    pub fn deletes_like(&self, other: &Self) -> bool {
+        DELETION_KEYS.iter().all(|key| self.value(key) == other.value(key))
     }
 }
 

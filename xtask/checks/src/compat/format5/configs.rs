@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{BrokerConfig, Log, LogManager, ManualClock, NewLog, TaskQueue};
+use alluvium_log_manager::{
+    BrokerConfig, Log, LogConfig, LogManager, ManualClock, NewLog, TaskQueue,
+};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::files::STORED_CONFIG;
@@ -69,6 +71,25 @@ const CASES: [(&str, &str, Reader); 8] = [
     (STATE, "configs", read_store),
 ];
 
+/// The directory, case, partitions and keys for which the release recorded a wrong value. Kafka's
+/// default is the right one.
+const CORRECTED: [(&str, &str, &[&str], &[&str]); 5] = [
+    // A new topic got defaults that were no longer named.
+    (RETAINING, "no-defaults", &["new-0"], &["retention.ms", TOMBSTONES, LAG]),
+    (RETAINING, "lower-defaults", &["new-0"], &[LAG]),
+    (RETAINING, "higher-defaults", &["new-0"], &[TOMBSTONES, LAG]),
+    (COMPACTING, "no-defaults", &["new-0"], &["cleanup.policy", "retention.ms"]),
+    // A restart replaced the stored retention time of a compact-only topic with -1.
+    (
+        COMPACTING,
+        "no-defaults",
+        &["capped-0", "capped-1", "compacted-0", "inherited-0", "tuned-0"],
+        &["retention.ms"],
+    ),
+];
+const TOMBSTONES: &str = "delete.retention.ms";
+const LAG: &str = "min.compaction.lag.ms";
+
 /// The time on the manager's clock. Kafka's default retention has expired every record by then.
 const TEN_DAYS_LATER: i64 = NOW + 10 * 86_400_000;
 
@@ -83,8 +104,17 @@ pub(super) fn check(work: &Path, tally: &mut ReleaseTally) {
 
 /// Compares every recorded key. The second open reads any file that the first one has migrated.
 fn check_values(work: &Path, name: &str, case: &str, reader: Reader) -> Result<()> {
-    let recorded: Values = serde_json::from_str(&read(&work.join(format!("{name}.{case}.json")))?)?;
+    let mut recorded: Values =
+        serde_json::from_str(&read(&work.join(format!("{name}.{case}.json")))?)?;
     ensure!(!recorded.is_empty(), "the fixture has no values");
+    let kafka = LogConfig::default();
+    for (_, _, partitions, keys) in CORRECTED.iter().filter(|it| (it.0, it.1) == (name, case)) {
+        for (partition, key) in
+            partitions.iter().flat_map(|it| keys.iter().map(move |key| (it, key)))
+        {
+            recorded.extend(kafka.value(key).map(|it| (format!("{partition} {key}"), it)));
+        }
+    }
     let copy = copy_out(work, name)?;
     for open in ["first", "second"] {
         let values = reader(&copy)?;

@@ -1,0 +1,90 @@
+//! A log's config as its overrides over its defaults.
+
+use std::collections::BTreeMap;
+
+use super::named::topic_keys;
+use super::{ConfigError, LogConfig, LogConfigBuilder};
+
+impl LogConfig {
+    /// Returns the keys that are set for the topic, with their values. The others follow the
+    /// [defaults](Self::defaults).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_node::{ConfigError, LogConfig};
+    /// let defaults = LogConfig::from_properties([("flush.messages", "1")])?;
+    /// let keys = LogConfig::from_properties([("retention.ms", "-1")])?;
+    /// let config = keys.layered_over(&defaults.without_overrides())?;
+    /// assert_eq!(config.overrides(), [("retention.ms", "-1".into())].into());
+    /// assert_eq!(config.flush_messages(), 1);
+    /// # Ok::<(), ConfigError>(())
+    /// ```
+    #[must_use]
+    pub fn overrides(&self) -> BTreeMap<&'static str, String> {
+        let keys = topic_keys().filter(|key| self.names(key) && !self.inherits(key));
+        keys.filter_map(|key| Some((key, self.text_of(key)?))).collect()
+    }
+
+    /// Returns the values to which unset keys return, if this is the config of a log.
+    #[must_use]
+    pub fn defaults(&self) -> Option<&Self> {
+        self.0.named.defaults.as_ref()
+    }
+
+    /// Returns the config of a log that has these values as its defaults, and overrides none.
+    #[must_use]
+    pub fn without_overrides(&self) -> Self {
+        self.inheriting(|_| true).resting_on(&self.edited(|it| it.named.record_all()))
+    }
+
+    /// Returns a config that unsets every key, like [`from_changes`](Self::from_changes) with these
+    /// values as the defaults.
+    #[must_use]
+    pub fn as_reset(&self) -> Self {
+        self.edited(|it| {
+            it.named.record_all();
+            topic_keys().for_each(|key| it.named.unset(key));
+        })
+    }
+
+    /// Returns whether `key` follows its default. A value that differs from it is an override,
+    /// whatever has changed it.
+    pub(crate) fn inherits(&self, key: &str) -> bool {
+        self.0.named.inherits(key)
+            && self.defaults().is_none_or(|it| it.text_of(key) == self.text_of(key))
+    }
+
+    pub(crate) fn inherited_keys(&self) -> impl Iterator<Item = &'static str> {
+        topic_keys().filter(|key| self.inherits(key))
+    }
+
+    pub(crate) fn inheriting(&self, is_inherited: impl Fn(&str) -> bool) -> Self {
+        let keys = topic_keys().filter(|key| is_inherited(key));
+        self.edited(|it| keys.for_each(|key| it.named.inherit(key)))
+    }
+
+    /// Returns the config of a log with these values and `defaults`.
+    pub(crate) fn resting_on(&self, defaults: &Self) -> Self {
+        self.edited(|it| it.named.rest_on(defaults))
+    }
+
+    /// Returns a copy whose unset keys keep their values, instead of taking a log's defaults.
+    pub(crate) fn settled(&self) -> Self {
+        self.edited(|it| it.named.settle())
+    }
+}
+
+impl LogConfigBuilder {
+    /// Builds the config of a log. Its unset keys get their values from `defaults`.
+    pub(super) fn over(mut self, defaults: &LogConfig) -> Result<LogConfig, ConfigError> {
+        for key in topic_keys() {
+            if self.0.named.is_unset(key) {
+                self = self.copy(key, defaults)?;
+                self.0.named.inherit(key);
+            }
+        }
+        self.0.named.rest_on(defaults);
+        self.build()
+    }
+}
