@@ -13,7 +13,7 @@ use super::apply::PlannedStep;
 use super::names::{is_known, is_temporary};
 use super::snapshots::Snapshots;
 use super::{Change, Reason, Step};
-use crate::durable::{read_file, read_range};
+use crate::durable::{read_range, read_start};
 use crate::evidence::{Prefix, parse_marker};
 use crate::producers::is_snapshot;
 use crate::scan::LogFile;
@@ -303,11 +303,13 @@ impl Directory {
         LogFile::open(self.io(), &path, start, len)
     }
 
-    /// Reads a file of at most `max` bytes. A missing file is empty.
-    pub(super) fn read(&self, name: SegmentFileName, max: u64) -> Result<Vec<u8>, FileError> {
+    /// Reads the first `len` bytes of a file, which a live log may have extended. A missing file is
+    /// empty.
+    pub(super) fn read(&self, name: SegmentFileName, len: u64) -> Result<Vec<u8>, FileError> {
+        let len = usize::try_from(len).unwrap_or(usize::MAX);
         match self.files.get(&name) {
             Some(FileState { content: Some(content), .. }) => Ok(content.to_vec()),
-            Some(state) => read_file(self.io(), &self.dir.file_path(state.on_disk), max),
+            Some(state) => read_start(self.io(), &self.dir.file_path(state.on_disk), len),
             None => Ok(Vec::new()),
         }
     }

@@ -92,10 +92,11 @@ impl Directory {
         }
         // Each 34-byte entry needs a 78-byte marker, so the log size bounds the allocation.
         let max = self.len(SegmentFileName::new(base, FileKind::Log))?;
-        if self.len(name)? > max {
+        let len = self.len(name)?;
+        if len > max {
             return Ok(false);
         }
-        let bytes = self.read(name, max)?;
+        let bytes = self.read(name, len)?;
         let index = TransactionIndex::new(base, &bytes);
         Ok(index.spare_bytes() == 0 && index.sanity_check().is_ok())
     }

@@ -2,15 +2,19 @@
 
 use std::fs;
 use std::io::ErrorKind;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use alluvium_log::{Copies, Log, LogOptions, ReadOptions};
 use alluvium_record_format::TxnOutcome;
-use alluvium_recovery::ResumePoint;
+use alluvium_recovery::{LoadConfig, ResumePoint, plan};
+use alluvium_segment::PartitionDir;
 use tempfile::TempDir;
 use testkit::{copy_dir, eventually, flip, names};
 
-use crate::batches::{batch, marker, sequenced, transactional};
+use crate::batches::{NOW, batch, marker, sequenced, transactional};
 use crate::disk::{Disk, append, append_marker, append_records, is_about};
 
 const SEGMENT: &str = "00000000000000000000";
@@ -185,4 +189,21 @@ fn an_idle_log_gets_its_point_after_a_full_disk() {
     append(&log, &batch(&[(Some(&vec![7; 300_000]), 1)]));
     eventually(|| log.recovery_bytes() == 0);
     assert_eq!(skipped_after_kill(&log), log.size_bytes());
+}
+
+#[test]
+fn a_plan_succeeds_while_the_log_extends_its_transaction_index() {
+    let disk = Disk::with(|it| it.internal_segment_bytes(None));
+    let log = disk.open_clean();
+    fill(&log, 0);
+    let (other, rounds) = (Disk::new(), AtomicI32::new(1));
+    let pool = Arc::clone(other.open_clean().dir().pool());
+    other.faults.watch(move |call| {
+        if is_about(call, "txnindex") {
+            fill(&log, rounds.fetch_add(1, Ordering::Relaxed));
+        }
+    });
+    let (dir, config) = (PartitionDir::read_only(&disk.dir(), &pool), LoadConfig::new(NOW));
+    let planned = plan(&dir, &config, &mut |_| ControlFlow::Continue(())).unwrap();
+    assert_eq!(planned.report().cut_bytes(), 0);
 }
