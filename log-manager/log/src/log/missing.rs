@@ -317,10 +317,11 @@ impl Shared {
         let (segments, report) = (self.segments.load(), &self.load_report);
         let active = segments.active().base_offset();
         let empty = segments.all().filter(|it| it.size_bytes() == 0).map(|it| it.base_offset());
-        let is_base = |offset: &Offset| {
-            segments.reaching(*offset).next().is_some_and(|it| it.base_offset() == *offset)
-        };
-        let ends = report.recovered.iter().map(|it| it.next_offset).filter(|it| !is_base(it));
+        let ends = report
+            .recovered
+            .iter()
+            .map(|it| it.next_offset)
+            .filter(|it| segments.at(*it).is_none());
         // Recovery can continue a log after a lost tail.
         let tail = report.warnings.first().map(|_| Offset::new(active.get().saturating_sub(1)));
         let removed =
@@ -403,7 +404,7 @@ impl Shared {
         // The holder of this lock may be renaming the file.
         let Some(_layout) = self.layout.try_lock() else { return false };
         let segments = self.segments.load();
-        let segment = segments.reaching(base).next().filter(|it| it.base_offset() == base);
+        let segment = segments.at(base);
         segment.is_some_and(|it| it.path(FileKind::Log).try_exists().is_ok_and(|exists| !exists))
             && self.check_open().is_ok()
     }

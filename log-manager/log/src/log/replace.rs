@@ -221,10 +221,17 @@ impl Writer {
         let list = replaced(shared, replacement)?;
         self.publish_segments(shared, list);
         self.invalidate_positions(shared, replacement.old_segments());
-        let new = replacement.new_segments();
-        let stays = |base: &Offset| new.iter().any(|segment| segment.base_offset() == *base);
-        let old = replacement.old_segments().iter().map(|segment| segment.base_offset());
-        Ok(self.snapshots.take(old.filter(|base| !stays(base))))
+        // A resume point's snapshot can hold a transaction whose marker is now removed.
+        let last = replacement.old_segments().last().map(|it| it.base_offset());
+        let end = self.segments.all().map(|it| it.base_offset()).find(|it| Some(*it) > last);
+        Ok(self.take_inner_snapshots(end.unwrap_or_default()))
+    }
+
+    /// Unlists and returns the snapshots below `end` at which no segment starts.
+    pub(super) fn take_inner_snapshots(&mut self, end: Offset) -> SnapshotDir {
+        let earlier = self.snapshots.offsets().range(..end).copied();
+        let inner: Vec<_> = earlier.filter(|it| self.segments.at(*it).is_none()).collect();
+        self.snapshots.take(inner)
     }
 
     /// Invalidates cached file positions in the replaced segments.

@@ -241,14 +241,8 @@ impl Shared {
         trimmed.try_for_each(|it| self.check_sync(it.flush()))?;
         drop(flushing);
         let is_stored = point.store(self.dir.io(), &self.dir.path(), sync)?;
-        let mut writer = self.writer.lock();
-        let is_inside = |offset: &Offset| {
-            writer.segments.reaching(*offset).next().is_none_or(|it| it.base_offset() != *offset)
-        };
-        let earlier = writer.snapshots.offsets().range(..point.offset());
-        let earlier: Vec<_> = earlier.copied().filter(is_inside).collect();
-        let mut taken = writer.snapshots.take(earlier.clone());
-        drop(writer);
+        let mut taken = self.writer.lock().take_inner_snapshots(point.offset());
+        let earlier = taken.offsets().clone();
         let removed =
             earlier.iter().try_for_each(|it| taken.remove(*it, "the resume point has advanced"));
         self.writer.lock().snapshots.restore(taken);

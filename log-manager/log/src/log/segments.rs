@@ -120,6 +120,11 @@ impl SegmentList {
         &self.chunks[0][0]
     }
 
+    /// Returns the segment with this base offset.
+    pub(crate) fn at(&self, base: Offset) -> Option<&Arc<Segment>> {
+        self.reaching(base).next().filter(|it| it.base_offset() == base)
+    }
+
     /// Iterates over all segments.
     pub(crate) fn all(&self) -> Segments<'_> {
         Segments { here: [].iter(), later: self.chunks.iter() }

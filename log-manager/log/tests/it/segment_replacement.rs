@@ -6,13 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use alluvium_log::{Isolation, Log, LogError};
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_segment::replace::Replacement;
 use alluvium_segment::{ActiveSegment, Birth, IoCall, IoVerdict, Segment, SegmentConfig, Suffix};
 use testkit::at_offset;
 
-use crate::batches::{NOW, batch, l3, sequenced};
-use crate::disk::{Disk, append, bases, bytes_of, follow_three_segments, position, read};
+use crate::batches::{NOW, batch, l3, marker, sequenced, transactional};
+use crate::disk::{
+    Disk, append, append_marker, append_records, bases, bytes_of, follow_three_segments, position,
+    read,
+};
 
 /// A log with segments 0, 3 and 6, and an empty active one at 9; watermark at the end.
 pub(crate) fn three_sealed(disk: &Disk) -> Log {
@@ -250,4 +253,21 @@ fn a_cleaner_sees_bounds_and_producers() {
     assert_eq!(last.iter().map(|batch| batch.last_offset.get()).collect::<Vec<_>>(), [10]);
     log.close().unwrap();
     assert!(matches!(log.cleaning_view(), Err(LogError::Closed { .. })));
+}
+
+#[test]
+fn a_truncation_does_not_reopen_a_compacted_transaction_that_spanned_a_resume_point() {
+    let (_disk, log) = Disk::with_log();
+    append(&log, &transactional(1, 0));
+    assert!(log.advance_resume_point().unwrap());
+    append_marker(&log, &marker(1, TxnOutcome::Commit)).unwrap();
+    append_records(&log, 3);
+    log.roll().unwrap();
+    let mut old = log.cleaning_view().unwrap().segments;
+    old.pop();
+    let new = vec![cleaned(&log, 0, &[2, 3, 4])];
+    log.replace_segments(Replacement::new(log.dir(), new, old).unwrap()).unwrap();
+
+    log.truncate_to(Offset::new(4)).unwrap();
+    assert_eq!(log.advance_high_watermark().unwrap(), log.last_stable_offset());
 }
