@@ -79,6 +79,19 @@ pub trait OffsetKeeper: fmt::Debug + Send + Sync {
         Ok(())
     }
 
+    /// Prepares for a resume point at `offset`, below which the log is flushed. A keeper that takes
+    /// a missing recovery point as a request for a full scan stores one. The default does nothing.
+    ///
+    /// Called without the writer lock, and never concurrently with a truncation.
+    ///
+    /// # Errors
+    ///
+    /// An error only postpones the resume point.
+    fn allow_resume(&self, offset: Offset) -> Result<(), FileError> {
+        let _ = offset;
+        Ok(())
+    }
+
     /// Returns the stored log start offset while the log is opening, or 0 if there is no entry.
     ///
     /// Defaults to `None`, for a keeper whose owner saves and restores the offset itself.

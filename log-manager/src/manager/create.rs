@@ -277,13 +277,13 @@ impl Shared {
         };
         let mut options = Log::options()
             .config(self.resolve_config(partition, path)?)
+            .full_scan(self.config.recovery_full_scan() || dir.forces_scan(partition, path))
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
             .clock(Arc::clone(&self.clock))
             .background(self.background.clone())
             .producers(self.producers)
             .recovery_budget_bytes(self.config.recovery_budget_bytes())
-            .full_scan(self.config.recovery_full_scan())
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
         if let Some(copies) = dir.copies.get() {

@@ -9,6 +9,7 @@ use alluvium_log::{Background, Copies, DirHealth, LogError, LogState, OffsetKeep
 use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};
+use alluvium_recovery::evidence::StoredOffsets;
 use alluvium_recovery::{
     CheckpointKind, FileAction, FileError, TopicPartition, removal, sync_directory,
 };
@@ -27,6 +28,8 @@ pub(super) struct DataDir {
     lock: Mutex<Option<DirLock>>,
     /// Whether it had a clean-shutdown marker at startup.
     was_clean: OnceLock<bool>,
+    /// Whether it had a recovery point checkpoint at startup.
+    had_recovery_points: bool,
     /// Its id in `meta.properties`.
     id: OnceLock<Uuid>,
     /// Unset if each log resolves this itself.
@@ -53,6 +56,7 @@ pub(super) struct DataDir {
 impl DataDir {
     pub(super) fn new(health: DirHealth, lock: Option<DirLock>) -> Self {
         Self {
+            had_recovery_points: CheckpointKind::RecoveryPoint.path(health.dir()).exists(),
             health,
             lock: Mutex::new(lock),
             was_clean: OnceLock::new(),
@@ -206,6 +210,23 @@ impl DataDir {
         }
     }
 
+    /// Returns whether recovery must ignore the resume point of the log in `path`.
+    pub(super) fn forces_scan(&self, partition: &TopicPartition, path: &Path) -> bool {
+        // The scan of another log can have created the file.
+        let copies = self.copies.get().copied().filter(|_| self.had_recovery_points);
+        self.lacks_recovery_point(partition, path, copies)
+    }
+
+    fn lacks_recovery_point(
+        &self,
+        partition: &TopicPartition,
+        path: &Path,
+        copies: Option<Copies>,
+    ) -> bool {
+        let listed = self.recovery_points.offset(partition).unwrap_or_default();
+        StoredOffsets::forces_scan(path, copies.unwrap_or_default(), listed)
+    }
+
     /// Returns the state of the log in `path`. If a standalone log left a state file, moves its
     /// offsets into the checkpoints and deletes it, so that it cannot become stale.
     pub(super) fn adopt_state(
@@ -292,6 +313,15 @@ impl OffsetKeeper for ManagedKeeper {
             Err(error) if error.is_storage_full() => Ok(false),
             other => other.map(|()| true),
         }
+    }
+
+    fn allow_resume(&self, offset: Offset) -> Result<(), FileError> {
+        let Self { dir, partition, .. } = self;
+        let path = dir.path().join(partition.to_string());
+        if dir.lacks_recovery_point(partition, &path, dir.copies.get().copied()) {
+            self.change(&dir.recovery_points, |kept| kept.max(Some(offset)))?;
+        }
+        Ok(())
     }
 
     fn save_high_watermark(&self, offset: Offset) -> Result<(), FileError> {

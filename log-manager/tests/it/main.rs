@@ -12,6 +12,7 @@ mod config_faults;
 mod dir_identity;
 #[path = "../../log/tests/it/disk.rs"]
 mod disk;
+mod forced_recovery;
 mod invalid_arguments;
 mod log_deletion;
 mod log_metrics;

@@ -8,7 +8,7 @@ use alluvium_segment::{Io, files};
 use super::recorded::dir_name;
 use super::{StartFile, StateFile};
 use crate::durable::exists;
-use crate::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
+use crate::{CheckpointKind, Copies, FileError, OffsetCheckpoint, TopicPartition};
 
 /// The persisted offsets of a log that is not open: `docs/format/log-state.md`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,6 +82,20 @@ impl StoredOffsets {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a host must ignore the resume point of the log in `dir`, because an operator
+    /// has deleted its recovery point. A host stores one before the first resume point.
+    ///
+    /// `listed` is the log's checkpoint entry, or 0. An only copy needs just the checkpoint file,
+    /// because a store's costs must not grow with its number of logs.
+    #[must_use]
+    pub fn forces_scan(dir: &Path, copies: Copies, listed: Offset) -> bool {
+        let has_file =
+            || dir.parent().is_some_and(|it| CheckpointKind::RecoveryPoint.path(it).exists());
+        !(listed.get() > 0
+            || (copies.is_sole() && has_file())
+            || dir.join(files::LOG_STATE).exists())
     }
 
     /// Returns the checkpoint key of the log in `dir`. Kafka does not checkpoint the metadata log.

@@ -3,7 +3,7 @@
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::SegmentConfig;
 
-use crate::evidence::{Evidence, Recorded};
+use crate::evidence::{Evidence, Recorded, StoredOffsets};
 use crate::{Copies, ProducerStateConfig, ScanConfig};
 
 /// The inputs of a load. These and the directory's content fully determine the result.
@@ -241,6 +241,9 @@ impl LoadConfig {
         let point = self.given(POINT, self.recovery_point);
         // Only a caller that asks to keep corruption vouches for its recovery point.
         let vouched = if self.is_sole() { self.synced_point() } else { Offset::new(0) };
+        let (copies, listed) = (recorded.copies.unwrap_or_default(), offsets.recovery_point);
+        let is_forced =
+            recorded.has_host && StoredOffsets::forces_scan(&recorded.path, copies, listed);
         Self {
             // An explicit recovery point is a request to recover from there.
             clean_shutdown: self
@@ -263,7 +266,7 @@ impl LoadConfig {
                 .given(GAPLESS, self.gapless_from)
                 .unwrap_or_else(|| evidence.gapless_from()),
             untracked_syncs: true,
-            full_scan: self.full_scan || point == Some(Offset::new(0)),
+            full_scan: self.full_scan || point.map_or(is_forced, |it| it.get() == 0),
             ..self
         }
     }

@@ -150,7 +150,7 @@ impl LogOptions {
         let is_untracked = self.is_first_host(&path)?;
         self.resolve_copies(pool.io(), &path)?;
         let resolved = self.resolve_config(pool.io(), &path)?;
-        let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
+        let (state, store) = StateStore::open(pool.io(), &path, &lock, &mut self, is_new)?;
         let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
         let load_config = self.load_config(&resolved.config, state).evidence(&evidence);
         let loaded = load(&partition, &load_config.untracked_syncs(is_untracked), progress)

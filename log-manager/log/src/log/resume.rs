@@ -215,6 +215,7 @@ impl Shared {
             }
             replaced?;
         }
+        self.keeper.as_ref().map_or(Ok(()), |it| it.allow_resume(offset))?;
         let is_stored = self.store_point(&point, true)?;
         if is_stored {
             self.backlog.bytes.fetch_sub(counted, Ordering::SeqCst);

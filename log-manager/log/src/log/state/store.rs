@@ -41,7 +41,7 @@ impl StateStore {
         io: &Io,
         partition: &PartitionPath,
         lock: &DirLock,
-        options: &LogOptions,
+        options: &mut LogOptions,
         is_new: bool,
     ) -> Result<(LogState, Option<Self>), FileError> {
         let (dir, log_dir) = (partition.path(), partition.log_dir());
@@ -69,6 +69,8 @@ impl StateStore {
             trace::warn!(error = &error as &dyn std::error::Error, "ignoring checkpoint");
         }
         let mut stored = LogState::read(io, partition, &listed)?;
+        options.ignores_resume_point |= options.owns_state()
+            && StoredOffsets::forces_scan(dir, options.resolved_copies(), stored.recovery_point);
         if stored == LogState::default() && checkpoints.is_none() && options.owns_state() {
             stored.recovery_point = infer_recovery_point(dir)?;
         }
