@@ -10,7 +10,6 @@ mod partition;
 mod read;
 mod registry;
 mod rejections;
-mod retries;
 mod settings;
 mod throttle;
 mod transactions;

@@ -43,6 +43,11 @@ const CORRECTED: &[Corrected] = &[
         "topic_configs::a_standalone_logs_cleanup_policy_is_honoured",
         "`Log::open` with an empty config erases the stored limits",
     ),
+    (
+        "alluvium-log",
+        "producers::the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one",
+        "a restart turns four of a producer's five retries into sequence errors",
+    ),
 ];
 
 /// A crate's name, a test's full name, and the wrong result that the test expects.

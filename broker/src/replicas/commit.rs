@@ -4,13 +4,12 @@ use std::error::Error;
 use std::sync::Arc;
 
 use alluvium_log_manager::{AppendError, Appended, LeaderRequest, LogError, Shortage};
-use alluvium_record_format::{BatchHeader, LeaderEpoch, Offset};
+use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_replication::{Acks, PendingCommit, ReplicationError};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
 use super::Partition;
-use super::retries::{Original, find_original};
 use crate::error::ApiError;
 
 /// An append that the ISR may not have replicated yet.
@@ -79,21 +78,6 @@ impl Partition {
             }
             other => other,
         }
-    }
-
-    /// Looks in the log for the original of a batch that was rejected as out of order.
-    pub(crate) fn original_of(
-        self: &Arc<Self>,
-        retry: &BatchHeader,
-    ) -> Result<Option<(Original, Commit)>, ReplicationError> {
-        let leader = self.replica.leader(None)?;
-        let (original, mut pending) =
-            leader.append_with(Acks::Leader, |_, _| Ok(find_original(&self.log, retry)))?;
-        self.publish();
-        Ok(original.map(|original| {
-            pending.end_offset = original.end_offset;
-            (original, Commit { partition: Arc::clone(self), pending })
-        }))
     }
 
     /// Waits until every live replica has deleted the records before `offset`, and returns the

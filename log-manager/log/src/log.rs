@@ -8,6 +8,7 @@ mod close;
 mod commit;
 mod compaction_guard;
 mod configure;
+mod duplicates;
 mod durable_offset;
 mod effects;
 mod epochs;

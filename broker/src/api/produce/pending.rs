@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
 
 use alluvium_log_manager::LeaderRequest;
-use alluvium_record_format::{BatchHeader, Codec, Position, Timestamp};
+use alluvium_record_format::{BatchHeader, Codec, Position};
 use alluvium_recovery::VerificationGuard;
 use alluvium_replication::{Acks, ReplicationError};
 use kafka_protocol::ResponseError;
@@ -27,7 +26,7 @@ use crate::api::lookup::{Local, admit_wait};
 use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, ReplyBuilder};
-use crate::replicas::{Commit, Partition, Replicas, Share};
+use crate::replicas::{Commit, Replicas, Share};
 use crate::state::BrokerState;
 
 /// A produce request whose records are appended. It no longer holds them.
@@ -164,14 +163,10 @@ impl PendingProduce {
                 Ok((appended, commit)) => {
                     (accepted(write.index, &appended, &partition.log), commit)
                 }
-                Err(error) => {
-                    accept_retry(&partition, records, error).map_err(|error| match error {
-                        ReplicationError::Append(error) => {
-                            Failure::of_append(&error, &partition.log)
-                        }
-                        other => ApiError::from(other).into(),
-                    })?
+                Err(ReplicationError::Append(error)) => {
+                    return Err(Failure::of_append(&error, &partition.log));
                 }
+                Err(other) => return Err(ApiError::from(other).into()),
             };
             if acks == Acks::All {
                 self.commits.push((self.results.len(), commit));
@@ -286,26 +281,6 @@ fn is_transactional(request: &Request, frame: &[u8]) -> bool {
         BatchHeader::parse(&frame[range], Position::new(0))
             .is_ok_and(|it| it.attributes().is_transactional())
     })
-}
-
-/// Acknowledges a rejected batch if the log already has it. Otherwise returns `error`.
-fn accept_retry(
-    partition: &Arc<Partition>,
-    records: &[u8],
-    error: ReplicationError,
-) -> Result<(PartitionProduceResponse, Commit), ReplicationError> {
-    let is_out_of_order = error.code() == ResponseError::OutOfOrderSequenceNumber.code();
-    let (true, Ok(batch)) = (is_out_of_order, BatchHeader::parse(records, Position::new(0))) else {
-        return Err(error);
-    };
-    let (original, commit) =
-        tokio::task::block_in_place(|| partition.original_of(batch))?.ok_or(error)?;
-    let response = PartitionProduceResponse::default()
-        .with_index(partition.name.partition())
-        .with_base_offset(original.base_offset.get())
-        .with_log_append_time_ms(original.timestamp.map_or(-1, Timestamp::get))
-        .with_log_start_offset(partition.log.log_start_offset().get());
-    Ok((response, commit))
 }
 
 /// Estimates the bytes to validate. LZ4 and Snappy are fast and have a bounded ratio; a small gzip

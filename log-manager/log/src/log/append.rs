@@ -7,6 +7,7 @@ use alluvium_node::LogConfig;
 use alluvium_platform::blocking;
 use alluvium_record_format::{Batch, Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery as recovery;
+use alluvium_recovery::ProducerError::OutOfOrderSequence;
 use alluvium_recovery::{
     AppendRequest, BatchPlace, PreparedAppend, ProducerBatch, VerificationGuard,
 };
@@ -102,7 +103,8 @@ impl Log {
     ///
     /// `batches` is modified in place; see [`Prepared::check`]. Only producer checks run under the
     /// writer lock. A retry of one of the producer's last five batches returns the original offsets
-    /// and writes nothing.
+    /// and writes nothing. Unlike in Kafka, that also holds after a restart, for an original within
+    /// 100,000 batches of the producer's last one.
     ///
     /// After an error or a duplicate, `batches` is unchanged, so the caller can pass it again. If
     /// the append fails after its write, such as in a sync, the records may be in the log. Only an
@@ -169,8 +171,13 @@ impl Log {
             now,
             producers: request.producers(),
         };
-        let written = writer.append(shared, config, &incoming, &mut effects);
+        let mut written = writer.append(shared, config, &incoming, &mut effects);
         drop(writer);
+        if let Err(AppendError::Producer { source: OutOfOrderSequence { .. } }) = written
+            && let Some(found) = blocking::run(|| shared.find_original(batch.header())).transpose()
+        {
+            written = found.map(Written::Duplicate).map_err(Into::into);
+        }
         self.after_append(
             written,
             effects,

@@ -34,9 +34,9 @@ fn a_batch_across_the_wrap_ends_at_its_own_sequence() {
     append(&log, &sequenced(9, 10, &[NOW.get()]));
 }
 
-/// Duplicate detection covers five batches, but a producer snapshot stores only the last.
+/// Duplicate detection covers five batches, although a producer snapshot stores only the last.
 #[test]
-fn the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one() {
+fn the_last_five_batches_are_duplicates_also_after_a_restart() {
     let (disk, log) = Disk::with_log();
     for sequence in 0..6 {
         append(&log, &sequenced(9, sequence, &[NOW.get()]));
@@ -53,8 +53,27 @@ fn the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one() {
 
     let log = disk.reopen(log);
     assert!(append(&log, &sequenced(9, 5, &[NOW.get()])).is_duplicate);
-    assert_eq!(refused(&log, &sequenced(9, 1, &[NOW.get()])), ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(append(&log, &sequenced(9, 1, &[NOW.get()])).last_offset, again.last_offset);
+    for (sequence, count) in [(0, 1), (2, 2), (7, 1)] {
+        let other = sequenced(9, sequence, &vec![NOW.get(); count]);
+        assert_eq!(refused(&log, &other), ErrorCode::OutOfOrderSequenceNumber);
+    }
     assert_eq!(append(&log, &sequenced(9, 6, &[NOW.get()])).first_offset, Some(Offset::new(6)));
+}
+
+#[test]
+fn retries_after_a_crash_are_found_across_segments_producers_and_the_sequence_wrap() {
+    let (disk, log) = Disk::with_log();
+    let send = |log: &Log| {
+        [i32::MAX - 4, i32::MAX - 1, 1, 4, 7].map(|sequence| {
+            log.roll().unwrap();
+            [8, 9].map(|id| append(log, &sequenced(id, sequence, &[NOW.get(); 3])).first_offset)
+        })
+    };
+    let originals = send(&log);
+    drop(log);
+    let log = disk.open_unclean();
+    assert_eq!((send(&log), log.log_end_offset()), (originals, Offset::new(30)));
 }
 
 /// As in Kafka, producer expiry uses record timestamps, here from 1970.
