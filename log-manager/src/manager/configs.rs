@@ -80,7 +80,7 @@ impl LogManager {
                 return Err(error);
             }
         }
-        topics.entry(topic).named = Some(given);
+        topics.set_named(topic, Some(given));
         updates.iter().try_for_each(|it| shared.put_in_effect(it))
     }
 
@@ -120,6 +120,14 @@ impl Topics {
         self.0.get(topic)?.named.as_ref()
     }
 
+    pub(super) fn set_named(&mut self, topic: &str, config: Option<LogConfig>) {
+        self.entry(topic).named = config;
+    }
+
+    pub(super) fn declares(&self, topic: &str, key: &str) -> bool {
+        self.0.get(topic).and_then(|it| it.declared.as_ref()).is_some_and(|it| it.names(key))
+    }
+
     pub(super) fn remove(&mut self, topic: &str) {
         self.0.remove(topic);
     }
@@ -156,7 +164,7 @@ impl Shared {
         // Held until all logs have the config, so that concurrent changes apply in one order.
         let mut topics = self.topics.write();
         let (given, updates) = self.plan_change(&topics, topic, config)?;
-        topics.entry(topic).named = Some(given);
+        topics.set_named(topic, Some(given));
         first_error(updates.iter().map(|it| self.apply(it)))
     }
 

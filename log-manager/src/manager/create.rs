@@ -11,6 +11,7 @@ use alluvium_node::{LogConfig, StoredConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
 use alluvium_segment::{PartitionDirName, ownership};
+use parking_lot::MutexGuard;
 
 use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
@@ -73,8 +74,16 @@ impl LogManager {
         partition: &TopicPartition,
         new: &NewLog,
     ) -> Result<Log, ManagerError> {
+        self.get_or_create_locked(&self.shared.changing.lock(), partition, new)
+    }
+
+    pub(super) fn get_or_create_locked(
+        &self,
+        _changing: &MutexGuard<'_, ()>,
+        partition: &TopicPartition,
+        new: &NewLog,
+    ) -> Result<Log, ManagerError> {
         let shared = &*self.shared;
-        let _guard = shared.changing.lock();
         shared.check_running()?;
         match shared.hosted(partition) {
             Ok(hosted) => {

@@ -187,6 +187,22 @@ pub enum ManagerError {
         #[from]
         source: alluvium_node::ConfigError,
     },
+    /// The topic to create exists.
+    #[error("topic {topic:?} already exists")]
+    #[non_exhaustive]
+    TopicExists {
+        /// The topic.
+        topic: String,
+    },
+    /// The number of partitions of a new topic is out of range.
+    #[error("cannot create a topic with {count} partitions; expected 1 to {max}")]
+    #[non_exhaustive]
+    PartitionCount {
+        /// The requested number.
+        count: i32,
+        /// The largest valid number.
+        max: i32,
+    },
 }
 
 impl ManagerError {
@@ -198,6 +214,8 @@ impl ManagerError {
             Self::InvalidPartition { .. } => ErrorCode::InvalidTopic,
             Self::Log { source, .. } => source.code(),
             Self::Config { .. } => ErrorCode::InvalidConfig,
+            Self::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
+            Self::PartitionCount { .. } => ErrorCode::InvalidPartitions,
             Self::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
             Self::UnknownDir { .. } | Self::SamePartition { .. } => ErrorCode::UnknownServerError,
             _ => ErrorCode::KafkaStorageError,

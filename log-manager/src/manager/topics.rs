@@ -1,12 +1,89 @@
-//! Listing and deleting whole topics.
+//! Creating, finding and deleting whole topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use alluvium_log::Log;
 use alluvium_recovery::TopicPartition;
+use alluvium_segment::PartitionDirName;
 
-use super::{LogManager, ManagerError, Shared};
+use super::create::check_name;
+use super::{LogManager, ManagerError, NewLog, Shared};
+
+/// The most partitions of a new topic.
+const MAX_PARTITIONS: i32 = 100_000;
 
 impl LogManager {
+    /// Creates a topic with its config overrides, and returns its logs in partition order.
+    ///
+    /// Of concurrent calls for one name, one succeeds and the others change nothing. Partition 0 is
+    /// created last, so [`topic`](Self::topic) does not find a topic that an error or a crash has
+    /// left incomplete. Repeat the call to complete it, or [delete](Self::delete_topic) it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `TopicExists`, `Config` or `InvalidPartition`, or `PartitionCount` unless there are
+    /// 1 to 100,000 partitions. These change nothing. Otherwise fails like
+    /// [`get_or_create`](Self::get_or_create).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_log_manager::{BrokerConfig, LogManager, ManagerError, NewLog};
+    /// # let disk = tempfile::tempdir()?;
+    /// # let config = BrokerConfig::builder().log_dirs(vec![disk.path().into()]).build()?;
+    /// let manager = LogManager::start(config)?;
+    /// let logs = match manager.create_topic("orders", 3, [("retention.ms", "-1")], &NewLog::new()) {
+    ///     Err(ManagerError::TopicExists { .. }) => manager.topic("orders")?,
+    ///     created => created?,
+    /// };
+    /// assert_eq!(logs[2].config().retention_ms(), None);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn create_topic<'a>(
+        &self,
+        topic: &str,
+        partitions: i32,
+        overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
+        new: &NewLog,
+    ) -> Result<Vec<Log>, ManagerError> {
+        if !(1..=MAX_PARTITIONS).contains(&partitions) {
+            return Err(ManagerError::PartitionCount { count: partitions, max: MAX_PARTITIONS });
+        }
+        let partition = |number| TopicPartition::new(topic, number);
+        check_name(&partition(partitions - 1), &PartitionDirName::new(topic, partitions - 1))?;
+        let overrides: Vec<_> = overrides.into_iter().map(|it| (it.0, Some(it.1))).collect();
+        let changing = self.shared.changing.lock();
+        let mut changes = Vec::new();
+        for existing in self.partitions_of(topic) {
+            let log = (1..partitions).contains(&existing.partition()).then(|| self.log(&existing));
+            let Some(unused) = log.transpose()?.filter(|it| it.log_end_offset().get() == 0) else {
+                return Err(ManagerError::TopicExists { topic: topic.to_owned() });
+            };
+            // The interrupted call can have had other overrides.
+            changes = unused.config().overrides().into_keys().map(|key| (key, None)).collect();
+        }
+        changes.retain(|it| !self.shared.topics.read().declares(topic, it.0));
+        let before = self.shared.topics.read().named(topic).cloned();
+        self.alter_topic_config(topic, changes.into_iter().chain(overrides))?;
+        let create = |number| self.get_or_create_locked(&changing, &partition(number), new);
+        let logs: Result<Vec<_>, _> = (0..partitions).rev().map(create).collect();
+        if logs.is_err() && self.partitions_of(topic).is_empty() {
+            self.shared.topics.write().set_named(topic, before);
+        }
+        Ok(logs?.into_iter().rev().collect())
+    }
+
+    /// Returns all logs of a topic in partition order. Waits for any creation or deletion.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`log`](Self::log) for any partition from 0 to the topic's highest.
+    pub fn topic(&self, topic: &str) -> Result<Vec<Log>, ManagerError> {
+        let _changing = self.shared.changing.lock();
+        let last = self.partitions_of(topic).last().map_or(0, TopicPartition::partition);
+        (0..=last).map(|number| self.log(&TopicPartition::new(topic, number))).collect()
+    }
+
     /// Returns each topic with its partition numbers, in ascending order.
     ///
     /// Includes the partitions that are offline or failed to load, for which [`log`](Self::log)
@@ -47,8 +124,7 @@ impl LogManager {
         let shared = &*self.shared;
         let changing = shared.changing.lock();
         shared.check_running()?;
-        let mut partitions = self.known_partitions();
-        partitions.retain(|it| it.topic() == topic);
+        let partitions = self.partitions_of(topic);
         if partitions.is_empty() {
             return Err(ManagerError::Unknown {
                 partition: TopicPartition::new(topic, 0).to_string(),
@@ -60,6 +136,18 @@ impl LogManager {
         shared.topics.write().remove(topic);
         shared.forget_topic(topic);
         Ok(())
+    }
+
+    /// Returns the partitions of one topic, including those that are unavailable.
+    fn partitions_of(&self, topic: &str) -> BTreeSet<TopicPartition> {
+        let shared = &*self.shared;
+        let numbers = shared.partitions_of.get(topic).map(|it| it.clone()).unwrap_or_default();
+        let mut all: BTreeSet<_> =
+            numbers.iter().map(|it| TopicPartition::new(topic, *it)).collect();
+        // A concurrent load adds a log to `logs` before it leaves `deferred`.
+        all.retain(|it| shared.deferred.contains_key(it) || shared.logs.contains_key(it));
+        all.extend(shared.unavailable_partitions().into_iter().filter(|it| it.topic() == topic));
+        all
     }
 
     fn known_partitions(&self) -> BTreeSet<TopicPartition> {

@@ -28,4 +28,5 @@ mod shortages;
 mod shutdown;
 mod standalone;
 mod topic_configs;
+mod topic_creation;
 mod truncation;

@@ -52,6 +52,10 @@ pub enum ErrorCode {
     UnknownTopicOrPartition,
     /// 40: a config key or value is invalid.
     InvalidConfig,
+    /// 36: a topic with this name exists.
+    TopicAlreadyExists,
+    /// 37: the number of partitions is invalid.
+    InvalidPartitions,
 }
 
 impl ErrorCode {
@@ -77,6 +81,8 @@ impl ErrorCode {
             Self::InvalidTopic => 17,
             Self::UnknownTopicOrPartition => 3,
             Self::InvalidConfig => 40,
+            Self::TopicAlreadyExists => 36,
+            Self::InvalidPartitions => 37,
         }
     }
 
@@ -102,6 +108,8 @@ impl ErrorCode {
             Self::InvalidTopic => "INVALID_TOPIC_EXCEPTION",
             Self::UnknownTopicOrPartition => "UNKNOWN_TOPIC_OR_PARTITION",
             Self::InvalidConfig => "INVALID_CONFIG",
+            Self::TopicAlreadyExists => "TOPIC_ALREADY_EXISTS",
+            Self::InvalidPartitions => "INVALID_PARTITIONS",
         }
     }
 }

@@ -1,0 +1,69 @@
+//! Creating and finding whole topics.
+
+use std::io::ErrorKind;
+use std::thread;
+
+use alluvium_log_manager::{ErrorCode, Log, LogManager, NewLog};
+
+use crate::cluster::{Cluster, t};
+use crate::disk::append_records;
+
+fn create(manager: &LogManager, count: i32, key: &str) -> Result<Vec<Log>, ErrorCode> {
+    let value = count.to_string();
+    manager.create_topic("t", count, [(key, &*value)], &NewLog::new()).map_err(|it| it.code())
+}
+
+fn check_whole(logs: &[Log]) {
+    for (number, log) in logs.iter().enumerate() {
+        assert_eq!(log.name(), format!("t-{number}"));
+        assert_eq!(log.config().overrides(), [("segment.ms", logs.len().to_string())].into());
+    }
+}
+
+#[test]
+fn one_of_concurrent_creations_wins_and_no_thread_finds_a_part() {
+    let (cluster, manager) = Cluster::started(2);
+    let errors = thread::scope(|scope| {
+        let threads = [2, 3, 4, 5].map(|count| {
+            let manager = &manager;
+            scope.spawn(move || {
+                check_whole(&manager.topic("t").unwrap_or_default());
+                create(manager, count, "segment.ms").map(|it| check_whole(&it)).err()
+            })
+        });
+        Vec::from_iter(threads.into_iter().filter_map(|it| it.join().unwrap()))
+    });
+    assert_eq!(errors, [ErrorCode::TopicAlreadyExists; 3]);
+    drop(manager);
+    check_whole(&cluster.start().0.topic("t").unwrap());
+}
+
+#[test]
+fn a_second_call_completes_a_failed_creation_with_its_own_overrides() {
+    for failed in ["t-2/alluvium-config", "t-1/alluvium-config"] {
+        let (cluster, manager) = Cluster::started(1);
+        cluster
+            .faults
+            .fail_all(ErrorKind::OutOfMemory, move |it| format!("{it:?}").contains(failed));
+        create(&manager, 3, "retention.ms").unwrap_err();
+        assert_eq!(manager.topic("t").unwrap_err().code(), ErrorCode::UnknownTopicOrPartition);
+        cluster.faults.clear();
+        check_whole(&create(&manager, 3, "segment.ms").unwrap());
+    }
+}
+
+#[test]
+fn a_refused_creation_changes_nothing() {
+    let (_cluster, manager) = Cluster::started(1);
+    for count in [-1, 0, i32::MAX] {
+        assert_eq!(
+            create(&manager, count, "segment.ms").unwrap_err(),
+            ErrorCode::InvalidPartitions
+        );
+    }
+    assert_eq!(create(&manager, 2, "segment.m").unwrap_err(), ErrorCode::InvalidConfig);
+    let log = manager.get_or_create(&t(1), &NewLog::new()).unwrap();
+    append_records(&log, 1);
+    assert_eq!(create(&manager, 2, "retention.ms").unwrap_err(), ErrorCode::TopicAlreadyExists);
+    assert_eq!((manager.partitions(), log.config().overrides().len()), (vec![t(1)], 0));
+}
