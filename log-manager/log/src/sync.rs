@@ -9,7 +9,7 @@ mod model;
 pub(crate) use {
     arc_swap::{ArcSwap, ArcSwapOption},
     parking_lot::{Condvar, Mutex, MutexGuard},
-    std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize},
+    std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize},
 };
 
 /// A mutex and condition variable whose `notify_all` wakes all waiters at once, not one by one.
@@ -23,5 +23,5 @@ pub(crate) mod broadcast {
 #[cfg(all(test, shuttle))]
 pub(crate) use {
     model::{ArcSwap, ArcSwapOption, Condvar, Mutex, MutexGuard},
-    shuttle::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize},
+    shuttle::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize},
 };

@@ -70,7 +70,7 @@ pub const WRITE_FAULTS: &[Fault] = &[
     Fault {
         name: "early-resume-point",
         description: "the resume point is stored before the log is flushed",
-        file: "log-manager/log/src/log/resume.rs",
+        file: "log-manager/log/src/log/durability/resume.rs",
         old: "self.flush(offset_after(offset, 1), offset)?;",
         new: "if $on && let Some(bytes) = &snapshot { \
               let path = SnapshotDir::with_offsets(&self.dir, [].into()).path(offset); \
@@ -80,21 +80,21 @@ pub const WRITE_FAULTS: &[Fault] = &[
     Fault {
         name: "late-recovery-point",
         description: "a truncation runs before the checkpoint is lowered",
-        file: "log-manager/log/src/log/truncate.rs",
+        file: "log-manager/log/src/log/offsets.rs",
         old: "keeper.lower(offset)",
         new: "if $on { return Ok(()); } $old",
     },
     Fault {
         name: "forgotten-log-start",
         description: "retention deletes segments without persisting the log start",
-        file: "log-manager/log/src/log/retention.rs",
+        file: "log-manager/log/src/log/offsets/log_start.rs",
         old: "let kept = keeper.keep_log_start(",
         new: "if $on { return Ok(true); } $old",
     },
     Fault {
         name: "unsynced-cut",
         description: "a truncation is not synced",
-        file: "log-manager/log/src/log/truncate.rs",
+        file: "log-manager/log/src/log/write/truncation.rs",
         old: "fn sync_truncation(&mut self, shared: &Shared) -> Result<(), LogError> {",
         new: "$old if $on { return Ok(()); }",
     },
@@ -108,7 +108,7 @@ pub const WRITE_FAULTS: &[Fault] = &[
     Fault {
         name: "unsynced-snapshots",
         description: "the producer snapshot that a roll writes is not synced",
-        file: "log-manager/log/src/log/flush.rs",
+        file: "log-manager/log/src/log/write/snapshots.rs",
         old: "let offsets = std::mem::take(&mut writer.unsynced_snapshots);",
         new: "if $on { return Ok(false); } $old",
     },
@@ -135,7 +135,7 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
     Fault {
         name: "early-journal-reuse",
         description: "a journal file is reused before its segments are synced",
-        file: "log-manager/log/src/log/shared_sync.rs",
+        file: "log-manager/log/src/log/durability/shared_sync.rs",
         old: "logs.filter(|log| log.has_unsynced_batches())",
         new: "$old.filter(|_| !$on)",
     },

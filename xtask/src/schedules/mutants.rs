@@ -98,7 +98,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "readers see data past the log end offset",
         checked: LOG,
-        file: "log-manager/log/src/log/read.rs",
+        file: "log-manager/log/src/log/read/fetch.rs",
         right: "let position = segments.end();",
         wrong: "let position = \
                 alluvium_record_format::Position::new(segments.active().size_bytes());",
@@ -116,8 +116,8 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "an fsync counts despite a concurrent truncation",
         checked: LOG,
-        file: "log-manager/log/src/log/truncate.rs",
-        right: "shared.lower_flushed(offset);\n        self.truncate_epochs",
+        file: "log-manager/log/src/log/write/truncation.rs",
+        right: "shared.flusher.lower_flushed(offset);\n        self.truncate_epochs",
         wrong: "self.truncate_epochs",
         found_by: "schedules::commits::\
                    the_recovery_point_never_passes_the_log_end_during_a_truncation",
@@ -125,7 +125,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "close does not wait for background tasks",
         checked: LOG,
-        file: "log-manager/log/src/log/in_flight.rs",
+        file: "log-manager/log/src/log/tasks/in_flight.rs",
         right: "while state.running > 0 {",
         wrong: "while state.running > 1 {",
         found_by: "schedules::waiting::close_returns_only_after_concurrent_work_ends",
@@ -133,7 +133,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "a read does not retry after its segment is deleted",
         checked: LOG,
-        file: "log-manager/log/src/log/read.rs",
+        file: "log-manager/log/src/log/read/fetch.rs",
         right: "if !is_gone || Arc::ptr_eq",
         wrong: "if is_gone || Arc::ptr_eq",
         found_by: "schedules::readers::\

@@ -5,7 +5,7 @@ use std::fmt;
 use alluvium_node::LogConfig;
 use alluvium_record_format::Offset;
 
-use super::{Log, LogError};
+use super::{Log, LogError, Shared};
 
 /// The manager of a log, which stores its config and its cleaner checkpoint.
 ///
@@ -36,6 +36,13 @@ pub trait LogHost: fmt::Debug + Send + Sync {
     ) -> Result<bool, LogError>;
 }
 
+impl Shared {
+    /// Returns whether the log has a host, even if a handle bypasses it.
+    pub(super) fn is_hosted(&self) -> bool {
+        self.host.get().is_some()
+    }
+}
+
 impl Log {
     /// Passes later config changes and truncations to `host`. A log keeps its first host.
     pub fn set_host(&self, host: Box<dyn LogHost>) {
@@ -48,24 +55,7 @@ impl Log {
         Self { is_unhosted: true, ..self.clone() }
     }
 
-    /// Keeps the log end offset from moving until the guard is dropped. Appends return `Closed`,
-    /// and truncations wait.
-    #[must_use]
-    pub fn freeze(&self) -> impl Sized + '_ {
-        let no_truncation = self.lock_for_cleaning();
-        self.shared.writer.lock().is_frozen = true;
-        (Frozen(self), no_truncation)
-    }
-
     pub(super) fn host(&self) -> Option<&dyn LogHost> {
         self.shared.host.get().filter(|_| !self.is_unhosted).map(Box::as_ref)
-    }
-}
-
-struct Frozen<'a>(&'a Log);
-
-impl Drop for Frozen<'_> {
-    fn drop(&mut self) {
-        self.0.shared.writer.lock().is_frozen = false;
     }
 }

@@ -1,25 +1,58 @@
-//! Lock that serializes retention, compaction swaps and truncation.
+//! Changes to the sealed segments: retention, compaction swaps and truncation.
+
+pub(super) mod compaction_guard;
+pub(super) mod replace;
+mod retention;
+mod tiering;
+pub(super) mod truncate;
 
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
 
-use super::replace::Swap;
-use super::truncate::Truncation;
-use super::{Effect, Effects, LogError, Shared};
-use crate::sync::MutexGuard;
+use self::compaction_guard::CompactionGuard;
+use self::replace::Swap;
+use super::{Effect, Effects, LogError, Shared, Truncation};
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
-/// Held while sealed segments change. Appends and rolls only extend the list, so they run
-/// concurrently with the renames and syncs of retention and compaction.
+/// The locks that serialize changes to the sealed segments.
 ///
-/// Lock order: layout, flush, writer.
+/// Lock order: cleaning, layout, flush, writer.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
+    /// Held by a compaction and by a truncation.
+    cleaning: Mutex<()>,
+    /// The layout lock. Appends and rolls only extend the list, so they do not take it.
+    changes: Mutex<Changes>,
+    /// Whether `changes` holds an interrupted change.
+    is_interrupted: AtomicBool,
+    compaction_guard: OnceLock<Weak<dyn CompactionGuard>>,
+}
+
+/// State protected by the layout lock.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
     /// The change that a shortage interrupted. It completes before any other starts.
     interrupted: Option<Change>,
 }
 
+impl Layout {
+    /// Takes the layout lock, and leaves any interrupted change as it is.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Changes> {
+        self.changes.lock()
+    }
+
+    pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, Changes>> {
+        self.changes.try_lock()
+    }
+
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.is_interrupted.load(Ordering::Acquire)
+    }
+}
+
 /// A change of several steps that cannot be undone once it has started, but can be resumed.
 #[derive(Debug)]
-pub(super) enum Change {
+enum Change {
     Swap(Swap),
     Truncation(Truncation),
 }
@@ -29,23 +62,23 @@ impl Shared {
     pub(super) fn lock_layout(
         &self,
         effects: &mut Effects,
-    ) -> Result<MutexGuard<'_, Layout>, LogError> {
+    ) -> Result<MutexGuard<'_, Changes>, LogError> {
         let mut layout = self.layout.lock();
         if layout.interrupted.is_some() {
             self.check_open()?;
         }
         if let Some(change) = layout.interrupted.take() {
             self.run_change(&mut layout, change, effects)?;
-            self.is_interrupted.store(false, Ordering::Release);
+            self.layout.is_interrupted.store(false, Ordering::Release);
         }
         Ok(layout)
     }
 
     /// Runs or resumes `change`. After a shortage, keeps it for the next holder of the lock and
     /// requests a retry. Returns whether any segment changed.
-    pub(super) fn run_change(
+    fn run_change(
         &self,
-        layout: &mut Layout,
+        layout: &mut Changes,
         mut change: Change,
         effects: &mut Effects,
     ) -> Result<bool, LogError> {
@@ -57,10 +90,24 @@ impl Shared {
         };
         if result.is_err() && has_started {
             layout.interrupted = Some(change);
-            self.is_interrupted.store(true, Ordering::Release);
+            self.layout.is_interrupted.store(true, Ordering::Release);
             effects.push(Effect::Retry);
         }
         result
+    }
+
+    /// Completes an interrupted compaction swap or truncation, if there is one.
+    pub(super) fn finish_interrupted(self: &Arc<Self>) -> Result<(), LogError> {
+        if self.layout.is_interrupted() { self.finish_change() } else { Ok(()) }
+    }
+
+    /// Waits for the layout lock, and completes any interrupted change.
+    pub(super) fn finish_change(self: &Arc<Self>) -> Result<(), LogError> {
+        let mut effects = Effects::default();
+        let finished = self.lock_layout(&mut effects).map(drop);
+        effects.run(self);
+        self.notifier.notify();
+        finished
     }
 
     /// Waits for any change to sealed segments, and leaves an interrupted one to recovery. A

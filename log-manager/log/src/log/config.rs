@@ -1,0 +1,256 @@
+//! The config of a log. A standalone log applies and stores the caller's keys itself.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig};
+use alluvium_segment::Io;
+use alluvium_segment::files::{META_PROPERTIES, is_managed};
+use arc_swap::Guard;
+
+use super::{Log, LogError, LogHost, LogOptions, Shared, reschedule_flush};
+use crate::sync::{ArcSwap, AtomicBool, Mutex};
+use crate::{TaskKind, trace};
+
+/// The config in effect, and whether the log stores it.
+#[derive(Debug)]
+pub(super) struct Config {
+    current: ArcSwap<LogConfig>,
+    /// Whether the log stores its own config. In a managed log directory, the broker owns it.
+    is_stored: AtomicBool,
+    /// Whether the log may create the file, because the caller does not keep its state.
+    owns_state: bool,
+    /// The caller's keys while a standalone log's config is unknown. The lock orders its changes.
+    pending_keys: Mutex<Option<LogConfig>>,
+}
+
+impl Config {
+    pub(super) fn load(&self) -> Guard<Arc<LogConfig>> {
+        self.current.load()
+    }
+
+    pub(super) fn load_full(&self) -> Arc<LogConfig> {
+        self.current.load_full()
+    }
+
+    /// Turns off remote storage, which no other change does while the log is open.
+    pub(super) fn make_local(&self) {
+        if let Ok(local) = self.load().to_builder().remote_storage(false).build() {
+            self.current.store(local.into());
+        }
+    }
+}
+
+impl Log {
+    /// Returns the current config.
+    #[must_use]
+    pub fn config(&self) -> LogConfig {
+        LogConfig::clone(&self.shared.config.load())
+    }
+
+    /// Returns the config that [`try_set_config`](Self::try_set_config) would put in effect.
+    #[must_use]
+    pub fn effective_config(&self, config: LogConfig) -> LogConfig {
+        if self.shared.is_tiered() { config.tiered() } else { config }
+    }
+
+    /// Sets and unsets single keys, like Kafka's `IncrementalAlterConfigs`, and stores the result.
+    ///
+    /// `None` returns a key to its default: the manager's, or else Kafka's. Every other key keeps
+    /// its value. Rolling, retention and validation use the config immediately, and index settings
+    /// apply from the next segment. A tiered log stays tiered while it is open.
+    ///
+    /// For a log of a `LogManager`, this changes **all partitions of the topic**. In a Kafka
+    /// broker's directory, the metadata log keeps the config instead.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
+    /// `Closed` or `Offline`, or the failure of the write. The config is then in effect regardless,
+    /// so that retention can free a full disk. A write that hit a shortage is retried.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let disk = tempfile::tempdir()?;
+    /// let log = alluvium_log::Log::options().open(disk.path().join("orders-0"))?;
+    /// log.alter_config([("retention.ms", Some("-1")), ("retention.bytes", Some("1000000"))])?;
+    /// log.alter_config([("retention.bytes", None)])?;
+    /// assert_eq!((log.config().retention_ms(), log.config().retention_bytes()), (None, None));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn alter_config<'a>(
+        &self,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<(), LogError> {
+        let defaults = if let Some(defaults) = self.host().and_then(LogHost::defaults) {
+            defaults
+        } else {
+            let partition = PartitionPath::listed(self.shared.dir.path());
+            node_of(&partition)?.topic_defaults(partition.name().map_or("", |it| &it.topic))
+        };
+        let config = LogConfig::from_changes(changes, &defaults)?;
+        if config.is_empty() { self.check_open() } else { self.try_set_config(config) }
+    }
+
+    /// Like [`alter_config`](Self::alter_config), for the keys that a typed config names.
+    ///
+    /// A config that names no key resets the log to its manager's defaults. A standalone log
+    /// returns to Kafka's, except where they would delete more.
+    ///
+    /// # Errors
+    ///
+    /// See [`alter_config`](Self::alter_config).
+    pub fn try_set_config(&self, config: LogConfig) -> Result<(), LogError> {
+        if let Some(host) = self.host() {
+            return host.set_config(&self.unhosted(), config);
+        }
+        let given = if config.is_empty() { config.as_defaults() } else { config };
+        if self.is_unhosted {
+            // A host orders its own calls, and decides the defaults.
+            let is_resolved = given.defaults().is_some();
+            self.put_in_effect(if is_resolved {
+                given
+            } else {
+                given.layered_over(&self.config())?
+            });
+            return Ok(());
+        }
+        let (shared, dir) = (&self.shared, self.shared.dir.path());
+        let mut pending = shared.config.pending_keys.lock();
+        if let Some(earlier) = &*pending {
+            // The config in effect has suspended cleanup, so it is no base for the stored one.
+            let keys = given.layered_over(earlier)?;
+            let partition = PartitionPath::listed(dir.clone());
+            let (config, is_known) = resolve(&node_of(&partition)?, &partition, &keys)?;
+            self.put_in_effect(config);
+            *pending = (!is_known).then_some(keys);
+        } else {
+            self.put_in_effect(given.layered_over(&self.config())?);
+        }
+        let is_stored = pending.is_none() && may_store(&dir, shared.config.owns_state);
+        drop(pending);
+        shared.config.is_stored.fetch_or(is_stored, Ordering::AcqRel);
+        shared.check_open()?;
+        shared.store_config().inspect_err(|error| {
+            shared.record_failure(TaskKind::Checkpoint, error);
+            if shared.health.tolerates(error) {
+                shared.schedule_retry();
+            }
+        })
+    }
+
+    /// Like [`try_set_config`](Self::try_set_config), but only logs a failure.
+    #[deprecated(since = "0.2.1", note = "use `alter_config`, or `try_set_config`")]
+    pub fn set_config(&self, config: LogConfig) {
+        if let Err(error) = self.try_set_config(config) {
+            let error: &dyn std::error::Error = &error;
+            trace::warn!(log = self.name(), error, "cannot store the config");
+        }
+    }
+
+    fn put_in_effect(&self, config: LogConfig) {
+        let (shared, before) = (&self.shared, self.config());
+        let config = self.effective_config(config.complete());
+        let flushes_sooner = config.flush_ms() < before.flush_ms();
+        shared.config.current.store(Arc::new(config));
+        if flushes_sooner {
+            reschedule_flush(shared);
+        }
+    }
+}
+
+impl LogOptions {
+    /// Returns the partition's config with the caller's keys.
+    pub(super) fn resolve_config(
+        &self,
+        io: &Io,
+        partition: &PartitionPath,
+    ) -> Result<Config, LogError> {
+        let path = partition.path();
+        DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
+        let (given, has_keeper) = (self.config.clone().unwrap_or_default(), self.keeper.is_some());
+        let (config, is_known) = if given.is_complete()
+            && (has_keeper || !is_managed(partition.log_dir()))
+        {
+            // The caller has consulted the node, or the node has nothing to add.
+            let kafka = || given.layered_over(&LogConfig::default().without_overrides());
+            let config = if has_keeper { given.clone() } else { kafka()? };
+            (if partition.has_catalog()? { config.tiered() } else { config }, true)
+        } else {
+            let node = node_of(partition)?;
+            node.prepare_partition(io, partition).map_err(|it| LogError::directory(path, it))?;
+            resolve(&node, partition, &given)?
+        };
+        let must_store = is_known
+            && !given.is_empty()
+            && self.owns_state()
+            && may_store(path, true)
+            && (StoredConfig::is_needed_for(&given) || StoredConfig::exists(path));
+        Ok(Config {
+            current: ArcSwap::from_pointee(config),
+            is_stored: AtomicBool::new(must_store),
+            owns_state: self.owns_state(),
+            pending_keys: Mutex::new((!is_known).then_some(given)),
+        })
+    }
+}
+
+impl Shared {
+    /// Stores a standalone log's config, so that a manager or tool does not apply its defaults.
+    ///
+    /// A failure does not undo the change, because retention must remain configurable on a full
+    /// disk.
+    pub(super) fn store_config(&self) -> Result<(), LogError> {
+        if self.config.is_stored.load(Ordering::Acquire) {
+            let _flushing = self.flusher.lock();
+            if self.check_open().is_ok() {
+                StoredConfig::write(self.dir.io(), &self.dir.path(), &self.config.load())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the partition directory is the place for the log's config.
+fn may_store(dir: &Path, owns_state: bool) -> bool {
+    (owns_state && !dir.with_file_name(META_PROPERTIES).exists()) || StoredConfig::exists(dir)
+}
+
+/// Returns `found`, changed to delete no more than the config of a manager's topic allows.
+fn keeping_siblings(
+    partition: &PartitionPath,
+    given: &LogConfig,
+    found: &LogConfig,
+) -> Result<LogConfig, LogError> {
+    let (path, dir) = (partition.path(), partition.log_dir());
+    let is_needed = !given.is_complete() && is_managed(dir) && !StoredConfig::exists(path);
+    let sibling = is_needed.then(|| StoredConfig::of_sibling(&Io::new(), partition)).transpose();
+    let sibling = sibling.map_err(|it| LogError::directory(dir, it))?.flatten();
+    let Some(sibling) = sibling.filter(|it| !it.deletes_like(found)) else {
+        return Ok(found.clone());
+    };
+    Ok(given.layered_over(&found.keeping(&sibling))?.complete())
+}
+
+/// Returns the node's config with the `given` keys, and whether it is known.
+fn resolve(
+    node: &Node,
+    partition: &PartitionPath,
+    given: &LogConfig,
+) -> Result<(LogConfig, bool), LogError> {
+    let (found, path) = (node.config(partition), partition.path());
+    found.check_read(path)?;
+    let found = found.with_keys(given)?;
+    if let Some(reason) = found.unknown() {
+        trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
+        return Ok((found.config().clone(), false));
+    }
+    Ok((keeping_siblings(partition, given, found.config())?, true))
+}
+
+fn node_of(partition: &PartitionPath) -> Result<Node, LogError> {
+    let node = Node::options().open_dirs(&[partition.log_dir().to_path_buf()]);
+    node.map_err(|error| LogError::directory(partition.log_dir(), error))
+}

@@ -1,0 +1,214 @@
+//! The cleaner's interface: a snapshot of the log, and segment replacement.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use alluvium_node::LogConfig;
+use alluvium_record_format::Offset;
+use alluvium_recovery::{SnapshotDir, SnapshotStore};
+use alluvium_segment::Segment;
+use alluvium_segment::replace::Replacement;
+
+use super::Change;
+use crate::log::{Effects, Log, LogError, SegmentList, Shared};
+use crate::trace;
+
+/// A point-in-time view of a log for the cleaner.
+///
+/// The view does not lock the log. The cleaner excludes truncation through its
+/// `CleaningGate`, and appends only change the active segment.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CleaningView {
+    /// All segments, in order; the last one is active.
+    pub segments: Vec<Arc<Segment>>,
+    /// The log start offset.
+    pub log_start_offset: Offset,
+    /// The offset of the next record.
+    pub log_end_offset: Offset,
+    /// The offset below which records are replicated.
+    pub high_watermark: Offset,
+    /// The last stable offset, which bounds compaction.
+    pub last_stable_offset: Offset,
+    /// The log's config.
+    pub config: Arc<LogConfig>,
+}
+
+/// The progress of a segment replacement.
+#[derive(Debug)]
+pub(crate) struct Swap {
+    replacement: Replacement,
+    /// The obsolete producer snapshots, once the new segments are published.
+    snapshots: Option<SnapshotDir>,
+    renamed_snapshots: Vec<PathBuf>,
+}
+
+impl CleaningView {
+    /// Returns the active segment, which is never compacted.
+    #[must_use]
+    pub fn active(&self) -> Option<&Arc<Segment>> {
+        self.segments.last()
+    }
+}
+
+impl Log {
+    /// Returns the current segments, offsets and config.
+    ///
+    /// Blocks only to complete a swap or truncation that a shortage interrupted.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service, or the shortage if it persists.
+    pub fn cleaning_view(&self) -> Result<CleaningView, LogError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        self.shared.finish_interrupted()?;
+        // Load the bounds first, so that the segment list covers them.
+        let (high_watermark, last_stable_offset) =
+            (self.high_watermark(), shared.last_stable_offset());
+        let segments = shared.segments();
+        Ok(CleaningView {
+            segments: segments.to_vec(),
+            log_start_offset: shared.log_start(),
+            log_end_offset: shared.log_end(),
+            high_watermark,
+            last_stable_offset,
+            config: shared.config.load_full(),
+        })
+    }
+
+    /// Keeps truncations and other compactions waiting until the guard is dropped.
+    ///
+    /// Take it before the [`cleaning_view`](Self::cleaning_view): a truncation can delete the
+    /// record that supersedes an older one. The lock is not reentrant.
+    #[must_use]
+    pub fn lock_for_cleaning(&self) -> impl Sized + '_ {
+        self.shared.layout.cleaning.lock()
+    }
+
+    /// Flushes the log, then replaces old segments with cleaned ones.
+    ///
+    /// The old segments must be sealed and consecutive. The new ones must be durable, have the
+    /// `.cleaned` suffix and stay within the old offset range.
+    ///
+    /// Reads in progress continue on the old files, which are unlinked with their obsolete
+    /// snapshots after `file.delete.delay.ms`. Appends block only while the list is swapped.
+    /// Retention and truncation wait for the whole call.
+    ///
+    /// Source: `UnifiedLog.replaceSegments` in Kafka; `docs/format/segment.md#swap`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `SegmentsChanged` if retention or truncation removed an old segment, or `Closed`. In
+    /// both cases the new segments are deleted and the log is unchanged. Returns `Offline` if a
+    /// rename or sync fails; the next startup resolves the swap.
+    ///
+    /// After a [`Shortage`](alluvium_platform::Shortage), the log owns the new segments. It deletes
+    /// them if the swap had not started, and otherwise completes the swap once it can.
+    pub fn replace_segments(&self, replacement: Replacement) -> Result<(), LogError> {
+        let shared = &self.shared;
+        let (old, new) = (replacement.old_segments().len(), replacement.new_segments().len());
+        let mut effects = Effects::default();
+        let replaced = shared.replace(replacement, &mut effects);
+        effects.run(shared);
+        replaced.inspect(|()| trace::info!(log = shared.name(), old, new, "replaced segments"))
+    }
+}
+
+impl Shared {
+    fn replace(&self, mut replacement: Replacement, effects: &mut Effects) -> Result<(), LogError> {
+        let ready = self.lock_layout(effects).and_then(|layout| {
+            self.check_open()?;
+            let list = replaced(self, &replacement)?.to_vec();
+            replacement.authorize(&*self.owner()?);
+            replacement.check()?;
+            for new in replacement.new_segments() {
+                let next =
+                    list.iter().map(|it| it.base_offset()).find(|it| *it > new.base_offset());
+                if next < Some(new.next_offset()?) {
+                    return Err(LogError::SegmentsChanged { path: self.dir.path() });
+                }
+            }
+            // The newer records, transaction markers and snapshots that supersede the removed
+            // records must be durable first.
+            self.sync_producer_state()?;
+            self.flush_all()?;
+            let last = replacement.old_segments().iter().map(|it| it.base_offset()).max();
+            self.release_journal(last.unwrap_or_default())?;
+            let end = self.active_base();
+            let first = replacement.old_segments().first().map_or(end, |it| it.base_offset());
+            let after =
+                self.segments().all().map(|it| it.base_offset()).find(|it| Some(*it) > last);
+            let offsets = first..after.unwrap_or(end);
+            self.find_mismatches(offsets.clone())?;
+            self.refuse_missing_below(end)?;
+            self.note_compaction(end).map_err(|source| self.failed(LogError::File { source }))?;
+            self.note_swap(offsets).map_err(|source| self.failed(LogError::File { source }))?;
+            Ok(layout)
+        });
+        let mut layout = ready.inspect_err(|error| {
+            if !error.must_reopen() {
+                replacement.discard();
+            }
+        })?;
+        let swap = Swap { replacement, snapshots: None, renamed_snapshots: Vec::new() };
+        self.run_change(&mut layout, Change::Swap(swap), effects).map(drop)
+    }
+
+    /// Performs or resumes the swap. The caller holds the layout lock.
+    pub(super) fn swap(&self, swap: &mut Swap, effects: &mut Effects) -> Result<(), LogError> {
+        self.rename_and_publish(swap).map_err(|error| self.failed(error))?;
+        if self.list_segments(self.flusher.flushed()) {
+            self.save_gaps();
+        }
+        let delay_ms = self.config.load().file_delete_delay_ms();
+        let snapshots = std::mem::take(&mut swap.renamed_snapshots);
+        effects.delete(delay_ms, swap.replacement.old_segments().to_vec(), snapshots);
+        Ok(())
+    }
+
+    /// Holds the writer lock only to publish the new list.
+    fn rename_and_publish(&self, swap: &mut Swap) -> Result<(), LogError> {
+        let Swap { replacement, snapshots, renamed_snapshots } = swap;
+        replacement.to_swap()?;
+        let snapshots = if let Some(snapshots) = snapshots {
+            snapshots
+        } else {
+            let mut writer = self.writer.lock();
+            snapshots.insert(writer.publish_replacement(
+                self,
+                replacement,
+                replaced(self, replacement)?,
+            ))
+        };
+        replacement.retire_unsynced()?;
+        for base in snapshots.offsets().clone() {
+            let snapshot = snapshots.mark_deleted(base)?;
+            renamed_snapshots.extend(snapshot.map(|name| self.dir.file_path(name)));
+        }
+        // Old files are not removed before the new names are durable.
+        Ok(replacement.retire()?)
+    }
+}
+
+/// Returns the segment list with the replacement applied.
+fn replaced(shared: &Shared, replacement: &Replacement) -> Result<SegmentList, LogError> {
+    let segments = shared.segments();
+    let (all, old, new) =
+        (segments.to_vec(), replacement.old_segments(), replacement.new_segments());
+    let changed = || LogError::SegmentsChanged { path: shared.dir.path() };
+    let first = old.first().ok_or_else(changed)?;
+    let start = all.iter().position(|segment| Arc::ptr_eq(segment, first)).ok_or_else(changed)?;
+    let (before, rest) = all.split_at(start);
+    let (found, after) = rest.split_at_checked(old.len()).ok_or_else(changed)?;
+    let is_run = found.iter().zip(old).all(|(found, old)| Arc::ptr_eq(found, old));
+    let next = after.first().ok_or_else(changed)?;
+    let fits = new.is_sorted_by(|a, b| a.base_offset() < b.base_offset())
+        && new.iter().all(|segment| {
+            (first.base_offset()..next.base_offset()).contains(&segment.base_offset())
+        });
+    if !is_run || !fits {
+        return Err(changed());
+    }
+    Ok(SegmentList::new(&[before, new, after].concat()))
+}

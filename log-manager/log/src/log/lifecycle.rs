@@ -1,0 +1,57 @@
+//! Opening and closing a log, and whether it is in service.
+
+pub(super) mod close;
+pub(super) mod health;
+mod open;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use alluvium_segment::Owner;
+
+use super::{LogError, Shared};
+use crate::sync::AtomicBool;
+
+/// Whether a log is open, and what its close must do.
+#[derive(Debug, Default)]
+pub(super) struct Lifecycle {
+    is_closed: AtomicBool,
+    /// `None` once the log is closed.
+    owner: parking_lot::Mutex<Option<Arc<Owner>>>,
+    /// Set after a failure that only recovery can repair. Makes the shutdown unclean.
+    needs_recovery: AtomicBool,
+    /// Whether the manager, instead of the last clone, waits for background tasks.
+    is_detached: AtomicBool,
+    /// Whether a close has made the final producer snapshot durable.
+    has_final_state: AtomicBool,
+}
+
+impl Lifecycle {
+    pub(super) fn needs_recovery(&self) -> bool {
+        self.needs_recovery.load(Ordering::Acquire)
+    }
+
+    pub(super) fn require_recovery(&self) {
+        self.needs_recovery.store(true, Ordering::Release);
+    }
+
+    pub(super) fn has_final_state(&self) -> bool {
+        self.has_final_state.load(Ordering::Acquire)
+    }
+}
+
+impl Shared {
+    /// Fails if the log is closed or its log directory is offline.
+    pub(super) fn check_open(&self) -> Result<(), LogError> {
+        self.health.check()?;
+        if self.lifecycle.is_closed.load(Ordering::Acquire) { Err(self.closed()) } else { Ok(()) }
+    }
+
+    pub(super) fn closed(&self) -> LogError {
+        LogError::Closed { path: self.public_path() }
+    }
+
+    pub(super) fn owner(&self) -> Result<Arc<Owner>, LogError> {
+        self.lifecycle.owner.lock().clone().ok_or_else(|| self.closed())
+    }
+}

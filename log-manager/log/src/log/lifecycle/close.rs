@@ -1,0 +1,240 @@
+//! Closing and abandoning a log.
+
+use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::removal;
+use alluvium_segment::{Segment, SegmentError, ownership};
+
+use crate::log::{InFlight, Log, LogError, Shared, offset_after};
+use crate::trace;
+
+/// The final offsets of a closed log, for callers that keep their own checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct Closed {
+    /// The offset below which everything is durable.
+    pub recovery_point: Offset,
+    /// The log start offset.
+    pub log_start_offset: Offset,
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// Whether the next open can skip recovery.
+    pub clean: bool,
+}
+
+impl Log {
+    /// Shuts the log down cleanly: trims the active segment, flushes, and writes a producer
+    /// snapshot.
+    ///
+    /// Slices already returned by reads stay valid; later operations fail. Files awaiting deletion
+    /// are deleted after the next open. Waits for running background tasks, so the directory lock
+    /// is released as soon as all clones and slices are dropped.
+    ///
+    /// Source: `UnifiedLog.close` after `prepareForClose` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service. If a write or sync fails, the
+    /// log is still closed and the next open recovers it. After a
+    /// [`Shortage`](alluvium_platform::Shortage), the call succeeds if the records are durable, and
+    /// the result is not [`Closed::clean`].
+    pub fn close(&self) -> Result<Closed, LogError> {
+        self.shared.check_open()?;
+        // The caller may rename the directory next.
+        self.shared.leave_journal()?.forever();
+        self.finish_close(self.seal_for_close()?, false)
+    }
+
+    /// Refuses further operations. Returns the result of sealing the active segment.
+    pub(crate) fn seal_for_close(&self) -> Result<Result<(), LogError>, LogError> {
+        // If this fails again, recovery completes the change.
+        drop(self.shared.finish_interrupted());
+        let shared = &*self.shared;
+        let sealed = {
+            let mut writer = shared.writer.lock();
+            shared.check_open()?;
+            shared.lifecycle.is_closed.store(true, Ordering::Release);
+            if writer.is_unchanged(shared) {
+                shared.lifecycle.has_final_state.store(true, Ordering::Release);
+                writer.discard_active();
+            }
+            writer.seal_for_close(shared)
+        };
+        shared.settle_layout();
+        shared.note_log_start();
+        shared.tasks.release_deletions();
+        shared.resolve_commits();
+        shared.tasks.in_flight().refuse_and_wait();
+        shared.notifier.notify();
+        shared.tasks.background().release();
+        *shared.lifecycle.owner.lock() = None;
+        Ok(sealed)
+    }
+
+    /// Writes the final state. `is_synced` means that it was staged, and is durable.
+    pub(crate) fn finish_close(
+        &self,
+        sealed: Result<(), LogError>,
+        is_synced: bool,
+    ) -> Result<Closed, LogError> {
+        let shared = &*self.shared;
+        let clean = match sealed.and_then(|()| shared.write_final_state(is_synced)) {
+            Err(error) if shared.health.tolerates(&error) => {
+                shared.commit(shared.log_end())?;
+                let error: &dyn std::error::Error = &error;
+                trace::warn!(log = shared.name(), error, "the next open will recover the log");
+                false
+            }
+            clean => clean?,
+        };
+        Ok(Closed {
+            recovery_point: shared.flusher.recovery_point(),
+            log_start_offset: shared.log_start(),
+            high_watermark: shared.high_watermark(),
+            clean,
+        })
+    }
+
+    /// Closes the log without writing, trimming or syncing, in preparation for deleting it.
+    ///
+    /// Preallocated space stays allocated. Waits for segment renames in progress.
+    pub fn abandon(&self) {
+        self.abandon_at_once();
+        self.shared.settle_layout();
+        self.shared.health.tasks().forget(self.name());
+    }
+
+    /// Renames the directory and abandons the log. If the rename fails, the log is unchanged.
+    ///
+    /// Returns the segments, whose open files keep their space while a clone of the log exists.
+    /// Call [`removal::finish`] next, in case the file system cannot rename the directory.
+    ///
+    /// # Errors
+    ///
+    /// Returns the failure of the rename, or of the journal checkpoint before it.
+    pub fn abandon_as(&self, name: &str) -> Result<Vec<Weak<Segment>>, LogError> {
+        let unjournaled = self.shared.leave_journal()?;
+        let writer = self.shared.writer.lock();
+        let is_renamed = self.shared.rename_or_record(name)?;
+        self.shared.lifecycle.is_closed.store(true, Ordering::Release);
+        drop(writer);
+        unjournaled.forever();
+        self.abandon();
+        if !is_renamed {
+            self.shared.tasks.in_flight().refuse_and_wait();
+            self.shared.dir.leave_for(name)?;
+        }
+        Ok(self.shared.segments().all().map(Arc::downgrade).collect())
+    }
+
+    /// Makes the caller responsible for waiting for background tasks, so that dropping the log
+    /// does not block on a failed disk.
+    #[must_use]
+    pub fn detach_tasks(&self) -> Arc<InFlight> {
+        self.shared.lifecycle.is_detached.store(true, Ordering::Release);
+        Arc::clone(self.shared.tasks.in_flight())
+    }
+
+    /// Abandons a log on a failed disk without taking the layout lock. Its holder may be waiting
+    /// for a checkpoint, which in turn waits for locks that the caller holds.
+    pub fn abandon_at_once(&self) {
+        let shared = &*self.shared;
+        shared.lifecycle.is_closed.store(true, Ordering::Release);
+        shared.lifecycle.require_recovery();
+        shared.writer.lock().discard_active();
+        shared.tasks.release_deletions();
+        shared.resolve_commits();
+        shared.tasks.in_flight().refuse();
+        shared.notifier.notify();
+    }
+}
+
+impl Shared {
+    /// Renames the directory, or returns `false` after recording its removal instead.
+    fn rename_or_record(&self, name: &str) -> Result<bool, LogError> {
+        match self.dir.rename(name) {
+            Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::CrossesDevices => {}
+            renamed => return Ok(renamed.map(|()| true)?),
+        }
+        // The empty directory shows that the log is deleted and not lost, as a renamed one would.
+        let (io, log_dir) = (self.dir.io(), self.health.dir());
+        let path = log_dir.join(name);
+        let created = ownership::create_dir(&path).and_then(|()| io.sync_dir(log_dir));
+        created.map_err(|source| LogError::Directory { path, source })?;
+        Ok(removal::record(io, log_dir, self.name()).map(|()| false)?)
+    }
+
+    /// Returns whether a close has anything to flush.
+    pub(crate) fn has_unflushed(&self) -> bool {
+        self.flusher.flushed() < self.log_end() || self.has_unsynced_batches()
+    }
+
+    /// Writes the final files of a sealed log whose batches are durable, and syncs none. Returns
+    /// whether a sync of the file system would complete the close.
+    pub(crate) fn stage_final_state(&self) -> bool {
+        let mut unsynced = self.flusher.lock();
+        self.save_gaps();
+        let writer = &mut *self.writer.lock();
+        // Only a flush completes what a shortage has left.
+        let is_plain = self.is_on_journal_disk()
+            && !self.lifecycle.has_final_state()
+            && self.load_report.warnings.is_empty()
+            && !self.layout.is_interrupted();
+        is_plain && writer.stage_final_files(self, &mut unsynced)
+    }
+
+    /// Flushes a sealed log and saves its state. Returns whether the next open can skip recovery.
+    fn write_final_state(&self, is_synced: bool) -> Result<bool, LogError> {
+        let end = self.log_end();
+        if self.layout.is_interrupted() {
+            // The producer state may not match the segments.
+            return self.commit(end).map(|_| false);
+        }
+        let is_unchanged = self.lifecycle.has_final_state();
+        if is_unchanged {
+            // The files are as the last close left them.
+        } else if is_synced {
+            self.lifecycle.has_final_state.store(true, Ordering::Release);
+            self.finish_shared_sync(self.begin_sync());
+            self.raise_recovery_point(&self.writer.lock(), end);
+        } else {
+            self.flush(offset_after(end, 1), end)?;
+            self.writer.lock().take_final_snapshot()?;
+            // Kafka assumes that a cleanly closed log without a snapshot has no producers.
+            self.sync_names()?;
+            self.lifecycle.has_final_state.store(true, Ordering::Release);
+        }
+        self.store_final_resume_point(is_unchanged);
+        self.retire_durable_offset();
+        let clean = !self.lifecycle.needs_recovery();
+        self.save_closed_state(clean).map(|()| clean)
+    }
+}
+
+/// Shared by the clones of a [`Log`] but not by its tasks. Ensures that no task still holds the
+/// directory once the last clone is dropped.
+pub(crate) struct DropGuard(pub(super) Arc<Shared>);
+
+impl Drop for DropGuard {
+    fn drop(&mut self) {
+        if self.0.lifecycle.is_detached.load(Ordering::Acquire) {
+            return;
+        }
+        self.0.tasks.in_flight().refuse_and_wait();
+        // A panic may have interrupted a change.
+        if !std::thread::panicking() {
+            // A failure is logged when it takes the directory offline.
+            drop(self.0.save_state());
+        }
+    }
+}
+
+impl std::fmt::Debug for DropGuard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("DropGuard")
+    }
+}

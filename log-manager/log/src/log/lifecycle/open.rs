@@ -1,0 +1,300 @@
+//! Opening a log: locking, loading and recovery.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use alluvium_node::{LogConfig, PartitionPath};
+use alluvium_platform::Shortage;
+use alluvium_recovery::{
+    Copies, LoadConfig, LoadReport, LoadedLog, Progress, journal, load, removal, sync_directory,
+};
+use alluvium_segment::files::is_managed;
+use alluvium_segment::{
+    DirLock, FilePool, Io, LockError, LockHolder, PartitionDir, PartitionDirName, SegmentError,
+    ownership,
+};
+
+use super::Lifecycle;
+use super::close::DropGuard;
+use super::health::DirHealth;
+use crate::hosting::Lease;
+use crate::log::{
+    Config, Effects, Flusher, Gaps, Layout, Log, LogError, LogOptions, LogState, OffsetStore,
+    Shared, Tasks, Writer,
+};
+use crate::sync::Mutex;
+use crate::{TaskKind, trace};
+
+impl Log {
+    /// Returns a builder for opening a log.
+    pub fn options() -> LogOptions {
+        LogOptions::new()
+    }
+
+    /// Opens or creates the log in a partition directory, and recovers it if necessary.
+    ///
+    /// Restores the recovery point, log start offset and high watermark. A cleanly closed log is
+    /// not rescanned. [`load_report`](Self::load_report) lists any repairs and quarantined data.
+    ///
+    /// # Errors
+    ///
+    /// See [`LogOptions::open`].
+    pub fn open(dir: impl AsRef<Path>, config: LogConfig) -> Result<Self, LogError> {
+        Self::options().config(config).open(dir)
+    }
+
+    /// Publishes the read bounds of a loaded log, and starts its deferred work.
+    fn publish(shared: Arc<Shared>, state: LogState, effects: Effects) -> Self {
+        let mut writer = shared.writer.lock();
+        match state.high_watermark {
+            Some(offset) => drop(writer.set_high_watermark(&shared, offset)),
+            None => writer.publish_first_unstable(&shared),
+        }
+        drop(writer);
+        effects.run(&shared);
+        Self { _guard: Arc::new(DropGuard(Arc::clone(&shared))), shared, is_unhosted: false }
+    }
+
+    /// Syncs and stores what the first append and the first read rely on.
+    fn finish_open(&self, was_clean: bool) -> Result<(), LogError> {
+        let shared = &self.shared;
+        if !was_clean && shared.copies.is_sole() {
+            shared.clear_past_end()?;
+        }
+        if shared.flusher.commits_appends() {
+            // After a shortage, the first append tries again.
+            let synced = shared.sync_files(&mut shared.flusher.lock());
+            shared.defer(TaskKind::Flush, synced)?;
+        }
+        // The manager syncs the logs of a journal together.
+        if shared.copies.is_sole() && !shared.has_journal() {
+            shared.defer(TaskKind::Flush, shared.commit(shared.log_end()).map(drop))?;
+        }
+        shared.show_durable_records();
+        shared.save_state_or_defer()?;
+        drop(shared.defer(TaskKind::Checkpoint, shared.store_config()));
+        if shared.journaled().is_none() {
+            shared.create_durable_offset();
+        }
+        shared.start_resume_points(was_clean);
+        shared.health.check()
+    }
+}
+
+impl LogOptions {
+    /// Opens or creates the log in a partition directory, and recovers it if necessary.
+    ///
+    /// The parent of `dir` must be writable, because the log creates `.lock` there. On a volume at
+    /// `/data`, open `/data/events-0`.
+    ///
+    /// The parent log directory stays locked until all clones of the log and all slices read from
+    /// it are dropped. That excludes Kafka, but not sibling logs:
+    /// [`DirLock::acquire_by_partition`]. In a directory of Kafka or a `LogManager`, the log reads
+    /// and updates its checkpoint entries and removes the clean-shutdown marker, unless it has an
+    /// [`offset_keeper`](Self::offset_keeper).
+    ///
+    /// # Errors
+    ///
+    /// Returns `Lock` if a broker uses the log directory, and `Segment` if the log is already
+    /// open. Returns `Directory` if `dir` cannot be created, or would have an invalid partition
+    /// name in a broker's log directory. Returns `Load` if recovery fails, and `File` or `Offline`
+    /// if the offsets cannot be read or saved.
+    pub fn open(self, dir: impl AsRef<Path>) -> Result<Log, LogError> {
+        self.open_with_progress(dir, &mut |_| ControlFlow::Continue(())).map(|(log, _)| log)
+    }
+
+    /// Like [`open`](Self::open), but reports recovery progress and returns the load report.
+    ///
+    /// `progress` can cancel recovery safely; the next open resumes it.
+    ///
+    /// # Errors
+    ///
+    /// See [`open`](Self::open).
+    pub fn open_with_progress(
+        mut self,
+        dir: impl AsRef<Path>,
+        progress: &mut dyn FnMut(Progress) -> ControlFlow<()>,
+    ) -> Result<(Log, LoadReport), LogError> {
+        let dir = dir.as_ref();
+        let directory = |source| LogError::Directory { path: dir.to_path_buf(), source };
+        let is_new = !dir.exists();
+        if is_new && let Some(parent) = dir.parent().filter(|it| !it.as_os_str().is_empty()) {
+            ownership::create_dir_all(parent).map_err(directory)?;
+        }
+        let path = PartitionPath::resolve(dir).map_err(|error| LogError::directory(dir, error))?;
+        if is_new && is_managed(path.log_dir()) {
+            check_name(&path)?;
+        }
+        let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
+        let lock = self.lock_log_dir(path.log_dir(), pool.io())?;
+        if !self.is_managed {
+            let _one_at_a_time = lock.serialize();
+            removal::finish(pool.io(), path.log_dir())?;
+            journal::replay(pool.io(), path.log_dir())?;
+        }
+        // These can have created or deleted the directory.
+        let is_new = !dir.exists();
+        if !dir.is_dir() {
+            ownership::create_dir_all(dir).map_err(directory)?;
+            // Flushing a log does not sync its own directory entry.
+            sync_directory(pool.io(), path.log_dir())?;
+        }
+        let partition = open_partition(path.path(), &lock, &pool)?;
+        let is_untracked = self.is_first_host(&path)?;
+        self.resolve_copies(pool.io(), &path)?;
+        let config = self.resolve_config(pool.io(), &path)?;
+        let (state, offsets) = OffsetStore::open(pool.io(), &path, &lock, &mut self, is_new)?;
+        let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
+        let load_config = self.load_config(&config.load(), state).evidence(&evidence);
+        let loaded = load(&partition, &load_config.untracked_syncs(is_untracked), progress)
+            .map_err(|source| LogError::Load { source })?;
+        let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
+        // New appends must not land below the stored recovery point.
+        if loaded.recovery_point < state.recovery_point
+            && let Err(source) = offsets.lower_recovery_point(loaded.recovery_point)
+        {
+            if health.tolerates(&source) {
+                return Err(source.into());
+            }
+            health.fail(&Arc::new(LogError::File { source }));
+            health.check()?;
+        }
+        let opening =
+            Opening { partition, device: lock.device(), config, health, state, offsets, gaps };
+        let log = self.start(opening, loaded)?;
+        log.shared.find_missing_at_open(state, evidence)?;
+        log.finish_open(state.clean)?;
+        let report = log.load_report().clone();
+        for file in report.quarantined() {
+            let (log, bytes, file) = (log.name(), file.bytes, file.name);
+            trace::warn!(log, %file, bytes, "recovery quarantined data; see `alluvium salvage`");
+        }
+        Ok((log, report))
+    }
+
+    fn lock_log_dir(&self, dir: &Path, io: &Io) -> Result<DirLock, LogError> {
+        let locked = match (&self.lock, &self.keeper) {
+            (Some(lock), _) => Ok(lock.clone()),
+            // A keeper may write checkpoints that the sibling logs share.
+            (None, Some(_)) => DirLock::acquire_shared(dir, io),
+            (None, None) => DirLock::acquire_by_partition(dir, io),
+        };
+        locked.map_err(|source| LogError::Lock { source })
+    }
+
+    /// Returns whether only the lower crates have written the log, which do not store their syncs.
+    fn is_first_host(&self, partition: &PartitionPath) -> Result<bool, LogError> {
+        let dir = partition.path();
+        if self.is_managed {
+            // A manager marks its log directory, whereas `load` marks the partition.
+            return Ok(self.high_watermark.is_none() && Copies::is_marked_sole(dir)?);
+        }
+        Ok(self.owns_state()
+            && !is_managed(partition.log_dir())
+            && !dir.join(LogState::FILE_NAME).exists())
+    }
+
+    fn resolve_copies(&mut self, io: &Io, partition: &PartitionPath) -> Result<(), LogError> {
+        if self.copies.is_none() {
+            self.copies = partition.copies()?;
+        }
+        // A manager marks its log directory instead.
+        let copies = self.resolved_copies();
+        if self.records_copies && !(self.is_managed && copies.is_sole()) {
+            match copies.record(io, partition.path()) {
+                // A full disk must not prevent startup. The next one tries again.
+                Err(error) if Shortage::of(&error).is_some_and(Shortage::is_storage) => {}
+                marked => marked?,
+            }
+        }
+        Ok(())
+    }
+
+    fn load_config(&self, config: &LogConfig, state: LogState) -> LoadConfig {
+        let disk_full = std::io::Error::from(std::io::ErrorKind::StorageFull);
+        LoadConfig::new(self.clock.now())
+            .segment(config.segment())
+            .tiered(config.remote_storage())
+            .rebuild_indexes(self.rebuild_indexes)
+            .copies(self.resolved_copies())
+            .defer_writes(self.health.as_ref().is_none_or(|health| health.tolerates(&disk_full)))
+            .defer_empty_snapshot(self.journal.is_some())
+            .producers(self.producers)
+            .scan(self.scan)
+            .full_scan(self.is_full_scan || self.ignores_resume_point)
+            .clean_shutdown(state.clean)
+            .recovery_point(state.recovery_point)
+            .log_start_offset(state.log_start_offset)
+    }
+
+    fn start(self, opening: Opening, mut loaded: LoadedLog) -> Result<Log, LogError> {
+        let Opening { partition: dir, device, config, health, state, offsets, gaps } = opening;
+        let (path, settings, owner) = (dir.path(), config.load_full(), Arc::new(dir.own()?));
+        let mut effects = Effects::default();
+        if loaded.epochs.is_dirty() {
+            effects.write_epochs();
+        }
+        let deleted = loaded.deleted.iter().map(|name| dir.file_path(*name)).collect();
+        effects.delete(settings.file_delete_delay_ms(), Vec::new(), deleted);
+        let flusher = Flusher::new(&self, &loaded, &dir, device);
+        let load_report = std::mem::take(&mut loaded.report);
+        let (writer, view) =
+            Writer::open(loaded, (&dir, &owner), (&settings, self.clock.now()), state.clean)?;
+        let shared = Arc::new_cyclic(|this| Shared {
+            opened_as: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            renamed_to: OnceLock::new(),
+            dir,
+            clock: self.clock,
+            copies: self.copies.unwrap_or_default(),
+            load_report,
+            health,
+            host: OnceLock::new(),
+            notifier: Arc::default(),
+            config,
+            lifecycle: Lifecycle { owner: Some(owner).into(), ..Lifecycle::default() },
+            layout: Layout::default(),
+            tasks: Tasks::new(Lease::on_device(self.background, device)),
+            flusher: flusher.joining(self.journal, &path, this),
+            offsets,
+            writer: Mutex::new(writer),
+            view,
+            gaps,
+        });
+        Ok(Log::publish(shared, state, effects))
+    }
+}
+
+/// Everything that is resolved before a log starts, other than its loaded segments.
+struct Opening {
+    partition: Arc<PartitionDir>,
+    device: u64,
+    config: Config,
+    health: DirHealth,
+    state: LogState,
+    offsets: OffsetStore,
+    gaps: Gaps,
+}
+
+/// Opens the partition directory. Names another process that has it open.
+fn open_partition(
+    path: &Path,
+    lock: &DirLock,
+    pool: &Arc<FilePool>,
+) -> Result<Arc<PartitionDir>, LogError> {
+    PartitionDir::open(path, lock, pool).map_err(|error| match error {
+        SegmentError::Busy { holder: Some(holder @ LockHolder::Process(_)), .. } => {
+            LogError::Lock { source: LockError::held(path, holder) }
+        }
+        _ => error.into(),
+    })
+}
+
+/// Rejects a directory name that Kafka would not accept in its log directory.
+fn check_name(partition: &PartitionPath) -> Result<(), LogError> {
+    let path = partition.path();
+    match partition.name().map(PartitionDirName::validate) {
+        Some(checked) => checked.map_err(|error| LogError::directory(path, error)),
+        None => Err(LogError::directory(path, "expected a valid `topic-partition` name")),
+    }
+}

@@ -1,0 +1,278 @@
+//! Keeps the gap ledger and the start file of an open log current.
+//!
+//! A failed write fails only a compaction, a truncation of compacted segments, or a roll at the
+//! end of a gap. The next flush repeats it.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use alluvium_node::PartitionPath;
+use alluvium_record_format::{Entries, Entry, Offset, Position};
+use alluvium_recovery::{FileError, read_epochs};
+use alluvium_segment::{FileKind, Io, Listing, Suffix};
+
+use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset};
+use crate::log::{LogOptions, LogState, Shared};
+use crate::reader::after;
+use crate::sync::Mutex;
+use crate::{MissingOffsets, trace};
+
+/// The gap evidence of an open log.
+#[derive(Debug)]
+pub(crate) struct Gaps {
+    /// Never held during I/O, so readers and the writer can take it.
+    pub(super) current: Mutex<Current>,
+    /// The content of the files. Held while they are written, and taken before `current`.
+    pub(super) saved: Mutex<Saved>,
+    /// The start of the first leader epoch before recovery, if the log has a start file.
+    pub(super) first_epoch: Option<Offset>,
+    /// The flushed offset before recovery.
+    pub(super) flushed: Offset,
+    pub(super) found_at_open: OnceLock<Vec<MissingOffsets>>,
+    pub(super) end_at_open: OnceLock<Offset>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Current {
+    pub(super) ledger: Ledger,
+    /// The offset that belongs in the start file, or `None` if the log has none.
+    pub(super) start: Option<Offset>,
+    /// The start file's copy of the log start offset.
+    pub(super) log_start: Option<Offset>,
+    /// See [`StartFile::gapless_from`]. Set only in an only copy with a start file.
+    pub(super) gapless_from: Option<Offset>,
+    /// The sorted losses that segment checks have found.
+    pub(super) found: Vec<MissingOffsets>,
+    /// The ranges that reads have found corrupt.
+    pub(super) corrupt: Vec<Range<Offset>>,
+    /// The result of the last search of the whole log.
+    pub(super) known: Option<Arc<[MissingOffsets]>>,
+}
+
+impl Current {
+    /// Sets the start to that of the first segment, or of the loss before it.
+    fn set_start(&mut self, first: Offset) {
+        let lost = self.ledger.lost_start.as_ref().filter(|lost| lost.end == first);
+        self.start = Some(lost.map_or(first, |lost| lost.start));
+    }
+
+    /// Sets the copy of the log start offset, unless restoring a lost segment would lower it.
+    fn set_log_start(&mut self, offset: Offset) {
+        let is_kept = self.gapless_from.is_some() && self.ledger.lost_start.is_none();
+        self.log_start = is_kept.then_some(offset);
+    }
+
+    fn start_file(&self) -> Option<StartFile> {
+        let mut file = StartFile::at(self.start?);
+        (file.log_start, file.gapless_from) = (self.log_start, self.gapless_from);
+        Some(file)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Saved {
+    pub(super) ledger: Ledger,
+    pub(super) file: Option<StartFile>,
+}
+
+impl Gaps {
+    /// Reads the evidence. Call this before recovery, which can rebuild the leader epochs.
+    pub(crate) fn read(
+        io: &Io,
+        partition: &PartitionPath,
+        state: LogState,
+        options: &LogOptions,
+    ) -> Result<(Self, Evidence), FileError> {
+        let dir = partition.path();
+        let mut evidence = Evidence::read(io, dir)?;
+        let (stored, file) = (evidence.ledger.clone(), evidence.start_file);
+        let ledger = &mut evidence.ledger;
+        // A power failure can keep a swap file and lose the ledger that was renamed before it.
+        if let Some(end) = (!state.clean).then(|| swap_bound(dir)).flatten()
+            && ledger.compacted_below < end
+        {
+            ledger.compacted_below = end;
+            // If this fails, the end of the startup repeats it.
+            drop(ledger.write(io, dir));
+        }
+        let first_epoch = match file.map(|_| read_epochs(io, dir)) {
+            Some(Err(error)) if error.damage().is_some() => None,
+            read => read.transpose()?.and_then(|epochs| Some(epochs.first()?.start_offset)),
+        };
+        let gaps = Self {
+            current: Mutex::new(Current { ledger: ledger.clone(), ..Current::default() }),
+            saved: Mutex::new(Saved { ledger: stored, file }),
+            first_epoch,
+            flushed: match flushed_offset(&evidence, partition, state) {
+                // Power can fail before a manager's first checkpoint. A store syncs before it.
+                Offset::MAX
+                    if options.is_managed
+                        && !(state.clean || options.resolved_copies().is_sole()) =>
+                {
+                    state.recovery_point
+                }
+                _ if options.is_full_scan => Offset::MAX,
+                flushed => flushed,
+            },
+            found_at_open: OnceLock::new(),
+            end_at_open: OnceLock::new(),
+        };
+        Ok((gaps, evidence))
+    }
+}
+
+/// Returns the base offset of the active segment, if recovery has a swap to complete.
+fn swap_bound(dir: &Path) -> Option<Offset> {
+    let logs: Vec<_> = Listing::read(dir).ok()?.names(FileKind::Log).collect();
+    logs.iter().any(|name| name.suffix == Suffix::Swap).then_some(logs.last()?.offset)
+}
+
+impl Shared {
+    /// Records the offsets that a follower append skips. Performs no I/O.
+    pub(crate) fn note_skipped(&self, offsets: Range<Offset>) {
+        if !offsets.is_empty() {
+            self.gaps.current.lock().ledger.accept(offsets);
+        }
+    }
+
+    /// Records the gaps between the batches of one follower append, if they would count as lost.
+    pub(crate) fn note_inner_gaps(&self, batches: &[u8]) {
+        if !self.copies.is_sole() || self.gaps.current.lock().gapless_from.is_none() {
+            return;
+        }
+        let mut end = Offset::MAX;
+        for entry in Entries::new(batches, Position::new(0)).map_while(Result::ok) {
+            if let Entry::Batch(batch) = &entry {
+                self.note_skipped(end..batch.header().base_offset());
+            }
+            end = after(entry.last_offset());
+        }
+    }
+
+    /// Records that the segments below `end` may be compacted. The record is durable after the next
+    /// directory fsync, which a swap performs before it deletes a segment.
+    pub(crate) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
+        let saved = self.gaps.saved.lock();
+        let mut current = self.gaps.current.lock();
+        current.ledger.compacted_below = current.ledger.compacted_below.max(end);
+        current.known = None;
+        let ledger = (saved.ledger.compacted_below < end).then(|| current.ledger.clone());
+        drop(current);
+        ledger.map_or(Ok(()), |ledger| ledger.stage(self.dir.io(), &self.dir.path()))
+    }
+
+    /// Durably allows a swap to change the segments of `offsets`.
+    pub(crate) fn note_swap(&self, offsets: Range<Offset>) -> Result<(), FileError> {
+        let mut current = self.gaps.current.lock();
+        if current.gapless_from.is_some() {
+            let cleaned = &mut current.ledger.manifest.cleaned_below;
+            *cleaned = offsets.end.max(*cleaned);
+        }
+        drop(current);
+        self.unlist_segments(offsets)
+    }
+
+    /// Durably records that the first `count` segments are about to be deleted.
+    pub(crate) fn note_deletion(&self, count: usize) {
+        let next = self.segments().all().nth(count).map(|next| next.base_offset());
+        // Local retention does not move the log start offset of a tiered log.
+        self.gaps.current.lock().ledger.lost_start.take_if(|lost| lost.end != self.log_start());
+        self.note_log_start();
+        self.raise_start(next.unwrap_or_default());
+    }
+
+    /// Copies the log start offset for the next write of the start file. Performs no I/O.
+    pub(crate) fn note_log_start(&self) {
+        self.gaps.current.lock().set_log_start(self.log_start());
+    }
+
+    /// Sets the entries of the start file, given the `stored` gapless offset. Performs no I/O.
+    pub(super) fn track(&self, stored: Option<Offset>) {
+        let (current, end) = (&mut *self.gaps.current.lock(), self.log_end());
+        let from = current.gapless_from.or(stored).map_or(end, |it| it.min(end));
+        current.gapless_from = self.copies.is_sole().then_some(from);
+        current.set_start(self.segments().first().base_offset());
+        current.set_log_start(self.log_start());
+    }
+
+    /// Durably allows a truncation after which the log spans at least `offsets`.
+    pub(crate) fn allow_truncation(&self, offsets: Range<Offset>) -> Result<(), FileError> {
+        self.unlist_segments(offsets.end..Offset::MAX)?;
+        self.gaps.current.lock().log_start.take_if(|it| *it > offsets.start);
+        self.raise_start(offsets.end);
+        Ok(())
+    }
+
+    /// Durably allows the first segment to start at `offset`.
+    fn raise_start(&self, offset: Offset) {
+        let mut current = self.gaps.current.lock();
+        current.start = current.start.map(|start| start.max(offset));
+        drop(current);
+        self.save_gaps();
+    }
+
+    /// Records a truncation, which leaves a valid gap if it ends inside a batch. The caller holds
+    /// the writer lock.
+    pub(crate) fn note_truncation(&self) {
+        let (segments, end) = (self.segments(), self.log_end());
+        // If the segment is unreadable, its reads fail regardless.
+        let written = segments.active().next_offset().unwrap_or(end);
+        let first = segments.first().base_offset();
+        let current = &mut *self.gaps.current.lock();
+        current.ledger.truncate(end);
+        current.ledger.accept(written..end);
+        current.ledger.lost_start.take_if(|lost| lost.end != first);
+        current.known = None;
+        current.found.retain_mut(|it| {
+            it.offsets.end = it.offsets.end.min(end);
+            !it.offsets.is_empty()
+        });
+        current.corrupt.retain(|it| it.start < end);
+        if current.start.is_some() {
+            current.set_start(first);
+        }
+    }
+
+    /// Durably records the valid gap that ends at `base`, if there is one. Once a segment starts at
+    /// `base`, only the ledger tells the gap from a loss.
+    pub(crate) fn save_gap_before(&self, base: Offset) -> Result<(), FileError> {
+        let last = Offset::new(base.get() - 1);
+        let is_gap = self.gaps.current.lock().ledger.unaccepted(last..base, last).is_none();
+        if is_gap && !self.may_be_compacted() { self.try_save_gaps() } else { Ok(()) }
+    }
+
+    /// Writes the files that are out of date, and logs a failure.
+    pub(crate) fn save_gaps(&self) {
+        if let Err(error) = self.try_save_gaps() {
+            let error: &dyn std::error::Error = &error;
+            trace::warn!(log = self.name(), error, "cannot record the log's gaps; will retry");
+        }
+    }
+
+    pub(super) fn try_save_gaps(&self) -> Result<(), FileError> {
+        let mut saved = self.gaps.saved.lock();
+        let current = self.gaps.current.lock();
+        let ledger = (current.ledger != saved.ledger).then(|| current.ledger.clone());
+        let stored = saved.file.and_then(|file| file.start);
+        let file = current.start_file().filter(|file| Some(*file) != saved.file);
+        drop(current);
+        let io = self.dir.io();
+        let start_saved = file.map_or(Ok(()), |file| {
+            // A stale start would report a loss, or misplace a log that has no segment.
+            let (is_raised, dir) = (stored.is_some() && stored < file.start, self.dir.path());
+            let written = file.store(io, &dir, stored.is_some());
+            if written.is_ok() {
+                saved.file = Some(file);
+            } else if is_raised && StartFile::remove(io, &dir).is_ok() {
+                saved.file = None;
+            }
+            written
+        });
+        if let Some(ledger) = ledger {
+            ledger.write(io, &self.dir.path())?;
+            saved.ledger = ledger;
+        }
+        start_saved
+    }
+}

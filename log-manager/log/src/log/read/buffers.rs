@@ -1,0 +1,143 @@
+//! Appends from and reads into [`Bytes`], for a server whose protocol library owns the buffers.
+
+use std::io;
+
+use alluvium_record_format::{Entries, Offset, Position};
+use alluvium_recovery::{FileAction, FileError};
+use alluvium_segment::{FileKind, SegmentSlice};
+use bytes::Bytes;
+
+use super::fetch::{AbortedTransaction, Isolation};
+use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, offset_after};
+
+/// The result of [`Log::read_bytes`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FetchedBytes {
+    /// Complete record batches. The first may begin before the requested offset.
+    pub records: Bytes,
+    /// The offset at which the next read continues.
+    pub next_offset: Offset,
+    /// See [`Fetched::aborted`](crate::Fetched::aborted).
+    pub aborted: Option<Vec<AbortedTransaction>>,
+}
+
+impl Log {
+    /// Appends like [`append_as_leader`](Self::append_as_leader), from an immutable buffer.
+    ///
+    /// Reuses the allocation if `batches` is its only handle, and copies the batches otherwise.
+    /// Other handles never change, so the caller can keep a clone for a retry.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `append_as_leader`.
+    pub fn append_bytes_as_leader(
+        &self,
+        batches: Bytes,
+        request: LeaderRequest,
+    ) -> Result<Appended, AppendError> {
+        self.append_as_leader(&mut Vec::from(batches), request)
+    }
+
+    /// Reads up to `max_bytes` into memory, beginning with the batch that contains `start`.
+    ///
+    /// Unlike [`read`](Self::read), this continues into later segments, returns only complete
+    /// batches and keeps no file open. A first batch that exceeds `max_bytes` is returned only with
+    /// `min_one_message`. The call waits for the disk if the data is not in the page cache.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `read`, or with `File` if the data cannot be read. A failure in a later segment
+    /// ends the result early, and the next read reports it.
+    pub fn read_bytes(
+        &self,
+        start: Offset,
+        max_bytes: u32,
+        isolation: Isolation,
+        min_one_message: bool,
+    ) -> Result<FetchedBytes, LogError> {
+        loop {
+            let truncations = self.shared.flusher.commits().lower_count();
+            let mut copy = Copied { next_offset: start, bytes: Vec::new(), aborted: Vec::new() };
+            let filled = copy.fill(self, max_bytes, isolation, min_one_message);
+            // Appends reuse the offsets and file positions of truncated records.
+            if truncations != self.shared.flusher.commits().lower_count() {
+                continue;
+            }
+            let Copied { next_offset, bytes, mut aborted } = copy;
+            if bytes.is_empty() {
+                filled?;
+            }
+            // Each segment lists a transaction that spans several.
+            aborted.sort_unstable_by_key(|it| (it.first_offset, it.producer_id.get()));
+            aborted.dedup();
+            let aborted = (isolation == Isolation::TxnCommitted).then_some(aborted);
+            return Ok(FetchedBytes { records: bytes.into(), next_offset, aborted });
+        }
+    }
+
+    fn read_failed(&self, slice: &SegmentSlice, source: io::Error) -> LogError {
+        let segments = self.shared.segments();
+        let segment = segments.all().find(|it| it.base_offset() == slice.segment_base());
+        let path = segment.map_or_else(|| self.shared.public_path(), |it| it.path(FileKind::Log));
+        FileError::io(&path, FileAction::Read, source).into()
+    }
+}
+
+/// The batches that a read has copied so far.
+struct Copied {
+    next_offset: Offset,
+    bytes: Vec<u8>,
+    aborted: Vec<AbortedTransaction>,
+}
+
+impl Copied {
+    fn fill(
+        &mut self,
+        log: &Log,
+        mut room: u32,
+        isolation: Isolation,
+        min_one_message: bool,
+    ) -> Result<(), LogError> {
+        loop {
+            let (start, mut len) = (self.next_offset, self.bytes.len());
+            let fetched = log.read(start, room, isolation, min_one_message && len == 0)?;
+            let Some(slice) = fetched.slice.filter(|it| !it.first_entry_incomplete()) else {
+                return Ok(());
+            };
+            let read = slice.read_to(&mut self.bytes);
+            if slice.is_truncated() {
+                self.bytes.truncate(len);
+                continue;
+            }
+            read.map_err(|source| log.read_failed(&slice, source))?;
+            self.aborted.extend(fetched.aborted.into_iter().flatten());
+            let (log_end, segments) = (log.log_end_offset(), log.shared.segments());
+            let end = segments
+                .reaching(slice.segment_base())
+                .map(|it| it.base_offset())
+                .find(|it| *it > slice.segment_base())
+                .unwrap_or(log_end);
+            for entry in Entries::new(&self.bytes[len..], Position::new(0)).map_while(Result::ok) {
+                // No CRC covers the base offset. The next read would skip valid records.
+                if entry.last_offset() >= end {
+                    let cause = format!(
+                        "offset {} is corrupt: its segment ends at {end}",
+                        entry.last_offset()
+                    );
+                    self.bytes.truncate(len);
+                    return Err(
+                        log.read_failed(&slice, io::Error::new(io::ErrorKind::InvalidData, cause))
+                    );
+                }
+                len += entry.bytes().len();
+                self.next_offset = offset_after(entry.last_offset(), 1);
+            }
+            self.bytes.truncate(len);
+            room = room.saturating_sub(slice.len());
+            if room == 0 || !fetched.is_on_older_segment || self.next_offset <= start {
+                return Ok(());
+            }
+        }
+    }
+}

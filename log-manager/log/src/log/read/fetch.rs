@@ -1,0 +1,328 @@
+//! Lock-free reads by offset.
+
+use std::sync::Arc;
+
+use alluvium_record_format::{Offset, Position, ProducerId};
+use alluvium_segment::{SegmentError, SegmentSlice};
+use alluvium_sparse_index::AbortedTxn;
+
+use super::position::LogPosition;
+use super::segments::{SegmentList, Segments};
+use crate::log::{Log, LogError, Shared};
+
+/// The upper bound of a read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+#[doc(alias = "FetchIsolation")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub enum Isolation {
+    /// Reads up to the log end offset, as followers do.
+    #[default]
+    LogEnd,
+    /// Reads up to the high watermark (`read_uncommitted`).
+    HighWatermark,
+    /// Reads up to the last stable offset (`read_committed`) and lists aborted transactions.
+    TxnCommitted,
+}
+
+/// The result of a read: a zero-copy reference to part of a segment.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+#[doc(alias = "FetchDataInfo")]
+pub struct Fetched {
+    /// The position of the first batch, or of the next batch if the result is empty.
+    pub position: LogPosition,
+    /// The data, or `None` if no records are visible.
+    pub slice: Option<SegmentSlice>,
+    /// Whether `max_bytes` truncated the first batch.
+    pub first_entry_incomplete: bool,
+    /// Aborted transactions, set for [`Isolation::TxnCommitted`]. The consumer skips each
+    /// producer's records from `first_offset` to its abort marker. May include transactions outside
+    /// the slice.
+    pub aborted: Option<Vec<AbortedTransaction>>,
+    /// Whether the read found data, and the isolation bound is in a later segment. Waiting cannot
+    /// enlarge such a result, so Kafka responds regardless of `min_bytes`.
+    pub is_on_older_segment: bool,
+}
+
+/// A transaction that was aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct AbortedTransaction {
+    /// The producer.
+    pub producer_id: ProducerId,
+    /// The offset of its first record.
+    pub first_offset: Offset,
+}
+
+impl Fetched {
+    /// Returns the size in bytes.
+    #[must_use]
+    pub fn len(&self) -> u32 {
+        self.slice.as_ref().map_or(0, SegmentSlice::len)
+    }
+
+    /// Returns whether the read found no data.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn nothing(position: LogPosition, isolation: Isolation) -> Self {
+        let aborted = (isolation == Isolation::TxnCommitted).then(Vec::new);
+        Self {
+            position,
+            slice: None,
+            first_entry_incomplete: false,
+            aborted,
+            is_on_older_segment: false,
+        }
+    }
+}
+
+impl Log {
+    /// Returns up to `max_bytes` from one segment, beginning with the batch that contains `start`.
+    ///
+    /// The slice may begin before `start` and end in a partial batch. With `min_one_message`, the
+    /// first batch is complete regardless of its size. A batch that straddles the `isolation` bound
+    /// is excluded. As in Kafka, a bounded read aligns a high watermark inside a batch to the start
+    /// of that batch.
+    ///
+    /// Takes no log lock. Costs an index lookup and a `pread` of a batch header, which is skipped
+    /// for a previously read batch; see [`Segment::read`](alluvium_segment::Segment::read).
+    ///
+    /// Source: `UnifiedLog.read` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OffsetOutOfRange` if `start` is outside the local log, or `Segment` if reading
+    /// fails.
+    pub fn read(
+        &self,
+        start: Offset,
+        max_bytes: u32,
+        isolation: Isolation,
+        min_one_message: bool,
+    ) -> Result<Fetched, LogError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        let limits = Limits { max_bytes, min_one_message, isolation };
+        shared.with_segments(|segments| {
+            shared.check_log_start(start)?;
+            shared.read_below(segments, start, shared.bound(segments, isolation)?, limits)
+        })
+    }
+
+    /// Returns the offset below which a read with `isolation` sees records.
+    #[must_use]
+    pub fn visible_end_offset(&self, isolation: Isolation) -> Offset {
+        match isolation {
+            Isolation::LogEnd => self.log_end_offset(),
+            Isolation::HighWatermark => self.high_watermark(),
+            Isolation::TxnCommitted => self.last_stable_offset(),
+        }
+    }
+
+    /// Returns the number of bytes from the batch that contains `start` to the `isolation` bound,
+    /// in all segments. Costs the same lookup as a [`read`](Self::read).
+    ///
+    /// # Errors
+    ///
+    /// Fails like `read`.
+    pub fn readable_bytes(&self, start: Offset, isolation: Isolation) -> Result<u64, LogError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        shared.with_segments(|segments| {
+            shared.check_log_start(start)?;
+            let bound = shared.bound(segments, isolation)?;
+            let rest = shared.reachable(segments, start)?;
+            let Some(end) = bound.place.filter(|_| start < bound.offset) else { return Ok(0) };
+            let mut bytes = 0;
+            for segment in rest.take_while(|it| it.base_offset() <= end.segment_base) {
+                let is_last = segment.base_offset() == end.segment_base;
+                let to = if is_last { end.position.get() } else { segment.size_bytes() };
+                let from = if segment.base_offset() < start {
+                    segment.read(start, 0, None, false)?.map_or(to, |it| it.position().get())
+                } else {
+                    0
+                };
+                bytes += u64::from(to.saturating_sub(from));
+            }
+            Ok(bytes)
+        })
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Limits {
+    max_bytes: u32,
+    min_one_message: bool,
+    isolation: Isolation,
+}
+
+impl Shared {
+    /// Runs `look` on the segment list, and retries with a newer list if a file was deleted before
+    /// it could be opened.
+    pub(crate) fn with_segments<T>(
+        &self,
+        look: impl Fn(&SegmentList) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        loop {
+            let segments = self.segments();
+            let found = look(&segments);
+            let is_gone =
+                matches!(found, Err(LogError::Segment { source: SegmentError::Gone { .. }, .. }));
+            if !is_gone || Arc::ptr_eq(&segments, &self.segments()) {
+                return found;
+            }
+        }
+    }
+
+    fn bound(&self, segments: &SegmentList, isolation: Isolation) -> Result<LogPosition, LogError> {
+        match isolation {
+            Isolation::LogEnd => Ok(self.log_end_position(segments)),
+            Isolation::HighWatermark => self.high_watermark_position(),
+            Isolation::TxnCommitted => self.last_stable_position(),
+        }
+    }
+
+    /// Fails if `offset` is below the log start offset.
+    fn check_log_start(&self, offset: Offset) -> Result<(), LogError> {
+        let (min, max) = (self.log_start(), self.log_end());
+        if offset < min {
+            return Err(LogError::OffsetOutOfRange { offset, min, max });
+        }
+        Ok(())
+    }
+
+    /// Returns the log end offset with its file position.
+    pub(crate) fn log_end_position(&self, segments: &SegmentList) -> LogPosition {
+        let position = segments.end();
+        LogPosition::at(self.log_end(), segments.active().base_offset(), position)
+    }
+
+    /// Returns the position of the first batch that ends at or after `offset`, or the log end.
+    ///
+    /// Source: `LocalLog.convertToOffsetMetadataOrThrow` in Kafka.
+    pub(crate) fn locate(&self, offset: Offset) -> Result<LogPosition, LogError> {
+        self.check_log_start(offset)?;
+        self.locate_in(&self.segments(), offset)
+    }
+
+    fn locate_in(&self, segments: &SegmentList, offset: Offset) -> Result<LogPosition, LogError> {
+        let end = self.log_end_position(segments);
+        let rest = self.reachable(segments, offset)?;
+        if offset == end.offset {
+            return Ok(end);
+        }
+        for segment in rest {
+            if let Some(batch) = segment.batch_of(offset)? {
+                let base = segment.base_offset();
+                return Ok(LogPosition::at(batch.base_offset, base, batch.position));
+            }
+        }
+        Ok(end)
+    }
+
+    /// Returns the segments starting with the one that may contain `offset`.
+    fn reachable<'s>(
+        &self,
+        segments: &'s SegmentList,
+        offset: Offset,
+    ) -> Result<Segments<'s>, LogError> {
+        let (min, max) = (self.log_start().max(segments.first().base_offset()), self.log_end());
+        if offset > max || offset < segments.first().base_offset() {
+            return Err(LogError::OffsetOutOfRange { offset, min, max });
+        }
+        Ok(segments.reaching(offset))
+    }
+
+    /// Source: `LocalLog.read` in Kafka.
+    fn read_below(
+        &self,
+        segments: &SegmentList,
+        start: Offset,
+        bound: LogPosition,
+        limits: Limits,
+    ) -> Result<Fetched, LogError> {
+        let mut rest = self.reachable(segments, start)?;
+        if start == bound.offset {
+            return Ok(Fetched::nothing(bound, limits.isolation));
+        }
+        if start > bound.offset {
+            let position = self.locate_in(segments, start)?;
+            return Ok(Fetched::nothing(position, limits.isolation));
+        }
+        loop {
+            let from_here = rest.clone();
+            let Some(segment) = rest.next() else { break };
+            let end = match bound.place {
+                Some(place) if segment.base_offset() < place.segment_base => {
+                    Some(Position::new(segment.size_bytes()))
+                }
+                Some(place) if segment.base_offset() == place.segment_base => Some(place.position),
+                _ => None,
+            };
+            let found = segment.read(start, limits.max_bytes, end, limits.min_one_message)?;
+            if let Some(slice) = found {
+                return self.fetched(start, slice, from_here, bound, limits);
+            }
+        }
+        let position = self.log_end_position(segments);
+        Ok(Fetched { aborted: None, ..Fetched::nothing(position, limits.isolation) })
+    }
+
+    fn fetched(
+        &self,
+        start: Offset,
+        slice: SegmentSlice,
+        from_here: Segments<'_>,
+        bound: LogPosition,
+        limits: Limits,
+    ) -> Result<Fetched, LogError> {
+        let aborted = match limits.isolation {
+            Isolation::TxnCommitted => Some(self.aborted_in(start, &slice, from_here)?),
+            _ => None,
+        };
+        let position = LogPosition::at(slice.base_offset(), slice.segment_base(), slice.position());
+        crate::metrics::bytes_read(slice.len());
+        let first_entry_incomplete = slice.first_entry_incomplete();
+        let is_on_older_segment = !slice.is_empty()
+            && bound.place.is_some_and(|it| slice.segment_base() < it.segment_base);
+        Ok(Fetched {
+            position,
+            slice: Some(slice),
+            first_entry_incomplete,
+            aborted,
+            is_on_older_segment,
+        })
+    }
+
+    /// Returns the aborted transactions that may overlap `slice`.
+    fn aborted_in(
+        &self,
+        start: Offset,
+        slice: &SegmentSlice,
+        from_here: Segments<'_>,
+    ) -> Result<Vec<AbortedTransaction>, LogError> {
+        let mut later = from_here.clone();
+        let Some(segment) = later.next() else { return Ok(Vec::new()) };
+        let next_base = || later.next().map_or_else(|| self.log_end(), |next| next.base_offset());
+        let upper =
+            segment.upper_bound_offset(slice.position(), slice.len())?.unwrap_or_else(next_base);
+        let mut found: Vec<AbortedTxn> = Vec::new();
+        for segment in from_here {
+            let collected = segment.collect_aborted(start, upper)?;
+            found.extend(collected.txns);
+            if collected.is_complete {
+                break;
+            }
+        }
+        let pair = |txn: AbortedTxn| AbortedTransaction {
+            producer_id: txn.producer_id,
+            first_offset: txn.first_offset,
+        };
+        Ok(found.into_iter().map(pair).collect())
+    }
+}

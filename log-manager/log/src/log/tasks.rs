@@ -1,0 +1,44 @@
+//! A log's background work: deferred steps, retries and file deletions.
+
+pub(super) mod effects;
+pub(super) mod in_flight;
+mod pending_deletions;
+mod retry;
+
+use std::sync::Arc;
+
+use self::in_flight::InFlight;
+use self::pending_deletions::PendingDeletions;
+use crate::hosting::Lease;
+use crate::sync::{AtomicBool, AtomicU32};
+
+/// The executor of a log, and the work that is running or waiting.
+#[derive(Debug)]
+pub(super) struct Tasks {
+    background: Lease,
+    in_flight: Arc<InFlight>,
+    pending_deletions: PendingDeletions,
+    is_retry_scheduled: AtomicBool,
+    /// The number of retry timers since the last complete run.
+    failures: AtomicU32,
+}
+
+impl Tasks {
+    pub(super) fn new(background: Lease) -> Self {
+        let (in_flight, pending_deletions, is_retry_scheduled, failures) = Default::default();
+        Self { background, in_flight, pending_deletions, is_retry_scheduled, failures }
+    }
+
+    pub(super) const fn background(&self) -> &Lease {
+        &self.background
+    }
+
+    pub(super) const fn in_flight(&self) -> &Arc<InFlight> {
+        &self.in_flight
+    }
+
+    /// Leaves the files that await deletion to the next open.
+    pub(super) fn release_deletions(&self) {
+        self.pending_deletions.release();
+    }
+}

@@ -1,0 +1,165 @@
+//! Files renamed to `.deleted` that are unlinked after a delay.
+//!
+//! Closing the log releases them so that they do not hold the directory lock. The next open finds
+//! them by their suffix.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use alluvium_platform::Shortage;
+use alluvium_recovery::{FileAction, FileError};
+use alluvium_segment::{Io, Segment};
+
+use crate::log::{Log, LogError, Shared, bytes_of};
+use crate::sync::Mutex;
+use crate::{TaskKind, trace};
+
+/// A log's pending deletions.
+#[derive(Debug, Default)]
+pub(crate) struct PendingDeletions(Mutex<Waiting>);
+
+#[derive(Debug, Default)]
+struct Waiting {
+    files: Vec<Arc<DeletedFiles>>,
+    is_closed: bool,
+}
+
+/// Files that are deleted together.
+#[derive(Debug)]
+pub(crate) struct DeletedFiles {
+    segments: Vec<Arc<Segment>>,
+    snapshots: Vec<PathBuf>,
+    /// Whether an attempt to unlink them has failed.
+    is_overdue: AtomicBool,
+    /// Held during an attempt, so that a failure is never recorded after the success.
+    is_unlinked: Mutex<bool>,
+}
+
+impl PendingDeletions {
+    /// Holds `files` until they are deleted, unless the log was closed concurrently.
+    pub(super) fn keep(&self, files: &Arc<DeletedFiles>) {
+        let mut waiting = self.0.lock();
+        if !waiting.is_closed {
+            waiting.files.push(Arc::clone(files));
+        }
+    }
+
+    /// Returns the files that are waiting.
+    pub(super) fn all(&self) -> Vec<Arc<DeletedFiles>> {
+        self.0.lock().files.clone()
+    }
+
+    /// Returns the files that an earlier attempt could not unlink.
+    pub(super) fn overdue(&self) -> Vec<Arc<DeletedFiles>> {
+        self.all().into_iter().filter(|files| files.is_overdue.load(Ordering::Acquire)).collect()
+    }
+
+    /// Releases `files` after their deletion.
+    fn forget(&self, files: &Arc<DeletedFiles>) {
+        self.0.lock().files.retain(|kept| !Arc::ptr_eq(kept, files));
+    }
+
+    /// Releases all current and future entries without deleting their files.
+    pub(super) fn release(&self) {
+        *self.0.lock() = Waiting { files: Vec::new(), is_closed: true };
+    }
+}
+
+impl DeletedFiles {
+    pub(super) const fn new(segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf>) -> Self {
+        Self {
+            segments,
+            snapshots,
+            is_overdue: AtomicBool::new(false),
+            is_unlinked: Mutex::new(false),
+        }
+    }
+
+    fn unlink(&self, io: &Io) -> Result<(), LogError> {
+        self.segments.iter().try_for_each(|segment| segment.delete_files())?;
+        for path in &self.snapshots {
+            match io.remove(path) {
+                Err(error) if Shortage::of(&error).is_some() => {
+                    return Err(FileError::io(path, FileAction::Remove, error).into());
+                }
+                Err(error) => {
+                    let path = path.display();
+                    trace::debug!(%path, %error, "cannot delete producer snapshot");
+                }
+                Ok(()) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Unlinks the files of deleted segments now, without waiting for `file.delete.delay.ms`.
+    ///
+    /// Reads in progress continue, and keep their file's space until they finish.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline`, or the shortage that kept a file from being unlinked.
+    pub fn delete_pending_files(&self) -> Result<(), LogError> {
+        let shared = &self.shared;
+        let _running = shared.tasks.in_flight().begin();
+        shared.check_open()?;
+        let pending = shared.tasks.pending_deletions.all();
+        pending.iter().try_for_each(|files| shared.unlink(files)).inspect_err(|error| {
+            if shared.health.tolerates(error) {
+                shared.schedule_retry();
+            }
+        })
+    }
+}
+
+impl Shared {
+    /// Unlinks `files`, or schedules a retry. The caller must not hold the log's locks.
+    pub(super) fn unlink_or_retry(self: &Arc<Self>, files: &Arc<DeletedFiles>) {
+        if self.unlink(files).is_err_and(|error| self.health.tolerates(&error)) {
+            self.schedule_retry();
+        }
+    }
+
+    /// Unlinks `files`. They stay pending after a failure.
+    fn unlink(&self, files: &Arc<DeletedFiles>) -> Result<(), LogError> {
+        let mut is_unlinked = files.is_unlinked.lock();
+        if *is_unlinked {
+            return Ok(());
+        }
+        self.health.check()?;
+        let (log, segments, bytes) = (self.name(), files.segments.len(), bytes_of(&files.segments));
+        let _span = trace::info_span!("delete_files", log, segments, bytes).entered();
+        let unlinked = files.unlink(self.dir.io()).map_err(|error| self.failed(error));
+        match &unlinked {
+            Ok(()) => {
+                *is_unlinked = true;
+                self.tasks.pending_deletions.forget(files);
+                self.health.tasks().succeeded(TaskKind::Deletion, log, segments as u64);
+            }
+            Err(error) => {
+                files.is_overdue.store(true, Ordering::Release);
+                self.record_failure(TaskKind::Deletion, error);
+            }
+        }
+        unlinked
+    }
+}
+
+#[cfg(all(test, not(shuttle)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_added_after_close_are_not_kept() {
+        let pending_deletions = PendingDeletions::default();
+        let files = Arc::new(DeletedFiles::new(Vec::new(), Vec::new()));
+        pending_deletions.keep(&files);
+        assert_eq!(Arc::strong_count(&files), 2);
+        pending_deletions.release();
+        pending_deletions.keep(&files);
+        assert_eq!(Arc::strong_count(&files), 1);
+    }
+}

@@ -1,0 +1,141 @@
+//! The writer: the active segment, the producer state, and the view that it publishes to readers.
+
+mod aborts;
+pub(super) mod append;
+mod duplicates;
+mod epochs;
+mod idle;
+mod producers;
+pub(super) mod removal;
+mod roll;
+mod seal;
+mod snapshots;
+pub(super) mod truncation;
+pub(super) mod view;
+mod watermark;
+
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Weak};
+
+use alluvium_node::LogConfig;
+use alluvium_record_format::{Offset, Timestamp};
+use alluvium_recovery::{CompletedTxn, LeaderEpochCache, LoadedLog, ProducerState, SnapshotDir};
+use alluvium_segment::{ActiveSegment, Birth, Owner, PartitionDir};
+use alluvium_sparse_index::AbortedTxn;
+
+use self::view::View;
+use super::{LogError, LogPosition, SegmentList};
+
+/// State protected by the writer lock.
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub(crate) struct Writer {
+    /// `None` once the log is closed.
+    active: Option<ActiveSegment>,
+    /// The list visible to readers; see [`publish_segments`](Self::publish_segments).
+    segments: Arc<SegmentList>,
+    /// The list that opening the log found, unless it ran recovery.
+    segments_at_clean_open: Weak<SegmentList>,
+    producers: ProducerState,
+    snapshots: SnapshotDir,
+    /// Offsets of producer snapshots that are not yet synced.
+    unsynced_snapshots: Vec<Offset>,
+    epochs: LeaderEpochCache,
+    /// Completed transactions whose index entry could not be written. They hold back the last
+    /// stable offset until recovery, even if producer state is reloaded from a snapshot.
+    unindexed: Vec<CompletedTxn>,
+    /// Index entries that a shortage deferred. They hold back the last stable offset until then.
+    deferred_aborts: VecDeque<AbortedTxn>,
+    /// The base offset of a roll that failed partway. The active segment accepts no more appends.
+    interrupted_roll: Option<Offset>,
+    /// Whether a shortage kept the last roll from writing its producer snapshot.
+    owes_snapshot: bool,
+    /// Whether a roll has made the directory entries of the side files durable.
+    has_synced_side_files: bool,
+    /// Whether a shortage interrupted a truncation. Appends must complete it first.
+    is_truncating: bool,
+    /// Whether a host is replacing the log, so that it refuses appends.
+    is_frozen: bool,
+    /// Whether a first unstable offset is currently published.
+    is_unstable_shown: bool,
+    /// Cached position lookup for the first unstable offset.
+    located_unstable: Option<(Offset, LogPosition)>,
+    jitter: Jitter,
+}
+
+impl Writer {
+    /// Makes the last of the loaded segments the active one. Returns the writer and its view.
+    pub(super) fn open(
+        loaded: LoadedLog,
+        (dir, owner): (&Arc<PartitionDir>, &Owner),
+        (config, now): (&LogConfig, Timestamp),
+        was_clean: bool,
+    ) -> Result<(Self, View), LogError> {
+        let mut jitter = Jitter::new(RandomState::new().hash_one(dir.path()));
+        let segments = Arc::new(SegmentList::new(&loaded.segments));
+        let birth = jitter.birth(config, now);
+        let active = owner.reopen(Arc::clone(segments.active()), config.segment(), birth)?;
+        let view = View::new(&loaded, &segments);
+        let writer = Self {
+            active: Some(active),
+            segments_at_clean_open: if was_clean { Arc::downgrade(&segments) } else { Weak::new() },
+            segments,
+            producers: loaded.producers,
+            snapshots: loaded.snapshots,
+            unsynced_snapshots: Vec::new(),
+            epochs: loaded.epochs,
+            unindexed: Vec::new(),
+            deferred_aborts: VecDeque::new(),
+            interrupted_roll: None,
+            owes_snapshot: false,
+            has_synced_side_files: false,
+            is_truncating: false,
+            is_frozen: false,
+            is_unstable_shown: false,
+            located_unstable: None,
+            jitter,
+        };
+        Ok((writer, view))
+    }
+
+    /// Returns the active segment.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the log is closed. Callers check that first.
+    fn active(&self) -> &ActiveSegment {
+        self.active.as_ref().expect("an open log has an active segment")
+    }
+
+    /// Mutable version of [`active`](Self::active).
+    fn active_mut(&mut self) -> &mut ActiveSegment {
+        self.active.as_mut().expect("an open log has an active segment")
+    }
+}
+
+/// Non-cryptographic random number generator for roll jitter.
+#[derive(Clone, Copy, Debug)]
+struct Jitter(u64);
+
+impl Jitter {
+    fn new(seed: u64) -> Self {
+        Self(seed | 1)
+    }
+
+    /// Returns the birth of a segment that becomes active now.
+    fn birth(&mut self, config: &LogConfig, now: Timestamp) -> Birth {
+        let jitter_ms = config.roll_jitter_ms(self.next());
+        Birth::at(now).roll_jitter_ms(i64::try_from(jitter_ms).unwrap_or(0))
+    }
+
+    /// Returns the next number (xorshift64*).
+    fn next(&mut self) -> u32 {
+        self.0 ^= self.0 >> 12;
+        self.0 ^= self.0 << 25;
+        self.0 ^= self.0 >> 27;
+        let [.., a, b, c, d] =
+            self.0.wrapping_mul(0x2545_f491_4f6c_dd1d).rotate_left(32).to_be_bytes();
+        u32::from_be_bytes([a, b, c, d])
+    }
+}

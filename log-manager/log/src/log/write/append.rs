@@ -1,0 +1,469 @@
+//! Leader and follower appends.
+
+use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
+
+use alluvium_node::LogConfig;
+use alluvium_platform::blocking;
+use alluvium_record_format::{Batch, Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
+use alluvium_recovery as recovery;
+use alluvium_recovery::ProducerError::OutOfOrderSequence;
+use alluvium_recovery::{
+    AppendRequest, BatchPlace, PreparedAppend, ProducerBatch, VerificationGuard,
+};
+use alluvium_segment::SegmentError;
+use alluvium_validation::{
+    AppendOrigin, LeaderAppend, Prepared, ValidationError, analyze_replicated, require_complete,
+};
+
+use super::Writer;
+use super::epochs::check_epoch;
+use crate::log::{AppendError, Effects, Log, LogError, Shared, schedule_flush};
+use crate::sync::MutexGuard;
+
+/// The leader epoch and origin of a leader append.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct LeaderRequest {
+    leader_epoch: LeaderEpoch,
+    origin: AppendOrigin,
+    transaction_version: Option<i16>,
+    verification_guard: Option<VerificationGuard>,
+    ignores_partial_batch: bool,
+}
+
+impl LeaderRequest {
+    /// Creates a request for a client append in `leader_epoch`.
+    pub const fn new(leader_epoch: LeaderEpoch) -> Self {
+        Self {
+            leader_epoch,
+            origin: AppendOrigin::Client,
+            transaction_version: None,
+            verification_guard: None,
+            ignores_partial_batch: false,
+        }
+    }
+
+    /// Marks the append as a coordinator's, using the given transaction protocol version.
+    pub const fn coordinator(mut self, transaction_version: i16) -> Self {
+        self.origin = AppendOrigin::Coordinator;
+        self.transaction_version = Some(transaction_version);
+        self
+    }
+
+    /// Ignores bytes after the last complete batch, as Kafka does. By default they fail the append.
+    pub const fn ignore_partial_batch(mut self) -> Self {
+        self.ignores_partial_batch = true;
+        self
+    }
+
+    /// Sets the guard returned by [`Log::start_verification`].
+    pub const fn verification_guard(mut self, guard: VerificationGuard) -> Self {
+        self.verification_guard = Some(guard);
+        self
+    }
+}
+
+/// The result of an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[doc(alias = "LogAppendInfo")]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct Appended {
+    /// The offset of the first record, or `None` if nothing was appended.
+    pub first_offset: Option<Offset>,
+    /// The offset of the last record, or `None` if nothing was appended.
+    pub last_offset: Option<Offset>,
+    /// The largest record timestamp.
+    pub max_timestamp: Option<Timestamp>,
+    /// The timestamp assigned under `LogAppendTime`. For a duplicate, the original's timestamp.
+    pub log_append_time: Option<Timestamp>,
+    /// Whether this was a retry of an earlier append, in which case nothing was written.
+    pub is_duplicate: bool,
+    /// The offset below which everything was durable when the append returned.
+    pub durable_offset: Offset,
+}
+
+impl Appended {
+    /// Returns the result for input without a complete batch.
+    fn nothing(shared: &Shared) -> Self {
+        Self {
+            first_offset: None,
+            last_offset: None,
+            max_timestamp: None,
+            log_append_time: None,
+            is_duplicate: false,
+            durable_offset: shared.flusher.commits().durable(),
+        }
+    }
+}
+
+impl Log {
+    /// Validates a batch from a client or coordinator, assigns offsets and appends it.
+    ///
+    /// `batches` is modified in place; see [`Prepared::check`]. Only producer checks run under the
+    /// writer lock. A retry of one of the producer's last five batches returns the original offsets
+    /// and writes nothing. Unlike in Kafka, that also holds after a restart, for an original within
+    /// 100,000 batches of the producer's last one.
+    ///
+    /// After an error or a duplicate, `batches` is unchanged, so the caller can pass it again. If
+    /// the append fails after its write, such as in a sync, the records may be in the log. Only an
+    /// idempotent producer's retry is then recognized as a duplicate.
+    ///
+    /// The append is atomic for readers. A refused one changes no records, but as in Kafka it may
+    /// record the epoch and roll a segment. Bytes that are not a complete batch are refused. For an
+    /// empty buffer, `first_offset` is `None`.
+    ///
+    /// Source: `UnifiedLog.appendAsLeader` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure or negative
+    /// epoch.
+    pub fn append_as_leader(
+        &self,
+        batches: &mut [u8],
+        request: LeaderRequest,
+    ) -> Result<Appended, AppendError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        check_epoch(request.leader_epoch)?;
+        let config = shared.config.load();
+        let now = shared.clock.now();
+        let append = LeaderAppend::new(request.leader_epoch, now).origin(request.origin);
+        let size_bytes = batches.len();
+        if !request.ignores_partial_batch {
+            require_complete(batches)?;
+        }
+        let Some(mut prepared) = Prepared::check(batches, &config, append)? else {
+            return Ok(Appended::nothing(shared));
+        };
+        let appended = self.append_prepared(&mut prepared, size_bytes, &config, now, request);
+        if !matches!(appended, Ok(Appended { is_duplicate: false, .. })) {
+            prepared.restore();
+        }
+        appended
+    }
+
+    #[inline]
+    fn append_prepared(
+        &self,
+        prepared: &mut Prepared<'_>,
+        size_bytes: usize,
+        config: &LogConfig,
+        now: Timestamp,
+        request: LeaderRequest,
+    ) -> Result<Appended, AppendError> {
+        let shared = &*self.shared;
+        let (max_timestamp, log_append_time) = (prepared.max_timestamp(), prepared.append_time());
+        let mut effects = Effects::default();
+        let mut writer = self.lock_for_append(size_bytes)?;
+        let next_offset = shared.log_end();
+        let last_offset = last_of(next_offset, prepared.offset_count().into())?;
+        let batch = prepared.assign(next_offset)?;
+        let incoming = Incoming {
+            bytes: batch.bytes(),
+            only: Some(batch),
+            first_offset: next_offset,
+            last_offset,
+            is_legacy: false,
+            max_timestamp,
+            now,
+            producers: request.producers(),
+        };
+        let mut written = writer.append(shared, config, &incoming, &mut effects);
+        drop(writer);
+        if let Err(AppendError::Producer { source: OutOfOrderSequence { .. } }) = written
+            && let Some(found) = blocking::run(|| shared.find_original(batch.header())).transpose()
+        {
+            written = found.map(Written::Duplicate).map_err(Into::into);
+        }
+        self.after_append(
+            written,
+            effects,
+            Appended {
+                first_offset: Some(next_offset),
+                last_offset: Some(last_offset),
+                max_timestamp,
+                log_append_time,
+                ..Appended::nothing(shared)
+            },
+        )
+    }
+
+    /// Appends batches fetched from the leader, preserving offsets, timestamps and checksums.
+    ///
+    /// Offset gaps are allowed. Stops before the first batch with an epoch above `leader_epoch`,
+    /// and ignores a trailing partial batch. A batch without an epoch continues the previous epoch.
+    /// Also stops before a magic 0 or 1 message after a v2 batch; a journaled log rejects those.
+    ///
+    /// Source: `UnifiedLog.appendAsFollower` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure.
+    pub fn append_as_follower(
+        &self,
+        batches: &[u8],
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Appended, AppendError> {
+        self.append_given(batches, leader_epoch, AppendOrigin::Replication)
+    }
+
+    /// Appends a Raft leader's batches, preserving their offsets and epoch.
+    ///
+    /// Unlike a follower append, this enforces `max.message.bytes` and refuses a partial batch.
+    ///
+    /// Source: `UnifiedLog.appendAsLeader` with `AppendOrigin.RAFT_LEADER` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// See [`append_as_follower`](Self::append_as_follower). Also rejects a negative epoch, a batch
+    /// from another epoch (`InvalidBatch::LeaderEpoch`) and an oversized batch (`BatchTooLarge`).
+    pub fn append_as_raft_leader(
+        &self,
+        batches: &[u8],
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Appended, AppendError> {
+        check_epoch(leader_epoch)?;
+        self.append_given(batches, leader_epoch, AppendOrigin::RaftLeader)
+    }
+
+    /// Appends batches with preassigned offsets.
+    fn append_given(
+        &self,
+        batches: &[u8],
+        leader_epoch: LeaderEpoch,
+        origin: AppendOrigin,
+    ) -> Result<Appended, AppendError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        let config = shared.config.load();
+        let analysis =
+            analyze_replicated(batches, leader_epoch, origin, config.max_message_bytes())?;
+        if origin == AppendOrigin::RaftLeader {
+            require_complete(batches)?;
+        }
+        shared.journaled().map_or(Ok(()), |_| analysis.require_v2())?;
+        let Some(first_offset) = analysis.first_offset else {
+            return Ok(Appended::nothing(shared));
+        };
+        let max_timestamp =
+            (analysis.max_timestamp != -1).then_some(Timestamp::new(analysis.max_timestamp));
+        let incoming = Incoming {
+            bytes: &batches[..analysis.valid_bytes],
+            only: None,
+            first_offset,
+            last_offset: analysis.last_offset,
+            is_legacy: analysis.first_magic < 2,
+            max_timestamp,
+            now: shared.clock.now(),
+            producers: AppendRequest::new(origin),
+        };
+        let mut effects = Effects::default();
+        let mut writer = self.lock_for_append(batches.len())?;
+        let log_end_offset = shared.log_end();
+        // A corrupt batch's last offset can be below its base offset.
+        if first_offset.min(analysis.last_offset_of_first) < log_end_offset {
+            let last_offset = analysis.last_offset;
+            return Err(AppendError::BelowLogEnd { first_offset, last_offset, log_end_offset });
+        }
+        if analysis.last_offset == Offset::MAX {
+            return Err(AppendError::OffsetsExhausted { first_offset });
+        }
+        shared.note_skipped(log_end_offset..first_offset);
+        shared.note_inner_gaps(incoming.bytes);
+        let written = writer.append(shared, &config, &incoming, &mut effects);
+        drop(writer);
+        let (first_offset, last_offset) = (Some(first_offset), Some(analysis.last_offset));
+        let appended =
+            Appended { first_offset, last_offset, max_timestamp, ..Appended::nothing(shared) };
+        self.after_append(written, effects, appended)
+    }
+
+    /// Takes the writer lock, after any step whose failure must precede the write.
+    fn lock_for_append(&self, bytes: usize) -> Result<MutexGuard<'_, Writer>, LogError> {
+        if self.shared.make_commit_room(bytes) {
+            self.prepare_commit()?;
+        }
+        Some(self.shared.lock_untruncated()?)
+            .filter(|writer| !writer.is_frozen)
+            .ok_or_else(|| self.shared.closed())
+    }
+
+    fn after_append(
+        &self,
+        written: Result<Written, AppendError>,
+        effects: Effects,
+        appended: Appended,
+    ) -> Result<Appended, AppendError> {
+        let shared = &self.shared;
+        effects.run(shared);
+        let (bytes, flush_due) = match written {
+            Ok(Written::Duplicate(first)) => return self.acknowledge_duplicate(&first, appended),
+            Ok(Written::Bytes { bytes, flush_due }) => (bytes, flush_due),
+            Err(error) => {
+                // The batches may have been written before a later step failed.
+                shared.notifier.notify();
+                return Err(error);
+            }
+        };
+        crate::metrics::appended(bytes);
+        shared.notifier.notify();
+        shared.queue_resume_point();
+        if flush_due {
+            blocking::run(|| shared.flush_after_append())?;
+        } else {
+            schedule_flush(shared);
+        }
+        let durable_offset = shared.commit_append(appended.last_offset)?;
+        Ok(Appended { durable_offset, ..appended })
+    }
+
+    /// Returns the original offsets for a duplicate append.
+    fn acknowledge_duplicate(
+        &self,
+        first: &recovery::BatchMetadata,
+        appended: Appended,
+    ) -> Result<Appended, AppendError> {
+        let durable_offset = self.shared.commit_append(Some(first.last_offset))?;
+        Ok(Appended {
+            first_offset: Some(first.first_offset()),
+            last_offset: Some(first.last_offset),
+            log_append_time: Some(first.timestamp),
+            is_duplicate: true,
+            durable_offset,
+            ..appended
+        })
+    }
+}
+
+impl LeaderRequest {
+    fn producers(&self) -> AppendRequest {
+        let request = AppendRequest::new(self.origin).with_guard(self.verification_guard);
+        self.transaction_version.map_or(request, |it| request.with_transaction_version(it))
+    }
+}
+
+/// Validated batches with assigned offsets, ready to write.
+pub(super) struct Incoming<'a> {
+    pub(super) bytes: &'a [u8],
+    /// The parsed batch, if `bytes` is known to hold exactly one.
+    pub(super) only: Option<Batch<'a>>,
+    pub(super) first_offset: Offset,
+    pub(super) last_offset: Offset,
+    pub(super) is_legacy: bool,
+    pub(super) max_timestamp: Option<Timestamp>,
+    pub(super) now: Timestamp,
+    producers: AppendRequest,
+}
+
+/// The outcome of the locked part of an append.
+enum Written {
+    Bytes { bytes: usize, flush_due: bool },
+    Duplicate(recovery::BatchMetadata),
+}
+
+impl Writer {
+    /// Runs the part of an append that needs the writer lock.
+    ///
+    /// Source: `UnifiedLog.append` in Kafka.
+    fn append(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        incoming: &Incoming<'_>,
+        effects: &mut Effects,
+    ) -> Result<Written, AppendError> {
+        self.note_epochs(shared, incoming, effects);
+        let size_bytes = incoming.bytes.len() as u64;
+        let max_bytes = config.roll_bytes();
+        if size_bytes > u64::from(max_bytes) {
+            return Err(AppendError::LargerThanSegment { size_bytes, max_bytes });
+        }
+        self.roll_for(shared, config, incoming, effects)?;
+        if self.owes_snapshot {
+            self.take_roll_snapshot()?;
+        }
+        let prepared = match self.check_producers(incoming)? {
+            recovery::Prepared::Append(prepared) => prepared,
+            recovery::Prepared::Duplicate(first) => return Ok(Written::Duplicate(first)),
+            _ => PreparedAppend::default(),
+        };
+        let place = (self.segments.active().base_offset(), self.write(shared, incoming)?);
+        let next_offset = offset_after(incoming.last_offset, 1);
+        shared.note_append(place, (incoming.bytes, next_offset), effects);
+        let old_end = shared.log_end();
+        shared.view.log_end.store(next_offset.get(), Ordering::Release);
+        self.segments.publish_end();
+        // The high watermark cannot exceed the previous log end offset.
+        if next_offset <= old_end {
+            self.cap_high_watermark(shared);
+        }
+        self.finish_producers(shared, prepared, next_offset, effects)?;
+        let unflushed = next_offset.get().saturating_sub(shared.flusher.flushed().get());
+        let flush_due = u64::try_from(unflushed).unwrap_or(0) >= config.flush_messages();
+        Ok(Written::Bytes { bytes: incoming.bytes.len(), flush_due })
+    }
+
+    /// Checks sequences, epochs and transactions without changing state.
+    fn check_producers(
+        &mut self,
+        incoming: &Incoming<'_>,
+    ) -> Result<recovery::Prepared, AppendError> {
+        if incoming.only.is_some_and(|batch| batch.header().producer_id().is_none()) {
+            return Ok(recovery::Prepared::Append(PreparedAppend::default()));
+        }
+        let active = self.active();
+        let (segment_base, size) = (active.segment().base_offset(), active.segment().size_bytes());
+        let mut damage = None;
+        let batches = batches_of(incoming.bytes).filter_map(|batch| {
+            let read = ProducerBatch::read(&batch).unwrap_or_else(|source| {
+                damage.get_or_insert(source);
+                None
+            });
+            let position = Position::new(size.saturating_add(batch.position().get()));
+            read.map(|read| read.at(BatchPlace::new(segment_base, position)))
+        });
+        let prepared = self.producers.prepare(&incoming.producers, batches);
+        if let Some(source) = damage {
+            return Err(ValidationError::unreadable(source).into());
+        }
+        prepared.map_err(|source| AppendError::Producer { source })
+    }
+
+    /// Writes the batches and their index entries. A failed write is rolled back.
+    fn write(&mut self, shared: &Shared, incoming: &Incoming<'_>) -> Result<Position, AppendError> {
+        let source = match self.active_mut().append_trusting_crc(incoming.bytes) {
+            Ok(position) => return Ok(position),
+            Err(source) => source,
+        };
+        let is_disk = match &source {
+            SegmentError::CutFailed { .. } | SegmentError::InDoubt { .. } => true,
+            SegmentError::Io { source, .. } => source.kind() == ErrorKind::ReadOnlyFilesystem,
+            _ => false,
+        };
+        let error = LogError::Segment { source };
+        Err(if is_disk { shared.disk_failed(error) } else { error }.into())
+    }
+}
+
+/// Iterates over the v2 batches in validated bytes.
+pub(super) fn batches_of(bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
+    Entries::new(bytes, Position::new(0)).filter_map(|entry| match entry {
+        Ok(Entry::Batch(batch)) => Some(batch),
+        _ => None,
+    })
+}
+
+/// Returns the last of `count` offsets from `first_offset`. Fails if the next offset overflows.
+fn last_of(first_offset: Offset, count: i64) -> Result<Offset, AppendError> {
+    let next = first_offset.get().checked_add(count);
+    let last = next.map(|next| Offset::new(next.saturating_sub(1)));
+    last.ok_or(AppendError::OffsetsExhausted { first_offset })
+}
+
+/// Returns `offset + count`, saturating.
+pub(crate) fn offset_after(offset: Offset, count: i64) -> Offset {
+    Offset::new(offset.get().saturating_add(count))
+}

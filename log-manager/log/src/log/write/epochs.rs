@@ -1,0 +1,129 @@
+//! The leader epoch cache and its checkpoint.
+
+use std::sync::Arc;
+
+use alluvium_record_format::{Batch, BatchHeader, LeaderEpoch, Offset};
+use alluvium_recovery::{FileError, LeaderEpochCache, PendingEpochs};
+
+use super::Writer;
+use super::append::{Incoming, batches_of};
+use crate::log::{Effects, Log, LogError, Shared, check_offset};
+
+impl Log {
+    /// Records that `epoch` starts at `start_offset`. A new leader calls this before appending.
+    ///
+    /// Source: `UnifiedLog.assignEpochStartOffset` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NegativeEpoch` or `IllegalOffset` for a negative argument. Returns `Closed` or
+    /// `Offline` if the log is out of service.
+    pub fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<(), LogError> {
+        self.shared.check_open()?;
+        check_epoch(epoch)?;
+        check_offset(start_offset, Offset::MAX)?;
+        let mut effects = Effects::default();
+        let mut writer = self.shared.lock_untruncated()?;
+        if writer.epochs.assign(epoch, start_offset) {
+            writer.publish_epochs(&self.shared);
+            effects.write_epochs();
+        }
+        drop(writer);
+        effects.run(&self.shared);
+        Ok(())
+    }
+
+    /// Returns the largest epoch at or below `epoch` and its end offset, if known.
+    ///
+    /// A follower whose latest epoch is `epoch` diverges from this log at that offset.
+    ///
+    /// Source: `UnifiedLog.endOffsetForEpoch` in Kafka.
+    #[must_use]
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        self.shared.epochs().end_offset_for(epoch, self.log_end_offset())
+    }
+
+    /// Returns the leader epoch in which `offset` was written.
+    #[must_use]
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.shared.epochs().epoch_for_offset(offset)
+    }
+}
+
+/// Rejects a negative epoch.
+pub(super) fn check_epoch(epoch: LeaderEpoch) -> Result<(), LogError> {
+    if epoch.get() < 0 { Err(LogError::NegativeEpoch { epoch }) } else { Ok(()) }
+}
+
+impl Writer {
+    /// Records the epochs of batches that are about to be appended.
+    pub(super) fn note_epochs(
+        &mut self,
+        shared: &Shared,
+        incoming: &Incoming<'_>,
+        effects: &mut Effects,
+    ) {
+        let changed = if let Some(batch) = &incoming.only {
+            self.note_epoch(batch.header())
+        } else {
+            let news = |batch: &Batch<'_>| self.note_epoch(batch.header());
+            batches_of(incoming.bytes).filter(news).count() > 0
+        };
+        if changed {
+            self.publish_epochs(shared);
+            effects.write_epochs();
+        }
+    }
+
+    fn note_epoch(&mut self, header: &BatchHeader) -> bool {
+        let epoch = header.leader_epoch();
+        epoch.is_some_and(|epoch| self.epochs.assign(epoch, header.base_offset()))
+    }
+
+    /// Like [`Shared::write_epochs`], for a caller that holds the flush and writer locks.
+    pub(crate) fn write_epochs(&mut self, shared: &Shared) -> Result<(), LogError> {
+        let Some(pending) = self.epochs.pending_write() else { return Ok(()) };
+        if shared.write_pending(&pending)? {
+            self.epochs.mark_written(&pending);
+        }
+        Ok(())
+    }
+
+    /// Publishes the epoch cache to readers.
+    pub(super) fn publish_epochs(&self, shared: &Shared) {
+        shared.view.epochs.store(Arc::new(self.epochs.clone()));
+    }
+}
+
+impl Shared {
+    /// Returns `false` only if the leader epoch checkpoint is known not to exist.
+    pub(crate) fn has_epoch_file(&self) -> bool {
+        self.dir.path().join(LeaderEpochCache::FILE_NAME).try_exists().unwrap_or(true)
+    }
+
+    /// Writes the leader epoch checkpoint if it is out of date. Takes the flush lock.
+    pub(crate) fn write_epochs(&self) -> Result<(), LogError> {
+        let _guard = self.flusher.lock();
+        self.write_epochs_locked()
+    }
+
+    /// Like [`write_epochs`](Self::write_epochs), for a caller that holds the flush lock.
+    pub(crate) fn write_epochs_locked(&self) -> Result<(), LogError> {
+        let Some(pending) = self.writer.lock().epochs.pending_write() else { return Ok(()) };
+        if self.write_pending(&pending)? {
+            self.writer.lock().epochs.mark_written(&pending);
+        }
+        Ok(())
+    }
+
+    /// Writes the checkpoint. Returns `false` if the directory no longer exists.
+    fn write_pending(&self, pending: &PendingEpochs) -> Result<bool, LogError> {
+        let io = self.dir.io();
+        match self.by_path(FileError::is_not_found, |dir| pending.write(io, dir)) {
+            Ok(()) => Ok(true),
+            // The partition was deleted concurrently.
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(source) => Err(self.failed(source)),
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Producer state and transaction verification.
+
+use std::sync::Arc;
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::{
+    BatchPlace, CompletedTxn, ProducerEntry, ProducerError, Replay, SnapshotStore,
+    VerificationGuard, VerificationRequest, rebuild_producer_state,
+};
+
+use super::Writer;
+use crate::log::{AppendError, Log, LogError, LogPosition, Shared};
+
+impl Log {
+    /// Starts verifying a transaction, and returns the guard to pass to the append.
+    ///
+    /// Returns `None` if the transaction is already open in this partition.
+    ///
+    /// Source: `UnifiedLog.maybeStartTransactionVerification` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`AppendError::Producer`] if the producer has a newer epoch.
+    pub fn start_verification(
+        &self,
+        request: &VerificationRequest,
+    ) -> Result<Option<VerificationGuard>, AppendError> {
+        let shared = &*self.shared;
+        let now = shared.clock.now();
+        let mut writer = shared.lock_writer();
+        shared.check_open()?;
+        let started = writer.producers.start_verification(request, now);
+        started.map_err(|source: ProducerError| AppendError::Producer { source })
+    }
+
+    /// Removes producers that have been idle for `producer.id.expiration.ms`.
+    ///
+    /// Call this periodically.
+    ///
+    /// Source: `ProducerStateManager.removeExpiredProducers` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service.
+    pub fn remove_expired_producers(&self) -> Result<(), LogError> {
+        let shared = &*self.shared;
+        let now = shared.clock.now();
+        let mut writer = shared.writer.lock();
+        shared.check_open()?;
+        writer.producers.remove_expired(now);
+        Ok(())
+    }
+
+    /// Returns whether the oldest open transaction is well past the maximum transaction timeout.
+    #[must_use]
+    pub fn has_late_transaction(&self) -> bool {
+        let now = self.shared.clock.now();
+        self.shared.writer.lock().producers.has_late_transaction(now)
+    }
+
+    /// Returns the active producers in arbitrary order.
+    ///
+    /// Compaction must retain each one's last batch, even if empty, so that recovery can restore
+    /// its sequence number.
+    ///
+    /// Source: `UnifiedLog.lastRecordsOfActiveProducers` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service.
+    pub fn active_producers(&self) -> Result<Vec<ProducerEntry>, LogError> {
+        let writer = self.shared.writer.lock();
+        self.shared.check_open()?;
+        Ok(writer.producers.producers().cloned().collect())
+    }
+
+    /// Returns the number of tracked producers.
+    #[must_use]
+    pub fn producer_count(&self) -> usize {
+        self.shared.writer.lock().producers.producers().len()
+    }
+}
+
+impl Writer {
+    /// Publishes the first unstable offset from the producer state.
+    ///
+    /// Source: `UnifiedLog.maybeIncrementFirstUnstableOffset` in Kafka.
+    pub(crate) fn publish_first_unstable(&mut self, shared: &Shared) {
+        // Readers may resolve the published position, but never set or clear it.
+        let first = self.first_unstable(shared);
+        if !self.is_unstable_shown && first.is_none() {
+            return;
+        }
+        let unstable =
+            first.map(|(offset, place)| match place.filter(|_| offset >= shared.log_start()) {
+                Some(place) => LogPosition::at(offset, place.segment_base_offset, place.position),
+                None => self.locate_unstable(shared, offset.max(shared.log_start())),
+            });
+        if shared.view.first_unstable.load().as_deref() != unstable.as_ref() {
+            self.is_unstable_shown = unstable.is_some();
+            shared.view.first_unstable.store(unstable.map(Arc::new));
+        }
+    }
+
+    /// Returns the start of the earliest transaction that holds back the last stable offset.
+    fn first_unstable(&self, shared: &Shared) -> Option<(Offset, Option<BatchPlace>)> {
+        let known = self.producers.first_unstable().map(|txn| (txn.first_offset, txn.place));
+        if self.unindexed.is_empty() && self.deferred_aborts.is_empty() {
+            return known;
+        }
+        let is_read = |txn: &&CompletedTxn| txn.last_offset >= shared.log_start();
+        let held = self.unindexed.iter().filter(is_read).map(|txn| (txn.first_offset, None));
+        let deferred = self.deferred_aborts.iter().map(|txn| (txn.first_offset, None));
+        known.into_iter().chain(held).chain(deferred).min_by_key(|(offset, _)| *offset)
+    }
+
+    /// Resolves the position of a transaction that was restored from a snapshot.
+    fn locate_unstable(&mut self, shared: &Shared, offset: Offset) -> LogPosition {
+        match self.located_unstable {
+            Some((asked, found)) if asked == offset => found,
+            _ => {
+                let found = shared.locate(offset).unwrap_or(LogPosition::offset_only(offset));
+                // Do not cache the log end: the next batch may start after a gap.
+                let is_batch = found.offset < shared.log_end();
+                self.located_unstable = is_batch.then_some((offset, found));
+                found
+            }
+        }
+    }
+
+    /// Deletes all producer state and snapshots, and restarts the state at `offset`.
+    pub(super) fn forget_producers(&mut self, offset: Offset) -> Result<(), LogError> {
+        let all: Vec<Offset> = self.snapshots.offsets().iter().copied().collect();
+        for snapshot in all {
+            self.snapshots.remove(snapshot, "the log was fully truncated")?;
+        }
+        self.producers.reset(offset);
+        self.unindexed.clear();
+        self.deferred_aborts.clear();
+        Ok(())
+    }
+
+    /// Rebuilds the producer state as of `end` from snapshots and the log.
+    pub(super) fn rebuild_producers(
+        &mut self,
+        shared: &Shared,
+        end: Offset,
+    ) -> Result<(), LogError> {
+        let segments = self.segments.to_vec();
+        let replay = Replay::new(shared.log_start(), end, shared.clock.now());
+        // A transaction whose marker was truncated is open again.
+        self.unindexed.retain(|txn| txn.last_offset < end);
+        let (producers, snapshots) = (&mut self.producers, &mut self.snapshots);
+        Ok(rebuild_producer_state(producers, snapshots, &segments, &replay)?)
+    }
+}
