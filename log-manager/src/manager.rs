@@ -32,7 +32,7 @@ use std::sync::{Arc, Weak};
 
 use alluvium_log::hosting::{CommitJournal, InFlight, Lease};
 use alluvium_log::{Clock, DirHealth, Log, TaskBoard};
-use alluvium_node::{BrokerConfig, LogConfig, Node, UnknownConfig};
+use alluvium_node::{BrokerConfig, Node, UnknownConfig};
 use alluvium_recovery::{OffsetCheckpoint, ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
 use dashmap::DashMap;
@@ -118,8 +118,6 @@ struct Shared {
     activity: Arc<activity::Activity>,
     known_ends: OffsetCheckpoint,
     topics: RwLock<configs::Topics>,
-    /// The topic defaults, including those that an earlier manager has stored.
-    defaults: LogConfig,
     /// The node as it was at startup.
     node: Node,
     unknown_configs: DashMap<TopicPartition, UnknownConfig>,

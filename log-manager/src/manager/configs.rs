@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, TaskKind};
 use alluvium_node::{
-    LogConfig, NodeError, NodeKind, PartitionPath, StoredConfig, TopicConfig, UnknownConfig,
+    LogConfig, NodeError, PartitionPath, StoredConfig, TopicConfig, UnknownConfig,
 };
 use alluvium_platform::Shortage;
 use alluvium_recovery::TopicPartition;
@@ -410,19 +410,12 @@ impl Shared {
         dir.parent().filter(|_| relies).map_or(Ok(()), |it| self.store_defaults(it))
     }
 
-    /// Stores the defaults in a log directory, if a topic would keep any of them. The next program
-    /// may name none.
     fn store_defaults(&self, dir: &Path) -> Result<(), ManagerError> {
-        let (kafka, node) = (LogConfig::default(), &self.node);
-        // An unknown config may be caused by a corrupt file of defaults, which must stay.
-        let may_store =
-            self.stores_configs && node.errors().is_empty() && node.kind() == NodeKind::Standalone;
-        let is_kept =
-            self.defaults.cleanup_policy().compacts() || kafka.keeping(&self.defaults) != kafka;
-        if !(may_store && (is_kept || StoredConfig::exists(dir))) {
-            return Ok(());
-        }
-        let stored = StoredConfig::write(self.pool.io(), dir, &self.defaults);
+        let stored = if self.stores_configs {
+            self.node.store_defaults(self.pool.io(), dir)
+        } else {
+            Ok(())
+        };
         self.retried(stored.map_err(|source| ManagerError::File { source }))
     }
 

@@ -178,7 +178,6 @@ impl ManagerOptions {
                 known_ends: self.known_ends,
                 emptied: Mutex::default(),
                 topics: RwLock::new(Topics::declared(self.topics)),
-                defaults: node.topic_defaults("").as_reset(),
                 node,
                 unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,

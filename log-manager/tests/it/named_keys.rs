@@ -230,3 +230,37 @@ fn a_removed_default_compacts_no_topic_that_is_created_alone_or_before_a_crash()
         assert_eq!((manager.partitions().len(), compacted), (3, vec![t(0)]));
     }
 }
+
+#[test]
+fn a_partition_whose_file_missed_a_default_keeps_it_too() {
+    let dir = tempfile::tempdir().unwrap();
+    start(dir.path(), None).0.alter_topic_config("t", [("segment.ms", Some("9"))]).unwrap();
+    let file = dir.path().join("t-0/alluvium-config.properties");
+    let stale = std::fs::read(&file).unwrap();
+    drop(start(dir.path(), Some("-1")));
+    std::fs::write(&file, stale).unwrap();
+    assert_eq!(limits(&start(dir.path(), None).1).0, None);
+}
+
+#[test]
+fn the_default_policy_of_a_returning_disk_compacts_no_other_topic() {
+    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let manager = start_with(&[old.path()], one("cleanup.policy", "compact"));
+    manager.create_topic("table", 1, [], &NewLog::new()).unwrap();
+    drop(manager);
+    create(&start_with(&[new.path()], LogConfig::default()), 0);
+    for _ in 0..2 {
+        let manager = start_with(&[old.path(), new.path()], LogConfig::default());
+        let logs =
+            [create(&manager, 0), create(&manager, 1), manager.topic("table").unwrap().remove(0)];
+        assert_eq!(logs.map(|it| it.config().cleanup_policy().compacts()), [false, false, true]);
+    }
+}
+
+#[test]
+fn an_override_wins_over_a_new_default_that_contradicts_it() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), "max.compaction.lag.ms");
+    start(dir.path(), None).0.alter_topic_config("t", [(key, Some("9"))]).unwrap();
+    let manager = start_with(&[dir.path()], one("min.compaction.lag.ms", "10"));
+    assert_eq!(create(&manager, 0).config(), one(key, "9"));
+}

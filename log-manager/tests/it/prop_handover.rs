@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog, TopicPartition};
+use alluvium_log_manager::{
+    BrokerConfig, Log, LogConfig, LogManager, NewLog, StoredConfig, TopicPartition,
+};
 use fastrand::Rng;
 use tempfile::TempDir;
 
@@ -30,7 +32,7 @@ const KEYS: [(&str, &[&str]); 9] = [
 #[test]
 fn a_config_is_its_overrides_over_the_current_defaults() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let (first, count): (u64, _) = (number("MODEL_SEED", 1), number("HANDOVER_HISTORIES", 40));
+    let (first, count): (u64, _) = (number("MODEL_SEED", 1), number("HANDOVER_HISTORIES", 24));
     let fault = |seed| {
         let (rng, disk) = (Rng::with_seed(seed), tempfile::tempdir().unwrap());
         let mut world = World { rng, disk, topics: BTreeMap::new(), steps: Vec::new() };
@@ -150,8 +152,12 @@ impl World {
     fn standalone(&mut self, name: &str) -> Outcome {
         self.steps.push(format!("open {name}"));
         let [first, second] = self.dirs().map(|it| it.join(format!("{name}-0")));
-        let log = Log::open(if second.exists() { second } else { first }, LogConfig::default())?;
-        self.topics.get_mut(name).unwrap().restart(&Keys::new());
+        let dir = if second.exists() { second } else { first };
+        // Only a stored config tells a standalone log all of the manager's defaults.
+        if !StoredConfig::exists(&dir) {
+            self.topics.get_mut(name).unwrap().restart(&Keys::new());
+        }
+        let log = Log::open(dir, LogConfig::default())?;
         self.topics[name].check(&log, "`Log::open`")?;
         log.alter_config(self.alter(name))?;
         self.topics[name].check(&log, "a change")

@@ -15,6 +15,8 @@ pub(super) struct Named {
     unset: u64,
     /// The defaults below the overrides, if this is the config of a log.
     pub(super) defaults: Option<LogConfig>,
+    /// Whether these are the defaults of a topic that keeps none of its log directory's.
+    pub(super) is_detached: bool,
 }
 
 const _: () = assert!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len() < 64);

@@ -69,6 +69,17 @@ impl LogConfig {
         self.edited(|it| it.named.rest_on(defaults))
     }
 
+    /// Returns whether the log keeps none of the defaults that its log directory has stored.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.defaults().is_some_and(|it| it.0.named.is_detached)
+    }
+
+    pub(crate) fn detached_if(self, is_detached: bool) -> Self {
+        let defaults = self.defaults().filter(|_| is_detached);
+        let defaults = defaults.map(|it| it.edited(|it| it.named.is_detached = true));
+        defaults.map(|it| self.resting_on(&it)).unwrap_or(self)
+    }
+
     /// Returns a copy whose unset keys keep their values, instead of taking a log's defaults.
     pub(crate) fn settled(&self) -> Self {
         self.edited(|it| it.named.settle())

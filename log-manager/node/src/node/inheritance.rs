@@ -2,22 +2,25 @@
 //! `docs/reference/node.md#changing-a-default`.
 
 use std::path::{Path, PathBuf};
-use std::slice;
 
+use alluvium_recovery::FileError;
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState, SegmentFileName, files};
 
 use super::dir_kind::names;
+use super::partition_path::is_same_dir;
 use super::probe::Probe;
 use super::values::{DELETION_KEYS, Values, is_limit};
 use super::{ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig, UnknownConfig};
 use crate::{CleanupPolicy, LogConfig};
+
+const LAGS: [&str; 2] = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
 
 impl Node {
     /// Gives a partition directory that has no segment yet the config of its topic. Call this
     /// before [`config`](Self::config) and before opening the log, with the directory's lock.
     ///
     /// A partition without a stored config keeps the defaults of an earlier manager. If those are
-    /// no longer named, a new topic gets a stored config with the current ones.
+    /// no longer named, a new partition gets a stored config: for a new topic, the current ones.
     ///
     /// # Errors
     ///
@@ -41,9 +44,40 @@ impl Node {
         }
         probe.finish()?;
         siblings.retain(|it| it.file_name() != dir.file_name());
-        let stored = siblings.iter().find_map(|it| StoredConfig::read(io, it).transpose());
-        let config = stored.transpose()?.or(fresh.filter(|_| siblings.is_empty()));
-        config.map_or(Ok(()), |it| StoredConfig::write(io, dir, &it).map_err(NodeError::file))
+        let stored = siblings.iter().find(|it| StoredConfig::exists(it));
+        let is_detached = fresh.is_some();
+        let config = match stored.or(siblings.first().filter(|_| is_detached)) {
+            Some(sibling) => {
+                let found = self.config(&PartitionPath::listed(sibling.clone()));
+                found.check_read(sibling).map_err(NodeError::file)?;
+                found.unknown.is_none().then_some(found.config)
+            }
+            None => fresh,
+        };
+        let Some(config) = config else { return Ok(()) };
+        StoredConfig::write(io, dir, &config.detached_if(is_detached)).map_err(NodeError::file)
+    }
+
+    /// Stores the topic defaults in a log directory, if a topic would keep any of them. The next
+    /// program may name none. Call this with the directory's lock.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`StoredConfig::write`].
+    pub fn store_defaults(&self, io: &Io, log_dir: &Path) -> Result<(), FileError> {
+        let (mut values, mut errors) = self.defaults.for_topic("");
+        self.keep_defaults(&mut values, Some(log_dir), None);
+        let (defaults, kafka) = (values.build(&mut errors), LogConfig::default());
+        let is_kept = defaults.cleanup_policy().compacts() || kafka.keeping(&defaults) != kafka;
+        // An error may be caused by a corrupt file of defaults, which must stay.
+        let is_valid = errors.is_empty() && self.errors().is_empty();
+        if is_valid
+            && self.kind == NodeKind::Standalone
+            && (is_kept || StoredConfig::exists(log_dir))
+        {
+            StoredConfig::write(io, log_dir, &defaults.as_reset())?;
+        }
+        Ok(())
     }
 
     /// Returns the config of a new topic, if it differs from that of an existing one.
@@ -51,7 +85,7 @@ impl Node {
         self.defaults.stored.first()?;
         let mut values = self.defaults.for_topic(topic).0;
         let mut current = values.build(&mut Vec::new());
-        self.keep_defaults(&mut values, None);
+        self.keep_defaults(&mut values, None, None);
         let kept = values.build(&mut Vec::new());
         if !self.has_static_config {
             // A standalone log cannot see which limits the manager still names.
@@ -63,12 +97,35 @@ impl Node {
 
     /// Replaces the unnamed defaults with those that the topic keeps: its cleanup policy, and each
     /// limit that retains more than Kafka's default.
-    pub(super) fn keep_defaults(&self, values: &mut Values, file: Option<&LogConfig>) {
+    pub(super) fn keep_defaults(
+        &self,
+        values: &mut Values,
+        log_dir: Option<&Path>,
+        file: Option<&LogConfig>,
+    ) {
         let own = file.and_then(LogConfig::defaults);
-        for earlier in own.map_or(&*self.defaults.stored, slice::from_ref) {
-            let policy = earlier.cleanup_policy();
+        // For a standalone log or a tool, the manager's last defaults are the current ones.
+        for (key, value) in own
+            .filter(|_| !self.has_static_config)
+            .map(LogConfig::to_properties)
+            .unwrap_or_default()
+        {
+            if !self.is_named(values, key) {
+                values.set(ConfigSource::Default, key, value);
+            }
+        }
+        // The log directory's file is newer if the partition was not loaded or not writable.
+        let stored =
+            self.defaults.stored.iter().filter(|_| !file.is_some_and(LogConfig::is_detached));
+        let stored = stored.map(|(dir, stored)| {
             // A file without defaults does not show whether its topic ever had this policy.
-            let had_policy = own.is_some() || file.is_none_or(|it| it.cleanup_policy() == policy);
+            let is_other =
+                |it: &LogConfig| own.is_none() && it.cleanup_policy() != stored.cleanup_policy();
+            // Another disk can have been absent when the topic was created.
+            (stored, log_dir.is_none_or(|it| is_same_dir(it, dir)) && !file.is_some_and(is_other))
+        });
+        for (earlier, had_policy) in own.map(|it| (it, true)).into_iter().chain(stored) {
+            let policy = earlier.cleanup_policy();
             for key in DELETION_KEYS {
                 let value = earlier.value(key).unwrap_or_default();
                 let is_kept = match key {
@@ -102,6 +159,11 @@ impl Node {
         for (key, default) in defaults {
             values.0.remove(key);
             values.0.extend(default.map(|it| (key, it)));
+        }
+        // An override wins over a new default that contradicts it.
+        let [min, max] = LAGS.map(|key| values.0.get(key).map(|it| limit(&it.value)));
+        for key in LAGS.into_iter().filter(|_| min > max) {
+            values.set(ConfigSource::Stored, key, file.value(key).unwrap_or_default());
         }
         followed
     }

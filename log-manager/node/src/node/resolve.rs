@@ -50,7 +50,8 @@ impl Node {
         let kafka = in_metadata.then(|| values.clone());
         let file = partition.map_or(Ok(None), |it| StoredConfig::read(&Io::new(), it.path()));
         let file = file.map_err(|it| errors.push(it)).unwrap_or_default();
-        self.keep_defaults(&mut values, file.as_ref());
+        self.keep_defaults(&mut values, partition.map(PartitionPath::log_dir), file.as_ref());
+        let is_detached = file.as_ref().is_some_and(LogConfig::is_detached);
         let defaults = self.build_defaults(values.clone());
         let of_broker = self.evidence.broker_topics.iter().filter_map(|copy| copy.get(topic));
         errors.extend(values.apply(ConfigSource::Stored, of_broker.clone().flatten()));
@@ -95,7 +96,8 @@ impl Node {
             (Some(keys), source) => source != ConfigSource::Override && keys.contains(&key),
             (None, source) => source > ConfigSource::InternalTopic,
         };
-        config.config = config.config.inheriting(is_inherited).resting_on(&defaults);
+        config.config =
+            config.config.inheriting(is_inherited).resting_on(&defaults).detached_if(is_detached);
         config.guesses_retention_time = self.guesses_retention_time(&config.values);
         if config.assumed_from.is_none() && !self.has_static_config {
             config.assumed_from = Some(ConfigSource::Default);

@@ -124,6 +124,7 @@ impl StoredConfig {
         }
         if let Some(defaults) = followed_defaults(config) {
             properties.set(OVERRIDES, Vec::from_iter(config.overrides().into_keys()).join(","));
+            properties.set(DETACHED, config.is_detached().to_string());
             for (key, value) in defaults.to_properties() {
                 properties.set(&format!("{key}{DEFAULT}"), value);
             }
@@ -145,7 +146,8 @@ fn parse(stored: &Properties) -> Result<LogConfig, ConfigError> {
         return Ok(config.inheriting(is_marked));
     };
     let is_inherited = |key: &str| overrides.split([',', ' ', '\t']).all(|it| it != key);
-    Ok(config.inheriting(is_inherited).resting_on(&with_suffix(DEFAULT)?))
+    let config = config.inheriting(is_inherited).resting_on(&with_suffix(DEFAULT)?);
+    Ok(config.detached_if(stored.value(DETACHED) == Some("true")))
 }
 
 /// Returns the defaults of a log, unless it overrides every key.
@@ -154,6 +156,7 @@ fn followed_defaults(config: &LogConfig) -> Option<&LogConfig> {
 }
 
 const OVERRIDES: &str = "overrides";
+const DETACHED: &str = "detached";
 
 /// The suffix of the key that holds a default.
 const DEFAULT: &str = ".default";

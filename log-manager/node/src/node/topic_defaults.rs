@@ -1,6 +1,7 @@
 //! The broker-level layers of a topic's config.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use alluvium_metadata::{Configs, MetadataImage};
 use alluvium_segment::Io;
@@ -37,7 +38,7 @@ pub struct TopicDefaults {
     /// The defaults that the program has passed.
     pub(super) given: LogConfig,
     /// The defaults that an earlier manager has stored in each log directory.
-    pub(super) stored: Vec<LogConfig>,
+    pub(super) stored: Vec<(PathBuf, LogConfig)>,
 }
 
 impl TopicDefaults {
@@ -55,7 +56,7 @@ impl TopicDefaults {
         // The logs of an unreadable directory are offline, and must not affect the others.
         for dir in dirs.iter().map(LogDir::path) {
             match StoredConfig::read(&Io::new(), dir) {
-                Ok(stored) => defaults.stored.extend(stored),
+                Ok(stored) => defaults.stored.extend(stored.map(|it| (dir.into(), it))),
                 Err(error) => {
                     let error = probe.failure(error).filter(|_| StoredConfig::exists(dir));
                     defaults.errors.extend(error);
