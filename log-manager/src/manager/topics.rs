@@ -1,6 +1,7 @@
 //! Creating, finding and deleting whole topics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use alluvium_log::Log;
 use alluvium_recovery::TopicPartition;
@@ -17,7 +18,8 @@ impl LogManager {
     ///
     /// Of concurrent calls for one name, one succeeds and the others change nothing. Partition 0 is
     /// created last, so [`topic`](Self::topic) does not find a topic that an error or a crash has
-    /// left incomplete. Repeat the call to complete it, or [delete](Self::delete_topic) it.
+    /// left incomplete. Repeat the call with at least as many partitions to complete it, or
+    /// [delete](Self::delete_topic) it.
     ///
     /// # Errors
     ///
@@ -59,6 +61,7 @@ impl LogManager {
             let Some(unused) = log.transpose()?.filter(|it| it.log_end_offset().get() == 0) else {
                 return Err(ManagerError::TopicExists { topic: topic.to_owned() });
             };
+            self.check_all_listed()?;
             // The interrupted call can have had other overrides.
             changes = unused.config().overrides().into_keys().map(|key| (key, None)).collect();
         }
@@ -77,9 +80,11 @@ impl LogManager {
     ///
     /// # Errors
     ///
-    /// Fails like [`log`](Self::log) for any partition from 0 to the topic's highest.
+    /// Fails like [`log`](Self::log) for any partition from 0 to the topic's highest. Also returns
+    /// `Offline` if the partitions of an offline log directory are unknown.
     pub fn topic(&self, topic: &str) -> Result<Vec<Log>, ManagerError> {
         let _changing = self.shared.changing.lock();
+        self.check_all_listed()?;
         let last = self.partitions_of(topic).last().map_or(0, TopicPartition::partition);
         (0..=last).map(|number| self.log(&TopicPartition::new(topic, number))).collect()
     }
@@ -136,6 +141,15 @@ impl LogManager {
         shared.topics.write().remove(topic);
         shared.forget_topic(topic);
         Ok(())
+    }
+
+    /// Fails if an offline log directory can hold a partition that the manager has never seen.
+    fn check_all_listed(&self) -> Result<(), ManagerError> {
+        let shared = &*self.shared;
+        shared.retire_failed_dirs();
+        let is_listed = |dir| shared.offline.iter().any(|it| Arc::ptr_eq(it.value(), dir));
+        let unlisted = shared.dirs.iter().find(|dir| !dir.is_live() && !is_listed(dir));
+        unlisted.map_or(Ok(()), |dir| Err(dir.offline()))
     }
 
     /// Returns the partitions of one topic, including those that are unavailable.

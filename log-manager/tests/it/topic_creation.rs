@@ -67,3 +67,18 @@ fn a_refused_creation_changes_nothing() {
     assert_eq!(create(&manager, 2, "retention.ms").unwrap_err(), ErrorCode::TopicAlreadyExists);
     assert_eq!((manager.partitions(), log.config().overrides().len()), (vec![t(1)], 0));
 }
+
+#[test]
+fn a_topic_with_a_partition_on_an_unreadable_disk_is_neither_shortened_nor_changed() {
+    for (failed, left) in [("d1", 0), ("d2", 1)] {
+        let (cluster, manager) = Cluster::started(2);
+        create(&manager, 2, "segment.ms").unwrap();
+        drop(manager);
+        std::fs::remove_dir_all(cluster.path(failed)).unwrap();
+        std::fs::write(cluster.path(failed), "").unwrap();
+        let (manager, _) = cluster.start();
+        assert_eq!(manager.topic("t").unwrap_err().code(), ErrorCode::KafkaStorageError);
+        create(&manager, 2, "retention.ms").unwrap_err();
+        assert_eq!(manager.log(&t(left)).unwrap().config().segment_ms(), 2);
+    }
+}
