@@ -104,7 +104,7 @@ impl Log {
     /// `batches` is modified in place; see [`Prepared::check`]. Only producer checks run under the
     /// writer lock. A retry of one of the producer's last five batches returns the original offsets
     /// and writes nothing. Unlike in Kafka, that also holds after a restart, for an original within
-    /// 100,000 batches of the producer's last one.
+    /// 100,000 batches of the producer's last one that compaction has not removed.
     ///
     /// After an error or a duplicate, `batches` is unchanged, so the caller can pass it again. If
     /// the append fails after its write, such as in a sync, the records may be in the log. Only an

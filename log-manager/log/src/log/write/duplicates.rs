@@ -3,7 +3,7 @@
 //! A producer snapshot stores only the last batch, but five can be appended and unacknowledged. If
 //! a retry were rejected, the producer would send it again in a new epoch.
 
-use alluvium_record_format::{BatchHeader, Offset, Timestamp};
+use alluvium_record_format::{BatchHeader, Offset, Sequence, Timestamp};
 use alluvium_recovery::{BatchMetadata, BatchWindow};
 
 use super::append::offset_after;
@@ -23,13 +23,8 @@ impl Shared {
         let entry = entry.filter(|it| it.producer_epoch == retry.producer_epoch());
         let known = entry.map(|it| it.batches.clone()).unwrap_or_default();
         drop(writer);
-        let (Some(oldest), Some(first)) = (known.as_slice().first(), retry.base_sequence()) else {
-            return Ok(None);
-        };
-        // Sequences wrap at 31 bits. One that is ahead is a gap, not a retry.
-        if oldest.first_sequence().get().wrapping_sub(first.get()) & i32::MAX > i32::MAX / 2 {
-            return Ok(None);
-        }
+        let oldest = known.as_slice().first().filter(|it| precedes(retry, it.first_sequence()));
+        let Some(oldest) = oldest else { return Ok(None) };
         let count = BatchWindow::CAPACITY - known.as_slice().len();
         self.with_segments(|segments| search(segments, retry, oldest.first_offset(), count))
     }
@@ -62,7 +57,13 @@ fn search(
             original.timestamp = header.max_timestamp().unwrap_or(Timestamp::new(-1));
             return Ok(Some(original));
         }
-        count -= 1;
+        count = if precedes(retry, range.0) { count - 1 } else { 0 };
     }
     Ok(None)
+}
+
+/// Returns whether a batch starts before `sequence`. Sequences wrap at 31 bits.
+fn precedes(batch: &BatchHeader, sequence: Sequence) -> bool {
+    let distance = |it: Sequence| sequence.get().wrapping_sub(it.get()) & i32::MAX;
+    batch.base_sequence().is_some_and(|it| (1..=i32::MAX / 2).contains(&distance(it)))
 }
