@@ -28,5 +28,6 @@ mod segment_roll;
 mod serving;
 mod slow_disk;
 mod spans;
+mod tiering;
 mod under_load;
 mod wakeups;

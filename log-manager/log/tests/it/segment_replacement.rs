@@ -271,3 +271,22 @@ fn a_truncation_does_not_reopen_a_compacted_transaction_that_spanned_a_resume_po
     log.truncate_to(Offset::new(4)).unwrap();
     assert_eq!(log.advance_high_watermark().unwrap(), log.last_stable_offset());
 }
+
+#[test]
+fn a_replacement_that_reaches_into_the_next_segment_changes_nothing() {
+    let (_disk, log) = with_three_sealed();
+    let (before, old) = (all(&log), log.cleaning_view().unwrap().segments[..1].to_vec());
+    let replacement = Replacement::new(log.dir(), vec![cleaned(&log, 0, &[2, 4])], old).unwrap();
+    assert!(matches!(log.replace_segments(replacement), Err(LogError::SegmentsChanged { .. })));
+    assert_eq!(all(&log), before);
+}
+
+#[test]
+fn a_high_watermark_in_a_replaced_segment_still_bounds_reads() {
+    let (_disk, log) = with_three_sealed();
+    log.update_high_watermark(Offset::new(3)).unwrap();
+    let visible = || log.readable_bytes(Offset::new(0), Isolation::HighWatermark).unwrap();
+    assert_eq!(visible(), u64::from(log.segments()[0].1));
+    log.replace_segments(first_two(&log)).unwrap();
+    assert_eq!(visible(), u64::from(log.segments()[0].1 / 2));
+}

@@ -1,0 +1,48 @@
+//! A deletion or truncation that cannot store its offset changes nothing, and can be repeated.
+
+use std::io::ErrorKind;
+
+use alluvium_log_manager::{Log, LogManager, NewLog, ShortagePolicy};
+use alluvium_record_format::Offset;
+use alluvium_segment::IoCall;
+
+use crate::cluster::{Cluster, t};
+use crate::standalone::fill;
+
+/// Returns a checkpointed log of nine records. The next write of `checkpoint` finds the disk full.
+fn failing(checkpoint: &'static str) -> (Cluster, LogManager, Log) {
+    let cluster = Cluster::new(1);
+    let (manager, _) = cluster.options().shortage_policy(ShortagePolicy::Retry).start().unwrap();
+    let log = manager.get_or_create(&t(0), &NewLog::new()).unwrap();
+    fill(&log);
+    log.flush(true).unwrap();
+    manager.write_checkpoints();
+    cluster.faults.fail_once(ErrorKind::StorageFull, move |it| {
+        matches!(it, IoCall::Write { .. }) && format!("{it:?}").contains(checkpoint)
+    });
+    (cluster, manager, log)
+}
+
+#[test]
+fn a_committed_log_start_offset_moves_only_once_it_is_stored() {
+    let (cluster, manager, log) = failing("log-start-offset");
+    for refused in [10, 4] {
+        log.commit_log_start_offset(Offset::new(refused)).unwrap_err();
+        assert_eq!(log.log_start_offset(), Offset::new(0));
+    }
+    for (offset, frees_segment) in [(2, false), (4, true)] {
+        assert!(log.commit_log_start_offset(Offset::new(offset)).unwrap());
+        assert_eq!(log.has_segment_below_start(), frees_segment);
+    }
+    drop((log, manager));
+    assert_eq!(cluster.start().0.log(&t(0)).unwrap().log_start_offset(), Offset::new(4));
+}
+
+#[test]
+fn a_repeated_truncation_still_lowers_the_stored_recovery_point() {
+    let (cluster, _manager, log) = failing("recovery-point");
+    log.unhosted().truncate_to(Offset::new(3)).unwrap_err();
+    assert_eq!([log.recovery_point(), log.log_end_offset()], [Offset::new(9); 2]);
+    log.unhosted().truncate_to(Offset::new(3)).unwrap();
+    assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n1\nt 0 3\n");
+}
