@@ -1,7 +1,7 @@
 //! Resolves the config of each log, and stores the configs that the caller passes.
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use alluvium_log::hosting;
@@ -285,17 +285,6 @@ impl Shared {
         }
     }
 
-    /// Stores the config of a new log before it is registered and can accept records. Otherwise a
-    /// restart could apply the default retention to them. Abandons the log on failure.
-    pub(super) fn store_initial_config(
-        &self,
-        partition: &TopicPartition,
-        log: &Log,
-    ) -> Result<(), ManagerError> {
-        let stored = self.apply_config(&self.topics.read(), partition, log);
-        stored.inspect_err(|_| log.abandon())
-    }
-
     /// Configures a newly registered log, whose topic config may have changed since it was opened.
     pub(super) fn configure_new(&self, partition: &TopicPartition, log: &Log) {
         let topics = self.topics.write();
@@ -306,11 +295,6 @@ impl Shared {
         }
         warn_unstored(self.apply_config(&topics, partition, log));
         self.warn_if_unknown(partition);
-    }
-
-    /// Stores the current defaults of a log that startup did not load.
-    pub(super) fn configure_deferred(&self, partition: &TopicPartition, log: &Log) {
-        warn_unstored(self.apply_config(&self.topics.read(), partition, log));
     }
 
     /// Retries the config writes that failed.
@@ -359,11 +343,13 @@ impl Shared {
     fn apply_all_configs(&self) -> Result<(), ManagerError> {
         let given = self.topics.write();
         let topics: Vec<_> = self.partitions_of.iter().map(|it| it.key().clone()).collect();
-        let logs = topics.iter().flat_map(|topic| self.logs_of(topic));
-        let applied = logs.map(|(partition, log)| self.apply_config(&given, &partition, &log));
+        let logs: Vec<_> = topics.iter().flat_map(|topic| self.logs_of(topic)).collect();
+        let applied = first_error(logs.iter().map(|it| self.apply_config(&given, &it.0, &it.1)));
         // A stale file on a disk without logs would outlast a change of the defaults.
-        let dirs = self.dirs.iter().filter(|it| it.is_live() && StoredConfig::exists(it.path()));
-        first_error(dirs.map(|it| self.store_defaults(it.path())).chain(applied))
+        let stale = self.dirs.iter().filter(|it| it.is_live() && StoredConfig::exists(it.path()));
+        let needed = logs.iter().filter_map(|it| defaults_dir(&it.1));
+        let dirs: BTreeSet<_> = needed.chain(stale.map(|it| it.path().into())).collect();
+        applied.and(first_error(dirs.iter().map(|it| self.store_defaults(it))))
     }
 
     /// Returns the online logs and future replicas of a topic.
@@ -406,8 +392,17 @@ impl Shared {
                 self.store_config(log, &own)?;
             }
         }
-        let relies = log.config().inherited_limits().any(|it| it == "retention.ms");
-        dir.parent().filter(|_| relies).map_or(Ok(()), |it| self.store_defaults(it))
+        Ok(())
+    }
+
+    /// Like [`apply_config`](Self::apply_config), for a log that startup has not loaded.
+    pub(super) fn configure_opened(
+        &self,
+        partition: &TopicPartition,
+        log: &Log,
+    ) -> Result<(), ManagerError> {
+        self.apply_config(&self.topics.read(), partition, log)?;
+        defaults_dir(log).map_or(Ok(()), |it| self.store_defaults(&it))
     }
 
     fn store_defaults(&self, dir: &Path) -> Result<(), ManagerError> {
@@ -445,6 +440,12 @@ impl Shared {
     }
 }
 
+/// Returns the log directory, if the log can rely on the defaults that are stored there.
+fn defaults_dir(log: &Log) -> Option<PathBuf> {
+    let relies = log.config().inherited_limits().any(|it| it == "retention.ms");
+    log.dir().path().parent().filter(|_| relies).map(Into::into)
+}
+
 /// Runs every step, and returns the first error.
 fn first_error(steps: impl Iterator<Item = Result<(), ManagerError>>) -> Result<(), ManagerError> {
     steps.reduce(Result::and).unwrap_or(Ok(()))
@@ -458,7 +459,7 @@ fn log_failed(log: &Log, source: LogError) -> ManagerError {
     ManagerError::Log { partition: log.name().into(), source }
 }
 
-fn warn_unstored(stored: Result<(), ManagerError>) {
+pub(super) fn warn_unstored(stored: Result<(), ManagerError>) {
     if let Err(error) = stored {
         let error: &dyn std::error::Error = &error;
         tracing::error!(error, "cannot store a topic config; will retry");

@@ -244,7 +244,8 @@ impl Shared {
                 journaled.and_then(|is_durable| if is_durable { Ok(()) } else { sync_name() });
             named.inspect_err(|_| log.abandon())?;
         }
-        self.store_initial_config(partition, &log)?;
+        // Before the log can accept records, to which a restart could apply another retention.
+        self.configure_opened(partition, &log).inspect_err(|_| log.abandon())?;
         Ok(log)
     }
 

@@ -8,6 +8,7 @@ use alluvium_log::hosting::{directory_error, parallel_map};
 use alluvium_recovery::{OffsetCheckpoint, TopicPartition};
 use parking_lot::Mutex;
 
+use super::configs::warn_unstored;
 use super::data_dir::DataDir;
 use super::loading::Job;
 use super::{LogManager, ManagerError, ManagerOptions, Shared};
@@ -111,7 +112,7 @@ impl Shared {
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         self.check_cleaned(partition, dir, &log);
-        self.configure_deferred(partition, &log);
+        warn_unstored(self.configure_opened(partition, &log));
         self.host(partition, log, dir, false)?;
         dir.log_count.fetch_sub(1, Ordering::AcqRel);
         self.deferred.remove(partition);

@@ -34,7 +34,8 @@ impl LogManager {
     /// # let disk = tempfile::tempdir()?;
     /// # let config = BrokerConfig::builder().log_dirs(vec![disk.path().into()]).build()?;
     /// let manager = LogManager::start(config)?;
-    /// let logs = match manager.create_topic("orders", 3, [("retention.ms", "-1")], &NewLog::new()) {
+    /// let overrides = [("retention.ms", "-1")];
+    /// let logs = match manager.create_topic("orders", 3, overrides, &NewLog::new()) {
     ///     Err(ManagerError::TopicExists { .. }) => manager.topic("orders")?,
     ///     created => created?,
     /// };

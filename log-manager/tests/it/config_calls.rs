@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog, TopicPartition};
+use alluvium_log_manager::{
+    BrokerConfig, Log, LogConfig, LogManager, LogOptions, NewLog, TopicPartition,
+};
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -58,7 +60,7 @@ fn run(dir: &Path, call: Call, argument: Argument) -> [[i64; 4]; 2] {
     let broker = BrokerConfig::from_properties(keys).unwrap().0;
     let open = |config: Option<LogConfig>| {
         if matches!(call, Call::Open | Call::Set) {
-            let options = config.into_iter().fold(Log::options(), |it, config| it.config(config));
+            let options = config.into_iter().fold(Log::options(), LogOptions::config);
             return (options.open(dir.join("t-0")).unwrap(), None);
         }
         let options = LogManager::options(broker.clone());

@@ -31,7 +31,7 @@ fn one_of_concurrent_creations_wins_and_no_thread_finds_a_part() {
                 create(manager, count, "segment.ms").map(|it| check_whole(&it)).err()
             })
         });
-        Vec::from_iter(threads.into_iter().filter_map(|it| it.join().unwrap()))
+        threads.into_iter().filter_map(|it| it.join().unwrap()).collect::<Vec<_>>()
     });
     assert_eq!(errors, [ErrorCode::TopicAlreadyExists; 3]);
     drop(manager);

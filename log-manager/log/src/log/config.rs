@@ -152,7 +152,7 @@ impl Log {
 
     fn put_in_effect(&self, config: LogConfig) {
         let (shared, before) = (&self.shared, self.config());
-        let config = self.effective_config(config.complete());
+        let config = self.effective_config(config).complete();
         let flushes_sooner = config.flush_ms() < before.flush_ms();
         shared.config.current.store(Arc::new(config));
         if flushes_sooner {

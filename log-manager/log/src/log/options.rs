@@ -252,7 +252,7 @@ impl LogOptions {
     /// Declares that a [host](crate::hosting) owns the log directory. The host has replayed its
     /// journal, and writes its checkpoints, so a missing entry means that nothing was flushed.
     ///
-    /// With a `journal`, pass the opened logs to [`start_logs`](crate::hosting::SharedSync::start_logs).
+    /// With a `journal`, pass the logs to [`start_logs`](crate::hosting::SharedSync::start_logs).
     pub fn managed(mut self, journal: Option<Arc<dyn CommitJournal>>) -> Self {
         (self.is_managed, self.journal) = (true, journal);
         self

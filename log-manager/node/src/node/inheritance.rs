@@ -105,11 +105,8 @@ impl Node {
     ) {
         let own = file.and_then(LogConfig::defaults);
         // For a standalone log or a tool, the manager's last defaults are the current ones.
-        for (key, value) in own
-            .filter(|_| !self.has_static_config)
-            .map(LogConfig::to_properties)
-            .unwrap_or_default()
-        {
+        let last = own.filter(|_| !self.has_static_config).map(LogConfig::to_properties);
+        for (key, value) in last.unwrap_or_default() {
             if !self.is_named(values, key) {
                 values.set(ConfigSource::Default, key, value);
             }

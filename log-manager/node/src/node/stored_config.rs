@@ -123,7 +123,8 @@ impl StoredConfig {
             properties.set(&inherited(key), "true");
         }
         if let Some(defaults) = followed_defaults(config) {
-            properties.set(OVERRIDES, Vec::from_iter(config.overrides().into_keys()).join(","));
+            let keys: Vec<_> = config.overrides().into_keys().collect();
+            properties.set(OVERRIDES, keys.join(","));
             properties.set(DETACHED, config.is_detached().to_string());
             for (key, value) in defaults.to_properties() {
                 properties.set(&format!("{key}{DEFAULT}"), value);

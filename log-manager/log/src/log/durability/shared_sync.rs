@@ -25,7 +25,7 @@ const FILES_PER_THREAD: usize = 32;
 #[derive(Clone, Debug)]
 pub struct WeakLog(pub(super) Weak<Shared>);
 
-/// Syncs and closes the logs of a [`CommitJournal`](crate::hosting::CommitJournal), faster than one by one.
+/// Syncs and closes the logs of a [`CommitJournal`](crate::hosting::CommitJournal) together.
 #[derive(Debug)]
 pub struct SharedSync {
     io: Io,
