@@ -47,7 +47,9 @@ fn another_path_to_the_same_directory_is_the_same_lock() {
 fn lock_is_recorded(dir: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let inode = fs::metadata(dir.join(LOCK_FILE)).unwrap().ino();
-    let locks = fs::read_to_string("/proc/locks").unwrap();
+    // A read of `/proc/locks` skips entries while other threads release their locks.
+    let descriptors = fs::read_dir("/proc/self/fdinfo").unwrap().flatten();
+    let locks: String = descriptors.flat_map(|it| fs::read_to_string(it.path())).collect();
     let process = std::process::id().to_string();
     locks.lines().any(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();
