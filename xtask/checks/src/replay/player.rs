@@ -110,7 +110,8 @@ impl Player {
             Operation::Append { origin, leader_epoch, batches, transaction_version } => {
                 let mut bytes = STANDARD.decode(batches).context("the batches are not base64")?;
                 let epoch = LeaderEpoch::new(*leader_epoch);
-                let request = LeaderRequest::new(epoch).ignore_partial_batch();
+                let request =
+                    LeaderRequest::new(epoch).ignore_partial_batch().without_retry_search();
                 let appended = match origin {
                     Origin::Client => log.append_as_leader(&mut bytes, request),
                     Origin::Coordinator => {

@@ -29,7 +29,7 @@ impl Log {
     ///
     /// Returns `Closed` or `Offline`. A failed write takes the log directory offline, but a full
     /// disk only logs a warning and leaves the older offsets in place until a retry succeeds. Any
-    /// other [`Shortage`](alluvium_platform::Shortage) is returned.
+    /// other [`Shortage`] is returned.
     pub fn checkpoint(&self) -> Result<(), LogError> {
         self.shared.check_open()?;
         self.save_offsets()

@@ -30,6 +30,7 @@ pub struct LeaderRequest {
     transaction_version: Option<i16>,
     verification_guard: Option<VerificationGuard>,
     ignores_partial_batch: bool,
+    searches_retries: bool,
 }
 
 impl LeaderRequest {
@@ -41,6 +42,7 @@ impl LeaderRequest {
             transaction_version: None,
             verification_guard: None,
             ignores_partial_batch: false,
+            searches_retries: true,
         }
     }
 
@@ -54,6 +56,13 @@ impl LeaderRequest {
     /// Ignores bytes after the last complete batch, as Kafka does. By default they fail the append.
     pub const fn ignore_partial_batch(mut self) -> Self {
         self.ignores_partial_batch = true;
+        self
+    }
+
+    /// Recognizes a retry only from the producer state, as Kafka does. After a restart, that covers
+    /// one batch instead of five. By default the log searches its segments for the others.
+    pub const fn without_retry_search(mut self) -> Self {
+        self.searches_retries = false;
         self
     }
 
@@ -174,6 +183,7 @@ impl Log {
         let mut written = writer.append(shared, config, &incoming, &mut effects);
         drop(writer);
         if let Err(AppendError::Producer { source: OutOfOrderSequence { .. } }) = written
+            && request.searches_retries
             && let Some(found) = blocking::run(|| shared.find_original(batch.header())).transpose()
         {
             written = found.map(Written::Duplicate).map_err(Into::into);
