@@ -3,7 +3,7 @@
 //! The log is 64 MiB by default. `cargo xtask strace` sets `ALLUVIUM_STRACE_MIB` for 1 GiB. The
 //! tests print a notice if `strace` is unavailable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::fs;
 use std::io::{Read, Write};
@@ -67,7 +67,7 @@ impl Traced {
         let data = folder.path().join("data");
         fill(&data);
         let mut strace = Command::new("strace")
-            .args(["-f", "-e"])
+            .args(["-f", "-y", "-e"])
             .arg(concat!(
                 "trace=sendfile,read,pread64,preadv2,write,writev,",
                 "sendto,sendmsg,splice,io_uring_enter"
@@ -96,10 +96,16 @@ impl Traced {
         let pid = first.split(' ').next().unwrap();
         assert!(Command::new("kill").args(["-TERM", pid]).status().unwrap().success());
         assert!(self.strace.wait().unwrap().success());
-        bytes_by_call(&fs::read_to_string(&path).unwrap())
+        let trace = fs::read_to_string(&path).unwrap();
+        // These threads load cold data into the page cache, and send nothing.
+        let loads = trace.lines().filter(|it| it.contains("sendfile(") && it.contains("/dev/null"));
+        let loaders: BTreeSet<_> = loads.map(|it| it.split(' ').next()).collect();
+        let others = trace.lines().filter(|it| !loaders.contains(&it.split(' ').next()));
+        bytes_by_call(&others.collect::<Vec<_>>().join("\n"))
     }
 }
 
+/// Writes a log, and evicts its second half from the page cache.
 fn fill(data: &Path) {
     let mib = env::var("ALLUVIUM_STRACE_MIB").map_or(64, |mib| mib.parse::<u32>().unwrap());
     fs::create_dir(data).unwrap();
@@ -113,6 +119,9 @@ fn fill(data: &Path) {
     }
     drop(client);
     assert!(broker.stop());
+    let log = fs::File::open(data.join("t-0/00000000000000000000.log")).unwrap();
+    let len = log.metadata().unwrap().len();
+    alluvium_segment::page_cache::drop_pages(&log, &(len / 2..len)).unwrap();
 }
 
 /// Fetches the whole log and returns the number of record bytes received.
