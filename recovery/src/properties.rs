@@ -114,6 +114,12 @@ fn split_key(text: &[u8]) -> (&[u8], &[u8]) {
 
 /// Decodes Latin-1 and escapes. Each `\u` escape is one UTF-16 code unit.
 fn unescape(bytes: &[u8], line: &ByteLine<'_>) -> Result<String, Damage> {
+    if let Ok(text) = str::from_utf8(bytes)
+        && text.is_ascii()
+        && !text.contains('\\')
+    {
+        return Ok(text.to_owned());
+    }
     let bad = || Damage::at_line(line.number, line.position, DamageKind::Escape);
     let mut units: Vec<u16> = Vec::with_capacity(bytes.len());
     let mut rest = bytes;

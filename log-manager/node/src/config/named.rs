@@ -34,6 +34,12 @@ impl Named {
         self.inherited |= bit(key);
     }
 
+    pub(super) fn inherit_where(&mut self, is_inherited: impl Fn(&str) -> bool) {
+        for (index, key) in topic_keys().enumerate() {
+            self.inherited |= u64::from(is_inherited(key)) << index;
+        }
+    }
+
     pub(super) fn inherits(&self, key: &str) -> bool {
         self.inherited != 0 && self.inherited & bit(key) != 0
     }

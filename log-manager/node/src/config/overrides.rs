@@ -60,8 +60,7 @@ impl LogConfig {
     }
 
     pub(crate) fn inheriting(&self, is_inherited: impl Fn(&str) -> bool) -> Self {
-        let keys = topic_keys().filter(|key| is_inherited(key));
-        self.edited(|it| keys.for_each(|key| it.named.inherit(key)))
+        self.edited(|it| it.named.inherit_where(is_inherited))
     }
 
     /// Returns the config of a log with these values and `defaults`.

@@ -146,7 +146,8 @@ fn parse(stored: &Properties) -> Result<LogConfig, ConfigError> {
         let is_marked = |key: &str| is_limit(key) && stored.value(&inherited(key)).is_some();
         return Ok(config.inheriting(is_marked));
     };
-    let is_inherited = |key: &str| overrides.split([',', ' ', '\t']).all(|it| it != key);
+    let overrides: Vec<_> = overrides.split([',', ' ', '\t']).collect();
+    let is_inherited = |key: &str| !overrides.contains(&key);
     let config = config.inheriting(is_inherited).resting_on(&with_suffix(DEFAULT)?);
     Ok(config.detached_if(stored.value(DETACHED) == Some("true")))
 }
