@@ -21,6 +21,7 @@ use alluvium_segment::SegmentConfig;
 
 pub use broker::{BrokerConfig, BrokerConfigBuilder, UnknownKey};
 pub use error::{ConfigError, Expected};
+pub(crate) use layers::LIMITS;
 pub(crate) use properties::{is_log_synonym, is_static_only, topic_values};
 pub use tiering::TieringConfig;
 pub use value::{CleanupPolicy, CompressionType};
@@ -273,8 +274,10 @@ impl LogConfig {
         retention_ms: Option<u64>,
         retention_bytes: Option<u64>,
     ) -> Self {
-        let others = Settings::clone(&self.0);
-        Self(Arc::new(Settings { retention_bytes, retention_ms, cleanup_policy, ..others }))
+        self.edited(|it| {
+            it.cleanup_policy = cleanup_policy;
+            (it.retention_ms, it.retention_bytes) = (retention_ms, retention_bytes);
+        })
     }
 
     /// Returns a copy whose retention limits are those of the local tier.

@@ -107,13 +107,19 @@ struct Topic {
     named: Option<LogConfig>,
     /// The config found in a partition directory. New partitions inherit it.
     stored: Option<LogConfig>,
+    /// Whether a partition's file was written with other defaults.
+    is_outdated: bool,
+}
+
+impl Topic {
+    fn new(declared: Option<LogConfig>, stored: Option<LogConfig>) -> Self {
+        Self { named: declared.clone(), declared, stored, is_outdated: false }
+    }
 }
 
 impl Topics {
     pub(super) fn declared(configs: HashMap<String, LogConfig>) -> Self {
-        let topic =
-            |it: LogConfig| Topic { declared: Some(it.clone()), named: Some(it), stored: None };
-        Self(configs.into_iter().map(|(name, it)| (name, topic(it))).collect())
+        Self(configs.into_iter().map(|(name, it)| (name, Topic::new(Some(it), None))).collect())
     }
 
     pub(super) fn named(&self, topic: &str) -> Option<&LogConfig> {
@@ -184,7 +190,8 @@ impl Shared {
         };
         let logs = self.logs_of(topic);
         if logs.is_empty() && !given.is_complete() {
-            given.layered_over(&self.node.topic_defaults(topic))?;
+            let defaults = self.node.new_topic_defaults(topic);
+            given.layered_over(&defaults.unwrap_or_else(|| self.node.topic_defaults(topic)))?;
         }
         let updates = logs.iter().map(|(partition, log)| self.plan(partition, log, &given));
         let updates = updates.collect::<Result<_, _>>()?;
@@ -241,7 +248,10 @@ impl Shared {
         let found = self.find_config(partition, path)?;
         if found.unknown().is_none() {
             if StoredConfig::exists(path) {
-                self.topics.write().entry(topic).stored = Some(found.deletion_config());
+                let mut topics = self.topics.write();
+                let topic = topics.entry(topic);
+                topic.stored = Some(found.deletion_config());
+                topic.is_outdated |= found.is_outdated();
             }
             if found.deletion_config() != *found.config() && !given.names("retention.ms") {
                 tracing::warn!(%partition, "Kafka's default retention is unknown; set `log.retention.ms`");
@@ -335,7 +345,7 @@ impl Shared {
         let mut topics = self.topics.write();
         let declared = topics.0.remove(topic).and_then(|it| it.declared);
         if declared.is_some() || stored.is_some() {
-            *topics.entry(topic) = Topic { named: declared.clone(), declared, stored };
+            *topics.entry(topic) = Topic::new(declared, stored);
         }
     }
 
@@ -374,25 +384,19 @@ impl Shared {
         partition: &TopicPartition,
         log: &Log,
     ) -> Result<(), ManagerError> {
-        let (topic, dir, own) = (partition.topic(), log.dir().path(), log.config());
-        let (named, sibling) =
-            (topics.named(topic), topics.0.get(topic).and_then(|it| it.stored.clone()));
-        if let Some(mut config) = sibling.filter(|_| !StoredConfig::exists(&dir)) {
-            // A standalone log can have stored its config for one partition only.
-            if log.size_bytes() > 0 && !config.deletes_like(&own) {
-                config = config.keeping(&own);
-            }
-            let config = named.map_or(Ok(config.clone()), |it| it.layered_over(&config))?;
-            self.apply(&Update::new(partition, log, config, true))?;
-        } else if let Some(named) = named {
-            self.apply(&self.plan(partition, log, named)?)?;
-        } else if !self.unknown_configs.contains_key(partition) {
-            let is_outdated = StoredConfig::is_outdated(self.pool.io(), &dir, &own);
-            if self.retried(is_outdated.map_err(|it| log_failed(log, node_failed(&dir, it))))? {
-                self.store_config(log, &own)?;
-            }
+        let Some(topic) = topics.0.get(partition.topic()) else { return Ok(()) };
+        let sibling = topic.stored.as_ref().filter(|_| !StoredConfig::exists(&log.dir().path()));
+        if let Some(sibling) = sibling {
+            let config = log.config().following(sibling, log.size_bytes() > 0);
+            let config = topic.named.clone().unwrap_or_default().layered_over(&config)?;
+            self.apply(&Update::new(partition, log, config, true))
+        } else if let Some(named) = &topic.named {
+            self.apply(&self.plan(partition, log, named)?)
+        } else if topic.is_outdated && !self.unknown_configs.contains_key(partition) {
+            self.store_config(log, &log.config())
+        } else {
+            Ok(())
         }
-        Ok(())
     }
 
     /// Like [`apply_config`](Self::apply_config), for a log that startup has not loaded.

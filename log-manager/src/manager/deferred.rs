@@ -120,6 +120,9 @@ impl Shared {
     }
 
     pub(super) fn load_deferred_topic(&self, topic: &str) -> Result<(), ManagerError> {
+        if self.deferred.is_empty() {
+            return Ok(());
+        }
         let indexes = self.partitions_of.get(topic).map(|it| it.clone()).unwrap_or_default();
         indexes
             .into_iter()

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 
 use alluvium_log_manager::{Log, LogManager, NewLog, ShortagePolicy};
 use alluvium_record_format::Offset;
+use alluvium_recovery::Copies;
 use alluvium_segment::IoCall;
 
 use crate::cluster::{Cluster, t};
@@ -45,4 +46,25 @@ fn a_repeated_truncation_still_lowers_the_stored_recovery_point() {
     assert_eq!([log.recovery_point(), log.log_end_offset()], [Offset::new(9); 2]);
     log.unhosted().truncate_to(Offset::new(3)).unwrap();
     assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n1\nt 0 3\n");
+}
+
+#[test]
+fn a_failed_removal_keeps_the_files_and_is_retried_only_after_a_shortage() {
+    for (kind, is_retried) in [(ErrorKind::OutOfMemory, true), (ErrorKind::Other, false)] {
+        let cluster = Cluster::new(1);
+        let (manager, _) = cluster.options().copies(Copies::Sole).start().unwrap();
+        fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
+        manager.delete(&t(0)).unwrap();
+        let is_left = || cluster.list("d1").iter().any(|it| it.ends_with("-delete"));
+        cluster.faults.fail_once(kind, |it| matches!(it, IoCall::SyncDir { .. }));
+        cluster.clock.advance_ms(60_000);
+        manager.remove_deleted_logs().unwrap_err();
+        assert!(is_left());
+        assert_eq!(manager.offline_dirs().is_empty(), is_retried);
+
+        cluster.clock.advance_ms(60_000);
+        manager.remove_deleted_logs().unwrap();
+        assert_eq!(is_left(), !is_retried);
+        assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n0\n");
+    }
 }

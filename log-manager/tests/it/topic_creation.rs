@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::thread;
 
-use alluvium_log_manager::{ErrorCode, Log, LogManager, NewLog};
+use alluvium_log_manager::{ErrorCode, Log, LogConfig, LogManager, NewLog};
 
 use crate::cluster::{Cluster, t};
 use crate::disk::append_records;
@@ -81,4 +81,20 @@ fn a_topic_with_a_partition_on_an_unreadable_disk_is_neither_shortened_nor_chang
         create(&manager, 2, "retention.ms").unwrap_err();
         assert_eq!(manager.log(&t(left)).unwrap().config().segment_ms(), 2);
     }
+}
+
+#[test]
+fn a_default_that_existing_topics_keep_does_not_conflict_with_a_new_topic() {
+    let cluster = Cluster::new(2);
+    let lag = LogConfig::builder().min_compaction_lag_ms(1000).build().unwrap();
+    let config = cluster.config().to_builder().log_defaults(lag).build().unwrap();
+    let manager = LogManager::start(config).unwrap();
+    manager.create_topic("old", 1, [], &NewLog::new()).unwrap();
+    manager.stop(None).unwrap();
+
+    let (manager, _) = cluster.start();
+    let lag_of = |log: &Log| log.config().min_compaction_lag_ms();
+    let logs = create(&manager, 3, "max.compaction.lag.ms").unwrap();
+    assert_eq!(logs.iter().map(lag_of).collect::<Vec<_>>(), [0; 3]);
+    assert_eq!(lag_of(&manager.topic("old").unwrap()[0]), 1000);
 }

@@ -1,12 +1,13 @@
 //! The config of a log. A standalone log applies and stores the caller's keys itself.
 
+use std::fs::DirEntry;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig};
-use alluvium_segment::Io;
 use alluvium_segment::files::{META_PROPERTIES, is_managed};
+use alluvium_segment::{FileKind, Io, SegmentFileName};
 use arc_swap::Guard;
 
 use super::{Log, LogError, LogHost, LogOptions, Shared, reschedule_flush};
@@ -218,22 +219,6 @@ fn may_store(dir: &Path, owns_state: bool) -> bool {
     (owns_state && !dir.with_file_name(META_PROPERTIES).exists()) || StoredConfig::exists(dir)
 }
 
-/// Returns `found`, changed to delete no more than the config of a manager's topic allows.
-fn keeping_siblings(
-    partition: &PartitionPath,
-    given: &LogConfig,
-    found: &LogConfig,
-) -> Result<LogConfig, LogError> {
-    let (path, dir) = (partition.path(), partition.log_dir());
-    let is_needed = !given.is_complete() && is_managed(dir) && !StoredConfig::exists(path);
-    let sibling = is_needed.then(|| StoredConfig::of_sibling(&Io::new(), partition)).transpose();
-    let sibling = sibling.map_err(|it| LogError::directory(dir, it))?.flatten();
-    let Some(sibling) = sibling.filter(|it| !it.deletes_like(found)) else {
-        return Ok(found.clone());
-    };
-    Ok(given.layered_over(&found.keeping(&sibling))?.complete())
-}
-
 /// Returns the node's config with the `given` keys, and whether it is known.
 fn resolve(
     node: &Node,
@@ -247,7 +232,26 @@ fn resolve(
         trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
         return Ok((found.config().clone(), false));
     }
-    Ok((keeping_siblings(partition, given, found.config())?, true))
+    let dir = partition.log_dir();
+    if !given.is_complete()
+        && is_managed(dir)
+        && !StoredConfig::exists(path)
+        && let Some(sibling) = StoredConfig::of_sibling(&Io::new(), partition)
+            .map_err(|it| LogError::directory(dir, it))?
+    {
+        let config = found.config().following(&sibling, may_have_records(path));
+        return Ok((found.replaced_by(&given.layered_over(&config)?.complete()), true));
+    }
+    Ok((found.config().clone(), true))
+}
+
+fn may_have_records(dir: &Path) -> bool {
+    let is_filled = |file: DirEntry| {
+        let name = SegmentFileName::parse(&file.file_name().to_string_lossy());
+        name.is_some_and(|it| it.kind == FileKind::Log)
+            && !file.metadata().is_ok_and(|it| it.len() == 0)
+    };
+    dir.read_dir().map_or(true, |mut files| files.any(|it| it.map_or(true, is_filled)))
 }
 
 fn node_of(partition: &PartitionPath) -> Result<Node, LogError> {

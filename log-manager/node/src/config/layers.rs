@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::named::topic_keys;
 use super::{CleanupPolicy, ConfigError, LogConfig, LogConfigBuilder, REMOTE_STORAGE, Settings};
 
-const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
+pub(crate) const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
 const POLICY: &str = "cleanup.policy";
 
 impl LogConfig {
@@ -130,6 +130,17 @@ impl LogConfig {
             it.min_compaction_lag_ms = it.min_compaction_lag_ms.max(other.min_compaction_lag_ms());
             it.max_compaction_lag_ms = it.max_compaction_lag_ms.max(it.min_compaction_lag_ms);
         })
+    }
+
+    /// Returns the config of a partition that has stored none, although `sibling` of the same topic
+    /// has. A standalone log can have stored that for itself only, so existing records are kept.
+    #[must_use]
+    pub fn following(&self, sibling: &Self, has_records: bool) -> Self {
+        if has_records && !sibling.deletes_like(self) {
+            sibling.keeping(self)
+        } else {
+            sibling.clone()
+        }
     }
 
     /// Returns whether the caller set the cleanup policy or a retention limit.

@@ -49,6 +49,16 @@ macro_rules! settings {
                 }
             }
 
+            /// Compares the values of one of `KEYS`, without formatting them.
+            #[expect(clippy::allow_attributes, reason = "one config does not use this")]
+            #[allow(dead_code, clippy::float_cmp, reason = "depends on the settings")]
+            fn has_same_value(&self, other: &Self, key: &str) -> Option<bool> {
+                match key {
+                    $($key => Some(self.0.$name == other.0.$name),)*
+                    _ => None,
+                }
+            }
+
             $(
                 $(#[$also_doc])*
                 #[must_use]

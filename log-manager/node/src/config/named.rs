@@ -59,12 +59,12 @@ impl Named {
     }
 
     /// Makes the unset keys keep the values that they have.
-    pub(super) const fn settle(&mut self) {
+    pub(super) const fn clear_unset(&mut self) {
         self.unset = 0;
     }
 
     /// Names every key. Those that had no name are inherited from `defaults`.
-    pub(super) fn rest_on(&mut self, defaults: &LogConfig) {
+    pub(super) fn set_defaults(&mut self, defaults: &LogConfig) {
         let (inherited, defaults) = (self.inherited | !self.keys, Some(defaults.clone()));
         *self = Self { keys: u64::MAX, inherited, defaults, ..Self::default() };
     }

@@ -35,7 +35,7 @@ impl LogConfig {
     /// Returns the config of a log that has these values as its defaults, and overrides none.
     #[must_use]
     pub fn without_overrides(&self) -> Self {
-        self.inheriting(|_| true).resting_on(&self.edited(|it| it.named.record_all()))
+        self.inheriting(|_| true).with_defaults(&self.edited(|it| it.named.record_all()))
     }
 
     /// Returns a config that unsets every key, like [`from_changes`](Self::from_changes) with these
@@ -51,12 +51,22 @@ impl LogConfig {
     /// Returns whether `key` follows its default. A value that differs from it is an override,
     /// whatever has changed it.
     pub(crate) fn inherits(&self, key: &str) -> bool {
-        self.0.named.inherits(key)
-            && self.defaults().is_none_or(|it| it.text_of(key) == self.text_of(key))
+        let is_same = |it: &Self| {
+            self.has_same_value(it, key).unwrap_or_else(|| {
+                (it.tiering(), it.remote_storage()) == (self.tiering(), self.remote_storage())
+                    || it.text_of(key) == self.text_of(key)
+            })
+        };
+        self.0.named.inherits(key) && self.defaults().is_none_or(is_same)
     }
 
     pub(crate) fn inherited_keys(&self) -> impl Iterator<Item = &'static str> {
         topic_keys().filter(|key| self.inherits(key))
+    }
+
+    /// Returns the defaults of a log, unless it overrides every key.
+    pub(crate) fn followed_defaults(&self) -> Option<&Self> {
+        self.inherited_keys().next().and(self.defaults())
     }
 
     pub(crate) fn inheriting(&self, is_inherited: impl Fn(&str) -> bool) -> Self {
@@ -64,8 +74,8 @@ impl LogConfig {
     }
 
     /// Returns the config of a log with these values and `defaults`.
-    pub(crate) fn resting_on(&self, defaults: &Self) -> Self {
-        self.edited(|it| it.named.rest_on(defaults))
+    pub(crate) fn with_defaults(&self, defaults: &Self) -> Self {
+        self.edited(|it| it.named.set_defaults(defaults))
     }
 
     /// Returns whether the log keeps none of the defaults that its log directory has stored.
@@ -76,12 +86,12 @@ impl LogConfig {
     pub(crate) fn detached_if(self, is_detached: bool) -> Self {
         let defaults = self.defaults().filter(|_| is_detached);
         let defaults = defaults.map(|it| it.edited(|it| it.named.is_detached = true));
-        defaults.map(|it| self.resting_on(&it)).unwrap_or(self)
+        defaults.map(|it| self.with_defaults(&it)).unwrap_or(self)
     }
 
     /// Returns a copy whose unset keys keep their values, instead of taking a log's defaults.
-    pub(crate) fn settled(&self) -> Self {
-        self.edited(|it| it.named.settle())
+    pub(crate) fn without_unset(&self) -> Self {
+        self.edited(|it| it.named.clear_unset())
     }
 }
 
@@ -94,7 +104,7 @@ impl LogConfigBuilder {
                 self.0.named.inherit(key);
             }
         }
-        self.0.named.rest_on(defaults);
+        self.0.named.set_defaults(defaults);
         self.build()
     }
 }

@@ -9,8 +9,9 @@ use alluvium_segment::{Io, PartitionDirName, PartitionDirState, SegmentFileName,
 use super::dir_kind::names;
 use super::partition_path::is_same_dir;
 use super::probe::Probe;
-use super::values::{DELETION_KEYS, Values, is_limit};
+use super::values::{DELETION_KEYS, Values};
 use super::{ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig, UnknownConfig};
+use crate::config::LIMITS;
 use crate::{CleanupPolicy, LogConfig};
 
 const LAGS: [&str; 2] = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
@@ -37,13 +38,7 @@ impl Node {
         {
             return Ok(());
         }
-        let (probe, mut siblings) = (Probe::default(), Vec::new());
-        // An unreadable directory is offline.
-        for listed in self.log_dirs.iter().map(|it| partition.siblings_in(it.path())) {
-            siblings.extend(probe.ok(listed).into_iter().flatten());
-        }
-        probe.finish()?;
-        siblings.retain(|it| it.file_name() != dir.file_name());
+        let siblings = self.siblings(partition)?;
         let stored = siblings.iter().find(|it| StoredConfig::exists(it));
         let is_detached = fresh.is_some();
         let config = match stored.or(siblings.first().filter(|_| is_detached)) {
@@ -56,6 +51,29 @@ impl Node {
         };
         let Some(config) = config else { return Ok(()) };
         StoredConfig::write(io, dir, &config.detached_if(is_detached)).map_err(NodeError::file)
+    }
+
+    /// Returns the directories of the topic's other partitions, or only one with a stored config.
+    fn siblings(&self, partition: &PartitionPath) -> Result<Vec<PathBuf>, NodeError> {
+        let Some(own) = partition.name() else { return Ok(Vec::new()) };
+        // Partitions are created in order, so this usually avoids the listing.
+        for number in
+            [own.partition - 1, own.partition.wrapping_add(1)].into_iter().filter(|it| *it >= 0)
+        {
+            let name = PartitionDirName::new(&own.topic, number).to_string();
+            let mut dirs = self.log_dirs.iter().map(|it| it.path().join(&name));
+            if let Some(adjacent) = dirs.find(|it| StoredConfig::exists(it)) {
+                return Ok(vec![adjacent]);
+            }
+        }
+        let (probe, mut siblings) = (Probe::default(), Vec::new());
+        // An unreadable directory is offline.
+        for listed in self.log_dirs.iter().map(|it| partition.siblings_in(it.path())) {
+            siblings.extend(probe.ok(listed).into_iter().flatten());
+        }
+        probe.finish()?;
+        siblings.retain(|it| it.file_name() != partition.path().file_name());
+        Ok(siblings)
     }
 
     /// Stores the topic defaults in a log directory, if a topic would keep any of them. The next
@@ -80,9 +98,11 @@ impl Node {
         Ok(())
     }
 
-    /// Returns the config of a new topic, if it differs from that of an existing one.
-    fn new_topic_defaults(&self, topic: &str) -> Option<LogConfig> {
-        self.defaults.stored.first()?;
+    /// Returns the defaults of a new topic, if they differ from [those](Self::topic_defaults) of an
+    /// existing one.
+    #[must_use]
+    pub fn new_topic_defaults(&self, topic: &str) -> Option<LogConfig> {
+        self.defaults.stored.first().filter(|_| self.kind == NodeKind::Standalone)?;
         let mut values = self.defaults.for_topic(topic).0;
         let mut current = values.build(&mut Vec::new());
         self.keep_defaults(&mut values, None, None);
@@ -143,7 +163,7 @@ impl Node {
         // The file confirms a default that the program does not name. Limits remain assumptions.
         let is_confirmed = |key| {
             let default = values.0.get(key).map(|it| &it.value);
-            !(is_limit(key) || self.is_named(values, key))
+            !(LIMITS.contains(&key) || self.is_named(values, key))
                 && file.value(key).is_some_and(|it| Some(&it) == default)
         };
         let defaults = followed.iter().filter(|key| !is_confirmed(**key));

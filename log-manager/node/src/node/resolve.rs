@@ -55,7 +55,7 @@ impl Node {
         let defaults = self.build_defaults(values.clone());
         let of_broker = self.evidence.broker_topics.iter().filter_map(|copy| copy.get(topic));
         errors.extend(values.apply(ConfigSource::Stored, of_broker.clone().flatten()));
-        let followed = file.map(|it| self.apply_overrides(&mut values, &it));
+        let followed = file.as_ref().map(|it| self.apply_overrides(&mut values, it));
         let is_stored = followed.is_some() || of_broker.count() > 0;
 
         let probe = Probe::default();
@@ -96,8 +96,13 @@ impl Node {
             (Some(keys), source) => source != ConfigSource::Override && keys.contains(&key),
             (None, source) => source > ConfigSource::InternalTopic,
         };
-        config.config =
-            config.config.inheriting(is_inherited).resting_on(&defaults).detached_if(is_detached);
+        config.config = config
+            .config
+            .inheriting(is_inherited)
+            .with_defaults(&defaults)
+            .detached_if(is_detached);
+        let stored_defaults = file.as_ref().and_then(LogConfig::followed_defaults);
+        config.is_outdated = stored_defaults.is_some_and(|it| *it != defaults);
         config.guesses_retention_time = self.guesses_retention_time(&config.values);
         if config.assumed_from.is_none() && !self.has_static_config {
             config.assumed_from = Some(ConfigSource::Default);
@@ -271,6 +276,7 @@ impl TopicDefaults {
             shortage: all_errors().find_map(|error| Shortage::of(error)),
             assumed_from: (!facts.is_confirmed).then_some(ConfigSource::DynamicBroker),
             is_standalone: false,
+            is_outdated: false,
             guesses_retention_time: false,
             config,
             values,

@@ -5,8 +5,9 @@ use std::path::Path;
 use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::{Io, files};
 
-use super::values::{DELETION_KEYS, is_limit};
+use super::values::DELETION_KEYS;
 use super::{ConfigSource, NodeError, PartitionPath};
+use crate::config::LIMITS;
 use crate::{ConfigError, LogConfig};
 
 /// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
@@ -101,17 +102,6 @@ impl StoredConfig {
         replace_file(io, &partition_dir.join(Self::FILE_NAME), Self::text(config).as_bytes())
     }
 
-    /// Returns whether the file has other defaults than `config`. A file without any is current.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`read`](Self::read).
-    pub fn is_outdated(io: &Io, dir: &Path, config: &LogConfig) -> Result<bool, NodeError> {
-        let Some(current) = followed_defaults(config) else { return Ok(false) };
-        let stored = Self::read(io, dir)?;
-        Ok(stored.as_ref().and_then(LogConfig::defaults).is_some_and(|it| it != current))
-    }
-
     /// Returns the content of the file.
     #[must_use]
     pub fn text(config: &LogConfig) -> String {
@@ -122,7 +112,7 @@ impl StoredConfig {
         for key in config.inherited_limits() {
             properties.set(&inherited(key), "true");
         }
-        if let Some(defaults) = followed_defaults(config) {
+        if let Some(defaults) = config.followed_defaults() {
             let keys: Vec<_> = config.overrides().into_keys().collect();
             properties.set(OVERRIDES, keys.join(","));
             properties.set(DETACHED, config.is_detached().to_string());
@@ -143,18 +133,14 @@ fn parse(stored: &Properties) -> Result<LogConfig, ConfigError> {
     };
     let config = with_suffix("")?;
     let Some(overrides) = stored.value(OVERRIDES) else {
-        let is_marked = |key: &str| is_limit(key) && stored.value(&inherited(key)).is_some();
+        let is_marked =
+            |key: &str| LIMITS.contains(&key) && stored.value(&inherited(key)).is_some();
         return Ok(config.inheriting(is_marked));
     };
     let overrides: Vec<_> = overrides.split([',', ' ', '\t']).collect();
     let is_inherited = |key: &str| !overrides.contains(&key);
-    let config = config.inheriting(is_inherited).resting_on(&with_suffix(DEFAULT)?);
+    let config = config.inheriting(is_inherited).with_defaults(&with_suffix(DEFAULT)?);
     Ok(config.detached_if(stored.value(DETACHED) == Some("true")))
-}
-
-/// Returns the defaults of a log, unless it overrides every key.
-fn followed_defaults(config: &LogConfig) -> Option<&LogConfig> {
-    config.inherited_keys().next().and(config.defaults())
 }
 
 const OVERRIDES: &str = "overrides";

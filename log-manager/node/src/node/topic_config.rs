@@ -27,6 +27,7 @@ pub struct TopicConfig {
     pub(super) is_standalone: bool,
     /// Whether `retention.ms` is Kafka's default, which an unseen `server.properties` may replace.
     pub(super) guesses_retention_time: bool,
+    pub(super) is_outdated: bool,
     pub(super) errors: Vec<NodeError>,
     /// The shortage that kept a source from being read.
     pub(super) shortage: Option<Shortage>,
@@ -100,7 +101,7 @@ impl TopicConfig {
             self.values.set(ConfigSource::Override, key, value);
         }
         // The defaults of an unknown config are guesses too.
-        let keys = if self.unknown.is_some() { &given.settled() } else { given };
+        let keys = if self.unknown.is_some() { &given.without_unset() } else { given };
         self.config = self.replaced_by(&keys.layered_over(&self.deletion_config())?.complete());
         self.guesses_retention_time = false;
         let has_policy =
@@ -132,6 +133,12 @@ impl TopicConfig {
     #[must_use]
     pub const fn unknown(&self) -> Option<&UnknownConfig> {
         self.unknown.as_ref()
+    }
+
+    /// Returns whether the partition's stored config was written with other defaults.
+    #[must_use]
+    pub const fn is_outdated(&self) -> bool {
+        self.is_outdated
     }
 
     /// Returns whether the cleaner has compacted this topic although the assumed policy deletes.

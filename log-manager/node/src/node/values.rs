@@ -15,11 +15,6 @@ pub(super) const DELETION_KEYS: [&str; 5] = [
     "min.compaction.lag.ms",
 ];
 
-/// Returns whether a topic key is `retention.ms` or `retention.bytes`.
-pub(super) fn is_limit(key: &str) -> bool {
-    key.starts_with("retention.")
-}
-
 /// Where a config value was set. The variants are in order of precedence, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -134,8 +129,7 @@ impl Values {
 
 impl LogConfig {
     /// Returns whether retention and compaction delete the same records under both configs.
-    #[must_use]
-    pub fn deletes_like(&self, other: &Self) -> bool {
+    pub(crate) fn deletes_like(&self, other: &Self) -> bool {
         DELETION_KEYS.iter().all(|key| self.value(key) == other.value(key))
     }
 }
