@@ -53,10 +53,11 @@ fn a_failed_removal_keeps_the_files_and_is_retried_only_after_a_shortage() {
     for (kind, is_retried) in [(ErrorKind::OutOfMemory, true), (ErrorKind::Other, false)] {
         let cluster = Cluster::new(1);
         let (manager, _) = cluster.options().copies(Copies::Sole).start().unwrap();
-        fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
+        let log = manager.get_or_create(&t(0), &NewLog::new()).unwrap();
+        fill(&log);
         manager.delete(&t(0)).unwrap();
         let is_left = || cluster.list("d1").iter().any(|it| it.ends_with("-delete"));
-        cluster.faults.fail_once(kind, |it| matches!(it, IoCall::SyncDir { .. }));
+        cluster.faults.fail_once(kind, |it| matches!(it, IoCall::Remove { .. }));
         cluster.clock.advance_ms(60_000);
         manager.remove_deleted_logs().unwrap_err();
         assert!(is_left());
