@@ -309,6 +309,11 @@ impl PartitionDir {
         self.segments.lock().values().flatten().filter_map(Weak::upgrade).collect()
     }
 
+    /// Returns the open segments with this base offset, oldest first.
+    pub(crate) fn segments_at(&self, base: Offset) -> Vec<Arc<Segment>> {
+        self.segments.lock().get(&base).into_iter().flatten().filter_map(Weak::upgrade).collect()
+    }
+
     /// Removes the entries of dropped segments with this base offset.
     pub(crate) fn forget(&self, base: Offset) {
         let mut segments = self.segments.lock();

@@ -77,8 +77,7 @@ impl PartitionDir {
     ///
     /// Its handles return `Gone`, and [`Segment::open`] reads the file again.
     pub fn invalidate(&self, file: SegmentFileName) {
-        let open = self.segments.lock().get(&file.offset).cloned().unwrap_or_default();
-        let open = open.iter().filter_map(std::sync::Weak::upgrade);
+        let open = self.segments_at(file.offset).into_iter();
         open.filter(|it| it.name(FileKind::Log) == file).for_each(|it| it.detach());
     }
 

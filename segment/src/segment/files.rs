@@ -1,8 +1,8 @@
 //! Flushing, renaming and deleting a segment's files, and their modification time.
 
 use std::fs::{FileTimes, metadata};
-use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +11,8 @@ use alluvium_record_format::{CorruptKind, Corruption, Position, Timestamp};
 
 use super::{Segment, slot};
 use crate::error::{IoOp, SegmentError};
-use crate::names::{FileKind, Suffix};
+use crate::names::{FileKind, SegmentFileName, Suffix};
+use crate::partition_dir::PartitionDir;
 use crate::walk::to_usize;
 
 impl Segment {
@@ -128,6 +129,9 @@ impl Segment {
         self.check_alive()?;
         match kind {
             FileKind::Log => {
+                if suffix == Suffix::Deleted && self.suffix() != suffix {
+                    self.delete_predecessors()?;
+                }
                 let _gate = self.log.hold();
                 self.remove_key_index();
                 self.rename_held(kind, suffix).map(drop)
@@ -162,17 +166,24 @@ impl Segment {
         }
     }
 
+    /// Deletes the earlier segments that have this one's `.deleted` name. They would otherwise read
+    /// its files, and unlink them when their own delay ends.
+    fn delete_predecessors(&self) -> Result<(), SegmentError> {
+        let others = self.dir.segments_at(self.base);
+        others
+            .iter()
+            .filter(|it| it.suffix() == Suffix::Deleted)
+            .try_for_each(|it| it.delete_files())
+    }
+
     /// Renames a file whose slot the caller holds, and returns its new path.
     fn rename_held(&self, kind: FileKind, suffix: Suffix) -> Result<PathBuf, SegmentError> {
         let dir = self.dir.pin();
         let from = dir.join(self.name(kind).to_string());
         let to = dir.join(self.name(kind).with_suffix(suffix).to_string());
-        // An earlier segment with this base offset has the same `.deleted` name, so its delayed
-        // deletion can unlink the file before a retry.
-        let may_be_missing = kind != FileKind::Log || (suffix == Suffix::Deleted && from == to);
         match self.dir.io().rename(&from, &to) {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::NotFound && may_be_missing => {}
+            Err(error) if error.kind() == ErrorKind::NotFound && kind != FileKind::Log => {}
             Err(error) => return Err(SegmentError::file(IoOp::Rename, &from, error)),
         }
         self.suffixes[slot(kind)].store(suffix.to_u8(), Ordering::Release);
@@ -263,5 +274,22 @@ impl Segment {
             }
         }
         Ok(())
+    }
+}
+
+impl PartitionDir {
+    /// Unlinks a `.deleted` file that has no [`Segment`], such as one that recovery has marked.
+    /// Does nothing if a later segment has taken its name.
+    ///
+    /// # Errors
+    ///
+    /// Returns the failure of the system call.
+    pub fn unlink_deleted(&self, path: &Path) -> io::Result<()> {
+        let name = path.file_name().and_then(|it| SegmentFileName::parse(it.to_str()?));
+        let name = name.filter(|it| it.kind != FileKind::Snapshot);
+        let segments = name.map(|it| self.segments_at(it.offset)).unwrap_or_default();
+        let _no_rename = segments.iter().map(|it| it.log.hold()).collect::<Box<_>>();
+        let is_taken = segments.iter().any(|it| it.suffix() == Suffix::Deleted && !it.is_deleted());
+        if is_taken { Ok(()) } else { self.io().remove(path) }
     }
 }

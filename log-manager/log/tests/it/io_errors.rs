@@ -321,6 +321,8 @@ fn an_interrupted_deletion_resumes_after_its_predecessor_is_unlinked() {
         });
         delete().unwrap_err();
         log.delete_pending_files().unwrap();
+        let marked = format!("{:020}.log.deleted", if truncates { 9 } else { 0 });
+        assert!(log.dir().path().join(marked).exists());
         delete().unwrap();
         assert_eq!(bases(&log), if truncates { [0, 3, 6] } else { [3, 6, 9] });
         assert_eq!(read(&disk.reopen(log), 3).unwrap(), [(3, 5)]);

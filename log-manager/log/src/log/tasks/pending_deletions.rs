@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_platform::Shortage;
 use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::{Io, Segment};
+use alluvium_segment::{PartitionDir, Segment};
 
 use crate::log::{Log, LogError, Shared, bytes_of};
 use crate::sync::Mutex;
@@ -76,10 +76,10 @@ impl DeletedFiles {
         }
     }
 
-    fn unlink(&self, io: &Io) -> Result<(), LogError> {
+    fn unlink(&self, dir: &PartitionDir) -> Result<(), LogError> {
         self.segments.iter().try_for_each(|segment| segment.delete_files())?;
         for path in &self.snapshots {
-            match io.remove(path) {
+            match dir.unlink_deleted(path) {
                 Err(error) if Shortage::of(&error).is_some() => {
                     return Err(FileError::io(path, FileAction::Remove, error).into());
                 }
@@ -132,7 +132,7 @@ impl Shared {
         self.health.check()?;
         let (log, segments, bytes) = (self.name(), files.segments.len(), bytes_of(&files.segments));
         let _span = trace::info_span!("delete_files", log, segments, bytes).entered();
-        let unlinked = files.unlink(self.dir.io()).map_err(|error| self.failed(error));
+        let unlinked = files.unlink(&self.dir).map_err(|error| self.failed(error));
         match &unlinked {
             Ok(()) => {
                 *is_unlinked = true;
