@@ -240,12 +240,12 @@ impl Shared {
             Some(hosted) if hosted.dir.is_live() => return Ok(hosted),
             Some(Hosted { dir, .. }) => {
                 self.retire_failed_dirs();
-                return Err(ManagerError::Offline { path: dir.path().to_path_buf() });
+                return Err(dir.offline());
             }
             None => self.retire_failed_dirs(),
         }
         if let Some(dir) = self.offline.get(partition) {
-            return Err(ManagerError::Offline { path: dir.path().to_path_buf() });
+            return Err(dir.offline());
         }
         let partition_name = partition.to_string();
         Err(match self.why_unloaded(partition) {

@@ -99,7 +99,7 @@ impl LogManager {
             && let Some(dir) = shared.dirs.iter().find(|dir| !dir.is_live())
         {
             // The offline directory may hold the log.
-            return Err(ManagerError::Offline { path: dir.path().to_path_buf() });
+            return Err(dir.offline());
         }
 
         // The new partition inherits their config.
@@ -151,7 +151,7 @@ impl Shared {
         let canonical = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
         match self.dir(&canonical) {
             Some(dir) if dir.is_live() => Ok(Arc::clone(dir)),
-            Some(_) => Err(ManagerError::Offline { path: canonical }),
+            Some(dir) => Err(dir.offline()),
             None => Err(ManagerError::UnknownDir { path: canonical }),
         }
     }

@@ -153,7 +153,7 @@ impl DataDir {
     }
 
     pub(super) fn offline(&self) -> ManagerError {
-        ManagerError::Offline { path: self.path().to_path_buf() }
+        ManagerError::Offline { path: self.path().to_path_buf(), cause: self.failure() }
     }
 
     /// Returns a clone of the directory lock, unless it was released.
@@ -241,7 +241,7 @@ impl DataDir {
         let file = path.join(LogState::FILE_NAME);
         if !file.exists() {
             if entry(CheckpointKind::LogStart) > Some(state.log_start_offset) {
-                // The start file has refuted the entry, which a startup after a crash would trust.
+                // The start file has refuted the entry, which Kafka would trust.
                 self.log_starts.lower(io, self.path(), partition, state.log_start_offset)?;
             }
             return Ok(state);

@@ -97,11 +97,13 @@ pub enum ManagerError {
         source: Arc<LogError>,
     },
     /// The directory of the log, or one that may hold it, is offline.
-    #[error("{} is offline", path.display())]
+    #[error("{} is offline: {}", path.display(), cause.as_deref().unwrap_or("unknown cause"))]
     #[non_exhaustive]
     Offline {
         /// The log directory.
         path: PathBuf,
+        /// The failure that took it offline. It is text, so that it cannot pass for a shortage.
+        cause: Option<String>,
     },
     /// The log failed to load at startup because of a problem with its own files.
     #[error("{partition} could not be loaded")]

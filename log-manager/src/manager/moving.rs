@@ -78,7 +78,7 @@ impl LogManager {
             Err(ManagerError::Unknown { .. }) => {
                 // It may be on a disk that could not be listed.
                 if let Some(dir) = shared.dirs.iter().find(|dir| !dir.is_live()) {
-                    return Err(ManagerError::Offline { path: dir.path().to_path_buf() });
+                    return Err(dir.offline());
                 }
                 None
             }

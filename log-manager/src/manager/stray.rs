@@ -57,7 +57,7 @@ impl Shared {
         self.drop_future_first(partition)?;
         let name = self
             .set_aside(partition, &hosted.log, &hosted.dir)
-            .ok_or_else(|| ManagerError::Offline { path: hosted.dir.path().to_path_buf() })?;
+            .ok_or_else(|| hosted.dir.offline())?;
         hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
         self.logs.remove(partition);
         self.forget_config(partition);

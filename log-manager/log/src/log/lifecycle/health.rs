@@ -106,11 +106,12 @@ impl DirHealth {
         }
     }
 
-    /// Like [`fail`](Self::fail), and returns the resulting `Offline` error.
+    /// Like [`fail`](Self::fail), and returns `Offline` with the first failure as its source.
     #[must_use]
     pub fn take_offline(&self, reason: LogError) -> LogError {
-        let source = Arc::new(reason);
-        self.fail(&source);
+        let reason = Arc::new(reason);
+        self.fail(&reason);
+        let source = self.failure().cloned().unwrap_or(reason);
         LogError::Offline { path: self.0.dir.clone(), source }
     }
 
