@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -19,7 +18,6 @@ use super::round::Rounds;
 use super::write::Write;
 use crate::log::OpenLog;
 use crate::log::consumers::ack::Ack;
-use crate::log::consumers::slowest;
 use crate::log::consumers::workers::Caller;
 use crate::log::keys::condition::KeyCondition;
 use crate::log::room::usage::Waiter;
@@ -27,8 +25,6 @@ use crate::values::error::{Error, ErrorKind, Result};
 
 /// The most bytes of appends that proceed even if their futures are dropped.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
-/// How long an append waits for an acknowledgement by its own task.
-const MAX_STALL: Duration = Duration::from_secs(1);
 
 /// What a job costs besides its batch.
 const JOB_BYTES: usize = 256;
@@ -67,8 +63,6 @@ struct Job {
     /// Whether the job waits for room in its log.
     is_parked: bool,
     waiter: Option<Waiter>,
-    /// The slowest position at which the queue began to wait for the caller, and when.
-    stalled: Option<(Option<u64>, Instant)>,
 }
 
 impl Job {
@@ -83,7 +77,6 @@ impl Job {
             searched: None,
             is_parked: false,
             waiter: None,
-            stalled: None,
         }
     }
 
@@ -108,22 +101,6 @@ impl Job {
     /// Returns whether the job must follow the earlier appends to its log.
     fn is_ordered(&self) -> bool {
         self.batch().is_some() || matches!(self.work, Work::Sync(u64::MAX))
-    }
-
-    /// Returns whether the full queue has waited for this job's own caller for too long. A task can
-    /// still acknowledge while its append is pending, so that is not certain at once.
-    fn waits_for_itself(&mut self, log: &OpenLog) -> bool {
-        let is_plain = match &self.work {
-            Work::Atomic(write) => write.acks.is_empty(),
-            _ => self.batch().is_some(),
-        };
-        let before = self.stalled.take();
-        if is_plain && log.is_blocked_by(self.caller) {
-            let position = slowest(&log.disk.state.entries(), log.name());
-            self.stalled =
-                before.filter(|it| it.0 == position).or_else(|| Some((position, Instant::now())));
-        }
-        self.stalled.is_some_and(|it| it.1.elapsed() >= MAX_STALL)
     }
 
     fn is_awaited(&self) -> bool {

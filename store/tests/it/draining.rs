@@ -314,12 +314,18 @@ fn a_reader_of_the_directory_counts_no_deleted_record_as_lag() {
 
 #[cfg(feature = "tokio")]
 #[tokio::test]
-async fn an_async_requeue_that_would_wait_for_itself_fails() {
+async fn an_async_append_waits_for_a_job_of_its_own_task() {
     let (_dir, store, _) = open();
     let queue = full_queue(&store, "queue");
-    queue.consumer("c").unwrap().records().next().unwrap().unwrap();
+    let worker = queue.consumer("c").unwrap();
+    worker.records().next().unwrap().unwrap();
     while queue.append(job()).is_ok() {}
-    assert_eq!(kind(queue.append_async(job()).await), ErrorKind::Full);
     assert_eq!(kind(store.atomic().append(&queue, job()).commit()), ErrorKind::Full);
-    assert_eq!(kind(store.atomic().append(&queue, job()).commit_async().await), ErrorKind::Full);
+    let work = async {
+        eventually(|| status(&store, "queue").blocked_for.as_millis() > 1500);
+        worker.ack_async(queue.end_offset() - 1).await
+    };
+    let atomic = store.atomic().append(&queue, job()).commit_async();
+    tokio::try_join!(queue.append_async(job()), atomic, work).unwrap();
+    assert_eq!(worker.records().count(), 2);
 }

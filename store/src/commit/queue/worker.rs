@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset};
 
 use super::searches::Searches;
-use super::{Job, Jobs, MAX_STALL, Queue, Work};
+use super::{Job, Jobs, Queue, Work};
 use crate::commit::rooms::Rooms;
 use crate::commit::round::Rounds;
 use crate::commit::write::Write;
@@ -18,7 +17,7 @@ use crate::log::OpenLog;
 use crate::log::append::Condition;
 use crate::log::consumers::workers::Caller;
 use crate::log::room::usage::Waiter;
-use crate::log::room::{Need, Purpose, waits_for_itself};
+use crate::log::room::{Need, Purpose};
 use crate::values::error::Error;
 use crate::values::merge::merge;
 use crate::values::units::{from_offset, to_offset};
@@ -32,8 +31,6 @@ pub(super) struct Worker {
 #[derive(Default)]
 struct Parked {
     jobs: Vec<Job>,
-    /// When the first job has waited for its own caller for too long.
-    deadline: Option<Instant>,
     full_logs: Vec<Arc<OpenLog>>,
     callers: HashSet<Caller>,
     /// The consumers that they acknowledge, each with the full log.
@@ -60,15 +57,9 @@ impl Parked {
         self.full_logs.iter().find(|it| write.appends_to(it) && !self.may_pass(it, caller))
     }
 
-    /// Parks a job, or fails it if it would wait forever.
     fn park(&mut self, job: &mut Job, full: Arc<OpenLog>) {
-        job.is_parked = !job.waits_for_itself(&full);
-        if !job.is_parked {
-            return job.written(Err(waits_for_itself(&full)));
-        }
+        job.is_parked = true;
         self.callers.insert(job.caller);
-        self.deadline =
-            job.stalled.map(|it| it.1 + MAX_STALL).into_iter().chain(self.deadline).min();
         Waiter::on(&mut job.waiter, &full.usage);
         if let Work::Atomic(write) = &job.work {
             self.consumers.extend(write.consumers().map(|it| (it.clone(), Arc::clone(&full))));
@@ -172,12 +163,7 @@ impl Worker {
         let mut jobs = self.queue.jobs.lock();
         let may_end = |it: &Jobs| it.is_closed && searches.is_empty();
         let is_idle = |it: &mut Jobs| it.admitted.is_empty() && !may_end(it) && !it.is_retry_due;
-        if let Some(deadline) = parked.deadline {
-            self.queue.has_work.wait_while_until(&mut jobs, is_idle, deadline);
-            jobs.is_retry_due |= deadline <= Instant::now();
-        } else {
-            self.queue.has_work.wait_while(&mut jobs, is_idle);
-        }
+        self.queue.has_work.wait_while(&mut jobs, is_idle);
         let new = Some(jobs.take()).filter(|it| !(it.is_empty() && may_end(&jobs)))?;
         let is_retry_due = mem::take(&mut jobs.is_retry_due);
         drop(jobs);
