@@ -30,12 +30,13 @@ const MAX_OVERTAKEN_READS: usize = 16;
 pub struct Records {
     pub(super) scan: Scan,
     /// Keeps the store open.
-    _store: Option<Arc<Engine>>,
+    #[cfg_attr(not(feature = "tokio"), expect(dead_code, reason = "only a stream reads it"))]
+    pub(super) store: Option<Arc<Engine>>,
 }
 
 impl Records {
     pub(super) fn new(cursor: Cursor, log: Option<&Log>) -> Self {
-        Self { scan: Scan::new(cursor), _store: log.map(|it| Arc::clone(&it.engine)) }
+        Self { scan: Scan::new(cursor), store: log.map(|it| Arc::clone(&it.engine)) }
     }
 
     /// Continues after corrupt or lost records, instead of ending.

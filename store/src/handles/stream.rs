@@ -1,7 +1,8 @@
-//! Async tailing. All file I/O runs on tokio's blocking pool.
+//! Async reads. All file I/O runs on tokio's blocking pool.
 
 use std::fmt;
 use std::future::poll_fn;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -9,17 +10,22 @@ use futures_core::Stream;
 
 use super::consumer::Consumer;
 use super::log::Log;
+use super::read::Records;
 use super::tail::Tail;
 use super::unblocked::call::{OnDrop, unblock};
 use crate::log::consumers::delivery::Delivery;
+use crate::log::cursor::Cursor;
 use crate::values::error::Result;
 use crate::values::stored_record::StoredRecord;
 
 type Item = Option<Result<StoredRecord>>;
-type Fetch = Pin<Box<dyn Future<Output = Result<(Tail, Item)>> + Send>>;
+type Fetch = Pin<Box<dyn Future<Output = Result<(Reader, Item)>> + Send>>;
 
 impl Log {
     /// Follows the log from `offset`, like [`tail`](Self::tail). Requires the `tokio` feature.
+    ///
+    /// To list a table, use [`records_async`](Self::records_async). A stream that the caller stops
+    /// at some offset misses the rows that were rewritten past it.
     pub fn stream(&self, offset: u64) -> RecordStream {
         self.tail(offset).into_stream()
     }
@@ -37,11 +43,45 @@ impl Tail {
     ///
     /// The stream of a read-only log occupies a thread of the blocking pool while it waits.
     pub const fn into_stream(self) -> RecordStream {
-        RecordStream { idle: Some(self), fetch: None }
+        RecordStream { idle: Some(Reader::Tail(self)), fetch: None }
     }
 }
 
-/// The async form of [`Tail`]. It occupies no thread while it waits.
+impl Records {
+    /// Converts the iterator to its async form, which has the same end and the same protection
+    /// from compaction. Requires the `tokio` feature.
+    pub const fn into_stream(self) -> RecordStream {
+        RecordStream { idle: Some(Reader::Records(self)), fetch: None }
+    }
+}
+
+enum Reader {
+    Tail(Tail),
+    Records(Records),
+}
+
+impl Reader {
+    const fn cursor(&mut self) -> &mut Cursor {
+        match self {
+            Self::Tail(tail) => &mut tail.cursor,
+            Self::Records(records) => &mut records.scan.cursor,
+        }
+    }
+
+    fn store(&self) -> PathBuf {
+        let (Self::Tail(Tail { store, .. }) | Self::Records(Records { store, .. })) = self;
+        store.as_ref().map(|it| it.path.clone()).unwrap_or_default()
+    }
+
+    fn read(&mut self, read_tail: fn(&mut Tail) -> Poll<Item>) -> Poll<Item> {
+        match self {
+            Self::Tail(tail) => read_tail(tail),
+            Self::Records(records) => Poll::Ready(records.next()),
+        }
+    }
+}
+
+/// The async form of [`Tail`] and [`Records`]. It occupies no thread while it waits.
 ///
 /// # Examples
 ///
@@ -59,8 +99,8 @@ impl Tail {
 /// ```
 #[must_use = "streams do nothing unless polled"]
 pub struct RecordStream {
-    /// The tail, unless `fetch` owns it.
-    idle: Option<Tail>,
+    /// The reader, unless `fetch` owns it.
+    idle: Option<Reader>,
     fetch: Option<Fetch>,
 }
 
@@ -75,21 +115,21 @@ impl Stream for RecordStream {
     type Item = Result<StoredRecord>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Item> {
-        if let Some(tail) = &mut self.idle
-            && tail.cursor.is_ready()
-            && let Poll::Ready(item) = tail.read()
+        if let Some(reader) = &mut self.idle
+            && reader.cursor().is_ready()
+            && let Poll::Ready(item) = reader.read(Tail::read)
         {
             return Poll::Ready(item);
         }
-        if let Some(tail) = self.idle.take() {
-            self.fetch = Some(Box::pin(fetch(tail)));
+        if let Some(reader) = self.idle.take() {
+            self.fetch = Some(Box::pin(fetch(reader)));
         }
         let Some(fetch) = &mut self.fetch else { return Poll::Ready(None) };
         let fetched = ready!(fetch.as_mut().poll(context));
         self.fetch = None;
-        let (mut tail, item) = fetched?;
-        tail.cursor.delivered.iter_mut().for_each(Delivery::claim);
-        self.idle = Some(tail);
+        let (mut reader, item) = fetched?;
+        reader.cursor().delivered.iter_mut().for_each(Delivery::claim);
+        self.idle = Some(reader);
         Poll::Ready(item)
     }
 }
@@ -100,15 +140,16 @@ impl fmt::Debug for RecordStream {
     }
 }
 
-async fn fetch(mut tail: Tail) -> Result<(Tail, Item)> {
+async fn fetch(mut reader: Reader) -> Result<(Reader, Item)> {
     loop {
-        let changed = tail.cursor.source.raw().map(|log| log.changed(log.version()));
-        let store = tail.store.as_ref().map(|it| it.path.clone()).unwrap_or_default();
+        let changed = reader.cursor().source.raw().map(|log| log.changed(log.version()));
         let polled;
-        (polled, tail) =
-            unblock(store, OnDrop::Cancel, move || (tail.read_or_pause(), tail)).await?;
+        (polled, reader) = unblock(reader.store(), OnDrop::Cancel, move || {
+            (reader.read(Tail::read_or_pause), reader)
+        })
+        .await?;
         if let Poll::Ready(item) = polled {
-            return Ok((tail, item));
+            return Ok((reader, item));
         }
         if let Some(changed) = changed {
             changed.await;

@@ -2,11 +2,12 @@
 
 pub(crate) mod call;
 
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 
 use self::call::{OnDrop, unblock};
 use super::consumer::Consumer;
 use super::log::Log;
+use super::stream::RecordStream;
 use crate::values::error::Result;
 use crate::values::stored_record::StoredRecord;
 
@@ -39,6 +40,30 @@ impl Log {
     pub async fn delete_consumer_async(&self, name: &str) -> Result<()> {
         let name = name.to_owned();
         self.unblock(OnDrop::Proceed, move |log| log.delete_consumer(&name)).await
+    }
+
+    /// The async form of [`records`](Self::records). The end is fixed when the call returns.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_store::{Config, Record, Result, Store};
+    ///
+    /// #[tokio::main(flavor = "current_thread")]
+    /// async fn main() -> Result<()> {
+    ///     let dir = tempfile::tempdir()?;
+    ///     let users = Store::open(&dir)?.log_with("users", Config::compacted())?;
+    ///     users.append_async([Record::new("user-1", "active")]).await?;
+    ///     let mut rows = users.records_async(..).await?;
+    ///     while let Some(row) = rows.next().await {
+    ///         assert_eq!(row?.key_str(), Some("user-1"));
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn records_async(&self, offsets: impl RangeBounds<u64>) -> Result<RecordStream> {
+        let offsets = (offsets.start_bound().cloned(), offsets.end_bound().cloned());
+        self.unblock(OnDrop::Cancel, move |log| Ok(log.records(offsets).into_stream())).await
     }
 
     /// The async form of [`last`](Self::last).
