@@ -24,6 +24,6 @@ pub use catalog::{Catalog, LocalCatalog, SegmentSet};
 pub use error::{Result, TieredError};
 pub use indexes::SegmentIndexes;
 pub use lineage::{Lineage, Span};
-pub use log::{RemoteFetch, TieredLog};
+pub use log::{DeletionGuard, RemoteFetch, TieredLog};
 pub use manifest::Manifest;
 pub use segment::{ObjectKind, PartitionId, RemoteSegment, SegmentKey, SegmentState};

@@ -10,6 +10,7 @@ mod replica;
 mod source;
 mod standalone;
 
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +42,14 @@ pub struct TieredLog {
     /// Whether other replicas upload too, so that segments must match the leader epochs.
     is_replicated: bool,
     state: Arc<State>,
+    guard: Option<Arc<dyn DeletionGuard>>,
+}
+
+/// Lets the owner of a [`TieredLog`] order its retention with other deletions.
+pub trait DeletionGuard: fmt::Debug + Send + Sync {
+    /// Calls `delete` once while no other deletion runs, or not at all to put it off. It raises the
+    /// log start offset or deletes local segments, and does not wait for the bucket.
+    fn permit(&self, delete: &mut dyn FnMut());
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +87,22 @@ impl TieredLog {
             broker_id,
             is_replicated: true,
             state: Arc::default(),
+            guard: None,
         }
+    }
+
+    /// Returns a clone whose retention runs inside `guard`.
+    #[must_use]
+    pub fn guarded_by(&self, guard: Arc<dyn DeletionGuard>) -> Self {
+        Self { guard: Some(guard), ..self.clone() }
+    }
+
+    /// Runs `delete` inside the guard. Returns the default value if the guard puts it off.
+    fn guarded<T: Default>(&self, delete: impl Fn() -> Result<T>) -> Result<T> {
+        let Some(guard) = &self.guard else { return delete() };
+        let mut result = Ok(T::default());
+        guard.permit(&mut || result = delete());
+        result
     }
 
     /// Returns the local log.

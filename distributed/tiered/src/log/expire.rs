@@ -26,7 +26,7 @@ impl TieredLog {
         let due = self.log.local_retention_end(uploaded)?;
         let lost = self.first_lost(due)?;
         let end = lost.as_ref().map_or(due, |key| key.start_offset);
-        let deleted = self.log.delete_uploaded_segments(end)?;
+        let deleted = self.guarded(|| Ok(self.log.delete_uploaded_segments(end)?))?;
         if deleted > 0 && self.log.config().file_delete_delay_ms() == 0 {
             // On a full disk, the next upload may need this space.
             self.log.delete_pending_files()?;
@@ -71,7 +71,7 @@ impl TieredLog {
         let skipped = self.skip_deleted();
         let lineage = self.lineage()?;
         let never_uploads = self.log.config().tiering().copy_disable;
-        self.raise_log_start(self.retained_from(&lineage, never_uploads)?)?;
+        self.guarded(|| self.raise_log_start(self.retained_from(&lineage, never_uploads)?))?;
         let segments = self.catalog.segments()?;
         // With only expired segments left, nothing else has identified the bucket.
         if !self.is_replicated && !self.state.is_bucket_checked.load(Ordering::Relaxed) {
@@ -108,7 +108,7 @@ impl TieredLog {
         if !self.log.config().remote_storage() {
             return Ok(());
         }
-        self.raise_log_start(self.retained_from(&*self.lineage()?, true)?)
+        self.guarded(|| self.raise_log_start(self.retained_from(&*self.lineage()?, true)?))
     }
 
     /// Returns the first time after `since` at which a segment exceeds `retention.ms` or
@@ -144,7 +144,7 @@ impl TieredLog {
         }
         self.bucket.check_available()?;
         self.check_deleted(&self.catalog.segments()?, first)?;
-        self.raise_log_start(first)
+        self.guarded(|| self.raise_log_start(first))
     }
 
     /// Returns the first offset of the oldest segment in either tier.
