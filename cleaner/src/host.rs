@@ -164,7 +164,7 @@ fn note_gap(replacement: &Replacement) -> Result<(), CleanError> {
         return Ok(());
     }
     let written = Ledger::read(io, &dir).and_then(|mut ledger| {
-        ledger.compacted_below = ledger.compacted_below.max(end);
+        ledger.allow_compaction(end);
         ledger.write(io, &dir)
     });
     written.map_err(|source| CleanError::Log { source: source.into() })

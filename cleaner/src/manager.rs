@@ -17,6 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use alluvium_log_manager::{Clock, LogManager, SystemClock};
+use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
@@ -284,7 +285,14 @@ impl LogCleaner {
     /// [marked idle](LogManager::mark_idle).
     #[must_use]
     pub fn is_settled(&self, partition: &TopicPartition) -> bool {
-        self.shared.is_settled(partition)
+        self.deadline(partition).is_none()
+    }
+
+    /// Returns a time before which an unchanged log needs no compaction, or `None` if it never
+    /// will. The time can be in the past.
+    #[must_use]
+    pub fn deadline(&self, partition: &TopicPartition) -> Option<Timestamp> {
+        self.shared.deadline(partition)
     }
 
     /// Returns a snapshot of the cleaner's statistics.

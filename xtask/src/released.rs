@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
@@ -18,6 +19,26 @@ use xtask::{flags, patch};
 /// The release's tests that must fail, because they expect a wrong result. Empty this list after
 /// each release.
 const CORRECTED: &[Corrected] = &[
+    (
+        "alluvium-store",
+        "draining::an_async_requeue_that_would_wait_for_itself_fails",
+        "an async append to a `Wait` queue returns `Full` while its task holds a job",
+    ),
+    (
+        "alluvium-store",
+        "truncation::opening_deletes_the_segments_of_an_interrupted_trim_and_applies_no_other_retention",
+        "a checkpoint entry that nothing confirms deletes segments",
+    ),
+    (
+        "alluvium-store",
+        "gaps::a_lost_partition_directory_is_reported_until_the_log_is_deleted",
+        "the text of `Health` names no remedy",
+    ),
+    (
+        "alluvium-store",
+        "manifest::a_compacted_segment_can_be_restored_or_given_up",
+        "the text of `Health` names no remedy",
+    ),
     (
         "alluvium-platform",
         "a_filter_on_other_calls_keeps_the_queries",
@@ -168,6 +189,17 @@ fn build(tree: &Path) -> Result<Vec<Value>> {
     messages.lines().map(|it| Ok(it.parse()?)).collect()
 }
 
+/// Returns whether a corrected test passes. One that expects an error can now wait forever.
+fn passes(test: &mut Command) -> Result<bool> {
+    let mut child = test.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while child.try_wait()?.is_none() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    child.kill()?;
+    Ok(child.wait()?.success())
+}
+
 /// Runs a crate's tests and examples in `dir`, and returns the unexpected results.
 fn run_package(package: &Package, dir: &Path, artifacts: &[Value]) -> Result<Vec<String>> {
     let corrected: Vec<_> = CORRECTED.iter().filter(|it| it.0 == package.name).collect();
@@ -200,7 +232,7 @@ fn run_package(package: &Package, dir: &Path, artifacts: &[Value]) -> Result<Vec
             for (_, test, wrong) in corrected.iter().filter(|it| tests.contains(&it.1)) {
                 missing.remove(test);
                 others.args(["--skip", test]);
-                if command(&["--exact", test]).output()?.status.success() {
+                if passes(&mut command(&["--exact", test]))? {
                     findings.push(format!("`{test}` is listed as corrected, but passes"));
                 } else {
                     println!("released: `{test}` fails, because it expects: {wrong}");

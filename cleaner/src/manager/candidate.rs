@@ -91,12 +91,18 @@ impl DirtyRange {
         if let Some(young) = lags.first_young {
             bound = bound.min(young);
         }
+        let mut overdue_ms = lags.overdue_ms;
         if let Some(guard) = open.compaction_guard() {
             bound = bound.min(guard.compactable_below(first_dirty));
+            if let Some(since) = guard.appended_since(first_dirty) {
+                let age_ms = now.get().abs_diff(since.get());
+                overdue_ms =
+                    overdue_ms.min(age_ms.saturating_sub(view.config.max_compaction_lag_ms()));
+            }
         }
         let sizes: Vec<_> =
             segments.iter().map(|it| (it.base_offset(), u64::from(it.size_bytes()))).collect();
-        let overdue_ms = i64::try_from(lags.overdue_ms).unwrap_or(i64::MAX);
+        let overdue_ms = i64::try_from(overdue_ms).unwrap_or(i64::MAX);
         Ok(Self { overdue_ms, ..Self::new(&sizes, &log, checkpoint, bound) })
     }
 

@@ -94,14 +94,17 @@ impl Shared {
         due
     }
 
-    /// Returns whether no compaction of the log is running, has failed or can become due.
-    pub(super) fn is_settled(&self, partition: &TopicPartition) -> bool {
-        // By then, every compaction lag has passed.
-        let inspected = || catch_panic(|| self.inspect(partition, Timestamp::new(i64::MAX)));
+    /// Returns when the maximum lag makes a compaction due. Returns time 0 if one is running, has
+    /// failed or can become due for another reason.
+    pub(super) fn deadline(&self, partition: &TopicPartition) -> Option<Timestamp> {
         let has_failed = self.uncleanable.lock().contains_key(partition);
-        !has_failed
-            && self.gate.is_free(partition)
-            && inspected().is_ok_and(|it| it.is_none_or(|it| !it.is_due()))
+        // By then, every compaction lag has passed.
+        let inspected = (!has_failed && self.gate.is_free(partition))
+            .then(|| catch_panic(|| self.inspect(partition, Timestamp::new(i64::MAX))));
+        let Some(Ok(candidate)) = inspected else { return Some(Timestamp::new(0)) };
+        let Candidate { view, range, .. } = candidate.filter(Candidate::is_due)?;
+        let is_dirty = range.ratio() > view.config.min_cleanable_dirty_ratio();
+        Some(Timestamp::new(if is_dirty { 0 } else { i64::MAX - range.overdue_ms }))
     }
 
     /// Inspects a log that the caller has not claimed.

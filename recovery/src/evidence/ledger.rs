@@ -10,7 +10,8 @@ use super::Manifest;
 use super::checksummed::{self, Stored};
 use crate::{FileError, replace_file, stage_file};
 
-const KEYS: [&str; 5] = ["compacted.below", "accepted", "lost.start", "cleaned.below", "segments"];
+const KEYS: [&str; 6] =
+    ["compacted.below", "accepted", "lost.start", "cleaned.below", "segments", "tombstones.from"];
 
 /// The `lost.start` of a ledger with a manifest and no such loss. A release that does not maintain
 /// the manifest clears this value when it opens the log, and so rewrites the file without both.
@@ -31,6 +32,9 @@ pub struct Ledger {
     pub lost_start: Option<Range<Offset>>,
     /// The segments below `compacted_below`.
     pub manifest: Manifest,
+    /// No expired tombstone at or after this offset has been removed. `None` if the last compaction
+    /// did not record that.
+    pub tombstones_from: Option<Offset>,
 }
 
 impl Ledger {
@@ -49,7 +53,8 @@ impl Ledger {
             Stored::Invalid => {
                 tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file");
             }
-            Stored::Values([compacted_below, accepted, lost_start, cleaned, segments]) => {
+            Stored::Values([compacted_below, accepted, lost_start, cleaned, segments, kept]) => {
+                ledger.tombstones_from = kept.parse().ok().map(Offset::new);
                 ledger.compacted_below = Offset::new(compacted_below.parse().unwrap_or(0));
                 accepted.split(',').filter_map(parse_range).for_each(|range| ledger.accept(range));
                 ledger.lost_start = parse_range(&lost_start).filter(|it| !it.is_empty());
@@ -92,7 +97,13 @@ impl Ledger {
         }
         let [compacted, cleaned] =
             [self.compacted_below, self.manifest.cleaned_below].map(|it| it.to_string());
-        checksummed::encode(KEYS, &[compacted, accepted, lost_start, cleaned, segments], 10)
+        let kept = self.tombstones_from.map(|it| it.to_string()).unwrap_or_default();
+        checksummed::encode(KEYS, &[compacted, accepted, lost_start, cleaned, segments, kept], 10)
+    }
+
+    /// Records that compaction may remove any record below `end`, including tombstones.
+    pub fn allow_compaction(&mut self, end: Offset) {
+        (self.compacted_below, self.tombstones_from) = (self.compacted_below.max(end), None);
     }
 
     /// Records that gaps in `range` are valid.
@@ -117,6 +128,7 @@ impl Ledger {
     /// Forgets the offsets at or after `end`, which new records will reuse.
     pub fn truncate(&mut self, end: Offset) {
         self.compacted_below = self.compacted_below.min(end);
+        self.tombstones_from = self.tombstones_from.min(Some(end));
         self.accepted.retain_mut(|range| {
             range.end = range.end.min(end);
             !range.is_empty()

@@ -45,7 +45,7 @@ impl StoredOffsets {
             clean: has_marker,
         };
         let Some(own) = StateFile::read(io, dir)?.map(Self::from) else {
-            let start = StartFile::confirm_log_start(io, dir, listed.log_start_offset, has_marker)?;
+            let start = StartFile::confirm_log_start(io, dir, listed.log_start_offset)?;
             return Ok(Self { log_start_offset: start, ..listed });
         };
         let log_start_offset = own.log_start_offset.max(listed.log_start_offset);

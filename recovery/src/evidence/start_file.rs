@@ -16,7 +16,7 @@ const KEYS: [&str; 3] = ["start", "log.start", "gapless.from"];
 pub struct StartFile {
     /// The first segment of the intact log does not start above this. `None` if the file is torn.
     pub start: Option<Offset>,
-    /// A checksummed copy of the log start offset, which can lag the checkpoint after a crash.
+    /// A checksummed copy of the log start offset, which a trim writes before the checkpoint.
     pub log_start: Option<Offset>,
     /// The offset from which the ledger also has every valid gap inside a segment.
     pub gapless_from: Option<Offset>,
@@ -65,7 +65,6 @@ impl StartFile {
         io: &Io,
         dir: &Path,
         listed: Offset,
-        is_clean: bool,
     ) -> Result<Offset, FileError> {
         let file = Self::read(io, dir)?.unwrap_or(Self::TORN);
         let Some(own) = file.log_start.filter(|it| *it != listed) else { return Ok(listed) };
@@ -78,13 +77,11 @@ impl StartFile {
             Err(error) if error.damage().is_some() => None,
             read => read?.first().map(|entry| entry.start_offset),
         };
-        let is_confirmed = if own > listed {
+        if own > listed {
             // An empty log has no leader epoch.
-            epoch.or(file.start) >= Some(own)
-        } else {
-            is_clean && epoch == Some(own)
-        };
-        Ok(if is_confirmed { own } else { listed })
+            return Ok(if epoch.or(file.start) >= Some(own) { own } else { listed });
+        }
+        Ok(epoch.unwrap_or(own).clamp(own, listed))
     }
 
     /// Overwrites the file in place. Its size is fixed, so this needs no free space.

@@ -5,18 +5,18 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, ManagerError, NewLog};
+use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, ManagerError};
 use alluvium_record_format::{BatchSettings, Offset};
 use alluvium_recovery::TopicPartition;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use super::Disk;
 use super::deletion_locks::Shared;
 use super::entries::{Change, Entries};
 use super::partition::{
     append_batch, finish_interrupted_trim, free_space, prepare_start, publish, request, sync,
 };
 use super::source::Source;
+use super::{Disk, create_partition};
 use crate::values::config::Config;
 use crate::values::encode::encode;
 use crate::values::error::{Error, Result};
@@ -179,8 +179,7 @@ impl StateLog {
                  records to another one, and delete it"
             )));
         }
-        self.manager.commit_topic_config(NAME, config()?)?;
-        let log = self.manager.get_or_create(&self.partition, &NewLog::new())?;
+        let log = create_partition(&self.manager, &self.partition, config()?)?;
         log.track_start();
         Ok(log)
     }

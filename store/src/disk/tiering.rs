@@ -24,8 +24,8 @@ pub(crate) use disabled::Tiering;
 #[cfg(feature = "tiered")]
 pub(crate) use enabled::Tiering;
 
-/// Prepares the log of this name for the deletion of its remote or uploaded segments.
-pub(crate) type BeforeRetention = dyn Fn(&str) + Send + Sync;
+/// Runs a deletion while it holds the permit of the log with this name.
+pub(crate) type WithPermit = dyn Fn(&str, &mut dyn FnMut()) + Send + Sync;
 
 const ADVICE: &str = "pass the bucket's URL to `Options::tiered_storage` (feature `tiered`)";
 
@@ -41,7 +41,7 @@ pub(crate) fn start(
     path: &std::path::Path,
     manager: &LogManager,
     options: &Options,
-    before_retention: &Arc<BeforeRetention>,
+    with_permit: &Arc<WithPermit>,
 ) -> Result<Option<Tiering>> {
     let partitions = manager.active_partitions();
     let tiered = partitions.iter().find(|it| manager.log(it).is_ok_and(|log| is_tiered(&log)));
@@ -49,7 +49,7 @@ pub(crate) fn start(
     if let Some(url) = &options.bucket {
         // If logs are already tiered, a missing directory is a wrong URL or a missing mount.
         let bucket = alluvium_tiered::Bucket::options().create(tiered.is_none()).open(&url.0)?;
-        return Tiering::start(path, manager, bucket, options, before_retention).map(Some);
+        return Tiering::start(path, manager, bucket, options, with_permit).map(Some);
     }
     tiered.map_or(Ok(None), |it| {
         Err(Error::invalid(format!("log `{}` uses tiered storage; {ADVICE}", it.topic())))

@@ -129,7 +129,8 @@ impl Consumer {
     ///
     /// # Errors
     ///
-    /// Returns `OutOfRange` unless `offset` is between the start offset and the readable end.
+    /// Returns `OutOfRange` unless `offset` is between the start offset and the readable end, or if
+    /// compaction has removed a later tombstone. The start offset is always valid.
     /// Fails like [`ack`](Self::ack).
     pub fn seek(&self, offset: u64) -> Result<()> {
         self.subscription.seek(offset)

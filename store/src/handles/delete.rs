@@ -10,7 +10,7 @@ impl Log {
     ///
     /// Frees every segment that holds no later record, including the last one. The bucket's
     /// segments are deleted in the background. An `offset` below the start offset changes nothing.
-    /// Costs three syncs, and up to five more if it frees a segment.
+    /// Costs three syncs, and up to six more if it frees a segment.
     ///
     /// Readers below `offset`, and consumers that lose a record, get `OutOfRange`.
     ///
@@ -33,7 +33,7 @@ impl Log {
     /// ```
     #[doc(alias = "purge", alias = "truncate_front", alias = "delete_records")]
     pub fn trim(&self, offset: u64) -> Result<()> {
-        self.open.trim(offset)
+        self.open.trim(offset).map(|()| self.retry_compaction())
     }
 
     /// Durably deletes the records at and after `offset`, which becomes the end offset.
@@ -68,7 +68,7 @@ impl Log {
     /// ```
     #[doc(alias = "truncate_back", alias = "truncate_to", alias = "rollback")]
     pub fn truncate(&self, offset: u64) -> Result<()> {
-        self.open.truncate(offset)
+        self.open.truncate(offset).map(|()| self.retry_compaction())
     }
 
     /// Durably deletes all records, and gives the next one this `offset`.
@@ -82,6 +82,6 @@ impl Log {
     /// Returns `InvalidInput` if `offset` is 2^62 or more. Otherwise fails like `truncate`.
     #[doc(alias = "reset", alias = "clear", alias = "truncate_fully")]
     pub fn restart_at(&self, offset: u64) -> Result<()> {
-        self.open.restart_at(offset)
+        self.open.restart_at(offset).map(|()| self.retry_compaction())
     }
 }

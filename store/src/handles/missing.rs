@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use alluvium_recovery::TopicPartition;
-
 use super::log::Log;
 use crate::values::error::Result;
 use crate::values::units::to_offset;
@@ -44,7 +42,12 @@ impl Log {
     /// ```
     pub fn accept_missing(&self, offsets: Range<u64>) -> Result<()> {
         self.open.raw.accept_missing(to_offset(offsets.start)..to_offset(offsets.end))?;
-        self.engine.maintenance.cleaner.clear_uncleanable(&TopicPartition::new(self.name(), 0));
+        self.retry_compaction();
         Ok(())
+    }
+
+    /// Lets the cleaner try again, after a call that can have removed the cause of its failure.
+    pub(super) fn retry_compaction(&self) {
+        self.engine.maintenance.cleaner.clear_uncleanable(&self.open.partition());
     }
 }

@@ -160,6 +160,18 @@ impl Subscription {
                 let message = format!("offset {offset} is out of range ({range:?})");
                 return Err(Error::new(ErrorKind::OutOfRange, message));
             }
+            let stays = entries.number(&self.key) == Some(offset)
+                && entries.get(&key::missed_delete(&self.key)).is_none();
+            let kept_from = self.log.tombstones_kept_from();
+            if !stays && (range.start() + 1..kept_from).contains(&offset) {
+                let message = format!(
+                    "cannot seek to offset {offset} of log `{}`, because compaction may have removed \
+                     deletes below {kept_from}; discard the copy of the table, and seek to the start \
+                     offset",
+                    self.log.name()
+                );
+                return Err(Error::new(ErrorKind::OutOfRange, message));
+            }
             Ok(with_loss_accepted(entries, set(self.key.clone(), offset)))
         })?;
         self.note_seek(offset);

@@ -137,9 +137,14 @@ impl OpenLog {
         Ok(below.map(|below| Permit { below, start, _store: store }))
     }
 
-    /// Prepares for the retention of the tiering thread, which a backup pauses.
-    pub(crate) fn permit_remote_retention(&self) {
-        drop(self.permit(Cause::Retention));
+    /// Runs a deletion by the tiering thread, which a backup pauses.
+    pub(crate) fn permit_tiering(&self, delete: &mut dyn FnMut()) {
+        // The key indexes are copied from the local segments.
+        self.follow_uploads();
+        let store = [None, Some(self.disk.deletions.admit_nested())];
+        if let Ok(Some(_permit)) = self.permit_with(Cause::Retention, store) {
+            delete();
+        }
     }
 
     /// Excludes deletions, truncations and a backup's snapshot, unless one is running.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use alluvium_cleaner::LogCleaner;
-use alluvium_log_manager::{Shortage, TaskKind};
+use alluvium_log_manager::{Shortage, TaskKind, Timestamp};
 
 use super::OpenLog;
 use super::consumers::slowest;
@@ -26,10 +26,11 @@ enum Duty {
     Interrupted,
     Acknowledged,
     Room,
+    Roll,
 }
 
 /// The steps that free space come first.
-const DUTIES: [Duty; 7] = [
+const DUTIES: [Duty; 8] = [
     Duty::Retention,
     Duty::Unlink,
     Duty::LostSegment,
@@ -37,6 +38,7 @@ const DUTIES: [Duty; 7] = [
     Duty::Interrupted,
     Duty::Acknowledged,
     Duty::Room,
+    Duty::Roll,
 ];
 
 /// What one maintenance pass knows about all logs.
@@ -73,12 +75,12 @@ impl OpenLog {
 
     /// Returns when [`maintain`](Self::maintain) or the cleaner has work on an unchanged log.
     pub(crate) fn deadline(&self, cleaner: &LogCleaner) -> i64 {
-        let is_settled =
-            || !self.holds.delays_compaction() && cleaner.is_settled(&self.partition());
-        if self.raw.config().cleanup_policy().compacts() && !is_settled() {
-            return 0;
-        }
-        DUTIES.iter().map(|it| it.deadline(self)).fold(NEVER, i64::min)
+        let compaction = match self.raw.config().cleanup_policy().compacts() {
+            true if self.holds.delays_compaction() => 0,
+            true => cleaner.deadline(&self.partition()).map_or(NEVER, Timestamp::get),
+            false => NEVER,
+        };
+        DUTIES.iter().map(|it| it.deadline(self)).fold(compaction, i64::min)
     }
 }
 
@@ -96,7 +98,8 @@ impl Duty {
             Self::Flush if pass.unflushed.contains(name) => {
                 drop(log.disk.reserve.retry_if_full(|| Ok(raw.flush(false)?)));
             }
-            Self::Retention | Self::LostSegment | Self::Flush => {}
+            Self::Roll if pass.is_retention_due => log.roll_if_overdue()?,
+            Self::Retention | Self::LostSegment | Self::Flush | Self::Roll => {}
             Self::Interrupted => log.finish_interrupted().inspect_err(|error| {
                 tracing::warn!(log = name, %error, "cannot end a transaction; will retry");
             })?,
@@ -112,6 +115,7 @@ impl Duty {
         let raw = &log.raw;
         let is_due = match self {
             Self::Retention => return log.retention_deadline(),
+            Self::Roll => return log.roll_deadline(),
             // Only a change or a failure causes this work, and either keeps the log active.
             Self::Unlink | Self::LostSegment | Self::Flush => false,
             Self::Interrupted => {

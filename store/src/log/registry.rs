@@ -51,7 +51,9 @@ impl Locked<'_> {
         let Some(slot) = self.logs.get_mut(name) else { return Ok(None) };
         if slot.is_none() {
             let raw = self.registry.disk.manager.log(&TopicPartition::new(name, 0))?;
-            *slot = Some(OpenLog::open(self.registry, raw, name)?);
+            let log = slot.insert(OpenLog::open(self.registry, raw, name)?);
+            let listed = self.registry.disk.listed_starts.offset(&log.partition());
+            log.note_listed_start(listed.unwrap_or_default());
         }
         Ok(slot.clone())
     }

@@ -1,5 +1,9 @@
 //! Deletes the oldest records: on request, and once a queue's consumers have acknowledged them.
 
+use std::sync::atomic::Ordering;
+
+use alluvium_record_format::Offset;
+
 use super::OpenLog;
 use super::backup_copy::Threat;
 use super::deletion::{Cause, Permit, Start};
@@ -27,6 +31,7 @@ impl OpenLog {
                 format!("cannot trim log `{name}` to {offset}: it is readable to {readable}");
             return Err(Error::new(ErrorKind::OutOfRange, message));
         }
+        self.unconfirmed_start.store(0, Ordering::Relaxed);
         self.note_remote_gap(&permit.start, offset)?;
         let is_stored = match self.commit_start(offset) {
             // Even the reserve is gone, so only the deletion can make room.
@@ -50,6 +55,24 @@ impl OpenLog {
         self.disk
             .reserve
             .retry_if_full(|| Ok(self.raw.commit_log_start_offset(offset).map(drop)?))
+    }
+
+    /// Remembers the log's checkpoint entry at startup, if it has not taken effect.
+    pub(super) fn note_listed_start(&self, listed: Offset) {
+        let config = self.raw.config();
+        let has_limit = self.usage.has_cap()
+            || config.retention_ms().or_else(|| config.retention_bytes()).is_some();
+        // A limit raises the start offset to a segment's base before the start file has it.
+        let is_interrupted = || has_limit && self.raw.segments().iter().any(|it| it.0 == listed);
+        if listed > self.raw.log_start_offset() && !is_interrupted() {
+            tracing::warn!(log = self.name(), %listed, "ignoring an unconfirmed start offset");
+            self.unconfirmed_start.store(from_offset(listed), Ordering::Relaxed);
+        }
+    }
+
+    /// See [`LogStatus::unconfirmed_start`](crate::LogStatus::unconfirmed_start).
+    pub(crate) fn unconfirmed_start(&self) -> Option<u64> {
+        Some(self.unconfirmed_start.load(Ordering::Relaxed)).filter(|it| *it > self.start_offset())
     }
 
     /// Stores a queue's start offset, before its consumers stop implying it.

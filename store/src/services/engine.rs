@@ -8,6 +8,8 @@ use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
 use alluvium_log_manager::{
     BrokerConfig, CleanShutdown, Copies, LogManager, ShortagePolicy, StartReport,
 };
+use alluvium_recovery::{CheckpointKind, OffsetCheckpoint};
+use alluvium_segment::Io;
 use parking_lot::Mutex;
 
 use super::maintenance::{Maintenance, Timer};
@@ -18,7 +20,7 @@ use crate::disk::idle_list::IdleList;
 use crate::disk::journal::Journal;
 use crate::disk::reserve::Reserve;
 use crate::disk::state_log::StateLog;
-use crate::disk::{Disk, directory, tiering};
+use crate::disk::{Disk, check_online, directory, tiering};
 use crate::log::registry::Registry;
 use crate::values::config::Config;
 use crate::values::error::{Error, ErrorKind, Result};
@@ -55,6 +57,9 @@ impl Engine {
             reserve.release();
         }
         let idle_list = Arc::new(IdleList::read(&path));
+        // The log manager reports a failure.
+        let listed_starts =
+            OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, &path).unwrap_or_default();
         drop(lock);
         // Tiering needs every log.
         let listed = (!options.has_bucket()).then(|| Arc::clone(&idle_list));
@@ -79,6 +84,7 @@ impl Engine {
             deletions: DeletionLocks::default(),
             reserve,
             idle_list,
+            listed_starts,
             tiering: OnceLock::new(),
             state,
         });
@@ -98,13 +104,13 @@ impl Engine {
         let queue = Arc::<Queue>::default();
         let logs = Registry::new(Arc::clone(&disk), Arc::clone(&queue).into());
         let registry = Arc::downgrade(&logs);
-        let before_retention = move |name: &str| {
+        let permit = move |name: &str, delete: &mut dyn FnMut()| {
             let log = registry.upgrade().and_then(|it| it.lock().get(name).cloned());
-            log.inspect(|it| it.permit_remote_retention()).inspect(|it| it.follow_uploads());
+            log.inspect(|it| it.permit_tiering(delete));
         };
         // Before any append.
         if let Some(tiering) =
-            tiering::start(&path, &disk.manager, options, &(Arc::new(before_retention) as _))?
+            tiering::start(&path, &disk.manager, options, &(Arc::new(permit) as _))?
         {
             disk.tiering.get_or_init(|| Arc::new(tiering));
         }
@@ -225,11 +231,4 @@ pub(crate) fn stop_manager(manager: &LogManager) -> Result<()> {
         Some((_, error)) => Err(error.into()),
         None => check_online(manager),
     }
-}
-
-fn check_online(manager: &LogManager) -> Result<()> {
-    let Some(dir) = manager.dir_health().pop() else { return Ok(()) };
-    let Some(reason) = dir.failure() else { return Ok(()) };
-    let message = format!("store {} is offline", dir.dir().display());
-    Err(Error::caused(message, Arc::clone(reason)).needing_reopen(true))
 }

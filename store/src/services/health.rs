@@ -4,9 +4,12 @@ pub(crate) mod log_status;
 
 use std::fmt;
 use std::ops::Range;
+use std::path::PathBuf;
 
-use alluvium_log_manager::{Log as RawLog, TaskKind, TaskStatus};
+use alluvium_log_manager::{Log as RawLog, ManagerError, Shortage, TaskKind, TaskStatus};
 use alluvium_platform::file::disk_space;
+use alluvium_recovery::TopicPartition;
+use alluvium_segment::{FileKind, validate_topic};
 
 use self::log_status::LogStatus;
 use super::engine::Engine;
@@ -17,7 +20,9 @@ use crate::log::OpenLog;
 use crate::log::missing::{lost_active_segment, unreadable};
 use crate::values::error::Error;
 
-/// The state of a store at one instant. `Display` lists its problems, one per line.
+const REOPEN: &str = "reopen the store";
+
+/// The state of a store at one instant. `Display` lists each problem and its remedy on one line.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Health {
@@ -59,68 +64,119 @@ pub struct DiskUse {
     pub is_full: bool,
 }
 
+/// What one loaded partition adds to the report.
+struct Findings {
+    /// `None` for the state log.
+    status: Option<LogStatus>,
+    reason_to_reopen: Option<String>,
+    unreadable: Vec<Range<u64>>,
+}
+
 impl Engine {
     pub(crate) fn health(&self) -> Health {
-        let disk = &self.disk;
-        let (mut statuses, to_load) = LogStatus::of_deferred(&self.logs, &self.path);
-        let deferred_bytes: u64 = statuses.iter().map(|it| it.size_bytes).sum();
-        let failure = self.check_open().err();
-        let failed = if failure.is_none() { self.logs.load_all(&to_load) } else { Vec::new() };
-        statuses.extend(self.logs.open_logs().iter().map(|log| LogStatus::new(log)));
-        statuses.sort_by(|one, other| one.name.cmp(&other.name));
-        statuses.dedup_by(|one, other| one.name == other.name);
-        let logs = disk.manager.partitions().into_iter().filter(|it| !disk.manager.is_deferred(it));
-        let logs: Vec<_> = logs.filter_map(|it| Some((disk.manager.log(&it).ok()?, it))).collect();
+        let (disk, (logs, to_load)) = (&self.disk, LogStatus::of_deferred(&self.logs, &self.path));
+        let failed =
+            if self.check_open().is_ok() { self.logs.load_all(&to_load) } else { Vec::new() };
         let not_loaded = self.report.dirs.iter().flat_map(|dir| &dir.not_loaded);
         let not_loaded = not_loaded.filter_map(|(partition, _)| {
-            let error = Error::from(disk.manager.log(partition).err()?);
-            Some((partition.topic().to_owned(), error.to_string()))
+            Some((partition.topic().to_owned(), Error::from(disk.manager.log(partition).err()?)))
         });
-        let stuck = logs.iter().filter_map(|(log, partition)| {
-            let state = self.logs.lock().get(partition.topic()).cloned();
-            let why = reason_to_reopen(log, state.as_deref())?;
-            Some((partition.topic().to_owned(), format!("{why}; reopen the store")))
-        });
-        let unknown = logs.iter().filter_map(|(_, partition)| {
-            Some((
-                partition.topic().to_owned(),
-                disk.manager.unknown_config(partition)?.to_string(),
-            ))
-        });
-        let unreadable = logs.iter().flat_map(|(log, partition)| {
-            let ranges = unreadable(log, self.disk.tiering());
-            ranges.into_iter().map(|offsets| (partition.topic().to_owned(), offsets))
+        let unavailable = not_loaded.chain(failed).map(|(name, error)| {
+            let repair = "close the store, and repair what `alluvium verify` finds";
+            (name, format!("{error}; {}", error.shortage().map_or(repair, remedy_for)))
         });
         let state_loss = disk.state.entries().check_complete().err();
-        let state_loss = state_loss.map(|error| (NAME.to_owned(), error.to_string()));
-        Health {
-            unreadable_offsets: unreadable.collect(),
-            unknown_configs: unknown.collect(),
-            failure,
-            unavailable_logs: not_loaded
-                .chain(failed.into_iter().map(|it| (it.0, it.1.to_string())))
-                .chain(stuck)
-                .chain(state_loss)
+        let mut health = Health {
+            failure: None,
+            unavailable_logs: unavailable
+                .chain(state_loss.map(|it| (NAME.to_owned(), it.to_string())))
                 .collect(),
-            tasks: disk.manager.tasks().all(),
-            pending_remote_deletions: self.disk.tiering().map_or(0, Tiering::pending_deletions),
-            logs: statuses,
+            unknown_configs: Vec::new(),
+            unreadable_offsets: Vec::new(),
+            tasks: self.tasks(),
+            pending_remote_deletions: disk.tiering().map_or(0, Tiering::pending_deletions),
             disk: DiskUse {
-                log_bytes: deferred_bytes
-                    + logs.iter().map(|(log, _)| log.size_bytes()).sum::<u64>(),
+                log_bytes: logs.iter().map(|it| it.size_bytes).sum(),
                 used_bytes: used_bytes(&self.path, 1).ok(),
                 reserve_bytes: disk.reserve.held_bytes(),
                 free_bytes: disk_space(&self.path).ok().map(|space| space.free_bytes),
                 is_full: disk.reserve.is_disk_full(),
             },
+            logs,
+        };
+        for partition in disk.manager.partitions().iter().filter(|it| !disk.manager.is_deferred(it))
+        {
+            let Ok(log) = disk.manager.log(partition) else { continue };
+            let Some(found) = self.inspect(partition, &log, &health.tasks) else { continue };
+            let (name, unknown) =
+                (|| partition.topic().to_owned(), disk.manager.unknown_config(partition));
+            health.disk.log_bytes += log.size_bytes();
+            health.logs.extend(found.status);
+            health.unknown_configs.extend(unknown.map(|it| (name(), it.to_string())));
+            health.unreadable_offsets.extend(found.unreadable.into_iter().map(|it| (name(), it)));
+            health
+                .unavailable_logs
+                .extend(found.reason_to_reopen.map(|why| (name(), format!("{why}; {REOPEN}"))));
         }
+        health.logs.sort_by(|one, other| one.name.cmp(&other.name));
+        health.logs.dedup_by(|one, other| one.name == other.name);
+        // Last, because a failure hides the logs.
+        Health { failure: self.check_open().err(), ..health }
+    }
+
+    /// Returns the state of a log, unless it is being deleted.
+    fn inspect(
+        &self,
+        partition: &TopicPartition,
+        log: &RawLog,
+        tasks: &[TaskStatus],
+    ) -> Option<Findings> {
+        let open = self.logs.lock().get(partition.topic()).cloned();
+        let epoch = || open.as_ref().map_or(0, |it| it.history.epoch());
+        let before = epoch();
+        let mut found = Findings {
+            status: open.as_deref().map(LogStatus::new),
+            reason_to_reopen: reason_to_reopen(log, open.as_deref(), tasks),
+            unreadable: unreadable(log, self.disk.tiering()),
+        };
+        if before % 2 == 1 || epoch() != before {
+            // The steps of a truncation look like losses.
+            (found.reason_to_reopen, found.unreadable) = Default::default();
+            found
+                .status
+                .iter_mut()
+                .flat_map(|it| &mut it.consumers)
+                .for_each(|it| it.has_lost_records = false);
+        }
+        let _no_deletion = self.logs.lock();
+        log.check_open().is_ok().then_some(found)
+    }
+
+    /// Returns the task board without the failures that a log's deletion has caused.
+    fn tasks(&self) -> Vec<TaskStatus> {
+        let manager = &self.disk.manager;
+        let is_deleted = |subject: &str| {
+            let name = subject.strip_suffix("-0").filter(|it| validate_topic(it).is_ok());
+            name.is_some_and(|it| {
+                let _no_deletion = self.logs.lock();
+                matches!(
+                    manager.log(&TopicPartition::new(it, 0)),
+                    Err(ManagerError::Unknown { .. })
+                )
+            })
+        };
+        let mut tasks = manager.tasks().all();
+        for task in tasks.iter_mut().filter(|it| it.kind != TaskKind::RemoteDeletion) {
+            task.failing.retain(|it| !is_deleted(it));
+        }
+        tasks
     }
 }
 
 impl Health {
-    /// Returns whether the store is open, the disk is not full, every log is available and has
-    /// no known loss, no consumer has lost records, no writer has been blocked for a second, and no
-    /// task's latest run has failed.
+    /// Returns whether nothing needs the operator: the store is open, the disk is not full, every
+    /// log is available and has no known loss or unconfirmed start, no consumer has lost records,
+    /// no writer has been blocked for a second, and no task's latest run has failed.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.problems().is_empty()
@@ -135,18 +191,39 @@ impl Health {
     fn problems(&self) -> Vec<String> {
         let logs = self.unavailable_logs.iter().map(|(name, why)| format!("log `{name}`: {why}"));
         let lost = self.unreadable_offsets.iter();
-        let lost = lost.map(|(name, it)| format!("log `{name}`: offsets {it:?} cannot be read"));
+        let lost = lost.map(|(name, it)| {
+            let remedy = if name == NAME {
+                REOPEN
+            } else {
+                "restore them and reopen, or call `Log::accept_missing`"
+            };
+            format!("log `{name}`: offsets {it:?} cannot be read; {remedy}")
+        });
         let unknown = self.unknown_configs.iter();
-        let unknown = unknown.map(|(name, why)| format!("log `{name}` has no retention: {why}"));
+        let unknown = unknown.map(|(name, why)| {
+            format!("log `{name}` has no retention: {why}; call `Store::log_with`")
+        });
         let logs =
             logs.chain(unknown).chain(lost).chain(self.logs.iter().flat_map(LogStatus::problems));
         let tasks = self.tasks.iter().filter(|task| !task.failing.is_empty()).map(|task| {
             let subjects = task.failing.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
             let cause = task.last_failure.as_ref().map_or("", |failure| &failure.message);
-            format!("{} is failing for {subjects}: {cause}", task.kind)
+            let shortage = task.last_failure.as_ref().and_then(|it| it.shortage);
+            let remedy = match (shortage, task.kind) {
+                (Some(shortage), _) => remedy_for(shortage),
+                (None, TaskKind::Tiering | TaskKind::RemoteDeletion) => "repair the bucket",
+                (None, _) => "restore the file, or trim the log past it",
+            };
+            format!(
+                "{} is failing for {subjects}: {cause}; {remedy}, then wait or call \
+                 `Store::run_maintenance`",
+                task.kind
+            )
         });
-        let disk = self.disk.is_full.then(|| "the disk is full".to_owned());
-        self.failure.iter().map(Error::to_string).chain(disk).chain(logs).chain(tasks).collect()
+        let disk =
+            self.disk.is_full.then(|| format!("the disk is full; {}", remedy_for(Shortage::Space)));
+        let failure = self.failure.iter().map(|error| format!("{error}; {REOPEN}"));
+        failure.chain(disk).chain(logs).chain(tasks).collect()
     }
 }
 
@@ -157,11 +234,24 @@ impl fmt::Display for Health {
     }
 }
 
-fn reason_to_reopen(log: &RawLog, state: Option<&OpenLog>) -> Option<String> {
-    let lost = lost_active_segment(log, state).map(|it| format!("{} is missing", it.display()));
+const fn remedy_for(shortage: Shortage) -> &'static str {
+    if shortage.is_storage() { "free some space" } else { "raise the limit that ran out" }
+}
+
+fn reason_to_reopen(log: &RawLog, state: Option<&OpenLog>, tasks: &[TaskStatus]) -> Option<String> {
+    let is_failing = tasks.iter().any(|it| it.failing.contains(log.name()));
+    let lost = lost_active_segment(log, state).or_else(|| is_failing.then(|| lost_segment(log))?);
+    let lost = lost.map(|it| format!("{} is missing", it.display()));
     let lost = lost.or_else(|| {
         let len = log.segment_list().1.pop()?.missing_tail()?.position().get();
         Some(format!("its last segment was shortened to {len} bytes"))
     });
     log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)
+}
+
+/// Returns the first missing segment file. Background tasks fail on it until the log is reopened,
+/// even if its loss is accepted.
+fn lost_segment(log: &RawLog) -> Option<PathBuf> {
+    let mut paths = log.segment_list().1.into_iter().map(|it| it.path(FileKind::Log));
+    paths.find(|it| matches!(it.try_exists(), Ok(false)))
 }

@@ -8,7 +8,7 @@ use alluvium_segment::validate_topic;
 
 use super::engine::Engine;
 use crate::disk::entries::key;
-use crate::disk::tiering;
+use crate::disk::{create_partition, tiering};
 use crate::log::OpenLog;
 use crate::values::config::Config;
 use crate::values::error::{Error, Result};
@@ -79,7 +79,11 @@ impl Engine {
             if let Some((config, limits)) = config {
                 // A shorter retention is a way out of a full disk.
                 let set = || disk.reserve.retry_if_full(|| self.set_config(name, &raw, &config));
+                let is_changed = raw.config() != config;
                 log.reconfigure(limits, || self.with_limits(name, limits, set))?;
+                if is_changed {
+                    self.maintenance.cleaner.clear_uncleanable(&partition);
+                }
             }
             return Ok(log);
         }
@@ -115,10 +119,7 @@ impl Engine {
     }
 
     fn create_log(&self, partition: &TopicPartition, config: &LogConfig) -> Result<RawLog> {
-        let disk = &self.disk;
-        // Set first, so that it applies to the first segment. Creating the log stores it.
-        disk.manager.commit_topic_config(partition.topic(), config.clone())?;
-        let raw = disk.manager.get_or_create(partition, &NewLog::new())?;
+        let raw = create_partition(&self.disk.manager, partition, config.clone())?;
         if let Some(tiering) = self.disk.tiering() {
             tiering.attach_new(partition, &raw);
         }

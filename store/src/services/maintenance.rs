@@ -85,7 +85,7 @@ impl Maintenance {
         let _paused = cleaner.pause_threads();
         let removed = disk.manager.remove_deleted_logs().map_err(Error::from);
         let (logs, mut result) = self.run_pass(&pass);
-        for waiting in cleaner.uncleanable().iter().filter(|it| it.shortage().is_some()) {
+        for waiting in cleaner.uncleanable() {
             cleaner.clear_uncleanable(&waiting.partition);
         }
         // Each round compacts one log.

@@ -16,6 +16,9 @@ use super::units::signed;
 /// decompress the batch.
 const BATCH_BYTES: RangeInclusive<u32> = 128..=256 << 20;
 
+/// The default `max.compaction.lag.ms` of a compacted log: seven days.
+const MAX_COMPACTION_LAG_MS: u64 = 7 * 86_400_000;
+
 /// The config of one log. The default keeps every record forever.
 ///
 /// [`Store::log_with`](crate::Store::log_with) validates the config and stores it with the log.
@@ -50,7 +53,8 @@ impl Config {
     /// Creates a config that keeps at least the latest record of each key.
     ///
     /// Every record needs a key. Compaction skips the active segment, so readers can still see
-    /// older values. A tombstone is removed one day after it is first compacted.
+    /// older values. A deleted or replaced value leaves the segments within seven days, which
+    /// `max.compaction.lag.ms` sets. A tombstone stays for at least one day after that.
     pub fn compacted() -> Self {
         Self { is_compacted: true, ..Self::default() }
     }
@@ -207,11 +211,18 @@ impl Config {
         let bytes =
             bytes.unwrap_or(u32::MAX).min(self.capped_segment_bytes()).clamp(1 << 20, 64 << 20);
         let ms = given.local_retention_ms().unwrap_or(u64::MAX).max(1_000);
-        let derived = given
+        let mut derived = given
             .to_builder()
             .cleanup_policy(policy)
             .segment_bytes(bytes.max(given.max_message_bytes()))
             .segment_ms(ms.min(given.segment_ms()));
+        // A ratio of 1 is a way to turn compaction off.
+        if (policy.compacts() || given.cleanup_policy().compacts())
+            && given.min_cleanable_dirty_ratio() < 1.0
+        {
+            derived = derived
+                .max_compaction_lag_ms(MAX_COMPACTION_LAG_MS.max(given.min_compaction_lag_ms()));
+        }
         Ok(derived.build()?)
     }
 }

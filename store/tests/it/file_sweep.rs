@@ -28,8 +28,12 @@ fn no_harm_to_a_file_of_a_closed_store_changes_an_answer() {
         let mut wrong = differences(&read_only_answers(dir.path()), &right);
         // The first open must not erase the evidence. It rebuilds an index or a snapshot.
         let is_derived = !is_segment(path) && path.to_string_lossy().contains("000");
-        for _ in 0..if is_derived { 1 } else { 2 } {
+        if !is_derived {
             wrong.extend(open(dir.path()).map(|it| check(&it, &right)).unwrap_or_default());
+        }
+        if let Ok(store) = open(dir.path()) {
+            wrong.extend(check(&store, &right));
+            wrong.extend(apply_remedies(store).err().map(|it| it.to_string()));
         }
         wrong
     });
@@ -47,7 +51,9 @@ fn no_harm_to_a_segment_of_an_open_store_changes_an_answer() {
         let dir = write(&new);
         let store = open(dir.path()).unwrap();
         apply(&dir.path().join(path), content);
-        check(&store, &right)
+        let mut wrong = check(&store, &right);
+        wrong.extend(apply_remedies(store).err().map(|it| it.to_string()));
+        wrong
     });
 }
 
@@ -273,6 +279,42 @@ fn check(store: &Store, right: &Answers) -> Vec<String> {
         }
     }
     wrong
+}
+
+/// Does what `health` says until the store is healthy, also after a reopen.
+fn apply_remedies(mut store: Store) -> Result<(), Box<dyn std::error::Error>> {
+    let (dir, mut needs_reopen) = (store.path().to_owned(), false);
+    for _ in 0..12 {
+        // The background tasks report some problems, and `health` has their errors.
+        drop(store.run_maintenance());
+        let health = store.health();
+        let text = health.to_string();
+        let line = text.lines().next().unwrap_or_default();
+        let name = line.split('`').nth(1).unwrap_or_default();
+        if health.is_healthy() && !needs_reopen {
+            return Ok(());
+        }
+        needs_reopen = !health.is_healthy();
+        if health.is_healthy() || line.ends_with("reopen the store") {
+            drop(store);
+            store = open(&dir)?;
+        } else if line.contains("`Log::accept_missing`") {
+            store.log(name)?.accept_missing(health.unreadable_offsets[0].1.clone())?;
+        } else if line.contains("`Store::accept_lost_state`") {
+            store.accept_lost_state()?;
+        } else if line.contains("`Store::log_with`") {
+            store.log_with(
+                name,
+                if name == "table" { table_config(1 << 40) } else { Config::new() },
+            )?;
+        } else if line.contains("`Log::trim`") {
+            store.log(name)?.trim(0)?;
+        } else if line.contains("seek to the start offset") {
+            let log = store.log(name)?;
+            log.consumer("reader")?.seek(log.start_offset())?;
+        }
+    }
+    Err(store.health().to_string().into())
 }
 
 fn differences(answers: &Answers, right: &Answers) -> Vec<String> {

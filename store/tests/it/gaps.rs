@@ -391,7 +391,10 @@ fn a_lost_partition_directory_is_reported_until_the_log_is_deleted() {
     for _ in 0..2 {
         let (store, log) = reopen(&dir);
         assert_eq!((survey_log(&log).1, log.end_offset()), (vec![(0, 18)], 18));
-        assert_eq!(store.health().to_string(), "log `log`: offsets 0..18 cannot be read");
+        assert_eq!(
+            store.health().to_string(),
+            "log `log`: offsets 0..18 cannot be read; restore them and reopen, or call `Log::accept_missing`"
+        );
     }
     Store::open(&dir).unwrap().delete_log("log").unwrap();
     assert_eq!(Store::open(&dir).unwrap().log_names(), [""; 0]);

@@ -16,6 +16,7 @@ mod file_sweep;
 mod footprint;
 mod full_disk;
 mod gaps;
+mod health;
 mod idle;
 #[cfg(feature = "tiered")]
 mod idle_tiered;

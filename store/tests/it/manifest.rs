@@ -36,7 +36,10 @@ fn a_compacted_segment_can_be_restored_or_given_up() {
         remove(dir, 4);
         assert_eq!(survey_dir(dir).1, [(4, 8)]);
         let (store, log) = reopen(dir);
-        assert_eq!(store.health().to_string(), "log `log`: offsets 4..8 cannot be read");
+        assert_eq!(
+            store.health().to_string(),
+            "log `log`: offsets 4..8 cannot be read; restore them and reopen, or call `Log::accept_missing`"
+        );
         assert_eq!(lost(&log.append_if_latest("5", None, [record(5)]).unwrap_err()), 4..8);
     }
     fs::write(segment(&dir, 4), bytes).unwrap();

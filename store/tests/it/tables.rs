@@ -3,12 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use alluvium_recovery::evidence::Ledger;
+use alluvium_segment::Io;
 use alluvium_store::log_manager::{ManualClock, Timestamp};
-use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Result, Store, StoredRecord};
+use alluvium_store::{
+    Config, Durability, ErrorKind, Log, Record, Result, Store, StoredRecord, TaskKind,
+};
 
-use crate::support::{kind, small_segments};
+use crate::support::{killed, kind, small_segments};
 
 const DAY_MS: i64 = 86_400_000;
 const ROWS: u8 = 100;
@@ -37,6 +41,18 @@ impl Table {
         for key in 0..ROWS {
             self.log.append([Record::new([key], [0; 1000])]).unwrap();
         }
+    }
+
+    /// Returns the number of compactions in the next `days`, each of which begins with `write`.
+    fn compactions_in(&self, days: u8, write: impl Fn()) -> u64 {
+        let count = || self.log.raw().tasks().status(TaskKind::Compaction).successes;
+        let before = count();
+        for _ in 0..days {
+            write();
+            self.clock.advance_ms(DAY_MS + 1);
+            self.store.run_maintenance().unwrap();
+        }
+        count() - before
     }
 
     /// Compacts twice, so that the tombstones expire.
@@ -178,4 +194,94 @@ fn tombstones_that_a_consumer_has_passed_do_not_count_toward_its_bound() {
         assert_eq!(tombstones(mirror.records()), 1);
         mirror.ack(offset).unwrap();
     }
+}
+
+#[cfg(feature = "tokio")]
+#[tokio::test]
+async fn an_async_listing_has_each_row_of_a_table_that_is_rewritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.update_all();
+    let mut rows = table.log.records_async(..).await.unwrap();
+    table.update_all();
+    table.compact();
+    for offset in 0..ROWS {
+        assert_eq!(rows.next().await.unwrap().unwrap().offset, u64::from(offset));
+    }
+    assert!(rows.next().await.is_none());
+    table.compact();
+    assert_eq!(table.log.records(..).count(), usize::from(ROWS) + 1);
+}
+
+#[test]
+fn a_seek_fails_only_between_the_start_and_a_removed_tombstone() {
+    let (dir, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let table = Table::small(dir.path());
+    table.update_all();
+    let deleted = table.log.append([Record::tombstone("gone")]).unwrap();
+    table.update_all();
+    table.compact();
+    table.store.backup(&backup).unwrap();
+    let crashed = killed(&table.store);
+    let copies = [&backup, &crashed].map(|it| Table::small(it.path()));
+    for table in copies.iter().chain([&table]) {
+        let mirror = table.log.consumer("mirror").unwrap();
+        for valid in [deleted + 1, 0] {
+            mirror.seek(valid).unwrap();
+            assert_eq!([1, deleted].map(|it| kind(mirror.seek(it))), [ErrorKind::OutOfRange; 2]);
+            assert_eq!(mirror.position(), valid);
+            table.compact();
+        }
+        mirror.ack(4).and_then(|()| mirror.seek(5)).unwrap();
+        table.log.restart_at(0).unwrap();
+        table.update_all();
+        mirror.seek(1).unwrap();
+    }
+}
+
+#[test]
+fn another_programs_compaction_may_have_removed_any_tombstone() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.update_all();
+    table.compact();
+    table.log.consumer("mirror").unwrap().seek(1).unwrap();
+    drop(table);
+    let (io, path) = (Io::new(), dir.path().join("log-0"));
+    let mut ledger = Ledger::read(&io, &path).unwrap();
+    ledger.allow_compaction(ledger.compacted_below);
+    ledger.write(&io, &path).unwrap();
+    let table = Table::small(dir.path());
+    let (mirror, end) = (table.log.consumer("mirror").unwrap(), table.log.end_offset());
+    table.compact();
+    assert_eq!(kind(mirror.seek(end - 1)), ErrorKind::OutOfRange);
+    mirror.seek(end).unwrap();
+}
+
+#[test]
+fn deleted_values_leave_an_idle_table_after_seven_days_in_one_rewrite() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.store.log_with("log", Config::compacted()).unwrap();
+    table.update_all();
+    assert_eq!(table.compactions_in(30, || {}), 1);
+    table.log.append((0..ROWS).map(|it| Record::tombstone([it]))).unwrap();
+    assert_eq!([6, 1, 30].map(|days| table.compactions_in(days, || {})), [0, 1, 0]);
+    assert!(table.log.size_bytes() < 2000);
+}
+
+#[test]
+fn old_timestamps_do_not_shorten_the_compaction_lag() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.store.log_with("log", Config::compacted()).unwrap();
+    table.update_all();
+    table.compactions_in(7, || {});
+    let import = || {
+        let record = || [Record::new("old", "").timestamp(UNIX_EPOCH + Duration::from_secs(1))];
+        table.log.append(record()).unwrap();
+        table.log.raw().roll().unwrap();
+        table.log.append(record()).unwrap();
+    };
+    assert_eq!(table.compactions_in(21, import), 3);
 }

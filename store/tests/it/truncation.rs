@@ -154,8 +154,9 @@ fn opening_deletes_the_segments_of_an_interrupted_trim_and_applies_no_other_rete
         log.raw().roll().unwrap();
     }
     log.raw().flush(true).unwrap();
+    log.raw().commit_log_start_offset(2.into()).unwrap();
     let copy = killed(&store);
-    std::fs::write(copy.path().join("log-start-offset-checkpoint"), "0\n1\nlog 0 2\n").unwrap();
+    assert!(first_segment(copy.path(), "log").exists());
     let store = Store::open(&copy).unwrap();
     assert!(!first_segment(copy.path(), "log").exists());
     assert_eq!(offsets(store.log("log").unwrap().records(..)), [2, 3, 4, 5]);

@@ -271,7 +271,7 @@ fn recover(
     // The restored log has no cleaner checkpoint to explain the gaps of its source.
     if config.cleanup_policy().compacts() {
         let mut ledger = Ledger::read(&Io::new(), staged)?;
-        ledger.compacted_below = end;
+        ledger.allow_compaction(end);
         ledger.write(&Io::new(), staged)?;
     }
     let options = Log::options().config(config.clone()).background(Arc::new(Inline::default()));

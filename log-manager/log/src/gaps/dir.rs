@@ -84,7 +84,7 @@ impl DirGaps {
         let is_outdated = self.with_evidence(|it, _| it.is_manifest_outdated(&scan))?;
         let mut ledger = Ledger::read(io, dir)?;
         ledger.manifest.remove(if is_outdated { ALL } else { first..end });
-        ledger.compacted_below = ledger.compacted_below.max(end);
+        ledger.allow_compaction(end);
         ledger.manifest.cleaned_below = ledger.manifest.cleaned_below.max(end);
         Ok(ledger.write(io, dir)?)
     }

@@ -17,7 +17,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_tiered::{Bucket, Catalog, LocalCatalog, RemoteSegment, Span, TieredError};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::BeforeRetention;
+use super::WithPermit;
 use super::catalogs::{ConfigChange, Deletion, topic_config};
 use super::download::download;
 use super::uploaded::Uploaded;
@@ -41,10 +41,10 @@ impl Tiering {
         manager: &LogManager,
         bucket: Bucket,
         options: &Options,
-        before_retention: &Arc<BeforeRetention>,
+        with_permit: &Arc<WithPermit>,
     ) -> Result<Self> {
         let period = options.maintenance_interval;
-        let worker = Arc::new(Worker::new(path, manager, bucket, options, before_retention)?);
+        let worker = Arc::new(Worker::new(path, manager, bucket, options, with_permit)?);
         let tiering = Self { worker, thread: Mutex::default() };
         for partition in manager.partitions() {
             let log = manager.log(&partition)?;

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
+use std::{fmt, fs, io};
 
 use alluvium_log_manager::{Clock, LogError, LogManager, TaskKind, Timestamp};
 use alluvium_recovery::{TopicPartition, sync_directory};
 use alluvium_segment::{Io, files};
 use alluvium_tiered::{
-    Bucket, Catalog, LocalCatalog, SegmentSet, SegmentState, TieredError, TieredLog,
+    Bucket, Catalog, DeletionGuard, LocalCatalog, SegmentSet, SegmentState, TieredError, TieredLog,
 };
 use parking_lot::Mutex;
 
-use super::BeforeRetention;
+use super::WithPermit;
 use crate::values::deadlines::{Deadlines, NEVER};
 use crate::values::error::{Error, ErrorKind, Result};
 use crate::values::options::Options;
@@ -31,7 +31,7 @@ pub(super) struct Worker {
     pub(super) bucket: Bucket,
     period_ms: i64,
     clock: Arc<dyn Clock>,
-    before_retention: Arc<BeforeRetention>,
+    with_permit: Arc<WithPermit>,
     /// Held during a pass or a backup.
     pub(super) pass: Mutex<()>,
     /// The logs whose tiering waits for disk space. Held while a log's config changes.
@@ -53,13 +53,28 @@ struct Backoff {
     due_ms: i64,
 }
 
+/// Asks the store for the permit of the log with this name.
+struct Guard(String, Arc<WithPermit>);
+
+impl DeletionGuard for Guard {
+    fn permit(&self, delete: &mut dyn FnMut()) {
+        self.1(&self.0, delete);
+    }
+}
+
+impl fmt::Debug for Guard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Guard").field(&self.0).finish_non_exhaustive()
+    }
+}
+
 impl Worker {
     pub(super) fn new(
         path: &Path,
         manager: &LogManager,
         bucket: Bucket,
         options: &Options,
-        before_retention: &Arc<BeforeRetention>,
+        with_permit: &Arc<WithPermit>,
     ) -> Result<Self> {
         bucket.remember_in(&path.join(files::BUCKET_IDENTITY))?;
         let mut deleted = BTreeMap::new();
@@ -79,7 +94,7 @@ impl Worker {
             bucket,
             period_ms: signed(options.maintenance_interval.as_millis()),
             clock: Arc::clone(&options.clock.0),
-            before_retention: Arc::clone(before_retention),
+            with_permit: Arc::clone(with_permit),
             pass,
             deferred,
             logs,
@@ -110,10 +125,9 @@ impl Worker {
             |subject: &str| self.backoffs.lock().get(subject).is_none_or(|it| it.due_ms <= now_ms);
         let mut result = self.enable_deferred();
         let entries = if backs_off { self.due_entries() } else { self.entries() };
-        for (log, catalog) in &entries {
-            (self.before_retention)(&catalog.partition().topic);
+        for entry in &entries {
             // First, because the disk must not fill during an outage. A failure recurs below.
-            drop(log.expire_without_upload());
+            drop(self.guarded(entry).expire_without_upload());
         }
         // A cloud bucket is checked at most once per pass, because an outage makes that slow.
         let mut is_checked = self.bucket.is_directory();
@@ -156,6 +170,13 @@ impl Worker {
         names.iter().filter_map(|name| logs.get(name).cloned()).collect()
     }
 
+    fn guarded(&self, (log, catalog): &Entry) -> TieredLog {
+        log.guarded_by(Arc::new(Guard(
+            catalog.partition().topic.clone(),
+            Arc::clone(&self.with_permit),
+        )))
+    }
+
     /// Runs one log's pass, and schedules the next one in case the log is idle by then.
     fn visit(&self, entry: &Entry) -> Result<()> {
         let (name, since) = (entry.0.log().name(), self.clock.now());
@@ -179,8 +200,7 @@ impl Worker {
         let (log, before) = (tiered.log(), catalog.segments()?);
 
         // Local retention can still free space during an outage, so the pass runs regardless.
-        let prepare = || (self.before_retention)(&catalog.partition().topic);
-        let passed = tiered.run_leader_with(&|| true, &prepare);
+        let passed = self.guarded(entry).run_leader(&|| true);
         if matches!(passed, Err(TieredError::Log(LogError::Closed { .. }))) {
             self.detach_if_deleted(log);
         }

@@ -5,14 +5,14 @@ use std::sync::{Arc, Weak};
 
 use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_platform::file::disk_space;
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, Timestamp};
 use parking_lot::Mutex;
 
 use crate::disk::entries::{Entries, key, set};
 use crate::log::OpenLog;
 use crate::log::backup_copy::{LogCopy, Threat};
 use crate::values::error::Result;
-use crate::values::units::from_offset;
+use crate::values::units::{from_offset, to_offset};
 
 /// The bytes that a reader may keep from compaction, if the disk has as many free.
 const MAX_HELD_BYTES: u64 = 256 << 20;
@@ -66,6 +66,8 @@ struct State {
     first_dirty: u64,
     /// The last batch whose expired tombstones this run has kept, and the size of all of those.
     kept: (u64, u64),
+    /// The offset after the last batch whose tombstones the cleaner was allowed to remove.
+    removed_below: u64,
 }
 
 impl Holds {
@@ -80,7 +82,8 @@ impl Holds {
     }
 
     pub(crate) fn truncated(&self) {
-        self.0.lock().first_dirty = 0;
+        let state = &mut *self.0.lock();
+        (state.first_dirty, state.removed_below) = (0, 0);
     }
 
     /// Returns whether compaction can become due without a change to the log.
@@ -101,6 +104,11 @@ impl Holds {
     fn begin_run(&self, first_dirty: u64) {
         let state = &mut *self.0.lock();
         (state.first_dirty, state.kept) = (first_dirty, (0, 0));
+    }
+
+    fn note_removal(&self, end: u64) {
+        let removed = &mut self.0.lock().removed_below;
+        *removed = end.max(*removed);
     }
 
     /// Adds a batch to the kept tombstones, and returns their size. A repeat restarts the count.
@@ -136,6 +144,12 @@ impl OpenLog {
         }
         state.readers.push(Arc::downgrade(&hold));
         hold
+    }
+
+    /// Returns the offset from which no expired tombstone is removed, or about to be.
+    pub(crate) fn tombstones_kept_from(&self) -> u64 {
+        let pending = self.holds.0.lock().removed_below;
+        pending.max(from_offset(self.raw.tombstones_kept_from()))
     }
 
     /// Returns whether a reader may keep `bytes`. It may always keep `allowance`, if there is room.
@@ -179,8 +193,11 @@ impl OpenLog {
                 })?;
             }
         }
+        self.holds.note_removal(offset + 1);
+        // A concurrent seek has either seen the removal, or moved its consumer by now.
+        let is_unneeded = self.tombstones_needed_from()?.is_none_or(|it| it > offset);
         // A power failure must undo neither a mark nor an acknowledgement.
-        state.sync().map(|()| true)
+        state.sync().map(|()| is_unneeded)
     }
 }
 
@@ -203,5 +220,13 @@ impl CompactionGuard for OpenLog {
 
     fn may_remove_tombstones(&self, last_offset: Offset, bytes: u64) -> bool {
         self.release_tombstones(from_offset(last_offset), bytes).unwrap_or(false)
+    }
+
+    fn tombstones_removed_below(&self) -> Option<Offset> {
+        Some(to_offset(self.holds.0.lock().removed_below))
+    }
+
+    fn appended_since(&self, offset: Offset) -> Option<Timestamp> {
+        self.lag_start.at(offset)
     }
 }

@@ -33,6 +33,10 @@ pub struct LogStatus {
     /// The records that [`DropOldest`](crate::WhenFull::DropOldest) has deleted since the store was
     /// opened.
     pub dropped_records: u64,
+    /// A higher start offset that `log-start-offset-checkpoint` had when the store was opened, and
+    /// that no other file confirms. The records below it are kept. Any [trim](crate::Log::trim)
+    /// clears this.
+    pub unconfirmed_start: Option<u64>,
     /// The consumers, sorted by name.
     pub consumers: Vec<ConsumerStatus>,
 }
@@ -92,6 +96,7 @@ impl LogStatus {
             blocked_writers,
             blocked_for,
             dropped_records: log.usage.dropped.load(Ordering::Relaxed),
+            unconfirmed_start: log.unconfirmed_start(),
             consumers: ConsumerStatus::all(
                 log.disk.state.entries(),
                 log.name(),
@@ -119,6 +124,7 @@ impl LogStatus {
                     blocked_writers,
                     blocked_for,
                     dropped_records,
+                    unconfirmed_start: None,
                     consumers,
                 }),
                 None => others.push(name),
@@ -130,11 +136,20 @@ impl LogStatus {
     pub(super) fn problems(&self) -> impl Iterator<Item = String> {
         let Self { name, blocked_writers: count, blocked_for: time, .. } = self;
         let full = (*time >= LONG_WAIT).then(|| {
-            format!("log `{name}` has been full for {time:.0?}; blocked writers: {count}")
+            format!(
+                "log `{name}` has been full for {time:.0?}; blocked writers: {count}; let its \
+                 consumers catch up, trim it, or raise `max_bytes`"
+            )
         });
         let lost = self.consumers.iter().filter(|it| it.has_lost_records).map(move |it| {
-            format!("log `{name}`: consumer `{}` has lost records; seek or delete it", it.name)
+            format!("log `{name}`: consumer `{}` has lost records; seek to the start offset, or delete it", it.name)
         });
-        full.into_iter().chain(lost)
+        let start = self.unconfirmed_start.map(|offset| {
+            format!(
+                "log `{name}`: nothing confirms start offset {offset} in its checkpoint; call \
+                 `Log::trim` with 0 to keep the records below it, or with {offset} to delete them"
+            )
+        });
+        full.into_iter().chain(lost).chain(start)
     }
 }

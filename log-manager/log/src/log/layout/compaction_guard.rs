@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, Timestamp};
 
-use crate::log::Log;
+use crate::log::{Log, Shared};
 
 /// Limits the compaction of one open log. The cleaner calls it without the log's writer lock.
 ///
@@ -19,6 +19,18 @@ pub trait CompactionGuard: fmt::Debug + Send + Sync {
     /// Returns whether the cleaner may remove the expired tombstones of the batch that ends at
     /// `last_offset`. They take about `bytes`. Otherwise the next run asks again.
     fn may_remove_tombstones(&self, last_offset: Offset, bytes: u64) -> bool;
+
+    /// Returns the offset after the last batch whose tombstones this guard has let the cleaner
+    /// remove, if it tracks that. Each swap stores it for [`Log::tombstones_kept_from`].
+    fn tombstones_removed_below(&self) -> Option<Offset> {
+        None
+    }
+
+    /// Returns a time before which no record from `offset` on was appended, if one is known.
+    /// `max.compaction.lag.ms` then counts from there, even for records with older timestamps.
+    fn appended_since(&self, _offset: Offset) -> Option<Timestamp> {
+        None
+    }
 }
 
 impl Log {
@@ -30,6 +42,19 @@ impl Log {
     /// Returns the guard, unless there is none or it has been dropped.
     #[must_use]
     pub fn compaction_guard(&self) -> Option<Arc<dyn CompactionGuard>> {
-        self.shared.layout.compaction_guard.get()?.upgrade()
+        self.shared.compaction_guard()
+    }
+
+    /// Returns the offset from which compaction has removed no expired tombstone. After a run
+    /// without a guard that tracks them, that is the end of the compacted range.
+    #[must_use]
+    pub fn tombstones_kept_from(&self) -> Offset {
+        self.shared.tombstones_kept_from()
+    }
+}
+
+impl Shared {
+    pub(crate) fn compaction_guard(&self) -> Option<Arc<dyn CompactionGuard>> {
+        self.layout.compaction_guard.get()?.upgrade()
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps the gap ledger and the start file of an open log current.
 //!
-//! A failed write fails only a compaction, a truncation of compacted segments, or a roll at the
-//! end of a gap. The next flush repeats it.
+//! A failed write fails only a compaction, a trim, a truncation of compacted segments, or a roll
+//! at the end of a gap. The next flush repeats it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -44,7 +44,7 @@ pub(super) struct Current {
     pub(super) gapless_from: Option<Offset>,
     /// The sorted losses that segment checks have found.
     pub(super) found: Vec<MissingOffsets>,
-    /// The ranges that reads have found corrupt.
+    /// The ranges that recovery or a read has found corrupt.
     pub(super) corrupt: Vec<Range<Offset>>,
     /// The result of the last search of the whole log.
     pub(super) known: Option<Arc<[MissingOffsets]>>,
@@ -57,10 +57,10 @@ impl Current {
         self.start = Some(lost.map_or(first, |lost| lost.start));
     }
 
-    /// Sets the copy of the log start offset, unless restoring a lost segment would lower it.
-    fn set_log_start(&mut self, offset: Offset) {
+    /// Raises the copy of the log start offset, unless restoring a lost segment would lower it.
+    fn raise_log_start(&mut self, offset: Offset) {
         let is_kept = self.gapless_from.is_some() && self.ledger.lost_start.is_none();
-        self.log_start = is_kept.then_some(offset);
+        self.log_start = self.log_start.max(Some(offset)).filter(|_| is_kept);
     }
 
     fn start_file(&self) -> Option<StartFile> {
@@ -153,13 +153,26 @@ impl Shared {
     /// Records that the segments below `end` may be compacted. The record is durable after the next
     /// directory fsync, which a swap performs before it deletes a segment.
     pub(crate) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
+        let removed = self.compaction_guard().and_then(|it| it.tombstones_removed_below());
+        let kept = removed.map(|it| it.max(self.tombstones_kept_from()));
         let saved = self.gaps.saved.lock();
         let mut current = self.gaps.current.lock();
-        current.ledger.compacted_below = current.ledger.compacted_below.max(end);
+        current.ledger.allow_compaction(end);
+        current.ledger.tombstones_from = kept;
         current.known = None;
-        let ledger = (saved.ledger.compacted_below < end).then(|| current.ledger.clone());
+        let is_changed = saved.ledger.compacted_below < end || saved.ledger.tombstones_from != kept;
+        let ledger = is_changed.then(|| current.ledger.clone());
         drop(current);
         ledger.map_or(Ok(()), |ledger| ledger.stage(self.dir.io(), &self.dir.path()))
+    }
+
+    pub(crate) fn tombstones_kept_from(&self) -> Offset {
+        let compacts = self.config.load().cleanup_policy().compacts();
+        let ledger = &self.gaps.current.lock().ledger;
+        ledger
+            .tombstones_from
+            .or_else(|| compacts.then_some(ledger.compacted_below))
+            .unwrap_or_default()
     }
 
     /// Durably allows a swap to change the segments of `offsets`.
@@ -184,7 +197,16 @@ impl Shared {
 
     /// Copies the log start offset for the next write of the start file. Performs no I/O.
     pub(crate) fn note_log_start(&self) {
-        self.gaps.current.lock().set_log_start(self.log_start());
+        self.gaps.current.lock().raise_log_start(self.log_start());
+    }
+
+    /// Durably confirms `start` in the start file, if the log keeps a copy there. Call this before
+    /// `start` can reach a checkpoint, because startup ignores an entry that nothing confirms.
+    pub(crate) fn confirm_log_start(&self, start: Offset) -> Result<(), FileError> {
+        let saved = &mut self.gaps.saved.lock();
+        self.gaps.current.lock().raise_log_start(start);
+        let has_copy = saved.file.is_some_and(|it| it.log_start.is_some());
+        if has_copy { self.save_start_file(saved) } else { Ok(()) }
     }
 
     /// Sets the entries of the start file, given the `stored` gapless offset. Performs no I/O.
@@ -193,7 +215,7 @@ impl Shared {
         let from = current.gapless_from.or(stored).map_or(end, |it| it.min(end));
         current.gapless_from = self.copies.is_sole().then_some(from);
         current.set_start(self.segments().first().base_offset());
-        current.set_log_start(self.log_start());
+        current.raise_log_start(self.log_start());
     }
 
     /// Durably allows a truncation after which the log spans at least `offsets`.
@@ -228,9 +250,13 @@ impl Shared {
             it.offsets.end = it.offsets.end.min(end);
             !it.offsets.is_empty()
         });
-        current.corrupt.retain(|it| it.start < end);
+        current.corrupt.retain_mut(|it| {
+            it.end = it.end.min(end);
+            !it.is_empty()
+        });
         if current.start.is_some() {
             current.set_start(first);
+            current.raise_log_start(self.log_start());
         }
     }
 
@@ -254,25 +280,27 @@ impl Shared {
         let mut saved = self.gaps.saved.lock();
         let current = self.gaps.current.lock();
         let ledger = (current.ledger != saved.ledger).then(|| current.ledger.clone());
-        let stored = saved.file.and_then(|file| file.start);
-        let file = current.start_file().filter(|file| Some(*file) != saved.file);
         drop(current);
-        let io = self.dir.io();
-        let start_saved = file.map_or(Ok(()), |file| {
-            // A stale start would report a loss, or misplace a log that has no segment.
-            let (is_raised, dir) = (stored.is_some() && stored < file.start, self.dir.path());
-            let written = file.store(io, &dir, stored.is_some());
-            if written.is_ok() {
-                saved.file = Some(file);
-            } else if is_raised && StartFile::remove(io, &dir).is_ok() {
-                saved.file = None;
-            }
-            written
-        });
+        let start_saved = self.save_start_file(&mut saved);
         if let Some(ledger) = ledger {
-            ledger.write(io, &self.dir.path())?;
+            ledger.write(self.dir.io(), &self.dir.path())?;
             saved.ledger = ledger;
         }
         start_saved
+    }
+
+    fn save_start_file(&self, saved: &mut Saved) -> Result<(), FileError> {
+        let file = self.gaps.current.lock().start_file().filter(|file| Some(*file) != saved.file);
+        let Some(file) = file else { return Ok(()) };
+        let (io, stored) = (self.dir.io(), saved.file.and_then(|file| file.start));
+        // A stale start would report a loss, or misplace a log that has no segment.
+        let (is_raised, dir) = (stored.is_some() && stored < file.start, self.dir.path());
+        let written = file.store(io, &dir, stored.is_some());
+        if written.is_ok() {
+            saved.file = Some(file);
+        } else if is_raised && StartFile::remove(io, &dir).is_ok() {
+            saved.file = None;
+        }
+        written
     }
 }

@@ -50,8 +50,7 @@ impl Log {
     /// Returns the ranges that recovery or [a read](Self::note_corrupt) has found corrupt.
     #[must_use]
     pub fn corrupt_offsets(&self) -> Vec<Range<Offset>> {
-        let noted = self.shared.gaps.current.lock().corrupt.clone();
-        self.load_report().unreadable().chain(noted).collect()
+        self.shared.gaps.current.lock().corrupt.clone()
     }
 
     /// Returns the offset from which a gap inside a segment can be a loss.
@@ -81,6 +80,9 @@ impl Shared {
             let ledger = &mut current.ledger;
             if is_outdated {
                 ledger.manifest.remove(ALL);
+            }
+            if is_outdated || cleaned > ledger.compacted_below {
+                ledger.tombstones_from = None;
             }
             // A cleaner checkpoint above a lost tail would turn the loss into a valid gap.
             let hides_loss = (self.load_report.unreadable())

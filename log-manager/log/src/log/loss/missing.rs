@@ -297,6 +297,7 @@ impl Shared {
         }
         let found = sorted([found, self.known_losses(ALL)].concat());
         let mut current = self.gaps.current.lock();
+        current.corrupt.extend(self.load_report.unreadable());
         for missing in &found {
             trace::warn!(log = self.name(), "{missing}");
             if !missing.was_flushed {

@@ -30,6 +30,10 @@ impl Log {
     pub fn increment_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
         let shared = &self.shared;
         let mut effects = Effects::default();
+        if !self.is_unhosted && offset <= shared.high_watermark() {
+            // The manager can checkpoint the offset at any time. A failure recurs below.
+            drop(shared.with_manager(|_| shared.confirm_log_start(offset)));
+        }
         let mut writer = shared.lock_untruncated()?;
         let moved = writer.increment_log_start(shared, offset, &mut effects);
         drop(writer);
@@ -124,6 +128,7 @@ impl Shared {
             return Err(LogError::OffsetOutOfRange { offset, min, max });
         }
         let start = offset.max(min);
+        self.confirm_log_start(start).map_err(|error| self.failed(error))?;
         self.offsets.pending_log_start.store(start.get(), Ordering::Release);
         if let Some(keeper) =
             self.offsets.keeper.as_ref().filter(|_| self.needs_log_start_entry(start))
@@ -131,13 +136,7 @@ impl Shared {
         {
             return Err(LogError::directory(&self.dir.path(), Shortage::Space));
         }
-        let moved = self.writer.lock().increment_log_start(self, offset, effects)?;
-        // Otherwise the deletion of the first segment writes the start file.
-        if !self.has_segment_below_start() {
-            self.note_log_start();
-            self.save_gaps();
-        }
-        Ok(moved)
+        self.writer.lock().increment_log_start(self, offset, effects)
     }
 
     /// Stores the log start offset of a managed log, unless its first segment implies it.
@@ -146,6 +145,7 @@ impl Shared {
             // Loaded first: a truncation moves the log start offset before it lifts the limit.
             let limit = Offset::new(self.offsets.log_start_limit.load(Ordering::Acquire));
             let start = self.log_start().min(limit);
+            self.confirm_log_start(start)?;
             Ok(!self.needs_log_start_entry(start) || keeper.keep_log_start(start)?)
         })?;
         self.check_skipped(is_kept == Some(false))
