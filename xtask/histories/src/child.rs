@@ -4,11 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 use std::{panic, process, thread};
 
+use alluvium_store::{Record, Store};
 use anyhow::Result;
 use fastrand::Rng;
 use xtask_histories::clock::Clock;
 use xtask_histories::setup::{Limits, Setup};
-use xtask_histories::tables;
+use xtask_histories::{health, tables};
 
 use crate::client::{Client, unique};
 use crate::history::{Call, Event, LOGS, Outcome};
@@ -102,9 +103,16 @@ pub(crate) fn run(dir: &Path, seed: u64) -> Result<()> {
                 runtime.block_on(client.run());
             })
         };
-        let clients: Vec<_> = (0..TASKS + THREADS).map(start).collect();
-        while kind == Kind::Shortages && !clients.iter().all(thread::ScopedJoinHandle::is_finished)
-        {
+        let mut clients: Vec<_> = (0..TASKS + THREADS).map(start).collect();
+        if kind == Kind::Cancellations {
+            clients.push(scope.spawn(|| use_and_delete_log(&store).expect("no failure")));
+        }
+        while !clients.iter().all(thread::ScopedJoinHandle::is_finished) {
+            health::check(&store, kind == Kind::Shortages).expect("no false alarm");
+            if kind != Kind::Shortages {
+                thread::sleep(Duration::from_micros(rng.u64(..3_000)));
+                continue;
+            }
             injector.arm(SHORTAGES[rng.usize(..SHORTAGES.len())], rng.u64(..20), rng.bool());
             thread::sleep(Duration::from_micros(rng.u64(..3_000)));
             injector.disarm();
@@ -112,4 +120,9 @@ pub(crate) fn run(dir: &Path, seed: u64) -> Result<()> {
         }
     });
     Ok(store.close()?)
+}
+
+fn use_and_delete_log(store: &Store) -> Result<()> {
+    store.log("tenant")?.append([Record::unkeyed("")])?;
+    Ok(store.delete_log("tenant")?)
 }

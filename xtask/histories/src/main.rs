@@ -24,6 +24,7 @@ use fastrand::Rng;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use xtask_histories::clock::Clock;
+use xtask_histories::health;
 use xtask_histories::tables::{self, Crash, MISSED_DELETE, MISSED_KEY, Mark, Model};
 
 use crate::child::Kind;
@@ -134,6 +135,7 @@ fn record(seed: u64) -> Result<Vec<Step>> {
         run_child(seed, |events| (kill_at == Some(events.len())).then_some(Duration::ZERO))?;
     let times = (i64::try_from(events.len())? + 1..).step_by(2);
     let store = child::setup(seed).open(dir.path(), &Clock::default())?;
+    health::check(&store, false)?;
     let (mut steps, client) = (history::steps(events), Client::new(store, Clock::default())?);
     let read = |log| [Call::Start(log), Call::End(log), Call::Last { log, count: usize::MAX }];
     let calls = is_killed.then_some(Call::Fault).into_iter().chain((0..LOGS.len()).flat_map(read));

@@ -46,6 +46,9 @@ pub struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Reader {
     Forward,
+    /// The async form of `Forward`.
+    #[cfg(feature = "unreleased")]
+    Stream,
     Backward,
     Scan,
     /// Takes at most this many of the consumer's records.

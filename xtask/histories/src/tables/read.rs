@@ -27,6 +27,12 @@ pub(super) fn read(
     };
     let result = match reader {
         Reader::Forward => log.records(..).try_for_each(take),
+        #[cfg(feature = "unreleased")]
+        Reader::Stream => {
+            let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+            let mut records = runtime.block_on(log.records_async(..))?;
+            std::iter::from_fn(|| runtime.block_on(records.next())).try_for_each(take)
+        }
         Reader::Backward => log.records(..).rev().try_for_each(take),
         Reader::Scan => log
             .try_scan(.., |it| visit(it.offset, it.key, it.value).map(ControlFlow::<()>::Continue))

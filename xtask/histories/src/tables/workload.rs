@@ -11,6 +11,7 @@ use super::mark::{Call, Event, Mark, Reader, Row};
 use super::read::read;
 use super::{CONSUMER, KEYS, LOGS, VALUE_BYTES};
 use crate::clock::Clock;
+use crate::health;
 use crate::setup::Setup;
 
 /// The number of steps per log before and after the reopen.
@@ -57,6 +58,8 @@ struct Worker<'a> {
 impl Worker<'_> {
     fn step(&mut self, log: &Log) -> Result<()> {
         match self.rng.u8(..30) {
+            #[cfg(feature = "unreleased")]
+            0 if self.index == 1 => self.read_slowly(log, Reader::Stream),
             0 => self.read_slowly(log, Reader::Forward),
             1 => self.read_slowly(log, Reader::Backward),
             2 => self.read_slowly(log, Reader::Scan),
@@ -121,6 +124,7 @@ impl Worker<'_> {
 
     /// Advances the clock. Sometimes leaves the work that becomes due to the store's threads.
     fn maintain(&mut self) -> Result<()> {
+        health::check(self.store, false)?;
         let ticks = self.rng.u64(..4);
         self.mark(Event::Calling(Call::Wait(ticks)))?;
         self.clock.advance(ticks);
