@@ -128,6 +128,9 @@ fn assemble(
     for dir in dirs.filter(|it| it.is_dir()).chain(sources) {
         update(&dir, &draft.join(dir.strip_prefix(release)?))?;
     }
+    // A test checks that the tests which this page cites exist.
+    let facts = "docs/internals/kafka-facts.md";
+    fs::copy(release.join(facts), draft.join(facts))?;
     for current in workspace::packages()? {
         let path = draft.join(current.dir.strip_prefix(workspace::root())?).join("Cargo.toml");
         let mut manifest = without_programs(&fs::read_to_string(&path)?);
