@@ -87,7 +87,7 @@ impl OpenLog {
         let log = Arc::new_cyclic(|log| Self {
             name: name.to_owned(),
             end_at_open: from_offset(raw.log_end_offset()),
-            lag_start: LagStart::now(&raw),
+            lag_start: LagStart::at_open(&raw),
             unconfirmed_start: AtomicU64::default(),
             raw,
             disk: Arc::clone(&registry.disk),

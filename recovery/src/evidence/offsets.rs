@@ -45,7 +45,7 @@ impl StoredOffsets {
             clean: has_marker,
         };
         let Some(own) = StateFile::read(io, dir)?.map(Self::from) else {
-            let start = StartFile::confirm_log_start(io, dir, listed.log_start_offset)?;
+            let start = StartFile::confirm_log_start(io, dir, listed.log_start_offset, has_marker)?;
             return Ok(Self { log_start_offset: start, ..listed });
         };
         let log_start_offset = own.log_start_offset.max(listed.log_start_offset);
@@ -70,6 +70,9 @@ impl StoredOffsets {
             && let Some(file) = StateFile::read(io, dir)?
         {
             file.lowered(end, end).write(io, dir)?;
+        }
+        if let Some(file) = StartFile::read(io, dir)?.filter(|it| it.log_start > Some(end)) {
+            StartFile { log_start: None, ..file }.store(io, dir, true)?;
         }
         let Some((key, log_dir)) = Self::checkpoint_key(dir).zip(dir.parent()) else {
             return Ok(());

@@ -6,7 +6,8 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{FileKind, Io, Listing, Suffix, files};
 
 use super::checksummed::{self, Stored};
-use crate::{FileAction, FileError, read_epochs};
+use crate::durable::exists;
+use crate::{FileAction, FileError, PartitionMetadata, read_epochs};
 
 const KEYS: [&str; 3] = ["start", "log.start", "gapless.from"];
 
@@ -65,6 +66,7 @@ impl StartFile {
         io: &Io,
         dir: &Path,
         listed: Offset,
+        is_clean: bool,
     ) -> Result<Offset, FileError> {
         let file = Self::read(io, dir)?.unwrap_or(Self::TORN);
         let Some(own) = file.log_start.filter(|it| *it != listed) else { return Ok(listed) };
@@ -78,8 +80,10 @@ impl StartFile {
             read => read?.first().map(|entry| entry.start_offset),
         };
         if own > listed {
+            // The epochs can lag after a crash, and only a broker truncates without this file.
+            let is_newest = !is_clean && !exists(&dir.join(PartitionMetadata::FILE_NAME))?;
             // An empty log has no leader epoch.
-            return Ok(if epoch.or(file.start) >= Some(own) { own } else { listed });
+            return Ok(if is_newest || epoch.or(file.start) >= Some(own) { own } else { listed });
         }
         Ok(epoch.unwrap_or(own).clamp(own, listed))
     }

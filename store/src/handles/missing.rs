@@ -20,7 +20,8 @@ impl Log {
     }
 
     /// Durably accepts the loss of any records in `offsets`. Reads, backups and compaction then
-    /// skip the gap.
+    /// skip the gap. A corrupt batch is no gap: it leaves the health report, but reads need
+    /// [`skip_corrupt`](crate::Records::skip_corrupt) until it is trimmed or salvaged.
     ///
     /// Deletes nothing. If a transaction's marker was lost, its earlier records take the outcome of
     /// a later transaction.

@@ -2,23 +2,30 @@
 
 use alluvium_log_manager::Log as RawLog;
 use alluvium_record_format::{Offset, Timestamp};
+use alluvium_segment::FileKind;
 use parking_lot::Mutex;
 
 use super::OpenLog;
 use crate::values::deadlines::NEVER;
 use crate::values::error::Result;
-use crate::values::units::signed;
+use crate::values::units::{signed, to_timestamp};
 
-/// The end offset and the time at the last open or forced roll.
+/// An offset, and a time before which no later record was appended.
 ///
-/// The lag of later records counts from there. Otherwise an import with old timestamps would
+/// The lag of those records counts from there. Otherwise an import with old timestamps would
 /// rewrite the table in every maintenance pass.
 #[derive(Debug)]
 pub(super) struct LagStart(Mutex<(Offset, Timestamp)>);
 
 impl LagStart {
-    pub(super) fn now(log: &RawLog) -> Self {
-        Self(Mutex::new((log.log_end_offset(), log.now())))
+    pub(super) fn at_open(log: &RawLog) -> Self {
+        let created = || {
+            let active = log.segment_list().1.pop().filter(|it| it.size_bytes() > 0)?;
+            let time = active.path(FileKind::Log).metadata().ok()?.created().ok()?;
+            Some((active.base_offset(), to_timestamp(time).filter(|it| *it <= log.now())?))
+        };
+        let created = log.config().cleanup_policy().compacts().then(created).flatten();
+        Self(Mutex::new(created.unwrap_or_else(|| (log.log_end_offset(), log.now()))))
     }
 
     pub(super) fn at(&self, offset: Offset) -> Option<Timestamp> {

@@ -211,7 +211,7 @@ impl Health {
             let shortage = task.last_failure.as_ref().and_then(|it| it.shortage);
             let remedy = match (shortage, task.kind) {
                 (Some(shortage), _) => remedy_for(shortage),
-                (None, TaskKind::Tiering | TaskKind::RemoteDeletion) => "repair the bucket",
+                (None, TaskKind::Tiering | TaskKind::RemoteDeletion) => "remove that cause",
                 (None, _) => "restore the file, or trim the log past it",
             };
             format!(

@@ -88,3 +88,28 @@ fn a_failed_compaction_clears_once_its_cause_is_removed() {
         assert_eq!(store.health().to_string(), "healthy");
     }
 }
+
+#[test]
+fn a_lower_checkpoint_entry_undoes_no_trim_after_a_crash() {
+    let (_dir, store, log) = open();
+    log.append(numbered(0..10)).and_then(|_| log.trim(7)).unwrap();
+    for text in ["", "0\n1\nlog 0 3\n"] {
+        let copy = killed(&store);
+        fs::write(copy.path().join("log-start-offset-checkpoint"), text).unwrap();
+        assert_eq!(Store::open(&copy).unwrap().log("log").unwrap().start_offset(), 7);
+    }
+}
+
+#[test]
+fn a_trim_gets_past_a_segment_that_was_lost_while_the_store_is_open() {
+    let (dir, store, log) = open();
+    for _ in 0..3 {
+        log.append(numbered(0..2)).unwrap();
+        log.raw().roll().unwrap();
+    }
+    log.raw().flush(true).unwrap();
+    fs::remove_file(dir.path().join(format!("log-0/{:020}.log", 2))).unwrap();
+    assert!(!store.health().is_healthy());
+    log.trim(4).unwrap();
+    assert_eq!((log.records(..).count(), store.health().is_healthy()), (2, true));
+}

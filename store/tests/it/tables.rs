@@ -285,3 +285,17 @@ fn old_timestamps_do_not_shorten_the_compaction_lag() {
     };
     assert_eq!(table.compactions_in(21, import), 3);
 }
+
+#[test]
+fn reopening_does_not_shorten_the_compaction_lag() {
+    let dir = tempfile::tempdir().unwrap();
+    let has_birth_time = dir.path().metadata().unwrap().created().is_ok();
+    for count in 1..=2 {
+        let store = Store::open(&dir).unwrap();
+        let log = store.log_with("log", Config::compacted()).unwrap();
+        log.append([Record::new("old", "").timestamp(UNIX_EPOCH + Duration::from_secs(1))])
+            .unwrap();
+        store.run_maintenance().unwrap();
+        assert_eq!(log.records(..).count(), if has_birth_time { count } else { 1 });
+    }
+}

@@ -147,7 +147,7 @@ impl LogStatus {
         let start = self.unconfirmed_start.map(|offset| {
             format!(
                 "log `{name}`: nothing confirms start offset {offset} in its checkpoint; call \
-                 `Log::trim` with 0 to keep the records below it, or with {offset} to delete them"
+                 `Log::trim` with the start that the log should have, or with 0 to keep it all"
             )
         });
         full.into_iter().chain(lost).chain(start)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use alluvium_node::LogConfig;
 use alluvium_record_format::Offset;
 use alluvium_recovery::SnapshotDir;
-use alluvium_segment::{Segment, Suffix};
+use alluvium_segment::{Segment, SegmentError, Suffix};
 use tracing::field::Empty;
 
 use crate::log::{Effects, Expired, Log, LogError, SegmentList, Shared, bytes_of};
@@ -276,7 +276,11 @@ impl Shared {
         from: &mut SnapshotDir,
         renamed: &mut Vec<PathBuf>,
     ) -> Result<(), LogError> {
-        segment.rename(Suffix::Deleted)?;
+        match segment.rename(Suffix::Deleted) {
+            // No replica can take over, and deleting a lost segment is the way past it.
+            Err(SegmentError::Gone { .. }) if self.copies.is_sole() => segment.delete_files()?,
+            renamed => renamed?,
+        }
         let snapshot = from.mark_deleted(segment.base_offset())?;
         renamed.extend(snapshot.map(|name| self.dir.file_path(name)));
         Ok(())

@@ -54,7 +54,7 @@ impl Log {
     /// # Errors
     ///
     /// Also returns the shortage that prevents storing the offset. The log start offset is then
-    /// unchanged, but can still move if the process crashes before the next checkpoint.
+    /// unchanged, but can still move if the process crashes.
     pub fn commit_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
         let shared = &self.shared;
         if !shared.is_hosted() {
