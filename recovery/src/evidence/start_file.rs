@@ -80,8 +80,10 @@ impl StartFile {
             read => read?.first().map(|entry| entry.start_offset),
         };
         if own > listed {
-            // The epochs can lag after a crash, and only a broker truncates without this file.
-            let is_newest = !is_clean && !exists(&dir.join(PartitionMetadata::FILE_NAME))?;
+            // The epochs can lag after a crash. Another writer leaves them at its own entry.
+            let is_newest = !is_clean
+                && epoch != Some(listed)
+                && !exists(&dir.join(PartitionMetadata::FILE_NAME))?;
             // An empty log has no leader epoch.
             return Ok(if is_newest || epoch.or(file.start) >= Some(own) { own } else { listed });
         }
