@@ -118,6 +118,9 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
         }
     }
 
+    /// Makes the next flush sync the file.
+    ///
+    /// Call this after the write. A concurrent flush could otherwise clear the flag too early.
     pub(crate) fn mark_unsynced(&self) {
         if !self.unsynced.load(Ordering::Relaxed) {
             self.unsynced.store(true, Ordering::Release);

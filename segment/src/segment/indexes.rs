@@ -271,8 +271,8 @@ impl Segment {
             .announce_write(&path, position)
             .map_err(|source| SegmentError::file(IoOp::Write, &path, source))?;
         index.set_path(path);
-        self.transaction_index.mark_unsynced();
         let appended = index.append(txn).map_err(SegmentError::index);
+        self.transaction_index.mark_unsynced();
         if is_first {
             self.dir.names_changed();
         }
@@ -302,8 +302,9 @@ impl Segment {
         let guard = self.transactions()?;
         let Some(index) = guard.as_ref().filter(|index| !index.is_empty()) else { return Ok(()) };
         index.set_path(self.path(FileKind::TransactionIndex));
+        let truncated = index.truncate_to(offset).map_err(SegmentError::index);
         self.transaction_index.mark_unsynced();
-        index.truncate_to(offset).map_err(SegmentError::index)
+        truncated
     }
 
     /// Opens the offset and time indexes and prevents the pool from evicting them.

@@ -62,13 +62,13 @@ impl Segment {
 
     /// Replaces both indexes. The caller holds `maintenance`, and the segment has no writer.
     pub(crate) fn replace_indexes(&self, built: &BuiltIndexes) -> Result<(), SegmentError> {
-        self.mark_indexes_unsynced();
         self.index_style.store(0, Ordering::Release);
         let replaced = self.replace_offset_index(&built.offset_index);
         let written = match replaced.and_then(|()| self.replace_time_index(&built.time_index)) {
             Err(error) if error.is_lost_index() => self.recreate_indexes(built),
             other => other,
         };
+        self.mark_indexes_unsynced();
         self.defer_unless_written(built, written)?;
         *self.largest.lock() = Largest::Unknown;
         Ok(())

@@ -7,6 +7,7 @@ mod dir_sync;
 mod faults;
 mod golden;
 mod hints;
+mod index_sync;
 mod lock;
 mod lost_indexes;
 mod many_segments;
