@@ -91,7 +91,9 @@ fn a_failed_compaction_clears_once_its_cause_is_removed() {
 
 #[test]
 fn a_lower_checkpoint_entry_undoes_no_trim_after_a_crash() {
-    let (_dir, store, log) = open();
+    let (_dir, store, _) = open();
+    // A flush would write the leader epochs.
+    let log = store.log_with("log", Config::new().set("flush.ms", i64::MAX)).unwrap();
     log.append(numbered(0..10)).and_then(|_| log.trim(7)).unwrap();
     for text in ["", "0\n1\nlog 0 3\n"] {
         let copy = killed(&store);
