@@ -222,6 +222,16 @@ impl Segment {
         Ok(())
     }
 
+    /// Returns the path of the log file, if another program has deleted it. A concurrent rename or
+    /// deletion through this object does not count.
+    #[must_use]
+    pub fn missing_file(&self) -> Option<PathBuf> {
+        let (_no_change, dir) = (self.log.hold(), self.dir.pin());
+        let path = dir.join(self.name(FileKind::Log).to_string());
+        let is_live = !self.is_deleted() && self.suffix() != Suffix::Deleted;
+        (is_live && matches!(path.try_exists(), Ok(false))).then_some(path)
+    }
+
     /// Returns the corruption at the end of the log file, if another program has made the file
     /// shorter than the segment. Its position is the length of the file.
     #[must_use]

@@ -331,3 +331,18 @@ fn a_split_by_size_keeps_the_base_offset_and_every_batch() {
     Replacement::new(&fixture.dir, new, vec![old]).unwrap().run_to(usize::MAX).unwrap();
     assert_eq!(load(&fixture), [(0, vec![(5, 6), (7, 8)]), (20, vec![(20, 21)])]);
 }
+
+#[test]
+fn only_another_programs_deletion_makes_a_file_missing() {
+    let (_fixture, active) = Fixture::with_three_batches();
+    let segment = active.seal().unwrap();
+    segment.rename(Suffix::Deleted).unwrap();
+    assert_eq!(segment.missing_file(), None);
+    segment.delete_files().unwrap();
+    assert_eq!(segment.missing_file(), None);
+
+    let (_fixture, active) = Fixture::with_three_batches();
+    let path = active.segment().path(FileKind::Log);
+    fs::remove_file(&path).unwrap();
+    assert_eq!(active.segment().missing_file(), Some(path));
+}

@@ -93,7 +93,7 @@ impl Duty {
             }
             Self::Unlink => free_space(raw)?,
             // Appends to a deleted file would be lost too. Once it is sealed, reads report it.
-            Self::LostSegment if lost_active_segment(raw, Some(log)).is_some() => drop(raw.roll()),
+            Self::LostSegment if lost_active_segment(raw).is_some() => drop(raw.roll()),
             // A flush also writes the index entries that readers of a full disk wait for.
             Self::Flush if pass.unflushed.contains(name) => {
                 drop(log.disk.reserve.retry_if_full(|| Ok(raw.flush(false)?)));

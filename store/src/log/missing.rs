@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use alluvium_log_manager::Log as RawLog;
-use alluvium_segment::{FileKind, SegmentFileName};
 
 use super::OpenLog;
 use crate::disk::tiering::Tiering;
@@ -36,16 +35,8 @@ pub(crate) fn unreadable(log: &RawLog, tiering: Option<&Tiering>) -> Vec<Range<u
 }
 
 /// Returns the path of the active segment if the file has been deleted.
-pub(crate) fn lost_active_segment(log: &RawLog, state: Option<&OpenLog>) -> Option<PathBuf> {
-    let path = || {
-        let (base, _) = *log.segments().last()?;
-        Some(log.dir().file_path(SegmentFileName::new(base, FileKind::Log)))
-    };
-    // Between two calls, the segment can be sealed and expire, or its log can be deleted.
-    let lost =
-        path().filter(|it| matches!(it.try_exists(), Ok(false)) && path().as_ref() == Some(it));
-    // An interrupted truncation has deleted the segment, and will create the next one.
-    lost.filter(|_| state.is_none_or(|it| !it.history.is_truncating()))
+pub(crate) fn lost_active_segment(log: &RawLog) -> Option<PathBuf> {
+    log.segment_list().1.pop()?.missing_file()
 }
 
 /// Sorts `ranges`, and drops those that an earlier one contains.

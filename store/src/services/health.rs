@@ -9,14 +9,13 @@ use std::path::PathBuf;
 use alluvium_log_manager::{Log as RawLog, ManagerError, Shortage, TaskKind, TaskStatus};
 use alluvium_platform::file::disk_space;
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::{FileKind, validate_topic};
+use alluvium_segment::validate_topic;
 
 use self::log_status::LogStatus;
 use super::engine::Engine;
 use crate::disk::reserve::used_bytes;
 use crate::disk::state_log::NAME;
 use crate::disk::tiering::Tiering;
-use crate::log::OpenLog;
 use crate::log::missing::{lost_active_segment, unreadable};
 use crate::values::error::Error;
 
@@ -136,7 +135,7 @@ impl Engine {
         let before = epoch();
         let mut found = Findings {
             status: open.as_deref().map(LogStatus::new),
-            reason_to_reopen: reason_to_reopen(log, open.as_deref(), tasks),
+            reason_to_reopen: reason_to_reopen(log, tasks),
             unreadable: unreadable(log, self.disk.tiering()),
         };
         if before % 2 == 1 || epoch() != before {
@@ -238,9 +237,9 @@ const fn remedy_for(shortage: Shortage) -> &'static str {
     if shortage.is_storage() { "free some space" } else { "raise the limit that ran out" }
 }
 
-fn reason_to_reopen(log: &RawLog, state: Option<&OpenLog>, tasks: &[TaskStatus]) -> Option<String> {
+fn reason_to_reopen(log: &RawLog, tasks: &[TaskStatus]) -> Option<String> {
     let is_failing = tasks.iter().any(|it| it.failing.contains(log.name()));
-    let lost = lost_active_segment(log, state).or_else(|| is_failing.then(|| lost_segment(log))?);
+    let lost = lost_active_segment(log).or_else(|| is_failing.then(|| lost_segment(log))?);
     let lost = lost.map(|it| format!("{} is missing", it.display()));
     let lost = lost.or_else(|| {
         let len = log.segment_list().1.pop()?.missing_tail()?.position().get();
@@ -252,6 +251,5 @@ fn reason_to_reopen(log: &RawLog, state: Option<&OpenLog>, tasks: &[TaskStatus])
 /// Returns the first missing segment file. Background tasks fail on it until the log is reopened,
 /// even if its loss is accepted.
 fn lost_segment(log: &RawLog) -> Option<PathBuf> {
-    let mut paths = log.segment_list().1.into_iter().map(|it| it.path(FileKind::Log));
-    paths.find(|it| matches!(it.try_exists(), Ok(false)))
+    log.segment_list().1.iter().find_map(|it| it.missing_file())
 }
