@@ -50,7 +50,11 @@ pub(super) fn record_all(work: &Path, alluvium: &Alluvium) -> Result<()> {
 }
 
 /// Copies a store out of the fixture, applies `change` to the copy and opens it.
-pub(super) fn open_copy(work: &Path, name: &str, change: fn(&Path) -> Result<()>) -> Result<Store> {
+pub(super) fn open_copy(
+    work: &Path,
+    name: &str,
+    change: impl FnOnce(&Path) -> Result<()>,
+) -> Result<Store> {
     let copy = copy_out(work, name)?;
     change(&copy)?;
     open(&copy)

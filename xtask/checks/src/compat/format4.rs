@@ -111,13 +111,18 @@ fn count_open_idle_logs(store: &Store) -> Result<usize> {
     Ok(dirs.filter(|it| it.starts_with("idle-")).collect::<BTreeSet<_>>().len())
 }
 
-/// Checks that the last trim applies, and that only the side file has it.
+/// Checks that the last trim applies, also from the side file alone, and that no checkpoint has it.
 fn check_raised_start(work: &Path) -> Result<()> {
-    let start = |store: Store| anyhow::Ok(store.log("trimmed")?.start_offset());
-    let (found, [.., expected]) = (start(open_copy(work, MANY_KILLED, |_| Ok(()))?)?, TRIMS);
-    ensure!(found == expected, "the log starts at {found}, expected {expected}");
-    let remove = |dir: &Path| Ok(fs::remove_file(dir.join(files::RAISED_LOG_STARTS))?);
-    let without = start(open_copy(work, MANY_KILLED, remove)?)?;
+    let start_without = |names: &[&str]| {
+        let remove =
+            |dir: &Path| names.iter().try_for_each(|it| Ok(fs::remove_file(dir.join(it))?));
+        anyhow::Ok(open_copy(work, MANY_KILLED, remove)?.log("trimmed")?.start_offset())
+    };
+    let (start_file, [.., expected]) = (format!("trimmed-0/{}", files::FIRST_SEGMENT), TRIMS);
+    for found in [start_without(&[])?, start_without(&[&start_file])?] {
+        ensure!(found == expected, "the log starts at {found}, expected {expected}");
+    }
+    let without = start_without(&[&start_file, files::RAISED_LOG_STARTS])?;
     ensure!(without < expected, "the log also starts at {without} without the side file");
     Ok(())
 }
