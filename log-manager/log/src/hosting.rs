@@ -19,7 +19,7 @@ use std::io;
 use std::path::PathBuf;
 
 use alluvium_segment::LockError;
-pub use alluvium_tasks::{Lease, backoff_ms, parallel_map, process_default};
+pub use alluvium_tasks::{Lease, backoff_ms, device_default, parallel_map, process_default};
 
 use crate::LogError;
 pub use crate::gaps::DirGaps;

@@ -6,8 +6,8 @@ mod backoff;
 mod queue;
 mod scheduler;
 
-use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 
@@ -54,7 +54,8 @@ pub trait Background: fmt::Debug + Send + Sync {
     fn after(&self, delay_ms: u64, task: Task);
 }
 
-/// Returns a shared executor with one thread, or [`Inline`] if it cannot be spawned.
+/// Returns a shared executor with one thread. It runs tasks [`Inline`] for as long as the thread
+/// cannot be spawned.
 ///
 /// The thread ends, and discards its pending tasks, when the last returned handle is dropped.
 #[must_use]
@@ -66,8 +67,20 @@ pub fn process_default() -> Arc<dyn Background> {
 /// subvolumes.
 const MAX_DEFAULTS: usize = 8;
 
-/// Returns the default executor of a device. The devices past [`MAX_DEFAULTS`] share the last one.
 fn default_for(device: u64) -> Arc<dyn Background> {
+    device_default(device).unwrap_or_else(|error| {
+        tracing::warn!(target: "alluvium_log_manager::log", %error, "cannot spawn a background thread; running tasks inline");
+        Arc::new(Unstarted(device, OnceLock::new()))
+    })
+}
+
+/// Returns the executor that the logs on a device (`st_dev`) share. Up to eight devices get their
+/// own thread, and the others share the last one.
+///
+/// # Errors
+///
+/// Returns an error if the thread cannot be spawned.
+pub fn device_default(device: u64) -> io::Result<Arc<dyn Background>> {
     static SCHEDULERS: Mutex<Vec<(u64, Weak<Scheduler>)>> = Mutex::new(Vec::new());
     let mut all = SCHEDULERS.lock();
     all.retain(|(_, it)| it.strong_count() > 0);
@@ -76,14 +89,20 @@ fn default_for(device: u64) -> Arc<dyn Background> {
         all.push((device, Weak::new()));
     }
     let shared = &mut all[index].1;
-    match shared.upgrade().map_or_else(|| Scheduler::start(1).map(Arc::new), Ok) {
-        Ok(scheduler) => {
-            *shared = Arc::downgrade(&scheduler);
-            scheduler
-        }
-        Err(error) => {
-            tracing::warn!(target: "alluvium_log_manager::log", %error, "cannot spawn a background thread; running tasks inline");
-            Arc::new(Inline)
+    let scheduler = shared.upgrade().map_or_else(|| Scheduler::start(1).map(Arc::new), Ok)?;
+    *shared = Arc::downgrade(&scheduler);
+    Ok(scheduler)
+}
+
+/// The default executor of a device, whose thread each task tries to spawn again.
+#[derive(Debug)]
+struct Unstarted(u64, OnceLock<Arc<dyn Background>>);
+
+impl Background for Unstarted {
+    fn after(&self, delay_ms: u64, task: Task) {
+        match device_default(self.0) {
+            Ok(started) => self.1.get_or_init(|| started).after(delay_ms, task),
+            Err(_) => task.run(),
         }
     }
 }
@@ -100,8 +119,7 @@ impl Lease {
         Self::on_device(background, 0)
     }
 
-    /// Holds `background`, or else the executor that the logs on a device (`st_dev`) share, so that
-    /// a stalled disk delays no other. Up to eight devices get their own thread.
+    /// Holds `background`, or else the [`device_default`], so that a stalled disk delays no other.
     #[must_use]
     pub fn on_device(background: Option<Arc<dyn Background>>, device: u64) -> Self {
         Self(Mutex::new(Some(background.unwrap_or_else(|| default_for(device)))))
@@ -146,4 +164,6 @@ fn each_device_has_its_own_default_thread_up_to_the_limit() {
     let threads: Vec<_> = leases.iter().map(thread_of).collect();
     assert!(threads[0] != threads[1] && threads[0] == threads[100]);
     assert_eq!(threads.iter().collect::<std::collections::HashSet<_>>().len(), MAX_DEFAULTS);
+    let late = Lease::new(Some(Arc::new(Unstarted(1, OnceLock::new()))));
+    assert_eq!(thread_of(&late), threads[0]);
 }

@@ -8,7 +8,8 @@ mod parallel;
 mod task_board;
 
 pub use background::{
-    Background, Inline, Lease, Scheduler, Task, TaskQueue, backoff_ms, process_default,
+    Background, Inline, Lease, Scheduler, Task, TaskQueue, backoff_ms, device_default,
+    process_default,
 };
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use elastic_pool::ElasticPool;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
+use alluvium_log_manager::hosting::device_default;
 use alluvium_log_manager::{
     BrokerConfig, CleanShutdown, Copies, LogManager, ShortagePolicy, StartReport,
 };
@@ -60,12 +61,15 @@ impl Engine {
         // The log manager reports a failure.
         let listed_starts =
             OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, &path).unwrap_or_default();
+        // Without a thread, nothing would retry after a shortage.
+        let background = device_default(lock.device())?;
         drop(lock);
         // Tiering needs every log.
         let listed = (!options.has_bucket()).then(|| Arc::clone(&idle_list));
         let (gate, is_synced) = (CleanerGate::new(), options.durability == Durability::Synced);
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .shortage_policy(ShortagePolicy::Retry)
+            .background(background)
             .copies(Copies::Sole)
             .caller_owns_cleanup(true)
             .clock(Arc::clone(&options.clock.0))

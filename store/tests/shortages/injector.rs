@@ -95,7 +95,8 @@ impl Injector {
         injector
     }
 
-    /// Fails the call with this number, and with `persists` all later ones.
+    /// Fails the call with this number, and with `persists` all later ones. `EAGAIN` counts and
+    /// fails only the calls that start a thread.
     pub(crate) fn arm(&self, errno: i32, first: u64, persists: bool) {
         self.seen.store(0, SeqCst);
         self.first.store(first, SeqCst);
@@ -139,6 +140,7 @@ impl Injector {
         let Some(&(_, needs)) = needs.filter(|_| errno != 0) else { return 0 };
         let (is_space, is_memory) = (errno == ENOSPC || errno == EDQUOT, errno == ENOMEM);
         let can_fail = match needs {
+            _ if errno == EAGAIN => needs == Needs::Thread,
             Needs::Memory | Needs::Thread => is_memory,
             Needs::FileMemory => is_memory && is_file(call.args[0]),
             Needs::Space => is_space || is_memory,

@@ -35,6 +35,7 @@ fn a_store_recovers_from_a_shortage_at_any_call_without_a_reopen() {
     let seed = env::var("ALLUVIUM_SEED").map_or(1, |seed| seed.parse().unwrap());
     let injector = Injector::install();
     trim_past_marker(&injector);
+    open_without_thread(&injector);
     run(&injector, "synced", seed, |_| Store::options());
     run(&injector, "buffered", seed, |_| Store::options().durability(Durability::Buffered));
     #[cfg(feature = "tiered")]
@@ -63,9 +64,39 @@ fn trim_past_marker(injector: &Injector) {
     assert_eq!(consumer.records().next().unwrap().unwrap().offset, 2);
 }
 
+/// A store that could not start a thread when it opened still retries after a later shortage.
+fn open_without_thread(injector: &Injector) {
+    let dir = memory_dir();
+    let mut world = World::new(dir.path(), Store::options(), 1);
+    let [reopen, restart] =
+        ["reopen", "restart"].map(|name| STEPS.iter().find(|it| it.0 == name).unwrap().1);
+    for thread in 0.. {
+        injector.arm(libc::EAGAIN, thread, false);
+        let reopened = reopen(&mut world);
+        if injector.disarm() <= thread {
+            return assert!(reopened.is_ok() && thread > 0);
+        }
+        world.check();
+        if let Err(error) = reopened {
+            assert!(error.shortage().is_some(), "{error:?}");
+            continue;
+        }
+        for call in (0..150).step_by(5) {
+            injector.arm(libc::ENOMEM, call, true);
+            drop(restart(&mut world));
+            injector.disarm();
+            world.check();
+        }
+    }
+}
+
+/// Returns a directory in memory. On a disk, the run would spend its time in fsync.
+fn memory_dir() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
+}
+
 fn run(injector: &Injector, kind: &str, seed: u64, options: fn(&str) -> Options) {
-    // On a disk, the run would spend its time in fsync.
-    let mut dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let mut dir = memory_dir();
     // A failure keeps the files.
     dir.disable_cleanup(true);
     let mut world =
