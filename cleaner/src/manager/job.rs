@@ -11,7 +11,7 @@ use alluvium_platform::file::DiskSpace;
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::replace::Replacement;
-use alluvium_segment::{FileKind, Segment, SegmentError};
+use alluvium_segment::SegmentError;
 
 use super::candidate::Candidate;
 use super::gate::Claim;
@@ -177,14 +177,11 @@ pub(super) fn disk_failed(log: &Log, error: CleanError) -> CleanError {
 
 /// Returns `true` if a live segment's `.log` file does not exist.
 fn is_file_missing(log: &Log) -> bool {
-    let segments = || log.cleaning_view().map_or_else(|_closed| Vec::new(), |view| view.segments);
-    let missing =
-        |segment: &Arc<Segment>| matches!(segment.path(FileKind::Log).try_exists(), Ok(false));
-    let missing: Vec<_> = segments().into_iter().filter(missing).collect();
-    // Exclude any that are deleted concurrently. Retention raises the start before it renames them.
-    let (current, start) = (segments(), log.log_start_offset());
-    let expired = current.partition_point(|it| it.base_offset() <= start).saturating_sub(1);
-    current.iter().skip(expired).any(|it| missing.iter().any(|other| Arc::ptr_eq(it, other)))
+    let segments = log.cleaning_view().map_or_else(|_closed| Vec::new(), |view| view.segments);
+    // The segments below the start are about to be deleted.
+    let start = log.log_start_offset();
+    let expired = segments.partition_point(|it| it.base_offset() <= start).saturating_sub(1);
+    segments.iter().skip(expired).any(|it| it.missing_file().is_some())
 }
 
 /// Converts a panic into an error, so that one log cannot stop compaction of the others.

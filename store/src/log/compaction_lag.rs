@@ -37,10 +37,11 @@ impl LagStart {
 impl OpenLog {
     /// Returns when the first record of a table's active segment reaches the maximum lag.
     pub(super) fn roll_deadline(&self) -> i64 {
-        let (config, active) = (self.raw.config(), self.raw.segment_list().1.pop());
+        let config = self.raw.config();
         let lag_ms = signed(config.max_compaction_lag_ms());
         let applies = config.cleanup_policy().compacts() && lag_ms != NEVER;
-        let Some(active) = active.filter(|it| applies && it.size_bytes() > 0) else { return NEVER };
+        let active = applies.then(|| self.raw.segment_list().1.pop()).flatten();
+        let Some(active) = active.filter(|it| it.size_bytes() > 0) else { return NEVER };
         let first = match active.first_batch() {
             Ok(batch) => batch.and_then(|it| it.max_timestamp),
             // The next pass reads it again.

@@ -14,6 +14,7 @@ use super::cursor::scan::Scan;
 use super::deletion::Start;
 use crate::disk::entries::{Change, Entries, key, set};
 use crate::disk::source::Source;
+use crate::values::config::has_retention;
 use crate::values::error::{ErrorKind, Result};
 use crate::values::units::from_offset;
 
@@ -112,8 +113,7 @@ impl OpenLog {
 
     /// Stores the gaps before the offsets to which retention can raise the start offset.
     pub(super) fn note_retention_gaps(&self, start: &Start<'_>) -> Result<()> {
-        let config = self.raw.config();
-        if config.retention_ms().is_none() && config.retention_bytes().is_none() {
+        if !has_retention(&self.raw.config()) {
             return Ok(());
         }
         let stable = self.raw.last_stable_offset();

@@ -8,6 +8,7 @@ use super::OpenLog;
 use super::backup_copy::Threat;
 use super::deletion::{Cause, Permit, Start};
 use crate::disk::partition::{delete_below_start, finish_interrupted_trim, prepare_start};
+use crate::values::config::has_retention;
 use crate::values::error::{Error, ErrorKind, Result};
 use crate::values::units::from_offset;
 
@@ -59,9 +60,7 @@ impl OpenLog {
 
     /// Remembers the log's checkpoint entry at startup, if it has not taken effect.
     pub(super) fn note_listed_start(&self, listed: Offset) {
-        let config = self.raw.config();
-        let has_limit = self.usage.has_cap()
-            || config.retention_ms().or_else(|| config.retention_bytes()).is_some();
+        let has_limit = self.usage.has_cap() || has_retention(&self.raw.config());
         // A limit raises the start offset to a segment's base before the start file has it.
         let is_interrupted = || has_limit && self.raw.segments().iter().any(|it| it.0 == listed);
         if listed > self.raw.log_start_offset() && !is_interrupted() {

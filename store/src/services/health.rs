@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use alluvium_log_manager::{Log as RawLog, ManagerError, Shortage, TaskKind, TaskStatus};
 use alluvium_platform::file::disk_space;
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::validate_topic;
+use alluvium_segment::PartitionDirName;
 
 use self::log_status::LogStatus;
 use super::engine::Engine;
@@ -155,11 +155,12 @@ impl Engine {
     fn tasks(&self) -> Vec<TaskStatus> {
         let manager = &self.disk.manager;
         let is_deleted = |subject: &str| {
-            let name = subject.strip_suffix("-0").filter(|it| validate_topic(it).is_ok());
+            let name = PartitionDirName::parse(subject)
+                .filter(|it| *it == PartitionDirName::new(&it.topic, 0) && it.validate().is_ok());
             name.is_some_and(|it| {
                 let _no_deletion = self.logs.lock();
                 matches!(
-                    manager.log(&TopicPartition::new(it, 0)),
+                    manager.log(&TopicPartition::new(&*it.topic, 0)),
                     Err(ManagerError::Unknown { .. })
                 )
             })

@@ -227,6 +227,6 @@ impl Config {
     }
 }
 
-fn has_retention(config: &LogConfig) -> bool {
+pub(crate) fn has_retention(config: &LogConfig) -> bool {
     config.retention_ms().is_some() || config.retention_bytes().is_some()
 }

@@ -48,7 +48,7 @@ impl TieredLog {
             match self.bucket.has_object(key, ObjectKind::Log) {
                 Ok(true) => {}
                 Ok(false) if self.bucket.check_available().is_ok() => return Ok(Some(key.clone())),
-                // An outage is no evidence of a loss, and must not fill the disk.
+                // The bucket is unreachable. Local retention continues, or the disk would fill.
                 _ => break,
             }
         }

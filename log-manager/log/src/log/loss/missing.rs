@@ -404,8 +404,7 @@ impl Shared {
         let Some(_layout) = self.layout.try_lock() else { return false };
         let segments = self.segments();
         let segment = segments.at(base);
-        segment.is_some_and(|it| it.path(FileKind::Log).try_exists().is_ok_and(|exists| !exists))
-            && self.check_open().is_ok()
+        segment.is_some_and(|it| it.missing_file().is_some()) && self.check_open().is_ok()
     }
 
     /// Returns whether compaction can have left gaps that the ledger does not cover.
