@@ -32,7 +32,6 @@ impl OpenLog {
                 format!("cannot trim log `{name}` to {offset}: it is readable to {readable}");
             return Err(Error::new(ErrorKind::OutOfRange, message));
         }
-        self.unconfirmed_start.store(0, Ordering::Relaxed);
         self.note_remote_gap(&permit.start, offset)?;
         let is_stored = match self.commit_start(offset) {
             // Even the reserve is gone, so only the deletion can make room.
@@ -43,6 +42,7 @@ impl OpenLog {
         if !is_stored {
             self.commit_start(offset)?;
         }
+        self.unconfirmed_start.store(0, Ordering::Relaxed);
         if self.disk.state.has_unwritten() {
             self.disk.commit_state(|_| Ok(Vec::new()))?;
         }
@@ -167,7 +167,9 @@ mod tests {
                 log.append([Record::new([key], vec![0; 800])]).unwrap();
             }
             std::fs::create_dir(dir.path().join("log-start-offset-checkpoint.tmp")).unwrap();
+            log.open.note_listed_start(super::Offset::new(2));
             call(&log, 3).unwrap_err();
+            assert_eq!(log.open.unconfirmed_start(), Some(2));
             assert_eq!((log.start_offset(), log.raw().segments().len()), (0, 4));
         }
     }

@@ -18,6 +18,7 @@ use crate::disk::state_log::NAME;
 use crate::disk::tiering::Tiering;
 use crate::log::missing::{lost_active_segment, unreadable};
 use crate::values::error::Error;
+use crate::values::units::from_offset;
 
 const REOPEN: &str = "reopen the store";
 
@@ -131,16 +132,17 @@ impl Engine {
         tasks: &[TaskStatus],
     ) -> Option<Findings> {
         let open = self.logs.lock().get(partition.topic()).cloned();
-        let epoch = || open.as_ref().map_or(0, |it| it.history.epoch());
-        let before = epoch();
+        let before = open.as_ref().map_or(0, |it| it.history.epoch());
         let mut found = Findings {
             status: open.as_deref().map(LogStatus::new),
             reason_to_reopen: reason_to_reopen(log, tasks),
             unreadable: unreadable(log, self.disk.tiering()),
         };
-        if before % 2 == 1 || epoch() != before {
-            // The steps of a truncation look like losses.
-            (found.reason_to_reopen, found.unreadable) = Default::default();
+        if let Some(offset) = open.and_then(|it| it.history.lowest_during(before)) {
+            // The steps of a truncation look like losses, except in the records that stay.
+            let start = from_offset(log.log_start_offset());
+            found.unreadable.retain(|it| start < it.end && it.end < offset);
+            found.reason_to_reopen = None;
             found
                 .status
                 .iter_mut()

@@ -40,6 +40,11 @@ impl History {
         self.epoch.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Like [`lowest_since`](Self::lowest_since), with the truncation that was running at `epoch`.
+    pub(crate) fn lowest_during(&self, epoch: u64) -> Option<u64> {
+        self.lowest_since(epoch - epoch % 2)
+    }
+
     /// Returns the lowest offset at which the log was truncated since `epoch`.
     pub(crate) fn lowest_since(&self, epoch: u64) -> Option<u64> {
         self.offsets.lock().iter().find(|it| it.0 >= epoch).map(|it| it.1)

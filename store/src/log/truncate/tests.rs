@@ -1,6 +1,7 @@
 //! Opens the directories that a power failure can leave.
 
 use std::fs;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -41,4 +42,17 @@ fn a_segment_that_lost_its_unsynced_end_ends_the_log() {
     fs::write(copy.path().join("recovery-point-offset-checkpoint"), "0\n0\n").unwrap();
     let log = Store::open(&copy).unwrap().log("log").unwrap();
     assert_eq!((log.records(..).count(), log.end_offset()), (1, 1));
+}
+
+#[test]
+fn an_unfinished_truncation_hides_no_earlier_loss() {
+    let copy = copy_after(|_| {});
+    fs::remove_file(copy.path().join("log-0/00000000000000000001.log")).unwrap();
+    let store = Store::options().maintenance_interval(Duration::MAX).open(&copy).unwrap();
+    let log = store.log("log").unwrap();
+    log.append([Record::unkeyed("next")]).unwrap();
+    log.open.history.begin(3);
+    let lost = store.health().unreadable_offsets;
+    log.open.history.end();
+    assert_eq!(lost, [("log".into(), 1..2)]);
 }
