@@ -190,7 +190,8 @@ impl<'a> Salvage<'a> {
             let file = LogFile::open(&file.path)?;
             let next = self.sources[index..].iter().find(|(next, _)| next > base);
             let near = SegmentBounds::new(*base, next.map(|(next, file)| (*next, file)))?;
-            if copier.summary.kept == 0 && *base > copier.log.log_end_offset() {
+            // A later start would state that the lost records were deleted.
+            if index == 0 && *base > copier.log.log_end_offset() {
                 copier.log.truncate_fully_and_start_at(*base, start.min(Some(*base)))?;
             }
             copier.segment(&file, &near)?;
