@@ -123,9 +123,12 @@ impl Change<'_> {
         let facts = self.facts()?;
         let mut losses = Vec::new();
         for (loss, held) in old.losses.iter().filter_map(|it| Some((it, it.generation?))) {
+            let next = old.parts.iter().find(|it| it.segment.next_offset() > loss.offsets.end);
+            let survivor = next.map_or(old.offsets.end, |it| it.segment.key.start_offset);
+            let earlier = Some((loss, survivor.max(loss.offsets.end)));
             losses.extend(match Generation::read(self.bucket, self.id, held) {
                 Err(error) if error.damaged().is_some() => Some(loss.clone()),
-                read => self.judge(&facts, (held, &read?), Some(loss))?,
+                read => self.judge(&facts, (held, &read?), earlier)?,
             });
         }
         losses.extend(self.judge(&facts, (number, old), None)?);
@@ -188,15 +191,21 @@ impl Change<'_> {
         self.confirmed.contains(&part.segment.key)
     }
 
-    /// Returns what the source lacks of a generation, or of an `earlier` loss in it.
+    /// Returns what the source lacks of a generation, or of an `earlier` loss in it. That comes
+    /// with the first offset that has survived it.
     fn judge(
         &self,
         facts: &Facts,
         (number, old): (u32, &Generation),
-        earlier: Option<&Loss>,
+        earlier: Option<(&Loss, Offset)>,
     ) -> Result<Option<Loss>> {
+        let (earlier, survivor) = earlier.unzip();
         let offsets = earlier.map_or(old.offsets.clone(), |it| it.offsets.clone());
-        let (expired, expected) = self.expected(facts, old, offsets);
+        let (expired, mut expected) = self.expected(facts, old, offsets);
+        // A salvage or a restart raises the start to the first surviving record, and deletes none.
+        if survivor >= Some(self.deleted_below(facts)) {
+            expected.start = expired;
+        }
         let mut found = self.compare(facts, old, expected.clone())?;
         let was_reused = earlier.is_some_and(|it| it.is_reused) && !found.has_match;
         if was_reused {
