@@ -1,6 +1,8 @@
 //! Prints the findings of the backup library.
 
-use alluvium_tiered::archive::{Finding, Findings};
+use std::collections::{BTreeMap, BTreeSet};
+
+use alluvium_tiered::archive::{Finding, FindingKind, Findings, Severity, some_of};
 use serde_json::{Value, json};
 
 use crate::console::Console;
@@ -10,6 +12,27 @@ use crate::error::CliError;
 pub(crate) fn print(finding: &Finding, console: &mut Console) -> Result<(), CliError> {
     console.raise_exit_code(finding.severity.exit_code());
     console.report(format_args!("alluvium: {finding}"))
+}
+
+/// Prints the findings, the worst last. Those that differ only in their subject share a line.
+pub(crate) fn print_grouped(found: &Findings, console: &mut Console) -> Result<(), CliError> {
+    let mut groups = BTreeMap::new();
+    for (index, it) in found.all().iter().enumerate() {
+        let group = groups.entry((it.severity, &it.text)).or_insert((index, it, BTreeSet::new()));
+        group.2.insert(it.subject.as_str());
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|it| (it.1.severity, it.0));
+    for (_, first, subjects) in groups {
+        let (mut line, is_problem) = (first.clone(), first.severity >= Severity::Loss);
+        line.subject =
+            if is_problem { Vec::from_iter(subjects).join(", ") } else { some_of(subjects) };
+        if is_problem && FindingKind::CHOICES.contains(&line.kind) {
+            line.text = format!("{}; or pass --accept {}", line.text, line.kind.name());
+        }
+        print(&line, console)?;
+    }
+    Ok(())
 }
 
 /// Runs `work`, and prints its findings even if it fails.

@@ -133,7 +133,7 @@ pub(crate) struct TopicArgs {
     /// Accepts broker names such as log.retention.hours, and environment references.
     /// Precedence: --set, then the metadata log, then --config, then Kafka's defaults.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
-    pairs: Vec<(String, String)>,
+    pub(crate) pairs: Vec<(String, String)>,
 }
 
 impl TopicArgs {

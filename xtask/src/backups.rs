@@ -15,7 +15,7 @@ pub(crate) fn run(flags: &flags::Backups) -> Result<()> {
         return workspace::run(&mut test);
     }
     let home = workspace::root().join(workspace::scratch()).join("backups");
-    for commit in ["d5596a08", FAULTY_RELEASE] {
+    for commit in ["1da2cb2f", "d5596a08", FAULTY_RELEASE] {
         let program = home.join(commit).join("target/debug/alluvium");
         if !program.exists() {
             let mut cargo = workspace::cargo_in_copy(&check_out(&home, commit)?);

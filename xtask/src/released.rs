@@ -20,6 +20,41 @@ use xtask::{flags, patch};
 /// each release.
 const CORRECTED: &[Corrected] = &[
     (
+        "alluvium",
+        "install::no_topic_id_is_adopted_from_corrupt_metadata_or_for_a_re_created_topic_on_the_same_node",
+        "a restore onto a broker's disk guesses what no metadata log shows",
+    ),
+    (
+        "alluvium",
+        "restore_cluster::nothing_starts_on_an_unfinished_restore",
+        "a restore onto a broker's disk guesses what no metadata log shows",
+    ),
+    (
+        "alluvium",
+        "scale::ten_times_the_partitions_cost_at_most_twelve_times_the_io",
+        "a restore onto a broker's disk guesses what no metadata log shows",
+    ),
+    (
+        "alluvium",
+        "store_rules::skipping_does_not_finish_a_replacement",
+        "a restore onto a broker's disk guesses what no metadata log shows",
+    ),
+    (
+        "alluvium",
+        "restore_risks::newer_metadata_of_another_node_counts",
+        "a table is left to replicas that are lost with the quorum",
+    ),
+    (
+        "alluvium",
+        "restore_risks::only_an_old_compacted_replica_is_left_to_replication",
+        "an old replica rejoins although its default cleanup policy is unknown",
+    ),
+    (
+        "alluvium",
+        "restore_risks::the_cleaner_checkpoint_stands_for_an_unknown_default_policy",
+        "an old replica rejoins although its default cleanup policy is unknown",
+    ),
+    (
         "alluvium-store",
         "draining::an_async_requeue_that_would_wait_for_itself_fails",
         "an async append to a `Wait` queue returns `Full` while its task holds a job",

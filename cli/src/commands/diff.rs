@@ -1,9 +1,11 @@
 //! `alluvium diff`: the first offset at which two replicas diverge.
 
+mod node;
+
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::inspect::{ReplicaDiff, diff};
-use alluvium_log_manager::{OwnedRecord, PartitionPath};
+use alluvium_log_manager::{DirKind, OwnedRecord, PartitionPath};
 use alluvium_tiered::archive::{ArchivedLog, ScratchDir, Selection};
 use clap::Args;
 use serde_json::{Value, json};
@@ -25,12 +27,16 @@ use crate::settings::TopicArgs;
 /// is not a divergence. Exits with 1 if the replicas diverge, have no offsets in common or are
 /// corrupt. Read-only. A partition in a bucket is downloaded to TMPDIR. It is the one named like
 /// the other replica, unless --topic and --partition choose it.
+///
+/// Given a backup and a log directory, it checks the whole node, also while the broker runs. It
+/// exits with 1 if the node lacks a partition, record, topic config or group commit of the backup.
+/// It compares keys, values and timestamps, and does not read the node's remote segments.
 #[derive(Args, Debug)]
 pub(crate) struct DiffArgs {
     /// Partition directory of one replica, or a bucket URL
     a: PathBuf,
 
-    /// Partition directory of the other replica, or a bucket URL
+    /// Partition directory of the other replica, a bucket URL, or a log directory after a backup
     b: PathBuf,
 
     /// Print a JSON object
@@ -40,9 +46,9 @@ pub(crate) struct DiffArgs {
     #[command(flatten)]
     config: TopicArgs,
 
-    /// Read this topic of a bucket
-    #[arg(long, value_name = "NAME")]
-    topic: Option<String>,
+    /// Read this topic of a bucket (repeatable for a log directory)
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    topic: Vec<String>,
 
     #[command(flatten)]
     bucket: BucketArgs,
@@ -50,9 +56,15 @@ pub(crate) struct DiffArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &DiffArgs, console: &mut Console) -> Result<(), CliError> {
+    for (backup, dir) in [(&args.a, &args.b), (&args.b, &args.a)] {
+        let is_node = matches!(DirKind::of(dir), Ok(DirKind::LogDir | DirKind::Volume));
+        if let Some(url) = as_bucket(backup).filter(|_| is_node && as_bucket(dir).is_none()) {
+            return node::run(url, dir, args, console);
+        }
+    }
     let mut names = [args.a.clone(), args.b.clone()];
     if names.iter().all(|it| as_bucket(it).is_none()) {
-        args.bucket.url(&[], args.topic.as_slice())?;
+        args.bucket.url(&[], &args.topic)?;
     }
     let (mut temps, mut dirs) = (Vec::new(), names.clone());
     for (side, (given, other)) in [(&args.a, &args.b), (&args.b, &args.a)].into_iter().enumerate() {
@@ -78,9 +90,10 @@ fn choose(
 ) -> Result<ArchivedLog, CliError> {
     let name = PartitionPath::resolve(other).ok().and_then(|it| it.name().cloned());
     let name = name.filter(|_| as_bucket(other).is_none() && Selection::split_url(url).is_none());
-    let topic = args.topic.clone().or_else(|| Some(name.as_ref()?.topic.to_string()));
+    let mut topics = args.topic.clone();
+    topics.extend(name.as_ref().filter(|_| topics.is_empty()).map(|it| it.topic.to_string()));
     let flags = &args.bucket;
-    let (view, mut ids) = flags.select(url, topic.as_slice(), Incarnations::Newest, console)?;
+    let (view, mut ids) = flags.select(url, &topics, Incarnations::Newest, console)?;
     ids.retain(|id| {
         flags.has_partition() || name.as_ref().is_none_or(|it| it.partition == id.partition)
     });

@@ -42,7 +42,7 @@ pub(crate) struct RestoreArgs {
     #[arg(value_name = "URL")]
     url: String,
 
-    /// The node's log directories; --config adds the rest of log.dirs
+    /// The node's log directories; if --config lists them, it adds the rest of log.dirs
     #[arg(value_name = "DIR", required_unless_present_any = ["node", "print"])]
     dirs: Vec<PathBuf>,
 
@@ -59,7 +59,8 @@ pub(crate) struct RestoreArgs {
     print: Option<script::Script>,
 
     /// Replace partitions that have records, and keep the old ones as stray directories; with
-    /// --node, only those that lack records of the backup
+    /// --node, only those that lack records of the backup, and the metadata of a node that has
+    /// begun again on an empty disk
     #[arg(long)]
     replace: bool,
 
@@ -118,9 +119,11 @@ Examples:
   alluvium restore s3://backups/broker-1 restored --topic orders --to-time 2025-10-10T08:00:00Z
 
 Exit codes:
-  0  consumers of each restored partition will see what they saw at the backup
+  0  each selected partition is restored, or left out for the reason shown; once the broker
+     has started, `alluvium diff URL DIR` checks what it has kept
   1  an object is missing or corrupt, or there is evidence that records are missing
-  2  usage or I/O error, log directory in use, the partition exists, or a risk needs --accept";
+  2  usage or I/O error, log directory in use, the partition exists, evidence is missing, or a
+     risk needs --accept";
 
 fn choices() -> Vec<&'static str> {
     FindingKind::CHOICES.iter().map(|it| it.name()).collect()
@@ -162,9 +165,7 @@ impl RestoreArgs {
         // A mistyped or unmounted backup must not become a log directory.
         let is_ambiguous = !self.node
             && dirs.len() > usize::from(self.print.is_none())
-            && (!more.is_empty()
-                || (dirs.len() > 1 && !dirs[0].exists())
-                || dirs.iter().any(|it| is_managed(it)));
+            && (!more.is_empty() || dirs.len() > 1 || dirs.iter().any(|it| is_managed(it)));
         if let Some(path) = dirs.first().filter(|it| is_ambiguous && !is_managed(it)) {
             let reason = "neither a backup nor a log directory; check the path".into();
             return Err(CliError::Unsupported { path: path.clone(), reason });
@@ -177,7 +178,7 @@ impl RestoreArgs {
 pub(crate) fn run(args: &RestoreArgs, console: &mut Console) -> Result<(), CliError> {
     let mut findings = Findings::default();
     let result = restore(args, &mut findings, console);
-    summary::print_findings(&findings, console)?;
+    crate::findings::print_grouped(&findings, console)?;
     let Some((report, run)) = bucket::report_damage(result, console)?.flatten() else {
         return Ok(());
     };

@@ -175,6 +175,7 @@ fn keys_that_an_unseen_tombstone_may_have_deleted_stay_without_an_alert() {
         }
         if code == 0 {
             assert_eq!(unproven(&host), [[1]]);
+            host.exits(0, "restore b r --dry-run").assert_stderr("keys have vanished");
         } else {
             assert_eq!(host.offsets("b --generation 1"), [0, 1]);
         }

@@ -204,11 +204,13 @@ fn no_topic_id_is_adopted_from_corrupt_metadata_or_for_a_re_created_topic_on_the
     let host = Host::with_topic(&[]);
     host.exits(0, "backup d b");
     host.remove("d/t-0");
-    host.node("d", &topic("t", NEW, &[1, 2], 0));
+    let deletion = [Message::topic("t", OLD), Message::remove_topic(OLD)];
+    host.node("d", &[&deletion[..], &topic("t", NEW, &[1, 2], 0)].concat());
     assert!(host.exits(0, "restore b --node").stderr.contains("created again"));
     assert!(!host.path("d/t-0").exists());
 
     host.write(&format!("d/__cluster_metadata-0/{:020}.log", 50), batch(50));
-    assert!(host.exits(0, "restore b d").stderr.contains("no intact metadata log"));
+    host.exits(2, "restore b d").assert_stderr("topic ID is unknown");
+    host.exits(0, "restore b d --accept missing-evidence").assert_stderr("no intact metadata log");
     assert!(host.text("d/t-0/partition.metadata").contains(&OLD.to_string()));
 }

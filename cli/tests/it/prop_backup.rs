@@ -4,6 +4,7 @@
 //! the test instead requires that release's known faults to be found.
 
 mod cluster;
+mod evidence;
 mod record;
 mod restores;
 
@@ -40,6 +41,8 @@ enum Fault {
     OvertakenKey,
     /// An empty re-created topic is restored with records.
     Predecessor,
+    /// Without one source of evidence, a restore has another result and exit code 0.
+    Guess,
 }
 
 /// A real loss that the operator has not accepted.
@@ -328,6 +331,7 @@ fn kept_runs_restore_and_only_real_losses_are_reported() {
             vec![Fault::PrunedTruncation, Fault::WrongRunAfterOverlap, Fault::StaleCopy]
         }
         Some("d5596a08") => vec![Fault::RevivedKey, Fault::OvertakenKey, Fault::Predecessor],
+        Some("1da2cb2f") => vec![Fault::Guess],
         Some(other) => panic!("release {other} has no known faults"),
     };
     for seed in first..first + number("BACKUP_HISTORIES", 2) {
@@ -338,6 +342,10 @@ fn kept_runs_restore_and_only_real_losses_are_reported() {
         }
         (0..50).for_each(|_| world.step());
         world.check_cluster();
+        // It takes as long as the history. A step of 8 reaches each retention time.
+        if release.map_or((seed - first) % 8 == 0, |_| unseen.contains(&Fault::Guess)) {
+            world.check_evidence();
+        }
         for (fault, text) in &world.faults {
             println!("seed {seed}: {fault:?}: {text}");
             unseen.retain(|it| it != fault);

@@ -113,7 +113,8 @@ fn nothing_starts_on_an_unfinished_restore() {
     assert!(
         Store::open(host.path("store")).is_err_and(|it| format!("{it:?}").contains("nfinished"))
     );
-    host.exits(1, "restore b --node r");
+    host.exits(2, "restore b --node r").assert_stderr("deleted keys could return");
+    host.exits(1, "restore b --node r --accept missing-evidence");
     host.exits(1, "verify r");
     host.exits(1, "doctor r").assert_stdout("Kafka will not start");
     host.refuses("backup r b", "unfinished");
@@ -122,7 +123,7 @@ fn nothing_starts_on_an_unfinished_restore() {
     let entries = "log-start-offset-checkpoint a 0 2;\nlog-start-offset-checkpoint t 0 5";
     host.write("r/alluvium-restore-unfinished/checkpoint-entries", entries);
     flip();
-    host.exits(0, "restore b --node r");
+    host.exits(0, "restore b --node r --accept missing-evidence");
     host.exits(0, "verify r");
     assert_eq!([host.offsets("r/a-0")[0], host.offsets("r/t-0")[0]], [2, 0]);
 }

@@ -9,16 +9,16 @@ use alluvium_record_format::Uuid;
 use crate::fixture::{Host, KRAFT, batch, batch_of, file, patched};
 use crate::install::{OLD, topic};
 
-const NEW: Uuid = Uuid::from_bytes([2; 16]);
-const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
+pub(crate) const NEW: Uuid = Uuid::from_bytes([2; 16]);
+pub(crate) const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
 
-fn configured(id: Uuid, replicas: &[i32], configs: &[(&str, &str)]) -> Vec<Message> {
+pub(crate) fn configured(id: Uuid, replicas: &[i32], configs: &[(&str, &str)]) -> Vec<Message> {
     let configs = configs.iter().map(|(key, it)| Message::topic_config("t", key, Some(it)));
     topic("t", id, replicas, 1).into_iter().chain(configs).collect()
 }
 
 /// Backs up a node with this metadata, and then deletes its partition.
-fn lost(metadata: &[Message]) -> Host {
+pub(crate) fn lost(metadata: &[Message]) -> Host {
     let host = Host::with_topic(&[]);
     host.node("d", metadata);
     host.exits(0, "backup d b");
@@ -26,7 +26,7 @@ fn lost(metadata: &[Message]) -> Host {
     host
 }
 
-fn re_create(host: &Host) {
+pub(crate) fn re_create(host: &Host) {
     host.write(&file(0, "log"), "");
     host.write("d/t-0/partition.metadata", format!("version: 0\ntopic_id: {NEW}"));
     host.node("d", &topic("t", NEW, &[1], 1));
@@ -41,7 +41,7 @@ fn only_an_old_compacted_replica_is_left_to_replication() {
         (&[2, 1], &[COMPACT, brief], false),
         (&[1, 2], &[("cleanup.policy", "compact,delete"), brief], false),
         (&[2, 1], &[COMPACT], true),
-        (&[2, 1], &[brief], true),
+        (&[2, 1], &[("cleanup.policy", "delete"), brief], true),
         (&[1], &[COMPACT, brief], true),
     ];
     for (replicas, configs, is_restored) in rows {
@@ -266,7 +266,9 @@ fn newer_metadata_of_another_node_counts() {
         ["restore all --node r --config server", "restore all/1 --node s --metadata-log-dir e"]
     {
         host.exits(2, line).assert_stderr("--accept voter");
-        host.exits(0, &format!("{line} --accept voter")).assert_stdout("t-0 (left to replication)");
+        host.exits(2, &format!("{line} --accept voter")).assert_stderr("outlived the quorum");
+        host.exits(0, &format!("{line} --accept voter,left-to-replication"))
+            .assert_stdout("t-0 (left to replication)");
     }
 }
 
@@ -308,7 +310,11 @@ fn the_cleaner_checkpoint_stands_for_an_unknown_default_policy() {
             host.write("d/cleaner-offset-checkpoint", "0\n1\nt 0 6\n");
         }
         host.exits(0, "backup d b");
-        host.exits(0, "restore b --node r");
+        host.exits(if was_compacted { 0 } else { 2 }, "restore b --node r");
+        if !was_compacted {
+            host.write("server", "node.id=1");
+            host.exits(0, "restore b --node r --config server");
+        }
         assert_eq!(host.path("r/t-0").exists(), !was_compacted);
     }
 }

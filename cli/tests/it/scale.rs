@@ -20,7 +20,7 @@ fn io_bytes(count: usize) -> Vec<(String, u64)> {
     for line in [
         "backup d b",
         "backup d b --keep 1",
-        "restore b --node r",
+        "restore b --node r --accept missing-evidence",
         "verify d",
         "map d --backup b",
         "recover --all d",

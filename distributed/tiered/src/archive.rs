@@ -7,6 +7,7 @@
 //! - [`Selection`] finds the partitions in a bucket.
 //! - [`ArchivedLog`] reads one of them, whether it was tiered or backed up.
 //! - [`RestorePlan`] checks and restores a node or a cluster, and [`Restore`] one partition.
+//! - [`RestoreSource::check`] compares a node with its backup, also while the broker runs.
 //!
 //! Every fallible function returns an [`ArchiveError`] that names the object or file.
 
@@ -19,6 +20,7 @@ mod compare;
 mod copy;
 mod cut;
 mod error;
+mod facts;
 mod finding;
 mod generation;
 mod history;
@@ -33,8 +35,10 @@ mod part;
 mod prune;
 mod records;
 mod restore;
+mod restore_check;
 mod restore_plan;
 mod restore_source;
+mod retention;
 mod rewrites;
 mod run;
 mod scratch;

@@ -61,7 +61,8 @@ pub(super) fn check(source: &RestoreSource, plan: &RestorePlan<'_>) -> Result<Fi
     if options.to_offset.is_some() && !source.store_states(&ids)?.is_empty() {
         plan.installs().filter(|it| it.is_rewound).try_for_each(|it| check_end(it.log))?;
     }
-    check_saved(source, ids, staying.as_ref())
+    let is_cut = options.to_offset.is_some() && plan.installs().any(|it| it.is_rewound);
+    check_saved(source, ids, staying.as_ref(), is_cut)
 }
 
 /// Compares the saved entries of the logs `ids` with the state log that stays in place.
@@ -69,6 +70,7 @@ fn check_saved(
     source: &RestoreSource,
     ids: Vec<PartitionId>,
     staying: Option<&StoreState>,
+    is_cut: bool,
 ) -> Result<Findings, CliError> {
     let (mut findings, has_time) = (Findings::default(), source.options().to_time.is_some());
     if staying.is_none() && !has_time {
@@ -77,7 +79,9 @@ fn check_saved(
     let (mut ids, mut states) = (lacking_entries(source, ids), Vec::new());
     for (log, logs) in source.store_states(&ids)? {
         ids.retain(|it| !logs.contains(it));
-        states.push((read_saved(source, log, &logs)?, logs));
+        // The state at an offset is unknown, so any atomic write may be undone.
+        let saved = if is_cut { StoreState::default() } else { read_saved(source, log, &logs)? };
+        states.push((saved, logs));
     }
     // A whole run without a state log is older than every atomic write.
     ids.retain(|id| source.run_of(id).is_some_and(|it| !it.is_partial));

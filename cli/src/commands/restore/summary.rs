@@ -1,10 +1,10 @@
-//! Ends a restore with its findings, the backup's age, the totals and the next steps.
+//! Ends a restore with the backup's age, the totals and the next steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_log_manager::{Clock, SystemClock, Timestamp};
 use alluvium_tiered::PartitionId;
-use alluvium_tiered::archive::{Finding, FindingKind, Findings, NextStep, RestoreReport, Severity};
+use alluvium_tiered::archive::{Finding, Findings, NextStep, RestoreReport, Severity};
 use serde_json::{Value, json};
 
 use super::RestoreArgs;
@@ -12,27 +12,6 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::{Bytes, Count, Span, Time, some_of};
 use crate::{findings, installed};
-
-/// Prints the findings, the worst last. Those that differ only in their subject share a line.
-pub(super) fn print_findings(found: &Findings, console: &mut Console) -> Result<(), CliError> {
-    let mut groups = BTreeMap::new();
-    for (index, it) in found.all().iter().enumerate() {
-        let group = groups.entry((it.severity, &it.text)).or_insert((index, it, BTreeSet::new()));
-        group.2.insert(it.subject.as_str());
-    }
-    let mut groups: Vec<_> = groups.into_values().collect();
-    groups.sort_by_key(|it| (it.1.severity, it.0));
-    for (_, first, subjects) in groups {
-        let (mut line, is_problem) = (first.clone(), first.severity >= Severity::Loss);
-        line.subject =
-            if is_problem { Vec::from_iter(subjects).join(", ") } else { some_of(subjects) };
-        if is_problem && FindingKind::CHOICES.contains(&line.kind) {
-            line.text = format!("{}; or pass --accept {}", line.text, line.kind.name());
-        }
-        findings::print(&line, console)?;
-    }
-    Ok(())
-}
 
 /// Prints the summary. With `--json`, its text is on standard error.
 pub(super) fn print(

@@ -71,8 +71,16 @@ impl Log {
         *self = Self { incarnation, replicas, ..Self::new(self.index.into()) };
     }
 
+    /// Returns the partition as a broker creates it, for this topic or for its successor.
+    pub(super) fn emptied(&self, is_recreated: bool) -> Self {
+        let (incarnation, replicas) =
+            (self.incarnation + u8::from(is_recreated), self.replicas.clone());
+        let epochs = vec![(self.epoch(), 0)];
+        Self { incarnation, replicas, epochs, ..Self::new(self.index.into()) }
+    }
+
     /// Returns a topic ID. Their order does not reveal the current incarnation.
-    fn id(&self, incarnation: u8) -> Uuid {
+    pub(super) fn id(&self, incarnation: u8) -> Uuid {
         let mut bytes = [self.index + 1; 16];
         bytes[1] = incarnation.wrapping_mul(151).wrapping_add(self.index * 40);
         Uuid::from_bytes(bytes)

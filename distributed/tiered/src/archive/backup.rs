@@ -276,7 +276,7 @@ impl BackupSummary {
 }
 
 /// Repeats an attempt while the broker changes the partition.
-fn until_stable<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub(super) fn until_stable<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let mut pauses = rechecks().chain(rechecks());
     loop {
         match attempt() {

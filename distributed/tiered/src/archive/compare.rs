@@ -6,9 +6,9 @@ use std::ops::Range;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::{Offset, ProducerId, TxnOutcome};
 
-use super::Result;
 use super::part::Part;
-use super::records::{Hashed, LocalRecords, read_part};
+use super::records::{Hashed, LocalRecords, read_log, read_part};
+use super::{ArchivedLog, Result};
 use crate::Bucket;
 
 /// The missing keys that are collected before the source is searched for them.
@@ -88,25 +88,9 @@ impl<'a> Comparison<'a> {
         let Some(first) = parts.first() else { return Ok(()) };
         let mut local = LocalRecords::new(self.source, first.segment.key.start_offset, self.end);
         for part in parts {
-            read_part(bucket, &part.segment, |saved| {
-                let mut same = None;
-                while same.is_none()
-                    && let Some(it) = local.next_until(saved.offset)?
-                {
-                    same = (it.offset == saved.offset).then_some(it.content == saved.content);
-                }
-                if offsets.contains(&saved.offset) {
-                    self.judge(saved, same);
-                }
-                if saved.outcome.is_some() {
-                    self.collect(saved);
-                }
-                if self.keys.len() < MAX_KEYS {
-                    Ok(())
-                } else {
-                    self.search_keys(Offset::MAX).map(drop)
-                }
-            })?;
+            let is_same =
+                |it: Hashed, saved: Hashed| (it.content, it.epoch) == (saved.content, saved.epoch);
+            read_part(bucket, &part.segment, |it| self.visit(it, &mut local, offsets, is_same))?;
         }
         while !self.transactions.0.is_empty()
             && let Some(it) = local.next_until(Offset::MAX)?
@@ -116,6 +100,41 @@ impl<'a> Comparison<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Compares the records in `offsets` of a log, without their leader epochs.
+    pub(super) fn compare_restored(
+        mut self,
+        log: &ArchivedLog,
+        offsets: &Range<Offset>,
+    ) -> Result<Difference> {
+        let mut local = LocalRecords::new(self.source, offsets.start, self.end);
+        read_log(log, |it| self.visit(it, &mut local, offsets, |a, b| a.content == b.content))?;
+        // A restore aborts the transactions that are open at the end of the backup.
+        self.transactions.0.clear();
+        self.finish(log.offsets().end)
+    }
+
+    fn visit(
+        &mut self,
+        saved: Hashed,
+        local: &mut LocalRecords,
+        offsets: &Range<Offset>,
+        is_same: fn(Hashed, Hashed) -> bool,
+    ) -> Result<()> {
+        let mut same = None;
+        while same.is_none()
+            && let Some(it) = local.next_until(saved.offset)?
+        {
+            same = (it.offset == saved.offset).then(|| is_same(it, saved));
+        }
+        if offsets.contains(&saved.offset) {
+            self.judge(saved, same);
+        }
+        if saved.outcome.is_some() {
+            self.collect(saved);
+        }
+        if self.keys.len() < MAX_KEYS { Ok(()) } else { self.search_keys(Offset::MAX).map(drop) }
     }
 
     fn judge(&mut self, saved: Hashed, is_same: Option<bool>) {

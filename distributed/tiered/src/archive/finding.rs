@@ -98,7 +98,7 @@ impl Findings {
     pub fn accept(&mut self, kinds: &[FindingKind]) {
         for it in &mut self.0 {
             if kinds.contains(&it.kind) && FindingKind::CHOICES.contains(&it.kind) {
-                it.severity = Severity::Warning;
+                it.severity = it.severity.min(Severity::Warning);
             }
         }
     }

@@ -29,6 +29,14 @@ pub(super) fn real_path(path: &Path) -> PathBuf {
     real.unwrap_or(path)
 }
 
+/// Returns one of `dirs` that is not among the log directories of a config, if it lists any.
+pub(super) fn unlisted<'a>(server: &ServerProperties, dirs: &'a [PathBuf]) -> Option<&'a PathBuf> {
+    server.stated_log_dirs().next()?;
+    let stated = server.stated_log_dirs().chain(server.stated_metadata_dir());
+    let stated: Vec<_> = stated.map(|it| real_path(&it)).collect();
+    dirs.iter().find(|it| !stated.contains(&real_path(it)))
+}
+
 /// Returns the voters in a metadata log's election state. Only a static quorum lists them all.
 pub(super) fn known_voters(metadata_log: &Path, own: Option<i32>) -> BTreeSet<i32> {
     let bytes = std::fs::read(metadata_log.join(files::QUORUM_STATE)).unwrap_or_default();

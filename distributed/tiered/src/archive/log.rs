@@ -56,6 +56,8 @@ pub struct ArchivedLog {
     pub(super) backup: Option<Generation>,
     /// Whether tiered segments supply the records before the backup's.
     pub(super) has_remote_tier: bool,
+    /// Whether keys have vanished before this generation without proof of their deletion.
+    pub(super) has_unproven: bool,
     /// The log start offset before any limit was applied.
     pub(super) first_offset: Offset,
     /// The extents that lack only their indexes.
@@ -111,6 +113,10 @@ impl ArchivedLog {
             tier: tier.unwrap_or(bucket).clone(),
             backup: backup.clone().map(|it| Generation { parts: Vec::new(), ..it }),
             has_remote_tier: false,
+            has_unproven: backup.as_ref().zip(number).is_some_and(|(it, number)| {
+                let open = it.accepted.unproven_below..number;
+                !it.unproven.is_empty() || listing.unproven.keys().any(|it| open.contains(&it.0))
+            }),
             first_offset: Offset::default(),
             unindexed: Vec::new(),
             uses_indexes: true,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::install::{Staging, create_dir_all};
 use alluvium_log_manager::repair::{Partition, rechecks};
-use alluvium_log_manager::{Io, LogDir, MetadataLog};
+use alluvium_log_manager::{Clock, Io, LogDir, MetadataLog, Node, SystemClock};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{MetaProperties, sync_directory};
@@ -236,7 +236,12 @@ impl BackupRun {
         dirs: &[PathBuf],
         dry_run: bool,
     ) -> Result<Vec<PathBuf>> {
-        dirs.iter().try_for_each(|dir| self.check_destination(dir))?;
+        self.check_identity(dirs)?;
+        if let Some(dir) = dirs.iter().find(|dir| has_empty_metadata(dir)) {
+            let reason = "its metadata log is empty; pass --replace, or use a directory that is not \
+                          formatted";
+            return Err(ArchiveError::refused(dir.display(), reason));
+        }
         let has_log =
             dirs.iter().any(|dir| dir.join(files::METADATA_LOG).symlink_metadata().is_ok());
         let (mut locks, mut created) = (Vec::new(), Vec::new());
@@ -267,26 +272,69 @@ impl BackupRun {
         Ok(created)
     }
 
-    fn check_destination(&self, dir: &Path) -> Result<()> {
-        let refuse = |reason: String| Err(ArchiveError::refused(dir.display(), reason));
-        if let Some(found) = MetaProperties::read(&Io::new(), dir)?
-            && (found.node_id != self.node_id
-                || self.cluster_id.as_ref().is_some_and(|id| found.cluster_id.as_ref() != Some(id)))
-        {
-            return refuse(format!(
-                "it belongs to another node or cluster than run {}; restore the partitions alone, \
-                 or use an empty directory",
-                self.id
-            ));
-        }
-        let log = dir.join(files::METADATA_LOG);
-        if log.is_dir() && Partition::read(&log)?.logs().all(|it| it.1.bytes == 0) {
-            return refuse(
-                "its metadata log is empty; use a directory that is not formatted".into(),
-            );
+    /// Refuses the directories of another node.
+    pub(super) fn check_identity(&self, dirs: &[PathBuf]) -> Result<()> {
+        for dir in dirs {
+            if let Some(found) = MetaProperties::read(&Io::new(), dir)?
+                && (found.node_id != self.node_id
+                    || (self.cluster_id.is_some() && found.cluster_id != self.cluster_id))
+            {
+                let reason = format!(
+                    "it belongs to another node or cluster than run {}; restore the partitions \
+                     alone, or use an empty directory",
+                    self.id
+                );
+                return Err(ArchiveError::refused(dir.display(), reason));
+            }
         }
         Ok(())
     }
+
+    /// Returns whether the node was no member of a Kafka cluster.
+    pub(super) fn is_standalone(&self) -> bool {
+        self.cluster_id.is_none() || self.files.iter().any(|it| it.name == files::BROKER_TOPICS)
+    }
+
+    /// Returns whether `node` has directory IDs, and none of those in this run.
+    pub(super) fn was_reformatted(&self, bucket: &Bucket, node: &Node) -> Result<bool> {
+        let own: BTreeSet<_> = node.log_dirs().iter().filter_map(LogDir::directory_id).collect();
+        let mut saved = BTreeSet::new();
+        for file in self.files.iter().filter(|it| it.name == files::META_PROPERTIES) {
+            file.read(bucket, |bytes| {
+                saved.extend(MetaProperties::parse(bytes).ok().and_then(|it| it.directory_id));
+                Ok(())
+            })?;
+        }
+        Ok(!own.is_empty() && !saved.is_empty() && own.is_disjoint(&saved))
+    }
+
+    /// Returns the paths in `dirs` of the run's identity files and metadata log.
+    pub(super) fn node_paths(&self, dirs: &[PathBuf]) -> BTreeSet<PathBuf> {
+        let paths = self.files.iter().map(|it| {
+            dirs[it.dir].join(if it.is_metadata() { files::METADATA_LOG } else { &it.name })
+        });
+        paths.collect()
+    }
+}
+
+/// Returns whether `dir` was formatted for a controller that has not started.
+pub(super) fn has_empty_metadata(dir: &Path) -> bool {
+    let log = dir.join(files::METADATA_LOG);
+    log.is_dir() && MetadataLog::read(&log).end_offset().get() == 0
+}
+
+/// Gives the identity files and the metadata log in the locked `dirs` a stray name. The files that
+/// show the need for this are last, so that a repeated restore completes it.
+pub(super) fn set_aside(dirs: &[PathBuf]) -> Result<()> {
+    let (io, unique) = (Io::new(), SystemClock.now().get());
+    for name in IDENTITY.into_iter().chain([files::METADATA_LOG]) {
+        for dir in dirs.iter().filter(|dir| dir.join(name).exists()) {
+            let (old, new) = (dir.join(name), dir.join(format!("{name}.{unique:032x}-stray")));
+            io.rename(&old, &new).map_err(TieredError::io("rename", &old))?;
+            sync_directory(&io, dir)?;
+        }
+    }
+    Ok(())
 }
 
 /// Downloads a file, or the files of a directory, and renames the result to `path`.

@@ -7,18 +7,21 @@ use std::path::PathBuf;
 use alluvium_log_manager::BatchMeta;
 use alluvium_log_manager::repair::{LogFile, Partition, PayloadReader, Scanner};
 use alluvium_record_format::{
-    ControlRecord, Corruption, Entries, Entry, Offset, Position, ProducerId, TxnOutcome,
+    ControlRecord, Corruption, Entries, Entry, LeaderEpoch, Offset, Position, ProducerId,
+    TxnOutcome,
 };
 
-use super::{ArchiveError, Result};
+use super::{ArchiveError, ArchivedLog, Result};
 use crate::{Bucket, RemoteSegment};
 
 /// What the comparison needs of a record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hashed {
     pub(super) offset: Offset,
-    /// Covers the key, value, timestamp and leader epoch, which compaction and an import preserve.
+    /// Covers the key, value and timestamp.
     pub(super) content: u64,
+    /// Compaction and an import preserve it, but a restore may lower it.
+    pub(super) epoch: Option<LeaderEpoch>,
     pub(super) key: Option<u64>,
     pub(super) is_tombstone: bool,
     /// The producer, if the record is transactional.
@@ -45,9 +48,10 @@ impl Decoder {
     fn push(&mut self, entry: &Entry<'_>) {
         if self.decode(entry).is_err() {
             let (offset, content) = (entry.last_offset(), hash(entry.bytes()));
-            let (key, producer, outcome) = (Some(content), None, None);
+            let (key, epoch, producer, outcome) = (Some(content), None, None, None);
             self.records =
-                [Hashed { offset, content, key, is_tombstone: false, producer, outcome }].into();
+                [Hashed { offset, content, epoch, key, is_tombstone: false, producer, outcome }]
+                    .into();
         }
     }
 
@@ -60,7 +64,8 @@ impl Decoder {
             };
             self.records.push_back(Hashed {
                 offset,
-                content: hash((key, value, time, meta.leader_epoch)),
+                content: hash((key, value, time)),
+                epoch: meta.leader_epoch,
                 key: key.filter(|_| !meta.is_control).map(hash),
                 is_tombstone: value.is_none(),
                 producer: meta.producer_id.filter(|_| meta.is_transactional),
@@ -94,6 +99,21 @@ pub(super) fn read_part(
         decoder.push(entry);
         decoder.records.drain(..).try_for_each(&mut visit)
     })
+}
+
+/// Passes all records of a log to `visit`.
+pub(super) fn read_log(
+    log: &ArchivedLog,
+    mut visit: impl FnMut(Hashed) -> Result<()>,
+) -> Result<()> {
+    let mut decoder = Decoder::default();
+    for bytes in log.extents().iter().flat_map(|it| log.read(it)) {
+        for entry in Entries::new(&bytes?, Position::default()).flatten() {
+            decoder.push(&entry);
+            decoder.records.drain(..).try_for_each(&mut visit)?;
+        }
+    }
+    Ok(())
 }
 
 /// Passes a part's batches to `visit`, as far as the bucket still has them.

@@ -3,14 +3,18 @@
 mod execute;
 mod marker;
 mod node;
+mod own_files;
 mod report;
 mod risks;
+mod stale;
 mod step;
 
 use std::path::PathBuf;
 
+use alluvium_log_manager::NodeOptions;
 use alluvium_log_manager::repair::install::{Installer, Locking};
 
+use self::own_files::OwnFiles;
 pub use self::report::{NextStep, RestoreObserver, RestoreReport, RestoredPartition};
 use self::risks::Risks;
 use self::step::{Action, Step};
@@ -37,8 +41,7 @@ use crate::PartitionId;
 pub struct RestorePlan<'a> {
     source: &'a RestoreSource,
     dirs: Vec<PathBuf>,
-    /// The node's own files that the destination lacks.
-    files: Vec<PathBuf>,
+    files: OwnFiles,
     steps: Vec<Step>,
     /// The partitions that cannot be opened.
     unreadable: Vec<PartitionId>,
@@ -68,7 +71,9 @@ impl<'a> RestorePlan<'a> {
         if dirs.is_empty() {
             return Err(ArchiveError::refused("DIR", "a restore needs a log directory"));
         }
-        let files = node::missing_files(source, &dirs, &mut findings)?;
+        let files = OwnFiles::plan(source, &dirs, &mut findings)?;
+        let risks = Risks::new(source, files.lost_voters.clone());
+        risks.check_controller(&mut findings);
         for id in &source.ids {
             match Step::open(source, id) {
                 Ok(step) => steps.push(step),
@@ -78,10 +83,9 @@ impl<'a> RestorePlan<'a> {
                 }
             }
         }
-        let mut plan =
-            Self { source, dirs, files, steps, unreadable, findings, risks: Risks::new(source) };
+        let mut plan = Self { source, dirs, files, steps, unreadable, findings, risks };
         let mut restore = plan.open(Locking::Never)?;
-        plan.decide(&mut restore);
+        plan.decide(&mut restore)?;
         Ok(plan)
     }
 
@@ -113,14 +117,18 @@ impl<'a> RestorePlan<'a> {
     }
 
     fn open(&self, locking: Locking) -> Result<Restore> {
-        let options = self.source.options.node_options().log_dirs(self.dirs.iter().cloned());
+        let preview = self.files.preview.iter().filter(|_| locking == Locking::Never);
+        let options = self.source.options.node_options(&self.dirs);
+        let options = preview.fold(options, NodeOptions::metadata_log_dir);
         let installer = Installer::open(&self.dirs[0], options, locking)?;
         Ok(Restore::with(installer, locking == Locking::Never))
     }
 
-    fn decide(&mut self, restore: &mut Restore) {
+    fn decide(&mut self, restore: &mut Restore) -> Result<()> {
+        self.risks.continuity = self.source.continuity(restore.installer()?.node());
         for step in &mut self.steps {
             step.decide(&self.dirs, restore, &mut self.risks);
         }
+        Ok(())
     }
 }

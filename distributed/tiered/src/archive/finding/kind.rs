@@ -116,6 +116,10 @@ kinds! {
     PartialRollback = "partial-rollback", Refusal;
     /// The node is a voter, and its quorum may be alive.
     Voter = "voter", Refusal;
+    /// A fact is unknown, and a wrong guess would lose or revive records.
+    MissingEvidence = "missing-evidence", Refusal;
+    /// The checked node lacks a partition, records, commits or a topic config of its backup.
+    NotOnNode = "not-on-node", Loss;
 }
 
 impl FindingKind {
@@ -129,5 +133,7 @@ impl FindingKind {
         Self::SplitTransaction,
         Self::CompactedPastLimit,
         Self::RemoteRecords,
+        Self::MissingEvidence,
+        Self::LeftToReplication,
     ];
 }

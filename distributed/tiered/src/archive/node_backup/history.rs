@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use alluvium_segment::files;
 
 use super::{BackupPlan, name_of};
+use crate::archive::facts::stored_topic_id;
 use crate::archive::{ArchiveError, BackupRun, FindingKind, Findings, Result, some_of};
 use crate::{Bucket, PartitionId};
 
@@ -12,7 +13,7 @@ use crate::{Bucket, PartitionId};
 pub(super) const METADATA: [&str; 2] = ["__cluster_metadata", files::METADATA_LOG];
 
 impl BackupPlan<'_> {
-    /// Refuses a controller that has begun again, and records what the node has lost.
+    /// Refuses a node that has begun again, and records what the node has lost.
     pub(super) fn check_history(
         &self,
         run: &mut BackupRun,
@@ -44,12 +45,15 @@ impl BackupPlan<'_> {
     ) -> Result<()> {
         let metadata = self.options.acceptance(&METADATA);
         // A broker's copy can end earlier while it catches up.
-        let has_begun_again = run.is_controller
+        let is_shorter = run.is_controller
             && run.metadata_end.zip(last.metadata_end).is_some_and(|(new, old)| new < old);
+        let has_begun_again = is_shorter
+            || (self.lacks_all_topics_of(last)
+                && findings.tolerate(last.was_reformatted(bucket, self.node))? != Some(false));
         if has_begun_again && !metadata.covers(true) {
             let reason = format!(
-                "run {} is of another cluster, or has a longer metadata log; back up to a new URL, \
-                 or pass --accept-loss={}",
+                "run {} is of another cluster, or has a longer metadata log; restore it, back up to \
+                 a new URL, or pass --accept-loss={}",
                 last.id, METADATA[0]
             );
             return Err(ArchiveError::refused(bucket, reason));
@@ -87,6 +91,15 @@ impl BackupPlan<'_> {
         }
         run.lacks = lost.into_iter().map(|it| it.1).collect();
         Ok(())
+    }
+
+    /// Returns whether the node knows none of a run's topics. On a newly formatted disk, that does
+    /// not prove their deletion.
+    fn lacks_all_topics_of(&self, last: &BackupRun) -> bool {
+        let saved: BTreeSet<_> = last.partitions.iter().map(|it| it.id.topic_id).collect();
+        let listed = self.node.metadata_log().into_iter().flat_map(|it| it.image().topics());
+        let present = self.partitions.iter().filter_map(|it| stored_topic_id(&it.path));
+        !saved.is_empty() && !listed.map(|it| it.id()).chain(present).any(|it| saved.contains(&it))
     }
 
     fn compare_partitions(

@@ -10,14 +10,14 @@ use alluvium_log_manager::{CheckpointKind, Clock, LogDir, MetadataLog, SystemClo
 use alluvium_segment::files;
 
 use super::marker::{Markers, OTHER_STEPS};
-use super::risks::STALE;
+use super::stale::STALE;
 use super::step::{Action, Step};
 use super::{NextStep, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition, node};
 use crate::archive::FindingKind::{
     Adapted, Failed, NodeMismatch, NotCarriedOver, Retention, Unchecked, Unfinished,
 };
 use crate::archive::identity::cluster_of;
-use crate::archive::{ExistingPartition, Findings, Restore, Result, Severity};
+use crate::archive::{ExistingPartition, Findings, Restore, Result, Severity, node_files};
 
 /// `ConfigResource.Type.GROUP` in Kafka.
 const GROUP_RESOURCE: i8 = 32;
@@ -31,7 +31,7 @@ impl RestorePlan<'_> {
     ) -> Result<RestoreReport> {
         if let Some(run) = node::whole_run(self.source).filter(|_| !self.is_refused()) {
             run.verify_node_files(self.source.locations[0].bucket())?;
-            self.files.iter().for_each(|it| observer.file(it));
+            self.files.paths.iter().for_each(|it| observer.file(it));
         }
         let mut restore = self.open(Locking::Never)?;
         let mut report = self.install_all(&mut restore, observer, findings);
@@ -57,7 +57,7 @@ impl RestorePlan<'_> {
         for dir in restore.installer()?.node().log_dirs() {
             markers.add(dir.path())?;
         }
-        self.decide(&mut restore);
+        self.decide(&mut restore)?;
         let mut report = self.install_all(&mut restore, observer, findings);
         let installer = restore.installer()?;
         match self.finish(installer, &mut report, observer, findings) {
@@ -65,7 +65,7 @@ impl RestorePlan<'_> {
             Err(error) => findings.add_error(&error),
         }
         self.settle(installer, &report, &mut markers, findings);
-        let has_changed = !self.files.is_empty() || !report.restored.is_empty();
+        let has_changed = !self.files.paths.is_empty() || !report.restored.is_empty();
         markers.finish(has_changed, findings).unwrap_or_else(|error| findings.add_error(&error));
         self.advise(installer, &mut report, findings)?;
         if !report.next_steps.contains(&NextStep::Repeat) {
@@ -87,13 +87,18 @@ impl RestorePlan<'_> {
         markers: &mut Markers,
         observer: &mut dyn RestoreObserver,
     ) -> Result<()> {
-        let Some(run) = node::whole_run(self.source).filter(|_| !self.files.is_empty()) else {
+        let Some(run) = node::whole_run(self.source).filter(|_| !self.files.paths.is_empty())
+        else {
             return Ok(());
         };
         self.dirs.iter().try_for_each(|dir| create_dir_all(dir))?;
         let locks: Vec<_> =
             self.dirs.iter().map(|dir| LogDir::new(dir).lock()).collect::<Result<_, _>>()?;
         self.dirs.iter().try_for_each(|dir| markers.add(dir))?;
+        if self.files.replaces {
+            run.verify_node_files(self.source.locations[0].bucket())?;
+            node_files::set_aside(&self.dirs)?;
+        }
         drop(locks);
         for path in run.restore_node_files(self.source.locations[0].bucket(), &self.dirs, false)? {
             observer.file(&path);
@@ -129,7 +134,7 @@ impl RestorePlan<'_> {
                         }
                     }
                 }
-                Action::Keep(_) | Action::Skip => report.skipped.push(id),
+                Action::Keep(_) | Action::Skip(..) => report.skipped.push(id),
                 Action::Install | Action::AwaitTopic | Action::Fail => report.failed.push(id),
             }
         }

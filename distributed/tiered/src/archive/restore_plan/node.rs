@@ -1,4 +1,4 @@
-//! Checks a node's directories and quorum, and that its restored and surviving parts fit together.
+//! Checks a node's directories, and that its restored and surviving parts fit together.
 
 use std::path::{Path, PathBuf};
 
@@ -6,15 +6,13 @@ use alluvium_log_manager::metadata::InternalLog;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer};
 use alluvium_log_manager::{PartitionPath, ServerProperties};
-use alluvium_recovery::{EpochEntry, PartitionMetadata, read_epochs};
-use alluvium_segment::{Io, PartitionDirName, files};
+use alluvium_recovery::{EpochEntry, read_epochs};
+use alluvium_segment::{Io, PartitionDirName};
 
 use super::RestoredPartition;
-use crate::archive::FindingKind::{
-    NodeMismatch, NotBackedUp, NotCarriedOver, ShorterCopy, Skipped, Unchecked, Voter,
-};
-use crate::archive::identity::{real_path, stated_voters};
-use crate::archive::restore_source::SavedMetadata;
+use crate::archive::FindingKind::{NodeMismatch, NotBackedUp, ShorterCopy, Skipped, Unchecked};
+use crate::archive::facts::stored_topic_id;
+use crate::archive::identity::{real_path, unlisted};
 use crate::archive::{ArchiveError, ArchivedLog, BackupRun, Findings, RestoreSource, Result};
 
 /// Returns the run whose node is restored as a whole.
@@ -54,9 +52,7 @@ fn find_unread<'a>(
     metadata: Option<usize>,
 ) -> Option<(&'a Path, String)> {
     let home = real_path(&server.stated_metadata_dir()?);
-    let stated: Vec<_> =
-        server.stated_log_dirs().map(|it| real_path(&it)).chain([home.clone()]).collect();
-    if let Some(dir) = dirs.iter().find(|it| !stated.contains(&real_path(it))) {
+    if let Some(dir) = unlisted(server, dirs) {
         return Some((
             dir,
             "it is not in the log.dirs of --config, so Kafka would not read it".into(),
@@ -67,48 +63,12 @@ fn find_unread<'a>(
     Some((dir, format!("{reason} {}", home.display())))
 }
 
-/// Returns the node's own files that `dirs` lack, and reports a voter that would forget its votes.
-pub(super) fn missing_files(
-    source: &RestoreSource,
-    dirs: &[PathBuf],
-    findings: &mut Findings,
-) -> Result<Vec<PathBuf>> {
-    let Some(run) = whole_run(source) else { return Ok(Vec::new()) };
-    let missing = run.restore_node_files(source.locations[0].bucket(), dirs, true)?;
-    if run.metadata_dir().is_none() && run.cluster_id.is_some() {
-        let text =
-            format!("run {} has no metadata log, which only a broker can fetch again", run.id);
-        findings.add(NotCarriedOver, files::METADATA_LOG, text);
-    }
-    if !missing.iter().any(|it| it.ends_with(files::METADATA_LOG)) {
-        return Ok(missing);
-    }
-    let node = source.options.node_options().open_dirs(dirs).map_err(InstallError::from)?;
-    let given =
-        node.metadata_log().map(|it| SavedMetadata::of_dir(it.path(), None)).transpose()?.flatten();
-    let logs = [&given, &source.later_metadata, &source.metadata].into_iter().flatten();
-    let stated = source.options.server.as_ref().map(stated_voters).unwrap_or_default();
-    let mut quorums = logs.map(|it| (&it.voters | &stated, it));
-    if let Some(id) = run.node_id
-        && let Some((voters, saved)) = quorums.find(|it| it.0.len() > 1 && it.0.contains(&id))
-    {
-        let text = format!(
-            "it is one of the voters {voters:?}, and would forget its later votes and metadata; \
-             unless the whole quorum is lost, replace it as a new voter, and restore without --node"
-        );
-        // A cluster with one broker is meant to be restored node by node.
-        let kind = if saved.log.image().brokers().count() == 1 { Unchecked } else { Voter };
-        findings.add(kind, format!("node {id}"), text);
-    }
-    Ok(missing)
-}
-
 /// Returns whether the restore of a node leaves an existing partition alone, and says why.
 pub(super) fn keeps(
     path: &Path,
     log: &ArchivedLog,
     incoming: &Incoming,
-    installer: &Installer,
+    (installer, is_replicated): (&Installer, bool),
     findings: &mut Findings,
 ) -> Result<bool> {
     let mut probe = incoming.clone();
@@ -118,16 +78,17 @@ pub(super) fn keeps(
     }
     probe.replace = true;
     let plan = installer.plan(&probe).ok();
+    let is_other = stored_topic_id(path).zip(incoming.topic_id).is_some_and(|it| it.0 != it.1);
     let (end, epochs) = (log.offsets().end, read_epochs(&Io::new(), path).unwrap_or_default());
     let last =
         |epochs: &[EpochEntry]| epochs.iter().rfind(|it| it.start_offset < end).map(|it| it.epoch);
     let is_same = last(&epochs).zip(last(log.epochs())).is_none_or(|(own, saved)| own == saved);
     let is_other_topic = plan.as_ref().is_none_or(|it| it.has_new_id);
-    if is_other_topic || (is_same && Partition::read(path)?.end_offset()? >= end) {
+    if is_other_topic || (is_same && !is_other && Partition::read(path)?.end_offset()? >= end) {
         findings.add(Skipped, log.name(), "skipped: it is as new as the backup");
     } else if incoming.replace {
         return Ok(false);
-    } else if installer.is_kafka() && plan.is_some_and(|it| !it.is_only_copy) {
+    } else if is_replicated && !is_other {
         findings.add(Skipped, log.name(), "skipped: it has records, and other replicas");
     } else {
         findings.add(
@@ -193,8 +154,7 @@ pub(super) fn check(
 fn is_newer(partition: &PartitionPath, installer: &Installer) -> bool {
     let Some(name) = partition.name() else { return false };
     let (io, mut it) = (Io::new(), Incoming::new(&name.topic, name.partition));
-    it.topic_id =
-        PartitionMetadata::read(&io, partition.path()).ok().flatten().map(|it| it.topic_id);
+    it.topic_id = stored_topic_id(partition.path());
     (it.epochs, it.replace) = (read_epochs(&io, partition.path()).ok(), true);
     installer.plan(&it).map_or(true, |plan| plan.has_new_id || plan.max_epoch.is_some())
 }

@@ -11,9 +11,10 @@ use super::node;
 use super::risks::{Risks, may_lack_values, rolled_back_from};
 use crate::PartitionId;
 use crate::archive::FindingKind::{
-    Adapted, CompactedPastLimit, Corrupt, NotCarriedOver, OtherRestore, RolledBack, ShorterCopy,
-    Skipped, SourceLoss,
+    self, Adapted, CompactedPastLimit, Corrupt, NotCarriedOver, OtherRestore, RolledBack,
+    ShorterCopy, Skipped, SourceLoss, UnprovenDeletion,
 };
+use crate::archive::facts::Unknown;
 use crate::archive::restore::{OTHER_RESTORE, is_same_restore};
 use crate::archive::{ArchivedLog, ExistingPartition, Findings, Restore, RestoreSource, Result};
 
@@ -22,7 +23,8 @@ pub(super) enum Action {
     Install,
     /// The node's own replica at this path has survived.
     Keep(PathBuf),
-    Skip,
+    /// The partition is left out for this reason.
+    Skip(FindingKind, String),
     /// The destination's cluster lacks the topic.
     AwaitTopic,
     Fail,
@@ -68,6 +70,11 @@ impl Step {
         for loss in log.losses() {
             of_copy.add(SourceLoss, &name, format!("{loss}; see `alluvium runs`"));
         }
+        if log.has_unproven {
+            let text = "keys have vanished between two runs, and may be lost rather than deleted; \
+                        the bucket's *.unproven.log objects or older generations have their records";
+            of_copy.add(UnprovenDeletion, &name, text);
+        }
         // A run confirms an unchanged generation.
         let time = log.generation().map(|(number, created)| {
             origin
@@ -110,8 +117,10 @@ impl Step {
             self.findings.add_error(&error);
             Action::Fail
         });
-        if matches!(self.action, Action::Install | Action::Fail) {
-            self.findings.append(self.of_copy.clone());
+        match &self.action {
+            Action::Install | Action::Fail => self.findings.append(self.of_copy.clone()),
+            Action::Skip(kind, reason) => self.findings.add(*kind, self.log.name(), reason),
+            Action::Keep(_) | Action::AwaitTopic => {}
         }
     }
 
@@ -127,38 +136,53 @@ impl Step {
         *incoming = log.incoming(&self.config);
         incoming.new_topic_id = options.new_topic_id;
         incoming.replace = options.existing == ExistingPartition::Replace;
+        let (node, existing) = (installer.node(), installer.find(&incoming.name)?);
+        let has_topic_file = dirs[0].join(files::BROKER_TOPICS).exists();
         if options.whole_node {
-            let existing = installer.find(&incoming.name)?;
             let listed = source.origin(&log.id).run_of(&log.id).filter(|_| existing.is_none());
             incoming.log_dir = listed.and_then(|it| dirs.get(it.1.log_dir)).cloned();
             // The node's own files have the config, unless it was stored with the partition.
             let is_stored = log.topic().config.is_some_and(|it| !it.is_empty());
-            incoming.config.take_if(|_| !is_stored || dirs[0].join(files::BROKER_TOPICS).exists());
+            incoming.config.take_if(|_| !is_stored || has_topic_file);
+            let is_replicated =
+                installer.is_kafka() && source.replica_count(log, node).is_ok_and(|it| it > 1);
             if let Some(path) = existing.filter(|_| !is_resumed)
-                && node::keeps(&path, log, incoming, installer, &mut self.findings)?
+                && node::keeps(
+                    &path,
+                    log,
+                    incoming,
+                    (installer, is_replicated),
+                    &mut self.findings,
+                )?
             {
                 return Ok(Action::Keep(path));
             }
+        } else if has_topic_file && existing.is_some() && options.settings.is_empty() {
+            // The standalone broker has the topic, and so its config.
+            incoming.config = None;
         }
         let mut probe = incoming.clone();
         probe.replace |= is_resumed;
         let plan = match installer.plan(&probe) {
             Ok(plan) => plan,
-            Err(error) => return self.explain(error, source),
+            Err(error) => return self.explain(error, risks),
         };
         if options.whole_node && plan.has_new_id && probe.topic_id.is_some() {
+            if !self.trusts_absence(risks) {
+                return Ok(Action::Fail);
+            }
             let text = "skipped: the topic was deleted and created again after the backup";
-            self.findings.add(NotCarriedOver, log.name(), text);
-            return Ok(Action::Skip);
+            return Ok(Action::Skip(NotCarriedOver, text.into()));
         }
+        self.findings.require(log.name(), source.topic_id(log, node, &plan.path));
         if !incoming.replace && is_same_restore(log, incoming, &plan.path) == Some(false) {
             self.findings.add(OtherRestore, log.name(), OTHER_RESTORE);
         }
         if source.has_moved(&log.id, &mut self.findings) {
             return Ok(Action::Fail);
         }
-        if risks.leaves_to_replication(self, &plan, installer, is_resumed) {
-            return Ok(Action::Skip);
+        if let Some(action) = risks.check_age(self, &plan, node, is_resumed) {
+            return Ok(action);
         }
         if !self.log.problems.is_empty() {
             self.log.problems.iter().for_each(|it| self.findings.add_error(&it.1));
@@ -171,9 +195,23 @@ impl Step {
         Ok(Action::Install)
     }
 
+    /// Returns whether the destination's metadata lacks the partition because of a later change.
+    fn trusts_absence(&mut self, risks: &Risks<'_>) -> bool {
+        self.findings.require(self.log.name(), risks.continuity).is_some()
+            || risks.source.options.accepted.contains(&FindingKind::MissingEvidence)
+    }
+
     /// Returns the action for a partition that the installer refuses.
-    fn explain(&mut self, error: InstallError, source: &RestoreSource) -> Result<Action> {
-        let options = &source.options;
+    fn explain(&mut self, error: InstallError, risks: &Risks<'_>) -> Result<Action> {
+        let (source, options) = (risks.source, &risks.source.options);
+        // A new cluster has its own topics and assignments.
+        let is_new = !options.whole_node && risks.continuity == Err(Unknown::CommonHistory);
+        if matches!(error, InstallError::NotCreated(_) | InstallError::NotAssigned(..))
+            && !is_new
+            && !self.trusts_absence(risks)
+        {
+            return Ok(Action::Fail);
+        }
         let is_one_of_many = !options.names_topics() || source.ids.len() > 1;
         let (kind, reason) = match error {
             InstallError::Exists(path) if options.existing == ExistingPartition::Skip => {
@@ -205,7 +243,6 @@ impl Step {
             }
             error => return Err(error.into()),
         };
-        self.findings.add(kind, self.log.name(), format!("skipped: {reason}"));
-        Ok(Action::Skip)
+        Ok(Action::Skip(kind, format!("skipped: {reason}")))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{Clock, LogConfig, Offset, SystemClock};
+use alluvium_log_manager::Offset;
 
 use super::RestoreSource;
 use crate::PartitionId;
@@ -13,9 +13,10 @@ use crate::archive::{ArchivedLog, BackupRun, Findings, Result};
 pub(super) type SavedReplica<'a> = (ArchivedLog, Option<&'a BackupRun>);
 
 /// Orders restorable copies as a leader election would: by epoch, then by length.
-fn rank((log, run): &SavedReplica<'_>) -> impl Ord + use<> {
+fn rank((log, run): &SavedReplica<'_>, has_runs: bool) -> impl Ord + use<> {
     // A replica that has left its node may end in records that were never committed.
-    let end = log.high_watermark().filter(|_| run.is_none()).unwrap_or(log.offsets().end);
+    let end =
+        log.high_watermark().filter(|_| has_runs && run.is_none()).unwrap_or(log.offsets().end);
     let epoch = log.epochs().last().filter(|_| !log.offsets().is_empty()).map(|it| it.epoch);
     (!log.has_problems(), epoch, end, log.losses().next().is_none(), run.map(|it| it.started))
 }
@@ -29,6 +30,7 @@ fn has_avoidable_hole(log: &ArchivedLog, copies: &[SavedReplica<'_>]) -> bool {
     let mut holes =
         log.losses().filter(|it| it.offsets.end <= if it.is_hole { end } else { start });
     holes.any(|hole| intact.clone().any(|it| covers(&it.0, &hole.offsets)))
+        || intact.into_iter().any(|it| has_lost_start(log, &it.0) && it.0.offsets().end >= start)
 }
 
 fn covers(log: &ArchivedLog, offsets: &Range<Offset>) -> bool {
@@ -45,8 +47,9 @@ pub(super) fn current(copies: &[SavedReplica<'_>]) -> Option<usize> {
     // Retention can leave a log without records or epochs. It still supersedes all before its
     // start.
     let start = eligible.clone().map(|it| it.1.0.offsets().start).max()?;
+    let has_runs = copies.iter().any(|it| it.1.is_some());
     let key = |it: &SavedReplica<'_>| {
-        (it.0.offsets().end > start, it.0.offsets() == (start..start), rank(it))
+        (it.0.offsets().end > start, it.0.offsets() == (start..start), rank(it, has_runs))
     };
     eligible.max_by_key(|it| key(it.1)).map(|it| it.0)
 }
@@ -96,25 +99,27 @@ fn compare(chosen: &ArchivedLog, other: &ArchivedLog, findings: &mut Findings) {
         let kind = if covers(chosen, &loss.offsets) { OtherCopy } else { SourceLoss };
         findings.add(kind, &name, format!("in {url}, {loss}"));
     }
-    let has_more = has_earlier_records(other, own.start) || chosen.losses().next().is_some();
+    let has_more = has_earlier_records(other, chosen) || chosen.losses().next().is_some();
     if has_more && other.losses().next().is_none() {
         let Range { start, end } = other.offsets();
         let text =
             format!("{url} has offsets {start}..{end}, some of which the chosen copy may lack");
-        findings.add(OtherCopy, name, text);
+        findings.add(
+            if has_lost_start(chosen, other) { ShorterCopy } else { OtherCopy },
+            name,
+            text,
+        );
     }
 }
 
-/// Returns whether `log` has records below `start` that retention is not known to select.
-fn has_earlier_records(log: &ArchivedLog, start: Offset) -> bool {
-    let values = log.effective_config().unwrap_or_default();
-    let limits = values.iter().filter(|it| it.0.starts_with("retention."));
-    let config = LogConfig::from_properties(limits.map(|it| (it.0.as_str(), it.1.as_str())))
-        .unwrap_or_default();
-    let oldest =
-        config.retention_ms().map(|it| SystemClock.now().get().saturating_sub_unsigned(it));
-    let mut earlier = log.extents().iter().filter(|it| it.offsets.end <= start);
-    !log.was_tiered()
-        && config.retention_bytes().is_none()
-        && earlier.any(|it| Some(it.segment.max_timestamp.get()) > oldest)
+/// Returns whether `log` lacks the first records of `other` for no known reason.
+fn has_lost_start(log: &ArchivedLog, other: &ArchivedLog) -> bool {
+    !log.states_start() && has_earlier_records(other, log)
+}
+
+/// Returns whether `log` has records before `later` that retention is not known to select.
+fn has_earlier_records(log: &ArchivedLog, later: &ArchivedLog) -> bool {
+    let (start, bytes) = (later.offsets().start, later.size_bytes());
+    let is_selected = later.retention().is_some_and(|it| log.may_start_at(start, bytes, &it));
+    log.offsets().start < start && !(log.offsets().is_empty() || later.was_tiered() || is_selected)
 }

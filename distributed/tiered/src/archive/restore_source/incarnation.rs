@@ -1,6 +1,5 @@
 //! Chooses among the incarnations of a topic that was deleted and created again.
 
-use alluvium_log_manager::repair::install::InstallError;
 use alluvium_log_manager::{Offset, Timestamp};
 
 use super::RestoreSource;
@@ -89,7 +88,7 @@ impl RestoreSource {
         if dirs.is_empty() {
             return Ok(true);
         }
-        let node = self.options.node_options().open_dirs(dirs).map_err(InstallError::from)?;
+        let node = self.options.read_node(dirs)?;
         let cluster = cluster_id(&node);
         let is_lost = |id: &PartitionId| {
             let topic = node.metadata_log().and_then(|it| it.image().topic(&id.topic));

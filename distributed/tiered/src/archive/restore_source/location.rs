@@ -15,7 +15,7 @@ use crate::{Bucket, PartitionId};
 pub(crate) struct Location {
     pub(super) view: BucketView,
     /// The chosen run. Otherwise the runs back to the last complete one.
-    pub(super) runs: Vec<BackupRun>,
+    pub(crate) runs: Vec<BackupRun>,
     is_chosen: bool,
     /// The entry of each partition in the newest of `runs` that has it, and that run's index.
     listed: BTreeMap<PartitionId, (usize, RunPartition)>,

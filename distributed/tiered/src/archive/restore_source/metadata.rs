@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use alluvium_log_manager::metadata::Message;
 use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
-use alluvium_log_manager::{MetadataLog, Timestamp};
+use alluvium_log_manager::{MetadataLog, Timestamp, Uuid};
 use alluvium_record_format::{ControlRecord, Entry};
 use alluvium_segment::files;
 
 use crate::Bucket;
 use crate::archive::identity::known_voters;
-use crate::archive::{BackupRun, Result};
+use crate::archive::{BackupRun, Result, ScratchDir};
 
 /// An intact metadata log.
 #[derive(Debug)]
@@ -22,12 +23,17 @@ pub(crate) struct SavedMetadata {
     /// The time of the last batch. An idle controller writes two per second, so this shows when the
     /// node was last part of its cluster.
     pub(crate) last_write: Option<Timestamp>,
+    /// The topics whose deletion the segments still record.
+    pub(crate) deleted: BTreeSet<Uuid>,
+    /// Holds the files of `log`, if they were downloaded.
+    _scratch: Option<ScratchDir>,
 }
 
 impl SavedMetadata {
     pub(super) fn read(run: &BackupRun, bucket: &Bucket) -> Result<Option<Self>> {
         let Some(scratch) = run.download_metadata(bucket)? else { return Ok(None) };
-        Self::of_dir(&scratch.path().join(files::METADATA_LOG), run.node_id)
+        let saved = Self::of_dir(&scratch.path().join(files::METADATA_LOG), run.node_id)?;
+        Ok(saved.map(|it| Self { _scratch: Some(scratch), ..it }))
     }
 
     pub(crate) fn of_dir(dir: &Path, node_id: Option<i32>) -> Result<Option<Self>> {
@@ -35,7 +41,14 @@ impl SavedMetadata {
         if !log.problems().is_empty() {
             return Ok(None);
         }
-        let mut saved = Self { log, node_id, voters, last_write: None };
+        let mut saved = Self {
+            log,
+            node_id,
+            voters,
+            last_write: None,
+            deleted: BTreeSet::new(),
+            _scratch: None,
+        };
         let partition = Partition::read(dir)?;
         let others = partition.others.iter().map(|it| &it.path);
         let snapshot =
@@ -50,24 +63,28 @@ impl SavedMetadata {
         let mut scanner = Scanner::new(&LogFile::open(path)?, 0);
         while let Some(head) = scanner.next_head()? {
             self.last_write = head.max_timestamp;
-            if head.header.is_some_and(|it| it.attributes().is_control())
-                && let Some(voters) = scanner.entry(&head)?.ok().as_ref().and_then(dynamic_voters)
-            {
-                self.voters = voters;
+            let Ok(Entry::Batch(batch)) = scanner.entry(&head)? else { continue };
+            for record in batch.records().into_iter().flatten().flatten() {
+                if batch.header().attributes().is_control() {
+                    self.note_voters(record.key(), record.value());
+                } else {
+                    self.deleted.extend(record.value().and_then(deleted_topic));
+                }
             }
         }
         Ok(())
     }
+
+    fn note_voters(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
+        self.voters = match ControlRecord::parse(key, value) {
+            Ok(ControlRecord::KRaftVoters(it)) => it.voters.iter().map(|it| it.voter_id).collect(),
+            Ok(ControlRecord::LeaderChange(it)) => it.voters.iter().map(|it| it.voter_id).collect(),
+            _ => return,
+        };
+    }
 }
 
-fn dynamic_voters(entry: &Entry<'_>) -> Option<BTreeSet<i32>> {
-    let Entry::Batch(batch) = entry else { return None };
-    batch.records().ok()?.flatten().find_map(|it| {
-        match ControlRecord::parse(it.key(), it.value()) {
-            Ok(ControlRecord::KRaftVoters(it)) => {
-                Some(it.voters.iter().map(|it| it.voter_id).collect())
-            }
-            _ => None,
-        }
-    })
+fn deleted_topic(value: &[u8]) -> Option<Uuid> {
+    let record = Message::decode_metadata(value).ok()?;
+    (record.schema().name() == "RemoveTopicRecord").then(|| record.get("TopicId").ok())?
 }

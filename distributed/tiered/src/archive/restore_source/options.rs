@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{DirKind, NodeOptions, Offset, ServerProperties, Timestamp, Uuid};
+use alluvium_log_manager::repair::install::InstallError;
+use alluvium_log_manager::{DirKind, Node, NodeOptions, Offset, ServerProperties, Timestamp, Uuid};
 
 use crate::PartitionId;
 use crate::archive::FindingKind::{self, Limit};
+use crate::archive::identity::unlisted;
 use crate::archive::{ArchiveError, ArchivedLog, Findings, Result, RunChoice, ViewOptions};
 
 /// What a restore does with a partition that already has records.
@@ -57,8 +59,22 @@ impl RestoreOptions {
         !self.view.selection.topics.is_empty()
     }
 
-    pub(crate) fn node_options(&self) -> NodeOptions {
-        self.server.iter().cloned().fold(self.destination.clone(), NodeOptions::server_properties)
+    /// Returns the options for reading `dirs`. The config adds its other directories only if it
+    /// lists these, so that a restore into any other place leaves the broker's disks alone.
+    pub(crate) fn node_options(&self, dirs: &[PathBuf]) -> NodeOptions {
+        const OF_HOST: [&str; 5] =
+            ["log.dirs", "log.dir", "metadata.log.dir", "process.roles", "zookeeper.connect"];
+        let options = self.destination.clone().log_dirs(dirs.iter().cloned());
+        match &self.server {
+            Some(server) if unlisted(server, dirs).is_some() => options
+                .server_properties(server.iter().filter(|it| !OF_HOST.contains(&it.0)).collect()),
+            Some(server) => options.server_properties(server.clone()),
+            None => options,
+        }
+    }
+
+    pub(crate) fn read_node(&self, dirs: &[PathBuf]) -> Result<Node> {
+        Ok(self.node_options(dirs).open_dirs(dirs).map_err(InstallError::from)?)
     }
 
     pub(super) fn check(&self, backups: usize) -> Result<()> {

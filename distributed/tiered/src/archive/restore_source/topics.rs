@@ -9,7 +9,7 @@ use alluvium_log_manager::{ConfigSource, LogConfig, TopicDefaults};
 use super::RestoreSource;
 use crate::PartitionId;
 use crate::archive::FindingKind::UnknownConfig;
-use crate::archive::{ArchivedLog, Findings, Result};
+use crate::archive::{ArchivedLog, Findings, Result, retention};
 
 /// A topic that the destination's cluster needs before the restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,8 +106,7 @@ impl RestoreSource {
         }
         let (defaults, settings) = (LogConfig::default().to_properties(), &self.options.settings);
         let is_open = |key: &&str| settings.iter().all(|it| it.0 != *key);
-        for key in ["cleanup.policy", "retention.ms", "retention.bytes"].into_iter().filter(is_open)
-        {
+        for key in retention::KEYS.into_iter().filter(is_open) {
             let values = known.iter().map(|it| it.get(key).unwrap_or(&defaults[key]));
             // No limit is -1. The policy that deletes the least is `compact`.
             let reach =

@@ -1,0 +1,50 @@
+//! Compares a whole node with its backup.
+
+use std::path::Path;
+
+use alluvium_tiered::archive::{Findings, RestoreOptions, RestoreSource, Severity};
+use serde_json::{Value, json};
+
+use super::DiffArgs;
+use crate::console::Console;
+use crate::error::CliError;
+use crate::readable::Count;
+use crate::{bucket, findings};
+
+pub(super) fn run(
+    url: &str,
+    dir: &Path,
+    args: &DiffArgs,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    bucket::check_scheme(url)?;
+    let (node, mut options) = (args.config.open_checked(dir, console)?, RestoreOptions::default());
+    options.view = args.bucket.options(&args.topic)?;
+    options.dirs.extend(node.log_dirs().iter().map(|it| it.path().into()));
+    (options.destination, options.settings) =
+        (args.config.node.options()?, args.config.pairs.clone());
+    let (mut opening, mut found) = (Findings::default(), Findings::default());
+    let source = RestoreSource::open(&[url], options.clone(), &mut opening).or_else(|error| {
+        // A controller has no partitions to select.
+        options.whole_node = true;
+        let source = RestoreSource::open(&[url], options, &mut opening);
+        source.ok().filter(|it| it.partitions().is_empty()).ok_or(error)
+    })?;
+    // The other findings are advice for a restore.
+    for it in opening.all().iter().filter(|it| it.severity >= Severity::Loss) {
+        found.add(it.kind, &it.subject, &it.text);
+    }
+    let compared = source.check(&node, &mut found);
+    findings::print_grouped(&found, console)?;
+    let (count, is_complete) = (compared?.len() as u64, found.severity() < Severity::Loss);
+    let result = if is_complete { "complete" } else { "incomplete" };
+    if args.json {
+        let all: Value = found.all().iter().map(findings::object).collect();
+        let object = json!({ "result": result, "partitions": count, "findings": all });
+        console.print(format_args!("{object}\n"));
+    } else {
+        let count = Count(count, "partition");
+        console.print(format_args!("{result}: compared {count} with the backup\n"));
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! `diff BACKUP DIR` fails if a node lacks what its backup had.
+
+use crate::fixture::{Host, batch, batch_of, file};
+use crate::install::OLD;
+use crate::restore_risks::{COMPACT, NEW, configured};
+
+const FOREVER: (&str, &str) = ("retention.ms", "-1");
+
+#[test]
+fn only_retention_and_compaction_explain_a_missing_record() {
+    let expiring = ("retention.ms", "1");
+    let rows: [(_, fn(&Host), _); 10] = [
+        (FOREVER, |it| it.write(&file(9, "log"), batch(9)), 0),
+        (FOREVER, |it| it.remove("d/t-0"), 1),
+        (FOREVER, |it| it.remove(&file(0, "log")), 1),
+        (FOREVER, |it| it.remove(&file(3, "log")), 1),
+        (FOREVER, |it| it.write(&file(6, "log"), batch(6)), 1),
+        (FOREVER, |it| it.write(&file(8, "log"), batch_of(8, b"k", b"other")), 1),
+        (COMPACT, |it| drop(it.exits(0, "compact d/t-0")), 0),
+        (COMPACT, |it| it.write(&file(6, "log"), ""), 1),
+        (expiring, |it| it.remove(&file(0, "log")), 0),
+        (expiring, |it| it.write(crate::fixture::STARTS, "0\n1\nt 0 9\n"), 1),
+    ];
+    for (config, change, code) in rows {
+        let host = Host::with_topic(&[config]);
+        host.exits(0, "backup d b");
+        change(&host);
+        let before = host.state("d");
+        host.exits(code, "diff b d");
+        assert_eq!(host.state("d"), before);
+    }
+}
+
+#[test]
+fn a_new_topic_needs_the_records_the_config_and_the_commits() {
+    let configs = [FOREVER, ("max.message.bytes", "5000")];
+    let host = Host::with_topic(&configs);
+    host.exits(0, "backup d b");
+    host.node("n", &configured(NEW, &[1, 2], &[FOREVER]));
+    host.exits(1, "diff b n").assert_stderr("no replica");
+    host.exits(0, "restore b n").assert_stdout("not restored: the config of t");
+    host.exits(1, "diff b n").assert_stderr("max.message.bytes=5000");
+    host.node("n", &configured(NEW, &[1, 2], &configs));
+    assert_eq!(host.json("diff b n --json")[0]["partitions"], 1);
+    host.commit(4);
+    host.exits(0, "backup d b");
+    host.exits(1, "diff b n").assert_stderr("no commit for t-0");
+    host.write("n/t-0/partition.metadata", format!("version: 0\ntopic_id: {OLD}"));
+    host.exits(1, "diff b n").assert_stderr("no replica");
+}

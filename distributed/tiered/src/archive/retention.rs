@@ -1,0 +1,45 @@
+//! Explains why a replica starts later than its backup.
+
+use alluvium_log_manager::{Clock, LogConfig, Offset, SystemClock};
+
+use super::ArchivedLog;
+
+/// The keys that decide what retention deletes.
+pub(super) const KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+
+impl ArchivedLog {
+    /// Returns the backup's cleanup policy and limits, unless the topic's config was unknown.
+    pub(super) fn retention(&self) -> Option<LogConfig> {
+        let values = self.effective_config()?;
+        let stated = KEYS.into_iter().filter_map(|key| Some((key, values.get(key)?.as_str())));
+        LogConfig::from_properties(stated).ok()
+    }
+
+    /// Returns the offset below which the records have exceeded the `retention.ms` of `config`.
+    pub(super) fn expired_below(&self, config: &LogConfig) -> Offset {
+        let limit = config.retention_ms().filter(|_| config.cleanup_policy().deletes());
+        let oldest = limit.map(|it| SystemClock.now().get().saturating_sub_unsigned(it));
+        let expired =
+            self.extents.iter().take_while(|it| Some(it.segment.max_timestamp.get()) < oldest);
+        expired.map(|it| it.offsets.end).fold(self.offsets.start, Ord::max)
+    }
+
+    /// Returns whether `config` lets a replica of this size start at `start`.
+    pub(super) fn may_start_at(&self, start: Offset, bytes: u64, config: &LogConfig) -> bool {
+        // Replicas roll at different offsets, so only whole extents count.
+        let ends = self.extents.iter().map(|it| it.offsets.end);
+        let needed = ends.take_while(|it| *it <= start).last().unwrap_or(self.offsets.start);
+        let limit = config.retention_bytes().filter(|_| config.cleanup_policy().deletes());
+        let has_time = config.cleanup_policy().deletes() && config.retention_ms().is_some();
+        start <= self.offsets.start
+            || limit.is_some_and(|it| bytes >= it)
+            || (has_time && needed <= self.expired_below(config))
+    }
+
+    /// Returns whether the source stated its start. Kafka trims the leader epochs when it deletes.
+    pub(super) fn states_start(&self) -> bool {
+        let first = self.epochs.first().map(|it| it.start_offset);
+        let stated = first.max(self.backup.as_ref().map(|it| it.checkpoint));
+        self.offsets.is_empty() || stated >= Some(self.offsets.start)
+    }
+}
