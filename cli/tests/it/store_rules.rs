@@ -196,7 +196,8 @@ fn skipping_does_not_finish_a_replacement() {
     host.exits(0, "backup d b");
     testkit::flip_last(&host.objects("log")[0]);
     host.exits(1, "restore b d --replace --accept missing-evidence");
-    host.exits(2, "restore b d --skip-existing").assert_stderr("restore t-0 with --replace");
+    host.exits(2, "restore b d --skip-existing --accept missing-evidence")
+        .assert_stderr("restore t-0 with --replace");
     host.exits(1, "verify d").assert_stdout("unfinished-restore");
 }
 

@@ -75,8 +75,11 @@ type Outcome = BTreeMap<&'static str, (Option<String>, Vec<(i64, Option<Vec<u8>>
 impl World {
     pub(super) fn check_evidence(&mut self) {
         self.back_up_without(Nothing);
-        let expected = RESTORES.map(|it| self.restore_without(it, Nothing).unwrap());
-        assert!(expected.iter().any(|it| !it.is_empty()));
+        let expected = RESTORES.map(|it| {
+            let restored = self.restore_without(it, Nothing);
+            restored.map_err(|text| self.faults.push((Fault::FalseReport, text))).ok()
+        });
+        assert!(expected.iter().flatten().any(|it| !it.is_empty()));
         let removals = OF_DESTINATION.map(|it| (Nothing, it)).into_iter();
         let of_backup = OF_BACKUP.map(|it| (it, Nothing)).into_iter().chain([(Config, Config)]);
         for (of_backup, of_destination) in removals.chain(of_backup) {
@@ -84,6 +87,7 @@ impl World {
                 self.back_up_without(of_backup);
             }
             for (restore, expected) in RESTORES.into_iter().zip(&expected) {
+                let Some(expected) = expected else { continue };
                 let found = self.restore_without(restore, of_destination);
                 let Some(found) = found.ok().filter(|it| it != expected) else { continue };
                 let names = self.logs.iter().map(|it| it.name);
