@@ -10,8 +10,8 @@ use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
 use alluvium_platform::file::DiskSpace;
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::replace::Replacement;
 use alluvium_segment::SegmentError;
+use alluvium_segment::replace::Replacement;
 
 use super::candidate::Candidate;
 use super::gate::Claim;

@@ -1,5 +1,7 @@
 //! Compares a new partition with what the node knows.
 
+use std::fs::File;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use alluvium_metadata::{InternalLog, MetadataImage, PartitionImage, TopicImage};
@@ -346,10 +348,15 @@ fn is_unused(path: &Path) -> bool {
         let own = [files::STORED_CONFIG, files::GAP_LEDGER, files::FIRST_SEGMENT, files::ONLY_COPY];
         name.to_str().is_some_and(|it| crate::is_state_file(it) || own.contains(&it))
     };
+    // A new catalog of remote segments has only its header line.
+    let is_new_catalog = |path: &Path| {
+        path.ends_with(files::REMOTE_CATALOG)
+            && File::open(path).is_ok_and(|it| BufReader::new(it).split(b'\n').nth(1).is_none())
+    };
     !path.is_symlink()
         && Partition::read(path).is_ok_and(|it| {
             it.suffixed.is_empty()
-                && it.others.iter().all(|file| is_state(&file.name))
+                && it.others.iter().all(|file| is_state(&file.name) || is_new_catalog(&file.path))
                 && it.logs().all(|(files, log)| files.base.get() == 0 && log.bytes == 0)
         })
 }

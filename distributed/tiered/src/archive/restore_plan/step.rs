@@ -14,7 +14,7 @@ use crate::archive::FindingKind::{
     self, Adapted, CompactedPastLimit, Corrupt, NotCarriedOver, OtherRestore, RolledBack,
     ShorterCopy, Skipped, SourceLoss, UnprovenDeletion,
 };
-use crate::archive::facts::Unknown;
+use crate::archive::facts::{Unknown, stored_topic_id};
 use crate::archive::restore::{OTHER_RESTORE, is_same_restore};
 use crate::archive::{ArchivedLog, ExistingPartition, Findings, Restore, RestoreSource, Result};
 
@@ -157,9 +157,11 @@ impl Step {
             {
                 return Ok(Action::Keep(path));
             }
-        } else if has_topic_file && existing.is_some() && options.settings.is_empty() {
-            // The standalone broker has the topic, and so its config.
-            incoming.config = None;
+        } else if let Some(path) = existing.filter(|_| has_topic_file) {
+            // The standalone broker has the topic, and so its config and its ID.
+            incoming.config.take_if(|_| options.settings.is_empty());
+            let own = stored_topic_id(&path).filter(|it| Some(*it) != incoming.topic_id);
+            incoming.new_topic_id = options.new_topic_id.or(own);
         }
         let mut probe = incoming.clone();
         probe.replace |= is_resumed;
