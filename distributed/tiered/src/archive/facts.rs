@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
+use alluvium_log_manager::metadata::TopicImage;
 use alluvium_log_manager::{
     ConfigSource, Io, LogConfig, MetadataLog, Node, NodeKind, TopicConfig, TopicDefaults, Uuid,
 };
@@ -70,7 +71,7 @@ impl RestoreSource {
         let log = node.metadata_log().filter(|it| it.end_offset().get() > 0);
         let log = log.ok_or(Unknown::LaterHistory)?;
         let saved: BTreeSet<_> = match self.image() {
-            Some(image) => image.topics().map(|it| it.id()).collect(),
+            Some(image) => image.topics().map(TopicImage::id).collect(),
             None => self.ids.iter().map(|it| it.topic_id).filter(|it| *it != NO_TOPIC_ID).collect(),
         };
         let has_deleted_one = || {

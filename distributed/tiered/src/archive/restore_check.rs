@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use alluvium_log_manager::inspect::Inventory;
-use alluvium_log_manager::metadata::{InternalLog, group_partition};
+use alluvium_log_manager::metadata::{InternalLog, TopicImage, group_partition};
 use alluvium_log_manager::repair::install::InstallError;
 use alluvium_log_manager::{CheckpointKind, MetadataImage, MetadataLog, Node, Offset};
 
@@ -63,7 +63,7 @@ impl Check<'_> {
             dir.as_deref().and_then(stored_topic_id),
             self.image.and_then(|it| it.topic(&id.topic)),
         );
-        let is_same = topic.map(|it| it.id()).or(stored) == Some(id.topic_id);
+        let is_same = topic.map(TopicImage::id).or(stored) == Some(id.topic_id);
         let assigned = topic.and_then(|it| it.partition(id.partition));
         let is_elsewhere =
             assigned.zip(self.node.node_id()).is_some_and(|(it, own)| !it.replicas.contains(&own));

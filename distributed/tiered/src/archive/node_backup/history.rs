@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use alluvium_log_manager::metadata::TopicImage;
 use alluvium_segment::files;
 
 use super::{BackupPlan, name_of};
@@ -99,7 +100,8 @@ impl BackupPlan<'_> {
         let saved: BTreeSet<_> = last.partitions.iter().map(|it| it.id.topic_id).collect();
         let listed = self.node.metadata_log().into_iter().flat_map(|it| it.image().topics());
         let present = self.partitions.iter().filter_map(|it| stored_topic_id(&it.path));
-        !saved.is_empty() && !listed.map(|it| it.id()).chain(present).any(|it| saved.contains(&it))
+        !saved.is_empty()
+            && !listed.map(TopicImage::id).chain(present).any(|it| saved.contains(&it))
     }
 
     fn compare_partitions(
