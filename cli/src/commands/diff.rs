@@ -39,6 +39,9 @@ pub(crate) struct DiffArgs {
     /// Partition directory of the other replica, a bucket URL, or a log directory after a backup
     b: PathBuf,
 
+    /// Further backups, and then the log directory
+    more: Vec<PathBuf>,
+
     /// Print a JSON object
     #[arg(long)]
     json: bool,
@@ -56,11 +59,17 @@ pub(crate) struct DiffArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &DiffArgs, console: &mut Console) -> Result<(), CliError> {
-    for (backup, dir) in [(&args.a, &args.b), (&args.b, &args.a)] {
-        let is_node = matches!(DirKind::of(dir), Ok(DirKind::LogDir | DirKind::Volume));
-        if let Some(url) = as_bucket(backup).filter(|_| is_node && as_bucket(dir).is_none()) {
-            return node::run(url, dir, args, console);
-        }
+    let mut paths: Vec<_> = [&args.a, &args.b].into_iter().chain(&args.more).collect();
+    let is_replica =
+        |it: &Path| as_bucket(it).is_some() || matches!(DirKind::of(it), Ok(DirKind::Partition));
+    let last = paths.pop().filter(|it| it.is_dir() && !is_replica(it));
+    let urls: Option<Vec<_>> = paths.iter().map(|it| as_backups(it)).collect();
+    if let Some((urls, dir)) = urls.zip(last) {
+        return node::run(&urls, dir, args, console);
+    }
+    if !args.more.is_empty() {
+        let requirement = "must be a log directory, and all paths before it backups";
+        return Err(CliError::Misplaced { option: "the last path", requirement });
     }
     let mut names = [args.a.clone(), args.b.clone()];
     if names.iter().all(|it| as_bucket(it).is_none()) {
@@ -79,6 +88,12 @@ pub(crate) fn run(args: &DiffArgs, console: &mut Console) -> Result<(), CliError
     }
     let [dirs, names] = [&dirs, &names].map(|it| it.each_ref().map(PathBuf::as_path));
     recheck_any(&dirs, console, |console| run_once(dirs, names, args, console))
+}
+
+/// Returns `path` if it is a bucket, or can be the common prefix of several.
+fn as_backups(path: &Path) -> Option<&str> {
+    as_bucket(path)
+        .or_else(|| path.to_str().filter(|_| matches!(DirKind::of(path), Ok(DirKind::Other))))
 }
 
 /// Opens the one partition of a bucket that the flags or the name of `other` select.

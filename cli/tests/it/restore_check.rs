@@ -9,7 +9,12 @@ const FOREVER: (&str, &str) = ("retention.ms", "-1");
 #[test]
 fn only_retention_and_compaction_explain_a_missing_record() {
     let expiring = ("retention.ms", "1");
-    let rows: [(_, fn(&Host), _); 10] = [
+    let rows: [(_, fn(&Host), _); 11] = [
+        (
+            ("retention.ms", "9000000000000"),
+            |it| it.write(crate::fixture::STARTS, "0\n1\nt 0 2\n"),
+            1,
+        ),
         (FOREVER, |it| it.write(&file(9, "log"), batch(9)), 0),
         (FOREVER, |it| it.remove("d/t-0"), 1),
         (FOREVER, |it| it.remove(&file(0, "log")), 1),
@@ -47,4 +52,17 @@ fn a_new_topic_needs_the_records_the_config_and_the_commits() {
     host.exits(1, "diff b n").assert_stderr("no commit for t-0");
     host.write("n/t-0/partition.metadata", format!("version: 0\ntopic_id: {OLD}"));
     host.exits(1, "diff b n").assert_stderr("no replica");
+}
+
+#[test]
+fn other_replicas_excuse_no_empty_one() {
+    let host = Host::with_topic(&[]);
+    host.node("d", &configured(OLD, &[1, 2], &[FOREVER]));
+    host.exits(0, "backup d b/1");
+    host.write("d/meta.properties", crate::fixture::KRAFT.replace("id=1", "id=2"));
+    host.exits(2, "diff b/1 d").assert_stderr("no backup of this node");
+    host.exits(0, "backup d b/2");
+    host.exits(0, "diff b d");
+    host.write(crate::fixture::STARTS, "0\n1\nt 0 9\n");
+    host.exits(1, "diff b/1 b/2 d").assert_stderr("offsets 0..9");
 }

@@ -2,7 +2,7 @@
 
 use alluvium_metadata::Message;
 
-use crate::fixture::{EPOCHS, Host, KRAFT, batch, file};
+use crate::fixture::{EPOCHS, Host, KRAFT, batch, batch_of, file};
 use crate::install::{OLD, topic};
 use crate::restore_risks::{COMPACT, NEW, configured, lost, re_create};
 
@@ -26,7 +26,7 @@ fn a_node_that_has_begun_again_proves_no_deletion() {
     host.write(&file(9, "log"), batch(9));
     host.write("d/meta.properties", format!("{KRAFT}directory.id={NEW}\n"));
     host.exits(2, "backup d b --keep 1").assert_stderr("--accept-loss");
-    host.refuses("restore b --node", "no history in common");
+    host.refuses("restore b --node --accept missing-evidence", "no history in common");
     host.exits(0, "restore b --node --replace --dry-run").assert_stdout("restore 1 partition");
     host.exits(0, "restore b --node --replace");
     assert_eq!((host.offsets("d/t-0").len(), host.text("d/meta.properties")), (9, identity));
@@ -66,6 +66,8 @@ fn a_lost_quorum_leaves_no_table_to_replication() {
         host.exits(0, "backup d b");
         host.exits(code, "restore b --node r --accept voter");
         assert_eq!(host.path("r/t-0").exists(), code == 0);
+        host.exits(0, "restore b --node s --accept voter,left-to-replication");
+        assert_eq!(host.path("s/t-0").exists(), code == 0);
     }
     let controller = Host::with_topic(&[]);
     controller.remove("d");
@@ -142,4 +144,26 @@ fn a_retention_warning_names_only_an_expired_topic() {
             assert_eq!(host.exits(0, line).stderr.contains("retention"), has_expired);
         }
     }
+}
+
+#[test]
+fn a_longer_partition_with_other_records_is_not_as_new_as_the_backup() {
+    let host = Host::with_topic(&[]);
+    host.exits(0, "backup d b");
+    host.write(
+        &file(6, "log"),
+        (6..12).flat_map(|it| batch_of(it, b"k", b"new")).collect::<Vec<_>>(),
+    );
+    host.exits(1, "restore b --node").assert_stderr("--replace");
+    host.exits(0, "restore b --node --replace");
+    host.exits(0, "diff b d");
+}
+
+#[test]
+fn a_longer_stray_replica_is_named() {
+    let host = Host::with_topic(&[]);
+    host.exits(0, "backup d b");
+    host.write(&file(9, "log"), batch(9));
+    host.rename("d/t-0", &format!("d/t-0.{:032}-stray", 7));
+    host.exits(1, "restore b --node").assert_stderr("7-stray has later records");
 }

@@ -266,9 +266,8 @@ fn newer_metadata_of_another_node_counts() {
         ["restore all --node r --config server", "restore all/1 --node s --metadata-log-dir e"]
     {
         host.exits(2, line).assert_stderr("--accept voter");
-        host.exits(2, &format!("{line} --accept voter")).assert_stderr("outlived the quorum");
-        host.exits(0, &format!("{line} --accept voter,left-to-replication"))
-            .assert_stdout("t-0 (left to replication)");
+        host.exits(2, &format!("{line} --accept voter,left-to-replication"))
+            .assert_stderr("ran on later");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use alluvium_log_manager::LogDir;
 use alluvium_tiered::archive::{Findings, RestoreOptions, RestoreSource, Severity};
 use serde_json::{Value, json};
 
@@ -12,29 +13,31 @@ use crate::readable::Count;
 use crate::{bucket, findings};
 
 pub(super) fn run(
-    url: &str,
+    urls: &[&str],
     dir: &Path,
     args: &DiffArgs,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    bucket::check_scheme(url)?;
-    let (node, mut options) = (args.config.open_checked(dir, console)?, RestoreOptions::default());
+    urls.iter().copied().try_for_each(bucket::check_scheme)?;
+    args.config.open_checked(dir, console)?;
+    let mut options = RestoreOptions::default();
     options.view = args.bucket.options(&args.topic)?;
-    options.dirs.extend(node.log_dirs().iter().map(|it| it.path().into()));
+    options.dirs.extend(LogDir::find(dir)?.iter().map(|it| it.path().into()));
+    options.server = args.config.node.server()?.cloned();
     (options.destination, options.settings) =
         (args.config.node.options()?, args.config.pairs.clone());
     let (mut opening, mut found) = (Findings::default(), Findings::default());
-    let source = RestoreSource::open(&[url], options.clone(), &mut opening).or_else(|error| {
+    let source = RestoreSource::open(urls, options.clone(), &mut opening).or_else(|error| {
         // A controller has no partitions to select.
         options.whole_node = true;
-        let source = RestoreSource::open(&[url], options, &mut opening);
+        let source = RestoreSource::open(urls, options, &mut opening);
         source.ok().filter(|it| it.partitions().is_empty()).ok_or(error)
     })?;
     // The other findings are advice for a restore.
     for it in opening.all().iter().filter(|it| it.severity >= Severity::Loss) {
         found.add(it.kind, &it.subject, &it.text);
     }
-    let compared = source.check(&node, &mut found);
+    let compared = source.check(&mut found);
     findings::print_grouped(&found, console)?;
     let (count, is_complete) = (compared?.len() as u64, found.severity() < Severity::Loss);
     let result = if is_complete { "complete" } else { "incomplete" };

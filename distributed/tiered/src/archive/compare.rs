@@ -109,7 +109,9 @@ impl<'a> Comparison<'a> {
         offsets: &Range<Offset>,
     ) -> Result<Difference> {
         let mut local = LocalRecords::new(self.source, offsets.start, self.end);
-        read_log(log, |it| self.visit(it, &mut local, offsets, |a, b| a.content == b.content))?;
+        read_log(log, offsets.start, |it| {
+            self.visit(it, &mut local, offsets, |a, b| a.content == b.content)
+        })?;
         // A restore aborts the transactions that are open at the end of the backup.
         self.transactions.0.clear();
         self.finish(log.offsets().end)

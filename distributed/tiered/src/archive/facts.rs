@@ -50,7 +50,12 @@ pub(super) enum Unknown {
 impl Findings {
     /// Returns a fact without which records could be lost or revived, or refuses the restore.
     pub(super) fn require<T>(&mut self, subject: impl Display, fact: Fact<T>) -> Option<T> {
-        fact.map_err(|unknown| self.add(FindingKind::MissingEvidence, subject, unknown)).ok()
+        // The operator cannot accept an unknown history, because that would restore nothing.
+        let kind = match fact {
+            Err(Unknown::LaterHistory | Unknown::CommonHistory) => FindingKind::UnknownHistory,
+            _ => FindingKind::MissingEvidence,
+        };
+        fact.map_err(|unknown| self.add(kind, subject, unknown)).ok()
     }
 }
 

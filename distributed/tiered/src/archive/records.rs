@@ -101,13 +101,15 @@ pub(super) fn read_part(
     })
 }
 
-/// Passes all records of a log to `visit`.
+/// Passes the records of a log's extents that reach `from` to `visit`.
 pub(super) fn read_log(
     log: &ArchivedLog,
+    from: Offset,
     mut visit: impl FnMut(Hashed) -> Result<()>,
 ) -> Result<()> {
     let mut decoder = Decoder::default();
-    for bytes in log.extents().iter().flat_map(|it| log.read(it)) {
+    let extents = log.extents().iter().filter(|it| it.offsets.end > from);
+    for bytes in extents.flat_map(|it| log.read(it)) {
         for entry in Entries::new(&bytes?, Position::default()).flatten() {
             decoder.push(&entry);
             decoder.records.drain(..).try_for_each(&mut visit)?;

@@ -1,20 +1,20 @@
 //! Checks that a node has what its backup had: `docs/reference/backup.md#check-a-node`.
 
+mod replica;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
-use std::path::Path;
 
 use alluvium_log_manager::inspect::Inventory;
 use alluvium_log_manager::metadata::{InternalLog, TopicImage, group_partition};
 use alluvium_log_manager::repair::install::InstallError;
-use alluvium_log_manager::{CheckpointKind, MetadataImage, MetadataLog, Node, Offset};
+use alluvium_log_manager::{MetadataImage, MetadataLog, Node};
 
-use super::FindingKind::{NotCarriedOver, NotOnNode, Retention, SourceLoss, UnprovenDeletion};
+use self::replica::Replica;
+use super::FindingKind::{NotCarriedOver, NotOnNode, SourceLoss, Unchecked};
 use super::backup::until_stable;
-use super::compare::Comparison;
 use super::facts::{stored_topic_id, usable_metadata};
-use super::source::{hint, list};
-use super::{ArchivedLog, Backup, Findings, RestoreSource, Result, some_of};
+use super::source::list;
+use super::{ArchiveError, Backup, Findings, RestoreSource, Result, some_of};
 use crate::PartitionId;
 
 struct Check<'a> {
@@ -27,13 +27,19 @@ struct Check<'a> {
 }
 
 impl RestoreSource {
-    /// Reports the selected topics, records, topic configs and commits that `node` lacks. Returns
-    /// the partitions that it compared.
+    /// Reports the selected topics, records, topic configs and commits that the destination
+    /// lacks. Returns the partitions that it compared.
     ///
     /// Downloads their records, and writes nothing to the node, whose broker may be running.
-    pub fn check(&self, node: &Node, findings: &mut Findings) -> Result<Vec<PartitionId>> {
+    pub fn check(&self, findings: &mut Findings) -> Result<Vec<PartitionId>> {
+        let node = &self.options.read_node(&self.options.dirs)?;
         let image = usable_metadata(node).map(MetadataLog::image);
         let allows_deletions = !self.options.names_topics() && self.continuity(node).is_ok();
+        let is_other = |id: Option<i32>| id.is_some() && id != node.node_id();
+        if allows_deletions && self.locations.iter().all(|it| is_other(it.node_id())) {
+            let reason = "it has no backup of this node; pass that one, or --topic";
+            return Err(ArchiveError::refused(self.locations[0].bucket(), reason));
+        }
         let mut check = Check { source: self, node, image, allows_deletions, findings };
         if self.ids.is_empty() && !allows_deletions {
             check.findings.add(NotOnNode, "", "the metadata log does not continue the backup's");
@@ -88,59 +94,23 @@ impl Check<'_> {
         source.options.limit(&mut log, self.findings)?;
         log.take_problems().iter().for_each(|it| self.findings.add_error(it));
         log.losses().for_each(|it| self.findings.add(SourceLoss, &name, it));
-        let is_continued = is_same && topic.is_some();
-        let has_peers = is_continued && assigned.is_some_and(|it| it.replicas.len() > 1);
-        let found = until_stable(|| self.compare(&log, &dir, is_continued, has_peers))?;
+        let has_peers = is_same && assigned.is_some_and(|it| it.replicas.len() > 1);
+        let found = until_stable(|| {
+            let (partition, mut found) = (list(&dir)?, Findings::default());
+            let config = Backup::config(self.node, &partition);
+            let lost = source.lost_configs(&log, &config).join(", ");
+            if self.node.node_id().is_some() && !lost.is_empty() {
+                // The same topic may have been reconfigured since.
+                let kind = if is_same { Unchecked } else { NotOnNode };
+                found.add(kind, &id.topic, format!("its config lacks {lost}"));
+            }
+            let end = partition.end_offset()?;
+            Replica { log: &log, partition, config, end, is_same, has_peers }
+                .compare(&mut found)?;
+            Ok(found)
+        })?;
         self.findings.append(found);
         Ok(true)
-    }
-
-    /// Compares a replica with its backup. A topic that `is_continued` may have a later config,
-    /// and the other replicas of one that `has_peers` may have deleted records since.
-    fn compare(
-        &self,
-        log: &ArchivedLog,
-        dir: &Path,
-        is_continued: bool,
-        has_peers: bool,
-    ) -> Result<Findings> {
-        let (partition, name, mut found) = (list(dir)?, log.name(), Findings::default());
-        let config = Backup::config(self.node, &partition);
-        let lost = self.source.lost_configs(log, &config);
-        if !is_continued && self.node.node_id().is_some() && !lost.is_empty() {
-            found.add(NotOnNode, &log.id.topic, format!("its config lacks {}", lost.join(", ")));
-        }
-        let (saved, end) = (log.offsets(), partition.end_offset()?);
-        let first = partition.logs().next().map(|it| it.0.base).unwrap_or_default();
-        let stated = hint(&partition, CheckpointKind::LogStart)?.unwrap_or_default();
-        let start = if config.is_tiered() { stated } else { stated.max(first) }.min(saved.end);
-        let rules = if is_continued { Some(config.config().clone()) } else { log.retention() };
-        if saved.start < start {
-            let bytes = partition.logs().map(|it| it.1.bytes).sum();
-            let is_selected = rules.as_ref().is_some_and(|it| log.may_start_at(start, bytes, it));
-            let is_expected = has_peers || (is_selected && start < saved.end);
-            let cause = if is_selected { " by retention" } else { "" };
-            let text = format!("offsets {}..{start} have been deleted{cause}", saved.start);
-            found.add(if is_expected { Retention } else { NotOnNode }, &name, text);
-        }
-        let committed = log.high_watermark().filter(|_| has_peers).unwrap_or(saved.end);
-        let compacts = rules.as_ref().unwrap_or(config.config()).cleanup_policy().compacts();
-        let comparison =
-            Comparison::new(&partition, end, if compacts { end } else { Offset::new(0) });
-        let offsets = saved.start.max(start).max(first)..committed.min(saved.end);
-        let mut difference = comparison.compare_restored(log, &offsets)?;
-        // The checkpointed high watermark can be seconds old, but an election empties no log.
-        difference.add(if end <= saved.start { saved } else { end..offsets.end });
-        if difference.fits_tombstones && !difference.keys.is_empty() {
-            let text = "some keys of the backup are gone, which later tombstones can explain";
-            found.add(UnprovenDeletion, name, text);
-        } else if let Some(Range { start, end }) = difference.lost {
-            let advice =
-                if has_peers { "; a replica that is not in sync may yet get them" } else { "" };
-            let text = format!("records in offsets {start}..{end} are missing or differ{advice}");
-            found.add(NotOnNode, name, text);
-        }
-        Ok(found)
     }
 
     /// Checks that the consumer groups whose commits belong on this node have them.

@@ -1,8 +1,8 @@
 //! Explains why a replica starts later than its backup.
 
-use alluvium_log_manager::{Clock, LogConfig, Offset, SystemClock};
+use alluvium_log_manager::{Clock, LogConfig, Offset, SystemClock, Timestamp};
 
-use super::ArchivedLog;
+use super::{ArchivedLog, Extent};
 
 /// The keys that decide what retention deletes.
 pub(super) const KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
@@ -17,23 +17,24 @@ impl ArchivedLog {
 
     /// Returns the offset below which the records have exceeded the `retention.ms` of `config`.
     pub(super) fn expired_below(&self, config: &LogConfig) -> Offset {
-        let limit = config.retention_ms().filter(|_| config.cleanup_policy().deletes());
-        let oldest = limit.map(|it| SystemClock.now().get().saturating_sub_unsigned(it));
-        let expired =
-            self.extents.iter().take_while(|it| Some(it.segment.max_timestamp.get()) < oldest);
+        let oldest = oldest_kept(config);
+        let expired = self.extents.iter().take_while(|it| Some(it.segment.max_timestamp) < oldest);
         expired.map(|it| it.offsets.end).fold(self.offsets.start, Ord::max)
     }
 
     /// Returns whether `config` lets a replica of this size start at `start`.
     pub(super) fn may_start_at(&self, start: Offset, bytes: u64, config: &LogConfig) -> bool {
-        // Replicas roll at different offsets, so only whole extents count.
-        let ends = self.extents.iter().map(|it| it.offsets.end);
-        let needed = ends.take_while(|it| *it <= start).last().unwrap_or(self.offsets.start);
         let limit = config.retention_bytes().filter(|_| config.cleanup_policy().deletes());
-        let has_time = config.cleanup_policy().deletes() && config.retention_ms().is_some();
-        start <= self.offsets.start
+        let (oldest, expired) = (oldest_kept(config), self.expired_below(config));
+        // Replicas roll at different offsets, so the start can be inside an extent.
+        let has_expired_until_start = |extent: &Extent| {
+            let kept = self.find_batch(extent, |it| it.max_timestamp >= oldest);
+            kept.is_ok_and(|it| it.is_some_and(|it| it.last_offset >= start))
+        };
+        let next = self.extents.iter().find(|it| it.offsets.end > expired);
+        start <= expired
             || limit.is_some_and(|it| bytes >= it)
-            || (has_time && needed <= self.expired_below(config))
+            || (oldest.is_some() && next.is_none_or(has_expired_until_start))
     }
 
     /// Returns whether the source stated its start. Kafka trims the leader epochs when it deletes.
@@ -42,4 +43,9 @@ impl ArchivedLog {
         let stated = first.max(self.backup.as_ref().map(|it| it.checkpoint));
         self.offsets.is_empty() || stated >= Some(self.offsets.start)
     }
+}
+
+fn oldest_kept(config: &LogConfig) -> Option<Timestamp> {
+    let limit = config.retention_ms().filter(|_| config.cleanup_policy().deletes())?;
+    Some(Timestamp::new(SystemClock.now().get().saturating_sub_unsigned(limit)))
 }

@@ -118,6 +118,8 @@ kinds! {
     Voter = "voter", Refusal;
     /// A fact is unknown, and a wrong guess would lose or revive records.
     MissingEvidence = "missing-evidence", Refusal;
+    /// The destination's metadata is not known to continue the backup's.
+    UnknownHistory = "unknown-history", Refusal;
     /// The checked node lacks a partition, records, commits or a topic config of its backup.
     NotOnNode = "not-on-node", Loss;
 }

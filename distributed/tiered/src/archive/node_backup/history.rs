@@ -84,7 +84,8 @@ impl BackupPlan<'_> {
             }
             let text = format!(
                 "this run lacks {item}, which run {} has, so `restore --node` will not use it; \
-                 check --config and the permissions, or pass --accept-loss to a later run",
+                 check --config, the permissions and the broker's log, or \
+                 pass --accept-loss to a later run",
                 last.id
             );
             findings.add(FindingKind::VanishedDirectory, bucket, text);

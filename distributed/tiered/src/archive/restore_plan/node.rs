@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::metadata::InternalLog;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer};
-use alluvium_log_manager::{PartitionPath, ServerProperties};
+use alluvium_log_manager::{Offset, PartitionPath, ServerProperties};
 use alluvium_recovery::{EpochEntry, read_epochs};
-use alluvium_segment::{Io, PartitionDirName};
+use alluvium_segment::{Io, PartitionDirName, PartitionDirState};
 
 use super::RestoredPartition;
+use crate::TieredError;
 use crate::archive::FindingKind::{NodeMismatch, NotBackedUp, ShorterCopy, Skipped, Unchecked};
+use crate::archive::compare::Comparison;
 use crate::archive::facts::stored_topic_id;
 use crate::archive::identity::{real_path, unlisted};
 use crate::archive::{ArchiveError, ArchivedLog, BackupRun, Findings, RestoreSource, Result};
@@ -84,7 +86,7 @@ pub(super) fn keeps(
         |epochs: &[EpochEntry]| epochs.iter().rfind(|it| it.start_offset < end).map(|it| it.epoch);
     let is_same = last(&epochs).zip(last(log.epochs())).is_none_or(|(own, saved)| own == saved);
     let is_other_topic = plan.as_ref().is_none_or(|it| it.has_new_id);
-    if is_other_topic || (is_same && !is_other && Partition::read(path)?.end_offset()? >= end) {
+    if is_other_topic || (is_same && !is_other && reaches_end(path, log, is_replicated)?) {
         findings.add(Skipped, log.name(), "skipped: it is as new as the backup");
     } else if incoming.replace {
         return Ok(false);
@@ -100,6 +102,37 @@ pub(super) fn keeps(
     Ok(true)
 }
 
+/// Returns whether a partition has reached the end of `log`. An only copy that began again can
+/// have other records there under the same leader epoch.
+fn reaches_end(path: &Path, log: &ArchivedLog, is_replicated: bool) -> Result<bool> {
+    let (partition, saved) = (Partition::read(path)?, log.offsets());
+    let (end, last) = (partition.end_offset()?, log.extents().last());
+    let Some(last) = last.filter(|_| end >= saved.end && !is_replicated) else {
+        return Ok(end >= saved.end);
+    };
+    let comparison = Comparison::new(&partition, end, Offset::default());
+    Ok(!comparison.compare_restored(log, &last.offsets)?.is_rewritten)
+}
+
+/// Reports the replicas that Kafka has set aside, and that are longer than the restored ones.
+fn check_strays(dir: &Path, restored: &[RestoredPartition], findings: &mut Findings) -> Result<()> {
+    for entry in std::fs::read_dir(dir).map_err(TieredError::io("list", dir))?.flatten() {
+        let (path, name) = (entry.path(), entry.file_name());
+        let name = name.to_str().and_then(PartitionDirName::parse);
+        let stray = name.filter(|it| matches!(it.state, PartitionDirState::Stray(_)));
+        let Some(key) = stray.map(|it| (stored_topic_id(&path), it.partition)) else { continue };
+        if let Some(own) = restored.iter().find(|it| (Some(it.id.topic_id), it.id.partition) == key)
+            && own.plan.is_only_copy
+            && own.plan.set_aside.as_ref() != Some(&path)
+            && Partition::read(&path)?.end_offset()? > own.offsets.end
+        {
+            let text = format!("{} has later records; put it in its place", path.display());
+            findings.add(ShorterCopy, own.id.name(), text);
+        }
+    }
+    Ok(())
+}
+
 /// Reports what Kafka would lose or fail to serve on the restored node.
 pub(super) fn check(
     run: &BackupRun,
@@ -110,6 +143,7 @@ pub(super) fn check(
 ) -> Result<()> {
     let node = installer.node();
     let Some((log, id)) = node.metadata_log().zip(node.node_id()) else { return Ok(()) };
+    node.log_dirs().iter().try_for_each(|it| check_strays(it.path(), restored, findings))?;
     for topic in log.image().topics() {
         for (index, _) in topic.partitions().filter(|it| it.1.replicas == [id]) {
             let name = PartitionDirName::new(topic.name(), index);

@@ -86,7 +86,7 @@ fn replaces(
         findings.require(dirs[0].display(), history);
         return Ok(false);
     }
-    let text = "its metadata is of another history, and stays in the files named *-stray";
+    let text = "its metadata is of another history, and gets the suffix -stray";
     findings.add(Adapted, dirs[0].display(), text);
     let saved: BTreeSet<_> = source.ids.iter().map(PartitionId::name).collect();
     for dir in node.log_dirs().iter().filter(|it| it.path().is_dir()) {

@@ -76,8 +76,10 @@ impl Risks<'_> {
             assigned.is_some_and(|it| it.replicas.iter().all(|it| lost.contains(it)));
         if options.accepted.contains(&StaleReplica) {
             (StaleReplica, "give all replicas this copy")
-        } else if !has_survivors && are_all_lost && is_last {
+        } else if are_all_lost && is_last {
             (Unchecked, "all replicas were on the lost voters, so use backups of the same age")
+        } else if are_all_lost {
+            (StaleReplica, "all replicas were on the lost voters, but the cluster ran on later")
         } else if is_resumed {
             (StaleReplica, "delete the directory that the interrupted restore has left")
         } else if !options.whole_node {

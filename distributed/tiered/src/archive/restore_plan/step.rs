@@ -170,7 +170,7 @@ impl Step {
             Err(error) => return self.explain(error, risks),
         };
         if options.whole_node && plan.has_new_id && probe.topic_id.is_some() {
-            if !self.trusts_absence(risks) {
+            if self.findings.require(self.log.name(), risks.continuity).is_none() {
                 return Ok(Action::Fail);
             }
             let text = "skipped: the topic was deleted and created again after the backup";
@@ -197,12 +197,6 @@ impl Step {
         Ok(Action::Install)
     }
 
-    /// Returns whether the destination's metadata lacks the partition because of a later change.
-    fn trusts_absence(&mut self, risks: &Risks<'_>) -> bool {
-        self.findings.require(self.log.name(), risks.continuity).is_some()
-            || risks.source.options.accepted.contains(&FindingKind::MissingEvidence)
-    }
-
     /// Returns the action for a partition that the installer refuses.
     fn explain(&mut self, error: InstallError, risks: &Risks<'_>) -> Result<Action> {
         let (source, options) = (risks.source, &risks.source.options);
@@ -210,7 +204,7 @@ impl Step {
         let is_new = !options.whole_node && risks.continuity == Err(Unknown::CommonHistory);
         if matches!(error, InstallError::NotCreated(_) | InstallError::NotAssigned(..))
             && !is_new
-            && !self.trusts_absence(risks)
+            && self.findings.require(self.log.name(), risks.continuity).is_none()
         {
             return Ok(Action::Fail);
         }
