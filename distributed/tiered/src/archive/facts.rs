@@ -64,6 +64,13 @@ pub(super) fn usable_metadata(node: &Node) -> Option<&MetadataLog> {
     node.metadata_log().filter(|it| it.problems().is_empty() && it.end_offset().get() > 0)
 }
 
+/// Returns whether a metadata log has one of these topics, or records its deletion.
+pub(super) fn knows_any(log: &MetadataLog, topic_ids: &BTreeSet<Uuid>) -> bool {
+    let scan = || SavedMetadata::of_dir(log.path(), None).ok().flatten();
+    topic_ids.iter().any(|id| log.image().topic_by_id(*id).is_some())
+        || scan().is_some_and(|it| !it.deleted.is_disjoint(topic_ids))
+}
+
 /// Returns the topic ID that a partition directory states.
 pub(super) fn stored_topic_id(dir: &Path) -> Option<Uuid> {
     Some(PartitionMetadata::read(&Io::new(), dir).ok()??.topic_id)
@@ -79,12 +86,7 @@ impl RestoreSource {
             Some(image) => image.topics().map(TopicImage::id).collect(),
             None => self.ids.iter().map(|it| it.topic_id).filter(|it| *it != NO_TOPIC_ID).collect(),
         };
-        let has_deleted_one = || {
-            let read = SavedMetadata::of_dir(log.path(), None).ok().flatten();
-            read.is_some_and(|it| !it.deleted.is_disjoint(&saved))
-        };
-        let has_one = saved.iter().any(|id| log.image().topic_by_id(*id).is_some());
-        if !(saved.is_empty() || has_one || has_deleted_one()) {
+        if !(saved.is_empty() || knows_any(log, &saved)) {
             return Err(Unknown::CommonHistory);
         }
         // Another node's backup can be later than the destination's shutdown.

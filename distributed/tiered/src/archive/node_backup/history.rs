@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use alluvium_log_manager::metadata::TopicImage;
 use alluvium_segment::files;
 
 use super::{BackupPlan, name_of};
-use crate::archive::facts::stored_topic_id;
+use crate::archive::facts::{knows_any, stored_topic_id};
+use crate::archive::generation::NO_TOPIC_ID;
 use crate::archive::{ArchiveError, BackupRun, FindingKind, Findings, Result, some_of};
 use crate::{Bucket, PartitionId};
 
@@ -50,7 +50,8 @@ impl BackupPlan<'_> {
             && run.metadata_end.zip(last.metadata_end).is_some_and(|(new, old)| new < old);
         let has_begun_again = is_shorter
             || (self.lacks_all_topics_of(last)
-                && findings.tolerate(last.was_reformatted(bucket, self.node))? != Some(false));
+                && (run.is_controller
+                    || findings.tolerate(last.was_reformatted(bucket, self.node))? != Some(false)));
         if has_begun_again && !metadata.covers(true) {
             let reason = format!(
                 "run {} is of another cluster, or has a longer metadata log; restore it, back up to \
@@ -95,14 +96,14 @@ impl BackupPlan<'_> {
         Ok(())
     }
 
-    /// Returns whether the node knows none of a run's topics. On a newly formatted disk, that does
-    /// not prove their deletion.
+    /// Returns whether the node knows none of a run's topics. On a controller or a newly
+    /// formatted disk, that does not prove their deletion.
     fn lacks_all_topics_of(&self, last: &BackupRun) -> bool {
         let saved: BTreeSet<_> = last.partitions.iter().map(|it| it.id.topic_id).collect();
-        let listed = self.node.metadata_log().into_iter().flat_map(|it| it.image().topics());
-        let present = self.partitions.iter().filter_map(|it| stored_topic_id(&it.path));
-        !saved.is_empty()
-            && !listed.map(TopicImage::id).chain(present).any(|it| saved.contains(&it))
+        let mut present = self.partitions.iter().filter_map(|it| stored_topic_id(&it.path));
+        !(saved.iter().all(|it| *it == NO_TOPIC_ID)
+            || present.any(|it| saved.contains(&it))
+            || self.node.metadata_log().is_some_and(|it| knows_any(it, &saved)))
     }
 
     fn compare_partitions(

@@ -152,7 +152,8 @@ impl RestorePlan<'_> {
         let (source, mut is_done) = (self.source, true);
         let plans: Vec<_> = report.restored.iter().map(|it| it.plan.clone()).collect();
         if !plans.is_empty() {
-            let is_new = installer.is_kafka() && plans.iter().any(|it| it.has_new_id);
+            let is_new = (installer.is_kafka() || installer.node().node_id().is_some())
+                && plans.iter().any(|it| it.has_new_id);
             let saved =
                 is_new.then(|| source.groups_of(&source.user_ids(), false, findings)).transpose();
             let saved = findings.tolerate(saved)?.flatten().unwrap_or_default();

@@ -43,7 +43,11 @@ impl<'a> Risks<'a> {
         let (log, findings, start) = (&step.log, &mut step.findings, step.incoming.start);
         if step.incoming.is_tiered {
             let text = format!("its tiering bucket may hold records below offset {start}");
-            if plan.remote_start.is_some() || self.source.options.from_offset.is_some() {
+            // The standalone broker's catalog of remote segments is in no backup.
+            let is_listed = installer.is_kafka() || step.incoming.cluster_id.is_some();
+            if (plan.remote_start.is_some() && is_listed)
+                || self.source.options.from_offset.is_some()
+            {
                 findings.add(Adapted, log.name(), format!("{text}, which stay there"));
             } else {
                 findings.add(

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use alluvium_log_manager::metadata::InternalLog;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::{Incoming, InstallError};
 use alluvium_log_manager::{LogConfig, Timestamp};
@@ -161,6 +162,12 @@ impl Step {
             // The standalone broker has the topic, and so its config and its ID.
             incoming.config.take_if(|_| options.settings.is_empty());
             let own = stored_topic_id(&path).filter(|it| Some(*it) != incoming.topic_id);
+            let is_offsets = log.id.topic == InternalLog::ConsumerOffsets.topic();
+            if is_offsets && own.is_some() && !incoming.replace && !options.names_topics() {
+                let text =
+                    "the broker has its own groups; `restore --print commits` sets their offsets";
+                return Ok(Action::Skip(NotCarriedOver, text.into()));
+            }
             incoming.new_topic_id = options.new_topic_id.or(own);
         }
         let mut probe = incoming.clone();
