@@ -75,8 +75,7 @@ pub struct Node {
     log_dirs: Vec<LogDir>,
     missing_log_dirs: Vec<PathBuf>,
     metadata: Option<MetadataLog>,
-    /// Whether a log directory has a [`ClusterMarker`].
-    has_cluster_marker: bool,
+    is_cluster_member: bool,
     /// The broker-level layers, and the node-level errors.
     defaults: TopicDefaults,
     /// Whether the caller supplied the topic defaults as the program that owns the disk.
@@ -162,6 +161,12 @@ impl Node {
         self.kind != NodeKind::Standalone
             && !self.has_retention_time
             && self.defaults.values.source("retention.ms") == ConfigSource::Default
+    }
+
+    /// Returns whether Alluvium's broker used the disk in cluster mode, and Kafka has not since.
+    #[must_use]
+    pub const fn is_cluster_member(&self) -> bool {
+        self.is_cluster_member
     }
 
     /// Returns the metadata log, if it was found and no [`ClusterMarker`] outdates it.

@@ -109,9 +109,10 @@ impl NodeOptions {
         let node_id = node_id.or_else(|| server.get("node.id")?.parse().ok());
         let marker =
             log_dirs.iter().filter_map(|dir| ClusterMarker::read(&probe, dir.path())).max();
-        let is_chosen = self.metadata_log_dir.is_some();
         let metadata =
-            metadata.filter(|log| marker.is_none_or(|it| it.accepts(log, node_id, is_chosen)));
+            metadata.filter(|log| marker.is_none_or(|it| self.accepts(&probe, it, log, node_id)));
+        let is_cluster_member = marker
+            .is_some_and(|it| metadata.as_ref().is_none_or(|log| !it.is_superseded(log, node_id)));
         let is_kraft = metadata.is_some() || marker.is_some();
 
         let kind = if is_kraft { NodeKind::Kraft } else { kind(&probe, &server, &log_dirs) };
@@ -133,7 +134,7 @@ impl NodeOptions {
         defaults.errors.extend(failures.filter_map(|error| probe.failure(error)));
         probe.finish()?;
         Ok(Node {
-            has_cluster_marker: marker.is_some(),
+            is_cluster_member,
             kind,
             has_own_defaults: self.defaults.is_some() && !self.formats_dirs,
             has_static_config: self.server.is_some() || self.defaults.is_some(),
@@ -148,6 +149,24 @@ impl NodeOptions {
             evidence,
             misspelled,
         })
+    }
+
+    /// Returns whether `log` is current enough for a node with `marker`.
+    fn accepts(
+        &self,
+        probe: &Probe,
+        marker: ClusterMarker,
+        log: &MetadataLog,
+        node_id: Option<i32>,
+    ) -> bool {
+        let dir = log.path().parent().unwrap_or(log.path());
+        let owner = probe.identity(dir).and_then(|it| it.node_id);
+        if self.metadata_log_dir.is_none() || owner == node_id {
+            return marker.accepts(log, node_id);
+        }
+        // The caller chose another node's log, such as a controller's.
+        marker.later_registration(log, node_id).is_some()
+            && ClusterMarker::read(probe, dir).is_none_or(|it| it.accepts(log, owner))
     }
 
     fn overrides(&self) -> Result<Values, NodeError> {

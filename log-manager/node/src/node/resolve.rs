@@ -143,7 +143,7 @@ impl Node {
         errors: &mut Vec<NodeError>,
     ) -> Option<UnknownConfig> {
         let Some(log) = &self.metadata else {
-            if self.has_cluster_marker {
+            if self.is_cluster_member {
                 return Some(UnknownConfig::InCluster);
             }
             return (self.kind == NodeKind::Kraft).then_some(UnknownConfig::NoMetadataLog);

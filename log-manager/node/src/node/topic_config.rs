@@ -226,7 +226,7 @@ pub enum UnknownConfig {
     #[error("no topic config is available, and cleaner-offset-checkpoint shows a compacted topic")]
     LooksCompacted,
     /// A [`ClusterMarker`](crate::ClusterMarker) shows that the disk has no current metadata log.
-    #[error("this disk was used in cluster mode, so only the controllers have its topic configs")]
+    #[error("this disk was used in cluster mode, and no current metadata log was found on it")]
     InCluster,
     /// The disk shows signs of Kafka, but has no `meta.properties` that leads to its metadata.
     #[error(

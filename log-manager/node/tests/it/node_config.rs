@@ -259,3 +259,31 @@ fn a_cluster_marker_outdates_the_metadata_log_until_kafka_registers_again() {
     node.write("d2/alluvium-cluster.properties", "");
     assert_eq!(node.unknown(node.with_server()), UnknownConfig::InCluster);
 }
+
+#[test]
+fn a_members_metadata_log_counts_only_while_the_latest_markers_confirm_it() {
+    let registration = Message::new(&schemas::REGISTER_BROKER_RECORD)
+        .with("BrokerId", 1)
+        .with("BrokerEpoch", 10_i64)
+        .with("Features", vec![Struct::new().with("Name", BrokerImage::ALLUVIUM_FEATURE)]);
+    let (node, io) = (Jbod::new(vec![registration]), Io::new());
+    let write = |marker: ClusterMarker, dir| marker.write(&io, &node.path(dir)).unwrap();
+    let check = |expected: Option<&UnknownConfig>| {
+        for options in [node.with_server(), node.with_server().metadata_log_dir(node.path("d1"))] {
+            assert_eq!(node.config(options).unknown(), expected);
+        }
+    };
+    let [first, second, third] = [1, 2, 3].map(|it| ClusterMarker::new(Offset::new(it)));
+    write(first.with_copy(Offset::new(1)), "d1");
+    write(first.with_copy(Offset::new(1)), "d2");
+    check(None);
+    first.revoke_copy(&io, &node.path("d2")).unwrap();
+    check(Some(&UnknownConfig::InCluster));
+    write(second.with_copy(Offset::new(1)), "d1");
+    check(None);
+    // An earlier release writes this, and does not update the log.
+    node.write("d2/alluvium-cluster.properties", "metadata.offset=3\n");
+    check(Some(&UnknownConfig::InCluster));
+    write(third.with_copy(Offset::new(1000)), "d2");
+    check(Some(&UnknownConfig::InCluster));
+}
