@@ -137,6 +137,9 @@ impl Broker {
                 let publisher =
                     publisher::run(Arc::clone(&state), Arc::clone(cluster), Arc::clone(replicas));
                 if let Some(membership) = &mut membership {
+                    membership
+                        .start_copy(&state.manager, &state.settings)
+                        .map_err(fail("copy the metadata log", Reason::Threads))?;
                     membership.join(state.manager.clone(), publisher);
                 }
             }

@@ -7,9 +7,11 @@ mod auto_create;
 pub(crate) mod configs;
 mod connection;
 mod controller;
+mod copy;
 mod disk;
 mod internal_topics;
 mod lifecycle;
+mod log_client;
 mod membership;
 mod missing_logs;
 mod observer;
@@ -26,6 +28,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use alluvium_log_manager::ClusterMarker;
 use alluvium_metadata::{Authorizer, BrokerEndpoint, BrokerImage, Configs, MetadataImage};
 use alluvium_record_format::Uuid;
 use kafka_protocol::messages::AllocateProducerIdsRequest;
@@ -74,6 +77,8 @@ pub(crate) struct Cluster {
     broker_epoch: AtomicI64,
     /// The broker epoch of the last run, if that ended with a clean shutdown.
     previous_epoch: OnceLock<i64>,
+    /// The marker that this process wrote when it loaded the logs.
+    marker: OnceLock<ClusterMarker>,
     pub(crate) metadata: watch::Receiver<Metadata>,
     /// The end offset of the metadata that the data plane has received.
     pub(crate) applied_end: AtomicI64,

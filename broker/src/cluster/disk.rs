@@ -1,7 +1,7 @@
 //! Checks that the log directories belong to the cluster, then formats and loads them.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{
     BrokerIdentity, ClusterMarker, Copies, LogDir, LogManager, ManagerOptions, Node, NodeKind,
@@ -9,7 +9,7 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{CleanShutdown, MetaProperties};
-use alluvium_segment::{Io, PartitionDirState};
+use alluvium_segment::{Io, PartitionDirState, files};
 use anyhow::{bail, ensure};
 
 use super::{Cluster, Defaults, missing_logs};
@@ -46,8 +46,9 @@ impl Cluster {
         let identity = BrokerIdentity::new(&self.cluster_id, self.node_id).format_new_dirs();
         let options = options.copies(Copies::Replicated).detect_tiering(false);
         let (manager, report) = options.identity(identity).start()?;
+        let marker = self.marker.get_or_init(|| ClusterMarker::new(Offset::new(metadata.end)));
         for dir in manager.live_dirs() {
-            ClusterMarker::new(Offset::new(metadata.end)).write(&Io::new(), &dir)?;
+            marker.write(&Io::new(), &dir)?;
         }
         // A log that lost records during loading is no longer a safe leader.
         let is_whole = report.quarantined().next().is_none()
@@ -72,7 +73,11 @@ fn check(dirs: &[PathBuf], cluster_id: &str, node_id: i32) -> anyhow::Result<()>
              directory"
         );
         let stored_node = meta.as_ref().and_then(|it| it.node_id);
-        let next = if partitions.is_empty() {
+        // A metadata log with an election state can be a controller's.
+        let is_copy = |log: &Path| {
+            log.ends_with(files::METADATA_LOG) && !log.join(files::QUORUM_STATE).exists()
+        };
+        let next = if partitions.iter().all(|it| is_copy(it.path())) {
             "it holds no partitions, so you can empty it to start over"
         } else {
             "check `log.dirs`"

@@ -14,6 +14,7 @@ use tokio::task::{JoinSet, block_in_place};
 use tokio::time::timeout;
 
 use super::controller::Controller;
+use super::copy::MetadataCopy;
 use super::observer::Observer;
 use super::{Cluster, Phase, configs, disk, internal_topics, lifecycle};
 use crate::identity::random_uuid;
@@ -36,6 +37,7 @@ pub(crate) struct Membership {
     _control_thread: oneshot::Sender<()>,
     heartbeats: JoinSet<()>,
     tasks: JoinSet<()>,
+    copy: Option<MetadataCopy>,
 }
 
 impl Membership {
@@ -94,6 +96,7 @@ impl Membership {
             forwarder: controller.separate(FORWARD_TIMEOUT),
             broker_epoch: AtomicI64::new(-1),
             previous_epoch: OnceLock::new(),
+            marker: OnceLock::new(),
             applied_end: AtomicI64::new(0),
             phase: watch::Sender::new(Phase::Starting),
             producer_ids: tokio::sync::Mutex::default(),
@@ -106,7 +109,17 @@ impl Membership {
         });
         cluster.check_listeners()?;
         let (heartbeats, tasks) = (JoinSet::new(), JoinSet::new());
-        Ok(Self { cluster, control, _control_thread: guard, heartbeats, tasks })
+        Ok(Self { cluster, control, _control_thread: guard, heartbeats, tasks, copy: None })
+    }
+
+    /// Starts to copy the metadata log to the disk.
+    pub(crate) fn start_copy(
+        &mut self,
+        manager: &LogManager,
+        settings: &Settings,
+    ) -> std::io::Result<()> {
+        self.copy = Some(block_in_place(|| MetadataCopy::start(&self.cluster, manager, settings))?);
+        Ok(())
     }
 
     /// Starts registering, and runs `publisher`, which applies the metadata.
@@ -135,11 +148,15 @@ impl Membership {
         self.heartbeats.shutdown().await;
     }
 
-    /// Stops the publisher, then awaits `stop_replicas`. Returns the broker epoch for the
-    /// clean-shutdown markers.
+    /// Stops the publisher, awaits `stop_replicas`, and completes the metadata copy. Returns the
+    /// broker epoch for the clean-shutdown markers.
     pub(crate) async fn stop(mut self, stop_replicas: impl Future<Output = ()>) -> Option<i64> {
         self.tasks.shutdown().await;
         stop_replicas.await;
+        if let Some(copy) = self.copy {
+            let end = self.cluster.metadata.borrow().end;
+            copy.stop(end).await;
+        }
         let registered = Some(self.cluster.broker_epoch()).filter(|epoch| *epoch >= 0);
         registered.or(self.cluster.previous_epoch.get().copied())
     }

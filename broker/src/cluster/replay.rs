@@ -30,9 +30,17 @@ pub(super) struct Replay {
     /// The incomplete batch at the end of the last snapshot chunk.
     partial: BytesMut,
     has_footer: bool,
+    /// The node IDs of a dynamic quorum.
+    pub(super) voters: Vec<i32>,
+    skips_records: bool,
 }
 
 impl Replay {
+    /// Creates a replay that only verifies the batches.
+    pub(super) fn without_image() -> Self {
+        Self { skips_records: true, ..Self::default() }
+    }
+
     pub(super) const fn image(&self) -> &MetadataImage {
         self.builder.image()
     }
@@ -64,14 +72,18 @@ impl Replay {
 
     /// Applies the batches below the high watermark. After an error the image is unusable.
     pub(super) fn commit(&mut self, high_watermark: i64) -> anyhow::Result<()> {
-        while self.uncommitted.front().is_some_and(|(end, _)| end.offset <= high_watermark)
-            && let Some((end, bytes)) = self.uncommitted.pop_front()
-        {
+        loop {
             let offset = self.committed.offset;
+            let Some(bytes) = self.next_committed(high_watermark) else { return Ok(()) };
             self.apply(&bytes).with_context(|| format!("metadata offset {offset}"))?;
-            self.committed = end;
         }
-        Ok(())
+    }
+
+    /// Removes the next batch below the high watermark, without applying it.
+    pub(super) fn next_committed(&mut self, high_watermark: i64) -> Option<Bytes> {
+        let (end, bytes) = self.uncommitted.pop_front_if(|it| it.0.offset <= high_watermark)?;
+        self.committed = end;
+        Some(bytes)
     }
 
     /// Applies the next part of a snapshot, which can end inside a batch.
@@ -99,7 +111,13 @@ impl Replay {
             if batch.header().attributes().is_control() {
                 let control = ControlRecord::parse(record.key(), record.value());
                 self.has_footer = matches!(control, Ok(ControlRecord::SnapshotFooter(_)));
+                if let Ok(ControlRecord::KRaftVoters(record)) = control {
+                    self.voters = record.voters.iter().map(|it| it.voter_id).collect();
+                }
                 continue;
+            }
+            if self.skips_records {
+                break;
             }
             let value = record.value().unwrap_or_default();
             self.builder.apply(value)?;

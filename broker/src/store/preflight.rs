@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use alluvium_log_manager::{MetadataLog, Node, NodeError, NodeKind, UnknownConfig};
+use alluvium_log_manager::{MetadataLog, Node, NodeError, NodeKind};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::FileError;
 
@@ -94,12 +94,11 @@ pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
             Vec::new()
         }
         (None, NodeKind::ZooKeeper) => vec![Unsupported::ZooKeeper],
-        (None, _) if node.topic_config("").unknown() == Some(&UnknownConfig::InCluster) => {
-            vec![Unsupported::InCluster]
-        }
+        (None, _) if node.is_cluster_member() => Vec::new(),
         (None, _) => vec![Unsupported::NoMetadataLog],
     };
-    for unsupported in found {
+    let in_cluster = node.is_cluster_member().then_some(Unsupported::InCluster);
+    for unsupported in in_cluster.into_iter().chain(found) {
         if !settings.allow_unsupported_metadata {
             return Err(DiskError::Unsupported(unsupported));
         }

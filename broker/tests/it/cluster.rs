@@ -3,6 +3,7 @@
 mod internal_topics;
 mod joining;
 mod lost_data;
+mod metadata_copy;
 #[cfg(target_os = "linux")]
 mod shortage;
 
@@ -10,7 +11,7 @@ use std::fs;
 use std::path::Path;
 
 use alluvium_broker::{Args, Broker, Settings};
-use alluvium_log_manager::{Node, UnknownConfig};
+use alluvium_log_manager::{MetadataLog, Node, UnknownConfig};
 use alluvium_metadata::{Message, schemas};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{CleanShutdown, PartitionMetadata};
@@ -75,6 +76,7 @@ fn is_placed(quorum: &Quorum, byte: u8) -> bool {
 /// Lists the partition directories, without the unique part of their suffixes.
 fn logs(dir: &Path) -> Vec<String> {
     let dirs = fs::read_dir(dir).unwrap().flatten().filter(|it| it.path().is_dir());
+    let dirs = dirs.filter(|it| it.file_name() != MetadataLog::DIR_NAME);
     let shorten = |name: String| match name.split_once('.') {
         Some((log, suffix)) => format!("{log} {}", suffix.rsplit('-').next().unwrap()),
         None => name,
@@ -194,7 +196,7 @@ fn disks_do_not_move_between_clusters_or_modes() {
 
     start(&quorum, member.path()).stop();
     let node = Node::options().open(member.path()).unwrap();
-    assert_eq!(node.topic_config("t").unknown(), Some(&UnknownConfig::InCluster));
+    assert_eq!(node.topic_config("t").unknown(), Some(&UnknownConfig::NotInMetadataLog));
     let logs = settings(&quorum, 1, member.path(), &[]).logs;
     assert!(refusal(Settings::new(logs)).contains("--cluster"));
 }

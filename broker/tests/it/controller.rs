@@ -7,7 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use alluvium_metadata::{Message, Struct, schemas};
-use alluvium_record_format::{BatchSettings, LeaderEpoch, Offset, Uuid};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, ControlRecord, LeaderEpoch, Offset, Timestamp, Uuid,
+};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey};
@@ -57,6 +59,10 @@ pub(crate) struct State {
     pub(crate) registration_error: Option<ResponseError>,
     /// The only record of a snapshot that replaces the log.
     pub(crate) snapshot: Option<Vec<u8>>,
+    /// The end offset of a valid snapshot, or 0.
+    pub(crate) snapshot_end: i64,
+    /// The high watermark, if it is not the end of the log.
+    pub(crate) high_watermark: Option<i64>,
     /// The requested replicas of each reassignment; empty to cancel. The mock only records them.
     pub(crate) reassignments: Vec<Vec<i32>>,
     pub(crate) elections: Vec<ElectLeadersRequest>,
@@ -136,6 +142,15 @@ impl State {
         encode_batch(settings.leader_epoch(LeaderEpoch::new(self.active)), [record(value, 1)])
     }
 
+    fn complete_snapshot(&self) -> Vec<u8> {
+        let mut footer =
+            BatchBuilder::new(BatchSettings::new(Offset::new(self.snapshot_end)).control(true));
+        let record = ControlRecord::parse(Some(&[0, 0, 0, 4]), Some(&[0, 0, 0])).unwrap();
+        footer.append_control(Some(Timestamp::new(1)), &record).unwrap();
+        let batches = self.log[..usize::try_from(self.snapshot_end).unwrap()].concat();
+        [&batches, footer.finish().unwrap()].concat()
+    }
+
     fn respond(&mut self, mut frame: Bytes) -> Bytes {
         let key = ApiKey::try_from(i16::from_be_bytes([frame[0], frame[1]])).unwrap();
         let version = i16::from_be_bytes([frame[2], frame[3]]);
@@ -177,8 +192,9 @@ impl State {
             ApiKey::AssignReplicasToDirs => call.handle(|it| self.assign(&it)),
             ApiKey::CreateTopics => call.handle(|it| self.create(&it)),
             ApiKey::FetchSnapshot => {
-                let batch = self.batch(self.snapshot.as_ref().unwrap());
-                let chunk = PartitionSnapshot::default().with_unaligned_records(batch.into());
+                let batch = self.snapshot.as_ref().map(|it| self.batch(it));
+                let bytes = batch.unwrap_or_else(|| self.complete_snapshot());
+                let chunk = PartitionSnapshot::default().with_unaligned_records(bytes.into());
                 let topic = TopicSnapshot::default().with_partitions(vec![chunk]);
                 call.reply(&FetchSnapshotResponse::default().with_topics(vec![topic]))
             }
@@ -222,11 +238,14 @@ impl State {
             return FetchResponse::default().with_error_code(code);
         }
         let wanted = &request.topics[0].partitions[0];
-        let mut data = PartitionData::default().with_high_watermark(self.end());
+        let mut data =
+            PartitionData::default().with_high_watermark(self.high_watermark.unwrap_or(self.end()));
         data.current_leader.leader_id = (100 + self.active).into();
         data.current_leader.leader_epoch = self.active;
         if self.snapshot.is_some() {
             data.snapshot_id.end_offset = self.end();
+        } else if wanted.fetch_offset == 0 && self.snapshot_end > 0 {
+            (data.snapshot_id.end_offset, data.snapshot_id.epoch) = (self.snapshot_end, 0);
         } else if wanted.current_leader_epoch == self.active {
             data.records =
                 Some(self.log[usize::try_from(wanted.fetch_offset).unwrap()..].concat().into());
