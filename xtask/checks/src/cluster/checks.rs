@@ -6,6 +6,7 @@ mod clients;
 mod configs;
 mod coordinators;
 mod eligible;
+mod metadata_copy;
 mod movement;
 mod quorum;
 mod refusals;

@@ -5,15 +5,17 @@ use xtask_rig::cluster::{Cluster, Kind};
 use xtask_rig::wait::eventually;
 
 use super::coordinators::{await_internal_topics, consume};
-use super::{Check, RATE, ROTATED, SPREAD, write};
+use super::{Check, RATE, ROTATED, SPREAD, metadata_copy, write};
 
 pub(super) const REPLICATION: &[Check] = &[
     ("replicas are byte-identical with either implementation leading", identical),
     ("a partition moves from Kafka to Alluvium and back under load", there_and_back),
 ];
 
-pub(super) const DISKS: &[Check] =
-    &[("each implementation starts on the other's disk with the same node ID", swap_disks)];
+pub(super) const DISKS: &[Check] = &[
+    ("each implementation starts on the other's disk with the same node ID", swap_disks),
+    ("each continues the other's metadata log, also after a kill", metadata_copy::hand_over),
+];
 
 fn identical(cluster: &mut Cluster) -> Result<()> {
     let topics = [
