@@ -288,8 +288,10 @@ xflags::xflags! {
             /// With `--bootstrap`: also commits and aborts transactions.
             optional --transactions
         }
-        /// Runs the disaster runbooks of the backup guide against Kafka.
+        /// Runs the disaster runbooks of the backup guide against Kafka and Alluvium's broker.
         cmd drills {
+            /// Runs only these drills, such as `member/lost-disk/empty` or `standalone,erasure`.
+            optional --only names: String
             /// Instead compares `doctor` with Kafka's startup on faulty disks.
             optional --doctor
         }

@@ -1,14 +1,16 @@
-//! `drills`: loses Kafka's data in four ways, and follows the runbooks of `docs/guides/backup.md`.
+//! `drills`: loses a broker's data in four ways, and follows the runbooks of `docs/guides/backup.md`.
 
 mod site;
 pub(crate) mod startup;
 mod transfers;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use xtask::workspace;
-use xtask_rig::cluster::{CONTROLLER, Programs};
+use xtask_rig::cluster::Kind::{self, Alluvium, Java};
+use xtask_rig::cluster::Programs;
 use xtask_rig::tally::Tally;
 
 use self::site::Site;
@@ -17,60 +19,103 @@ use crate::tiered::report;
 /// The broker that has the unreplicated partitions.
 const BROKER: i32 = 1;
 
+/// A name for `--only`, and the drill. `started` means that the nodes ran once on their new disks.
 type Drill = (&'static str, fn(&mut Site) -> Result<()>);
 
-/// The number of brokers, and the drills that run on them in order.
-const SITES: [(usize, &[Drill]); 2] = [
-    (
-        3,
-        &[
-            ("a lost disk", lost_disk),
-            ("deleted topics", deleted_topics),
-            ("a new cluster of three", new_cluster_of_three),
-        ],
-    ),
-    (
-        1,
-        &[
-            ("a lost cluster, as it was", same_cluster),
-            ("a new cluster", new_cluster),
-            ("one user's records", erased_user),
-        ],
-    ),
+const LOST_DISK: &[Drill] = &[
+    ("lost-disk/empty", |site| lost_disk(site, Destination::Empty)),
+    ("lost-disk/started", |site| lost_disk(site, Destination::Started)),
+];
+const AS_IT_WAS: &[Drill] = &[
+    ("as-it-was/empty", |site| same_cluster(site, Destination::Empty)),
+    ("as-it-was/started", |site| same_cluster(site, Destination::Started)),
+];
+// The other runbooks begin with a running broker.
+const DELETED_TOPIC: &[Drill] = &[("deleted-topic", deleted_topics)];
+const NEW_CLUSTER: &[Drill] = &[("new-cluster", new_cluster)];
+const NEW_CLUSTER_OF_THREE: &[Drill] = &[("new-cluster-of-three", new_cluster_of_three)];
+const ERASURE: &[Drill] = &[("erasure", erased_user)];
+
+const ON_THREE: &[&[Drill]] = &[LOST_DISK, DELETED_TOPIC, NEW_CLUSTER_OF_THREE];
+const ON_ONE: &[&[Drill]] = &[AS_IT_WAS, NEW_CLUSTER, ERASURE];
+
+/// A name for `--only`, the number of separate controllers, the brokers, and their drills in order.
+type Plan = (&'static str, usize, &'static [Kind], &'static [&'static [Drill]]);
+
+/// The slowest site is first.
+const SITES: [Plan; 6] = [
+    ("java", 1, &[Java; 3], ON_THREE),
+    // Transactions need a Java coordinator.
+    ("member", 1, &[Alluvium, Alluvium, Java], ON_THREE),
+    ("standalone", 0, &[Alluvium], &[LOST_DISK, DELETED_TOPIC, AS_IT_WAS, NEW_CLUSTER, ERASURE]),
+    ("java", 1, &[Java], ON_ONE),
+    ("member", 1, &[Alluvium], ON_ONE),
+    ("combined", 0, &[Java], &[AS_IT_WAS]),
 ];
 
-/// Runs the drills and prints `N passed, M failed`.
-pub(crate) fn run() -> Result<()> {
-    let alluvium = workspace::build_executable("alluvium")?;
-    // No Alluvium broker takes part.
-    let programs = Programs::ready(Some(&alluvium))?;
+/// A site spends much of its time waiting for sessions to expire.
+const CONCURRENT_SITES: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Destination {
+    Empty,
+    Started,
+}
+
+/// Runs the drills that `only` selects, or all, and prints `N passed, M failed`.
+pub(crate) fn run(only: Option<&str>) -> Result<()> {
+    let names = |only| SITES.iter().flat_map(move |it| select(it, only)).map(|it| it.0);
+    for part in only.iter().flat_map(|it| it.split(',')) {
+        let known = names(None).collect::<Vec<_>>().join(", ");
+        ensure!(names(Some(part)).count() > 0, "unknown drill `{part}`; the drills are {known}");
+    }
+    workspace::build_executable("alluvium")?;
+    let programs = Programs::ready(None)?;
     let plugin = crate::tiered::interop::plugin(&programs.kafka)?;
-    let on_site = |(brokers, drills): (usize, &[Drill])| {
+    let next = AtomicUsize::new(0);
+    let work = || {
         let mut tally = Tally::default();
-        match Site::start(&programs, &plugin, brokers) {
-            // Each drill needs the cluster that the one before has restored.
-            Ok(mut site) => {
-                for (name, drill) in drills {
-                    let is_intact = tally.passed() == tally.checks();
-                    report(&mut tally, "drill", name, || {
-                        ensure!(is_intact, "an earlier drill failed");
-                        drill(&mut site)
-                    });
-                }
+        while let Some(plan) = SITES.get(next.fetch_add(1, Ordering::Relaxed)) {
+            // A drill continues with the cluster that the one before has restored. After a failure,
+            // that cluster's files stay, and the next drill starts another.
+            let mut restored = None;
+            for (name, (_, drill)) in select(plan, only) {
+                let start = || Site::start(&programs, &plugin, &name, plan.1, plan.2);
+                report(&mut tally, "drill", &name, || {
+                    let mut site = restored.take().map_or_else(start, Ok)?;
+                    drill(&mut site)
+                        .with_context(|| format!("in {}", site.cluster.dir.display()))?;
+                    restored = Some(site);
+                    Ok(())
+                });
             }
-            Err(error) => tally.check("the cluster starts", Err(error)),
         }
         tally
     };
     thread::scope(|scope| {
-        let other = scope.spawn(|| on_site(SITES[0]));
-        on_site(SITES[1]).merge(&other.join().expect("no drill panics")).finish()
+        let workers = [(); CONCURRENT_SITES].map(|()| scope.spawn(work));
+        let tallies = workers.map(|it| it.join().expect("no drill panics"));
+        tallies.iter().fold(Tally::default(), Tally::merge).finish()
     })
 }
 
-fn lost_disk(site: &mut Site) -> Result<()> {
+/// Returns a site's drills whose full names contain an entry of `only` as whole components.
+fn select(plan: &Plan, only: Option<&str>) -> Vec<(String, Drill)> {
+    let all = plan.3.concat().into_iter().map(|it| (format!("{}/{}", plan.0, it.0), it));
+    let has = |name: &str, part: &str| format!("/{name}/").contains(&format!("/{part}/"));
+    all.filter(|it| only.is_none_or(|list| list.split(',').any(|part| has(&it.0, part)))).collect()
+}
+
+fn lost_disk(site: &mut Site, destination: Destination) -> Result<()> {
     site.back_up_under_load(&[BROKER])?;
     site.destroy(BROKER)?;
+    if site.brokers().len() > 1 {
+        // The backup has these keys, and no tombstone remains to delete them again.
+        site.load.run(&["purge"])?;
+    }
+    if destination == Destination::Started {
+        site.start_once(&[BROKER])?;
+    }
     site.follow("A lost disk", &[BROKER])?;
     site.check()?;
     site.cluster.compare_replicas("replicated")
@@ -84,22 +129,26 @@ fn deleted_topics(site: &mut Site) -> Result<()> {
     site.await_deletion()?;
     // A scheduled backup runs before the operator notices.
     site.follow("Back up", &[BROKER])?;
-    site.follow("A deleted topic", &[1, 2, 3])?;
+    site.follow("A deleted topic", &site.brokers())?;
     site.check()?;
     site.cluster.compare_replicas("replicated")
 }
 
-fn same_cluster(site: &mut Site) -> Result<()> {
-    site.back_up_under_load(&[BROKER, CONTROLLER])?;
-    [BROKER, CONTROLLER].into_iter().try_for_each(|id| site.destroy(id))?;
-    site.follow("As it was", &[CONTROLLER, BROKER])?;
+fn same_cluster(site: &mut Site, destination: Destination) -> Result<()> {
+    let mut all = site.nodes();
+    site.back_up_under_load(&all)?;
+    all.iter().try_for_each(|id| site.destroy(*id))?;
+    if destination == Destination::Started {
+        site.start_once(&all)?;
+    }
+    all.reverse();
+    site.follow("As it was", &all)?;
     site.check()
 }
 
 fn new_cluster(site: &mut Site) -> Result<()> {
     site.back_up_under_load(&[BROKER])?;
-    [BROKER, CONTROLLER].into_iter().try_for_each(|id| site.destroy(id))?;
-    site.cluster.start(&[CONTROLLER, BROKER])?;
+    site.replace_cluster()?;
     let commands = site.follow("Into a new cluster", &[BROKER])?;
     ensure!(commands <= 6, "the runbook has {commands} commands");
     site.check()
@@ -116,11 +165,11 @@ fn new_cluster_of_three(site: &mut Site) -> Result<()> {
     site.cluster.reassign("epochs", &[&[BROKER]])?;
     site.follow("Back up", &BROKERS)?;
     site.cluster.reassign("epochs", &[&[3]])?;
-    site.cluster.reassign("__consumer_offsets", &[&[2], &[3], &[2]])?;
+    // Alluvium moves these partitions to a Java broker.
+    let java = if site.cluster.node(2).kind == Java { 2 } else { 3 };
+    site.cluster.reassign("__consumer_offsets", &[&[java], &[3], &[java]])?;
     transfers::during(site, |site| site.back_up_under_load(&BROKERS))?;
-    let all = [CONTROLLER, 1, 2, 3];
-    all.into_iter().try_for_each(|id| site.destroy(id))?;
-    site.cluster.start(&all)?;
+    site.replace_cluster()?;
     site.follow("Into a new cluster", &BROKERS)?;
     site.check()?;
     ensure!(transfers::check(site)? > 0, "no transfer was restored");
@@ -129,7 +178,9 @@ fn new_cluster_of_three(site: &mut Site) -> Result<()> {
 
 fn erased_user(site: &mut Site) -> Result<()> {
     // A new cluster needs a new bucket.
-    fs::remove_dir_all(site.bucket(BROKER))?;
+    if site.bucket(BROKER).exists() {
+        fs::remove_dir_all(site.bucket(BROKER))?;
+    }
     site.back_up_under_load(&[BROKER])?;
     site.load.run(&["forget", "epochs", site::USER])?;
     site.follow("Erasing one user's records", &[BROKER])?;

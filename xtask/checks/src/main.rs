@@ -34,7 +34,7 @@ fn main() -> std::process::ExitCode {
         Cmd::Conformance(flags) => conformance::run(&flags.dirs),
         Cmd::Crash(flags) => crash::run(&flags),
         Cmd::Drills(flags) if flags.doctor => drills::startup::run(),
-        Cmd::Drills(_) => drills::run(),
+        Cmd::Drills(flags) => drills::run(flags.only.as_deref()),
         Cmd::FileSystems(flags) => file_systems::run(&flags),
         Cmd::Fuzz(flags) => fuzz::run(&flags),
         Cmd::Golden(flags) => golden::run(flags.check),

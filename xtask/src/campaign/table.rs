@@ -117,7 +117,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         inputs: &[
             Crates(&["cli", "distributed/tiered", "log-manager/repair"]),
             Paths("", &["broker/src/tiered", "store/src/disk/tiering", "docs/guides/backup.md"]),
-            Paths("", &["broker/src/settings/tiered"]),
+            Paths("", &["broker/src/settings/tiered", "broker/src/cluster/copy"]),
             Paths("store", &["src/services/backup", "src/log/backup_copy", "examples/tiered_log"]),
             Paths(CHECKS, &["drills", "tiered"]),
             Paths("", &["cli/tests/it/prop_backup", "xtask/src/backups"]),

@@ -1,4 +1,4 @@
-//! A Kafka cluster under load, and an operator's shell on each of its nodes.
+//! A cluster under load, and an operator's shell on each of its nodes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,8 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 use xtask::workspace;
-use xtask_rig::cluster::{CONTROLLER, Cluster, Kind, Programs, TEST_PROPERTIES};
+use xtask_rig::cluster::{Cluster, Kind, Node, Programs, TEST_PROPERTIES};
 use xtask_rig::kafka::Client;
 use xtask_rig::wait::eventually;
 
@@ -15,19 +16,27 @@ use super::BROKER;
 use crate::tiered::interop::PROPERTIES;
 
 /// Each topic with its own config. `DrillLoad.java` knows the names.
-const TOPICS: [(&str, &str); 5] = [
+const TOPICS: [(&str, &str); 6] = [
     ("compacted", "cleanup.policy=compact min.cleanable.dirty.ratio=0.01"),
     ("transactional", "max.message.bytes=3000"),
     ("tiered", "remote.storage.enable=true local.retention.bytes=8000"),
     ("epochs", "message.timestamp.type=LogAppendTime"),
     ("replicated", "min.insync.replicas=1"),
+    ("profiles", "cleanup.policy=compact min.cleanable.dirty.ratio=0.01 delete.retention.ms=1000"),
 ];
+
+/// The topics that have a replica on every broker.
+const REPLICATED: [&str; 2] = ["replicated", "profiles"];
+
+/// A controller drops heartbeats that have been queued for longer than its own interval.
+const CONTROLLER_PROPERTIES: &str =
+    "remote.log.storage.system.enable=true\nbroker.heartbeat.interval.ms=2000";
 
 /// The brokers' topic defaults.
 const INHERITED: &[&str] = &["file.delete.delay.ms=500", "min.insync.replicas=1"];
 
 /// Kafka deletes the remote segments of a deleted topic, so the tiered one is spared.
-pub(super) const DELETED: &str = "compacted,transactional,epochs,replicated";
+pub(super) const DELETED: &str = "compacted,transactional,epochs,replicated,profiles";
 
 /// One of the keys of the load.
 pub(super) const USER: &str = "user-7";
@@ -40,40 +49,50 @@ const TOOLS: [(&str, &str); 2] = [
 pub(super) struct Site {
     pub(super) cluster: Cluster,
     pub(super) load: Client,
-    /// The topics' configs and partition counts.
+    /// The topics' configs, partition counts and replication factors.
     described: Vec<String>,
     /// The remote segments before the disaster.
     remote: BTreeSet<PathBuf>,
+    /// The nodes that have run on their new disks, until the next runbook has restored them.
+    started: Vec<i32>,
 }
 
 impl Site {
     /// Starts a cluster whose first broker has two disks, and whose topics have several epochs.
-    pub(super) fn start(programs: &Programs, plugin: &[String], brokers: usize) -> Result<Self> {
-        let replicas =
-            ["offsets.topic", "transaction.state.log", "rlmm.config.remote.log.metadata.topic"];
+    pub(super) fn start(
+        programs: &Programs,
+        plugin: &[String],
+        name: &str,
+        controllers: usize,
+        kinds: &[Kind],
+    ) -> Result<Self> {
+        let brokers = kinds.len();
+        let replicas = [
+            "default",
+            "offsets.topic",
+            "transaction.state.log",
+            "rlmm.config.remote.log.metadata.topic",
+        ];
         let replicas = replicas.map(|it| format!("{it}.replication.factor={brokers}")).join("\n");
         let shared = format!(
             "{TEST_PROPERTIES}auto.create.topics.enable=false\nlog.cleaner.backoff.ms=500\n\
              group.consumer.min.session.timeout.ms=10000\n\
              group.consumer.session.timeout.ms=10000\n{replicas}"
         );
-        let mut cluster = Cluster::new(
-            programs,
-            &format!("drill-{brokers}"),
-            1,
-            &vec![Kind::Java; brokers],
-            &shared,
-        )?;
+        let name = format!("drill-{}", name.replace('/', "-"));
+        let mut cluster = Cluster::new(programs, &name, controllers, kinds, &shared)?;
         let dir = cluster.dir.clone();
         ["tiered", "bin"].iter().try_for_each(|name| fs::create_dir(dir.join(name)))?;
-        for node in cluster.nodes.values_mut().filter(|it| it.kind == Kind::Java) {
-            node.properties = format!(
-                "{PROPERTIES}\n{replicas}\nrsm.config.storage.root={}/tiered",
-                dir.display()
-            );
+        let tiering =
+            format!("{PROPERTIES}\n{replicas}\nrsm.config.storage.root={}/tiered", dir.display());
+        for node in cluster.nodes.values_mut() {
+            node.properties = match node.kind {
+                Kind::Controller => CONTROLLER_PROPERTIES.into(),
+                Kind::Java if controllers == 0 => format!("{tiering}\n{}", combined(node)),
+                _ => tiering.clone(),
+            };
             node.class_path = plugin.to_vec();
         }
-        cluster.node(CONTROLLER).properties = "remote.log.storage.system.enable=true".into();
         cluster.node(BROKER).log_dirs.push(dir.join("second-disk"));
         for (name, class) in TOOLS {
             let options = programs.kafka.short_lived_options("error").join("' '");
@@ -86,18 +105,32 @@ impl Site {
         cluster.start(&all)?;
         let everywhere = &all[..brokers];
         for (topic, config) in TOPICS {
-            let replicas = if topic == "replicated" { everywhere } else { &[BROKER] };
+            let replicas = if REPLICATED.contains(&topic) { everywhere } else { &[BROKER] };
             let config = format!("{config} internal.segment.bytes=4000 retention.ms=-1");
             cluster.create(topic, &[replicas], &config)?;
         }
         let mut load =
             Client::start_class(&programs.kafka, "harness.DrillLoad", &cluster.bootstrap())?;
+        if !kinds.contains(&Kind::Java) {
+            load.run(&["without-java"])?;
+        }
         load.run(&["write", "120"])?;
+        load.run(&["mark"])?;
         // A restart begins a new leader epoch in every partition.
         cluster.node(BROKER).stop()?;
         cluster.start(&[BROKER])?;
         let described = load.run(&["describe"])?;
-        Ok(Self { cluster, load, described, remote: BTreeSet::new() })
+        Ok(Self { cluster, load, described, remote: BTreeSet::new(), started: Vec::new() })
+    }
+
+    /// Returns the IDs of the brokers, and then that of the controller.
+    pub(super) fn nodes(&self) -> Vec<i32> {
+        self.cluster.nodes.keys().copied().collect()
+    }
+
+    pub(super) fn brokers(&self) -> Vec<i32> {
+        let brokers = self.cluster.nodes.values().filter(|it| it.kind != Kind::Controller);
+        brokers.map(|it| it.id).collect()
     }
 
     pub(super) fn bucket(&self, id: i32) -> PathBuf {
@@ -122,6 +155,29 @@ impl Site {
         Ok(self.cluster.node(id).log_dirs.iter().try_for_each(fs::remove_dir_all)?)
     }
 
+    /// Destroys all nodes, and starts them on empty disks.
+    pub(super) fn replace_cluster(&mut self) -> Result<()> {
+        self.nodes().into_iter().try_for_each(|id| self.destroy(id))?;
+        self.cluster.start(&self.nodes())
+    }
+
+    /// Formats, starts and stops destroyed nodes, as a restarted container does.
+    pub(super) fn start_once(&mut self, ids: &[i32]) -> Result<()> {
+        let node = &self.cluster.nodes[&BROKER];
+        let (properties, config) = (node.properties.clone(), node.log.with_extension("properties"));
+        if node.kind == Kind::Alluvium && self.brokers().len() > 1 {
+            // A registered member refuses an unformatted disk in place of its only replicas.
+            let format = ["format", &config.to_string_lossy(), "--ignore-formatted"];
+            self.cluster.driver.run_words(&format)?;
+        }
+        // The leader of an empty log deletes its remote segments, and no backup has those.
+        self.cluster.node(BROKER).properties += "\nremote.log.manager.task.interval.ms=3600000";
+        self.cluster.start(ids)?;
+        self.cluster.node(BROKER).properties = properties;
+        self.started = ids.to_vec();
+        ids.iter().try_for_each(|id| self.stop(*id))
+    }
+
     pub(super) fn await_deletion(&self) -> Result<()> {
         eventually("the deletion", || {
             let mut dirs = DELETED.split(',').flat_map(|topic| {
@@ -144,15 +200,31 @@ impl Site {
             .and_then(|it| it.strip_prefix("sh\n"))
             .context("no commands")?;
         for line in block.lines() {
-            let is_local = line.contains("$DATA") || line.contains("--node");
             match line {
                 "systemctl start kafka" => self.cluster.start(ids)?,
                 "systemctl stop kafka" => ids.iter().try_for_each(|id| self.stop(*id))?,
-                _ if is_local => ids.iter().try_for_each(|id| self.shell(line, *id))?,
-                _ => self.shell(line, ids[0])?,
+                _ if line.contains("--node") => {
+                    ids.iter().try_for_each(|id| self.restore_node(line, *id))?
+                }
+                _ if line.contains("$DATA") => {
+                    ids.iter().try_for_each(|id| self.shell(line, *id).map(drop))?
+                }
+                _ => drop(self.shell(line, ids[0])?),
             }
         }
+        self.started.clear();
         Ok(block.lines().count())
+    }
+
+    /// Runs `restore --node`, with the flags that the guide adds for a node that has started.
+    fn restore_node(&self, line: &str, id: i32) -> Result<()> {
+        if !self.started.contains(&id) {
+            return self.shell(line, id).map(drop);
+        }
+        let runs = self.shell(r#"alluvium runs "$BACKUP" --json"#, id)?;
+        let runs = serde_json::Deserializer::from_slice(&runs).into_iter::<Value>();
+        let last = runs.filter_map(|it| it.ok()?["run"].as_u64()).max().context("no run")?;
+        self.shell(&format!("{line} --replace --run {last}"), id).map(drop)
     }
 
     fn stop(&mut self, id: i32) -> Result<()> {
@@ -160,7 +232,7 @@ impl Site {
         if node.is_up() { node.stop() } else { Ok(()) }
     }
 
-    fn shell(&self, line: &str, id: i32) -> Result<()> {
+    fn shell(&self, line: &str, id: i32) -> Result<Vec<u8>> {
         let (node, dir) = (&self.cluster.nodes[&id], &self.cluster.dir);
         let bin = self.cluster.programs.broker.with_file_name("");
         let path = format!("{}:{}/bin:{}", bin.display(), dir.display(), std::env::var("PATH")?);
@@ -176,19 +248,22 @@ impl Site {
             shell.env("PARTITION", node.partition_dir("epochs", 0).unwrap_or_default()).output()?;
         let text = format!(
             "{id}$ {line}\n{}",
-            String::from_utf8_lossy(&[out.stdout, out.stderr].concat())
+            String::from_utf8_lossy(&[&out.stdout[..], &out.stderr].concat())
         );
         let log = dir.join("commands.log");
         fs::write(&log, fs::read_to_string(&log).unwrap_or_default() + &text)?;
         ensure!(out.status.success(), "{}: {text}", out.status);
-        Ok(())
+        Ok(out.stdout)
     }
 
-    /// Checks the records, the configs, new producers, both kinds of group, and the remote tier.
+    /// Checks records, live keys, commits, configs, new producers, the groups, and the remote tier.
     pub(super) fn check(&mut self) -> Result<()> {
         for (topic, _) in TOPICS {
             self.cluster.await_in_sync(topic)?;
         }
+        // Only the leader's keys are visible.
+        self.cluster.elect_preferred("profiles")?;
+        self.load.run(&["check-marked"])?;
         let lost = self.load.run(&["check"])?.remove(0);
         let described = self.load.run(&["describe"])?;
         // A re-created topic also states the values that it had inherited.
@@ -211,11 +286,11 @@ impl Site {
         self.load.run(&["consume"])?;
         let remote = eventually("a new remote segment", || {
             let remote = self.remote_segments()?;
-            ensure!(!remote.is_subset(&self.remote), "Kafka has tiered nothing");
+            ensure!(!remote.is_subset(&self.remote), "the broker has tiered nothing");
             Ok(remote)
         })?;
         let deleted: Vec<_> = self.remote.difference(&remote).collect();
-        ensure!(deleted.is_empty(), "Kafka has deleted the remote segments {deleted:?}");
+        ensure!(deleted.is_empty(), "the broker deleted the remote segments {deleted:?}");
         Ok(())
     }
 
@@ -227,4 +302,12 @@ impl Site {
         found.retain(|path| path.extension().is_some_and(|it| it == "rsm-manifest"));
         Ok(found)
     }
+}
+
+/// Returns the properties that make a Java broker its own controller, on its unused metrics port.
+fn combined(Node { id, port, internal_port, metrics_port, .. }: &Node) -> String {
+    format!(
+        "process.roles=broker,controller\ncontroller.quorum.voters={id}@{metrics_port}\n\
+         listeners=PLAINTEXT://{port},INTERNAL://{internal_port},CONTROLLER://{metrics_port}"
+    )
 }

@@ -12,10 +12,12 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.ConfigEntry.ConfigSource;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -28,20 +30,23 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * The load and the checks of the disaster drills. It has the line protocol of {@link Client}.
  *
  * <pre>
+ * without-java      leaves out transactions and the KIP-848 group, which need a Java coordinator
  * write COUNT       new producers send that many records to each topic; all of them must survive
  * start, stop       producers, a classic group and a KIP-848 group run in between
- * mark              the records that are stable now must survive
+ * mark              the records that are stable now must survive; so must new profiles and commits
+ * purge             deletes profiles, and waits until compaction has removed the tombstones
+ * check-marked      compares the live profiles and the commits of an idle group
  * await-remote      waits until the tiered topic has deleted a local segment
  * check             compares the topics with the acknowledged records; answers the most lost
  * consume           both groups resume, and must then have seen every record
  * forget TOPIC KEY  the records with that key must be gone
- * describe          answers the partition count and config of each topic
+ * describe          answers the replication factors and config of each topic
  * </pre>
  */
 public final class DrillLoad {
   private static final List<String> TOPICS =
       List.of("compacted", "transactional", "tiered", "epochs", "replicated");
-  private static final List<String> PROTOCOLS = List.of("classic", "consumer");
+  private static final TopicPartition PROFILES = new TopicPartition("profiles", 0);
   private static final long PATIENCE_MS = 90_000;
 
   private record Written(String key, String value) {}
@@ -54,13 +59,18 @@ public final class DrillLoad {
   private final Map<String, Set<String>> seen = new ConcurrentHashMap<>();
   private final AtomicInteger rounds = new AtomicInteger();
   private final List<CompletableFuture<Void>> running = new ArrayList<>();
+  /** The live keys of the profiles topic, with their values. */
+  private final Map<String, String> profiles = new TreeMap<>();
+  private final Map<TopicPartition, OffsetAndMetadata> idleCommits = new HashMap<>();
+  private List<String> protocols = List.of("classic", "consumer");
+  private boolean hasTransactions = true;
   private volatile boolean isStopping;
   private long sequence;
 
   private DrillLoad(String bootstrap) {
     this.bootstrap = bootstrap;
     TOPICS.forEach(topic -> acknowledged.put(topic, new TreeMap<>()));
-    PROTOCOLS.forEach(protocol -> seen.put(protocol, ConcurrentHashMap.newKeySet()));
+    protocols.forEach(protocol -> seen.put(protocol, ConcurrentHashMap.newKeySet()));
   }
 
   public static void main(String[] args) throws Exception {
@@ -69,6 +79,10 @@ public final class DrillLoad {
 
   private List<String> run(String[] words) throws Exception {
     switch (words[0]) {
+      case "without-java" -> {
+        protocols = List.of("classic");
+        hasTransactions = false;
+      }
       case "write" -> {
         int count = Integer.parseInt(words[1]);
         int last = rounds.get() + count / 10 + 1;
@@ -83,12 +97,14 @@ public final class DrillLoad {
         running.clear();
       }
       case "mark" -> mark();
+      case "purge" -> purge();
+      case "check-marked" -> checkMarked();
       case "await-remote" -> awaitRemote();
       case "check" -> {
         return List.of("" + check());
       }
       case "consume" -> {
-        for (String protocol : PROTOCOLS) {
+        for (String protocol : protocols) {
           consumeRest(protocol);
         }
       }
@@ -139,7 +155,7 @@ public final class DrillLoad {
     isStopping = false;
     inBackground(() -> produce(2, 150, () -> isStopping));
     Map<String, Set<TopicPartition>> committed = new ConcurrentHashMap<>();
-    for (String protocol : PROTOCOLS) {
+    for (String protocol : protocols) {
       inBackground(() -> {
         try (var consumer = member(protocol, "earliest")) {
           while (!isStopping) {
@@ -152,7 +168,7 @@ public final class DrillLoad {
         return true;
       });
     }
-    await("the groups", () -> PROTOCOLS.stream()
+    await("the groups", () -> protocols.stream()
         .allMatch(it -> committed.getOrDefault(it, Set.of()).size() == TOPICS.size()));
     awaitRounds(3);
   }
@@ -160,12 +176,16 @@ public final class DrillLoad {
   /** Sends rounds of records. Each has a transaction that is open for {@code pauseMs}. */
   private boolean produce(int size, long pauseMs, Condition isDone) throws Exception {
     try (var plain = producer(Map.of());
-        var transactional = producer(Map.of("transactional.id", "drill"))) {
-      transactional.initTransactions();
+        var transactional = producer(hasTransactions ? Map.of("transactional.id", "drill") : Map.of())) {
+      if (hasTransactions) {
+        transactional.initTransactions();
+      }
       while (!isDone.holds()) {
-        boolean commits = pauseMs == 0 || rounds.get() % 4 != 0;
+        boolean commits = !hasTransactions || pauseMs == 0 || rounds.get() % 4 != 0;
         Map<Future<RecordMetadata>, Written> sent = new HashMap<>();
-        transactional.beginTransaction();
+        if (hasTransactions) {
+          transactional.beginTransaction();
+        }
         for (int index = 0; index < size * TOPICS.size(); index++) {
           String topic = TOPICS.get(index % TOPICS.size());
           var record = new Written("user-" + sequence % 9, String.format("%080d", sequence++));
@@ -178,10 +198,10 @@ public final class DrillLoad {
         plain.flush();
         transactional.flush();
         Thread.sleep(pauseMs);
-        if (commits) {
-          transactional.commitTransaction();
-        } else {
+        if (!commits) {
           transactional.abortTransaction();
+        } else if (hasTransactions) {
+          transactional.commitTransaction();
         }
         for (var entry : sent.entrySet()) {
           RecordMetadata at = entry.getKey().get();
@@ -257,10 +277,70 @@ public final class DrillLoad {
     }
   }
 
-  private void mark() {
-    try (var consumer = consumer(Map.of())) {
+  private void mark() throws Exception {
+    try (var producer = producer(Map.of()); var consumer = consumer(Map.of("group.id", "idle"))) {
+      setProfiles(producer, 0, 55, "version " + rounds.get());
+      setProfiles(producer, 50, 55, null);
       var all = TOPICS.stream().map(topic -> new TopicPartition(topic, 0)).toList();
-      consumer.endOffsets(all).forEach((partition, end) -> floors.put(partition.topic(), end));
+      consumer.endOffsets(all).forEach((partition, end) -> {
+        floors.put(partition.topic(), end);
+        idleCommits.put(partition, new OffsetAndMetadata(end / 2));
+      });
+      consumer.commitSync(idleCommits);
+    }
+  }
+
+  /** Writes a range of keys. A null value deletes them. */
+  private void setProfiles(KafkaProducer<String, String> producer, int from, int to, String value)
+      throws Exception {
+    List<Future<RecordMetadata>> sent = new ArrayList<>();
+    for (int index = from; index < to; index++) {
+      String key = "profile-" + index;
+      sent.add(producer.send(new ProducerRecord<>(PROFILES.topic(), 0, key, value)));
+      profiles.compute(key, (same, old) -> value);
+    }
+    for (var future : sent) {
+      future.get();
+    }
+  }
+
+  private void purge() throws Exception {
+    try (var producer = producer(Map.of()); var consumer = consumer(Map.of())) {
+      setProfiles(producer, 30, 50, null);
+      await("the removal of the tombstones", () -> {
+        // The cleaner needs a new sealed segment for each pass.
+        setProfiles(producer, 0, 2, "x".repeat(1000));
+        Thread.sleep(200);
+        return readProfiles(consumer).equals(profiles);
+      });
+    }
+  }
+
+  /** Returns the last value of each key, which is null for a tombstone. */
+  private Map<String, String> readProfiles(KafkaConsumer<String, String> consumer) throws Exception {
+    Map<String, String> found = new TreeMap<>();
+    consumer.assign(List.of(PROFILES));
+    consumer.seekToBeginning(List.of(PROFILES));
+    long end = consumer.endOffsets(List.of(PROFILES)).get(PROFILES);
+    await("the profiles", () -> {
+      consumer.poll(Duration.ofMillis(200)).forEach(it -> found.put(it.key(), it.value()));
+      return consumer.position(PROFILES) >= end;
+    });
+    return found;
+  }
+
+  private void checkMarked() throws Exception {
+    try (var producer = producer(Map.of()); var consumer = consumer(Map.of("group.id", "idle"))) {
+      // Once this record is acknowledged, the high watermark has passed the restored ones.
+      setProfiles(producer, 99, 100, "restored");
+      var live = readProfiles(consumer);
+      live.values().removeIf(it -> it == null);
+      require(live.equals(profiles), "the " + live.size() + " live profiles differ from the "
+          + profiles.size() + " that were written");
+      var found = consumer.committed(idleCommits.keySet());
+      idleCommits.forEach((partition, it) -> require(
+          found.get(partition) != null && found.get(partition).offset() == it.offset(),
+          "the commit of " + partition + " was " + it.offset() + ", and is " + found.get(partition)));
     }
   }
 
@@ -309,8 +389,9 @@ public final class DrillLoad {
   private List<String> describe() throws Exception {
     List<String> lines = new ArrayList<>();
     try (Admin admin = Admin.create(Map.of("bootstrap.servers", (Object) bootstrap))) {
-      var topics = admin.describeTopics(TOPICS).allTopicNames().get();
-      for (String topic : TOPICS) {
+      var names = Stream.concat(TOPICS.stream(), Stream.of(PROFILES.topic())).toList();
+      var topics = admin.describeTopics(names).allTopicNames().get();
+      for (String topic : names) {
         var resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
         var config = admin.describeConfigs(List.of(resource)).all().get().get(resource);
         var replicas = topics.get(topic).partitions().stream().map(it -> it.replicas().size());

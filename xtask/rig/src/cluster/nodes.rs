@@ -65,7 +65,7 @@ impl Programs {
     fn command(&self, node: &Node, config: &Path) -> Command {
         if node.kind == Kind::Alluvium {
             let mut broker = Command::new(&self.broker);
-            broker.args(["--cluster", "--metrics", &node.metrics_port.to_string()]);
+            broker.args(["--metrics", &node.metrics_port.to_string()]);
             broker.arg("--config").arg(config);
             return broker;
         }
@@ -102,7 +102,8 @@ impl Cluster {
     /// Defines a cluster in the emptied directory `target/xtask/cluster/NAME`, and starts no node.
     ///
     /// The brokers have the IDs 1, 2 and so on. `properties` apply to all nodes. A single
-    /// controller forms a dynamic quorum, and several form a static one.
+    /// controller forms a dynamic quorum, and several form a static one. Without a controller, an
+    /// Alluvium broker runs standalone.
     pub fn new(
         programs: &Programs,
         name: &str,
@@ -206,7 +207,10 @@ impl Cluster {
                 self.driver.run_words(&["format", &config.to_string_lossy(), flag])?;
             }
         }
-        let command = self.programs.command(node, &config);
+        let mut command = self.programs.command(node, &config);
+        if node.kind == Kind::Alluvium && !controllers.is_empty() {
+            command.arg("--cluster");
+        }
         self.node(id).spawn(&command)
     }
 }
