@@ -1,4 +1,4 @@
-//! `drills`: loses a broker's data in four ways, and follows the runbooks of `docs/guides/backup.md`.
+//! `drills`: loses data in four ways, and follows the runbooks of `docs/guides/backup.md`.
 
 mod site;
 pub(crate) mod startup;

@@ -204,10 +204,10 @@ impl Site {
                 "systemctl start kafka" => self.cluster.start(ids)?,
                 "systemctl stop kafka" => ids.iter().try_for_each(|id| self.stop(*id))?,
                 _ if line.contains("--node") => {
-                    ids.iter().try_for_each(|id| self.restore_node(line, *id))?
+                    ids.iter().try_for_each(|id| self.restore_node(line, *id))?;
                 }
                 _ if line.contains("$DATA") => {
-                    ids.iter().try_for_each(|id| self.shell(line, *id).map(drop))?
+                    ids.iter().try_for_each(|id| self.shell(line, *id).map(drop))?;
                 }
                 _ => drop(self.shell(line, ids[0])?),
             }
