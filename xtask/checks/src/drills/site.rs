@@ -200,6 +200,9 @@ impl Site {
             .and_then(|it| it.strip_prefix("sh\n"))
             .context("no commands")?;
         for line in block.lines() {
+            if line.starts_with("alluvium diff") {
+                self.cluster.await_all_in_sync()?;
+            }
             match line {
                 "systemctl start kafka" => self.cluster.start(ids)?,
                 "systemctl stop kafka" => ids.iter().try_for_each(|id| self.stop(*id))?,
