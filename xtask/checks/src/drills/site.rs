@@ -174,6 +174,10 @@ impl Site {
         self.cluster.node(BROKER).properties += "\nremote.log.manager.task.interval.ms=3600000";
         self.cluster.start(ids)?;
         self.cluster.node(BROKER).properties = properties;
+        if self.cluster.node(BROKER).kind == Kind::Java {
+            // A shutdown during the creation of this topic takes a minute.
+            self.cluster.await_in_sync("__remote_log_metadata")?;
+        }
         self.started = ids.to_vec();
         ids.iter().try_for_each(|id| self.stop(*id))
     }
