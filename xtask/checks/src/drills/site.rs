@@ -223,10 +223,15 @@ impl Site {
         Ok(block.lines().count())
     }
 
-    /// Runs `restore --node`, with the flags that the guide adds for a node that has started.
+    /// Runs `restore --node`, with the flags that the guide adds for this node.
     fn restore_node(&self, line: &str, id: i32) -> Result<()> {
+        let mut line = line.to_owned();
+        let is_standalone = self.nodes() == [id] && self.cluster.nodes[&id].kind == Kind::Alluvium;
+        if is_standalone && !line.contains("--tiered") {
+            line += r#" --tiered "$TIERED""#;
+        }
         if !self.started.contains(&id) {
-            return self.shell(line, id).map(drop);
+            return self.shell(&line, id).map(drop);
         }
         let runs = self.shell(r#"alluvium runs "$BACKUP" --json"#, id)?;
         let runs = serde_json::Deserializer::from_slice(&runs).into_iter::<Value>();
