@@ -20,8 +20,11 @@ const NEVER: i64 = i64::MAX;
 /// [`Node`](crate::Node) ignores the metadata log on a marked disk, unless the marker
 /// [confirms](Self::with_copy) it or Kafka has registered the node again. Kafka ignores the marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClusterMarker {
-    // Of a node's markers, the greatest applies: the latest, and then the strictest.
+pub struct ClusterMarker(Offsets);
+
+/// Of a node's markers, the greatest applies: the latest, and then the strictest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Offsets {
     joined: i64,
     copy_end: i64,
 }
@@ -33,13 +36,13 @@ impl ClusterMarker {
     /// Creates a marker from the end offset of the metadata log before the broker registers.
     #[must_use]
     pub const fn new(metadata_end: Offset) -> Self {
-        Self { joined: metadata_end.get(), copy_end: NEVER }
+        Self(Offsets { joined: metadata_end.get(), copy_end: NEVER })
     }
 
     /// Confirms that the broker keeps the metadata log current, and has written it up to `end`.
     #[must_use]
     pub const fn with_copy(self, end: Offset) -> Self {
-        Self { copy_end: end.get(), ..self }
+        Self(Offsets { copy_end: end.get(), ..self.0 })
     }
 
     /// Durably writes the marker.
@@ -60,14 +63,20 @@ impl ClusterMarker {
     pub fn revoke_copy(self, io: &Io, log_dir: &Path) -> std::io::Result<()> {
         let path = || log_dir.join(Self::FILE_NAME);
         let file = io.open(&path(), true)?;
-        io.set_len(&file, &path, Self { copy_end: NEVER, ..self }.to_text().len() as u64)?;
+        io.set_len(
+            &file,
+            &path,
+            Self(Offsets { copy_end: NEVER, ..self.0 }).to_text().len() as u64,
+        )?;
         io.sync(&file, &path)
     }
 
     fn to_text(self) -> String {
         match self {
-            Self { joined, copy_end: NEVER } => format!("{KEY}={joined}\n"),
-            Self { joined, copy_end } => format!("{KEY}={joined}\n{COPY_KEY}={copy_end}\n"),
+            Self(Offsets { joined, copy_end: NEVER }) => format!("{KEY}={joined}\n"),
+            Self(Offsets { joined, copy_end }) => {
+                format!("{KEY}={joined}\n{COPY_KEY}={copy_end}\n")
+            }
         }
     }
 
@@ -79,13 +88,14 @@ impl ClusterMarker {
         let file = probe.ok(file).flatten();
         let offset = |key| file.as_ref()?.value(key)?.parse().ok();
         let (joined, copy_end) = (offset(KEY), offset(KEY).and(offset(COPY_KEY)));
-        Some(Self { joined: joined.unwrap_or(NEVER), copy_end: copy_end.unwrap_or(NEVER) })
+        Some(Self(Offsets { joined: joined.unwrap_or(NEVER), copy_end: copy_end.unwrap_or(NEVER) }))
     }
 
     /// Returns whether `log` is current. One that ends early at a problem reports that itself.
     pub(super) fn accepts(self, log: &MetadataLog, node_id: Option<i32>) -> bool {
-        let is_long_enough = log.end_offset().get() >= self.copy_end || !log.problems().is_empty();
-        (self.copy_end != NEVER && is_long_enough) || self.is_superseded(log, node_id)
+        let is_long_enough =
+            log.end_offset().get() >= self.0.copy_end || !log.problems().is_empty();
+        (self.0.copy_end != NEVER && is_long_enough) || self.is_superseded(log, node_id)
     }
 
     /// Returns whether Kafka has run the node since the marker was written.
@@ -99,6 +109,6 @@ impl ClusterMarker {
         log: &MetadataLog,
         node_id: Option<i32>,
     ) -> Option<&BrokerImage> {
-        log.image().broker(node_id?).filter(|it| it.epoch >= self.joined)
+        log.image().broker(node_id?).filter(|it| it.epoch >= self.0.joined)
     }
 }
