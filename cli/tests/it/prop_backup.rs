@@ -357,3 +357,19 @@ fn kept_runs_restore_and_only_real_losses_are_reported() {
     }
     assert!(unseen.is_empty(), "the model has not found {unseen:?}");
 }
+
+/// An election discards a saved commit marker, and the new leader aborts the transaction.
+#[test]
+fn a_discarded_marker_commits_no_record() {
+    let (mut world, log) = (World::new(2, None), CHANGELOGS[0]);
+    for kind in [Kind::Transactional, Kind::Commit] {
+        world.logs[log].append(kind, 0, false);
+    }
+    world.back_up(1, "");
+    world.logs[log].elect(i64::MAX);
+    world.logs[log].append(Kind::Abort, 0, false);
+    (1..9).for_each(|key| world.logs[log].append(Kind::Plain, key, false));
+    world.logs[log].clean(world.retention_ms);
+    world.back_up(1, "");
+    assert!(world.faults.is_empty(), "{:?}", world.faults);
+}

@@ -78,19 +78,26 @@ impl<'a> Comparison<'a> {
         Self { source, end, compacted_below, keys, transactions, found }
     }
 
-    /// Compares the records in `offsets` of consecutive parts.
+    /// Compares the records in `offsets` of consecutive parts. A later leader has replaced those
+    /// from `discarded` on, so their markers end no transaction.
     pub(super) fn compare(
         &mut self,
         bucket: &Bucket,
         parts: &[Part],
         offsets: &Range<Offset>,
+        discarded: Offset,
     ) -> Result<()> {
         let Some(first) = parts.first() else { return Ok(()) };
         let mut local = LocalRecords::new(self.source, first.segment.key.start_offset, self.end);
         for part in parts {
             let is_same =
                 |it: Hashed, saved: Hashed| (it.content, it.epoch) == (saved.content, saved.epoch);
-            read_part(bucket, &part.segment, |it| self.visit(it, &mut local, offsets, is_same))?;
+            read_part(bucket, &part.segment, |it| {
+                if it.offset >= discarded {
+                    return Ok(());
+                }
+                self.visit(it, &mut local, offsets, is_same)
+            })?;
         }
         while !self.transactions.0.is_empty()
             && let Some(it) = local.next_until(Offset::MAX)?

@@ -253,10 +253,11 @@ impl Change<'_> {
             start >= facts.end || (end <= self.new.offsets.start && start >= compacted_below)
         };
         let is_read = |it: &Part| !(self.has(it) || shared(it).is_empty() || is_outside(it));
+        let discarded = self.uncommitted_from(facts, old);
         for parts in old.parts.split(|it| !is_read(it)) {
-            comparison.compare(self.bucket, parts, &offsets)?;
+            comparison.compare(self.bucket, parts, &offsets, discarded)?;
         }
-        let mut found = comparison.finish(old.offsets.end)?;
+        let mut found = comparison.finish(old.offsets.end.min(discarded))?;
         for part in old.parts.iter().filter(|it| !shared(it).is_empty()) {
             found.has_match |= self.has(part);
             if !self.has(part) && is_outside(part) {
