@@ -123,10 +123,8 @@ impl Topic {
         for isolation in ["read_uncommitted", "read_committed"] {
             let seen = client.read(&self.name, isolation, self.end);
             let same = seen.and_then(|(begin, end, records)| {
-                // If the first batch is lost, the log starts after it.
-                let first = self.lost.iter().find(|lost| lost.contains(&0));
-                let first = first.map_or(0, |lost| lost.end() + 1);
-                ensure!((begin, end) == (first, self.end), "offsets {begin}..{end}");
+                // The log keeps its start, even if its whole first segment is lost.
+                ensure!((begin, end) == (0, self.end), "offsets {begin}..{end}");
                 let expected = self.expected(isolation);
                 ensure!(expected.len() < self.records.len(), "nothing was lost");
                 let (ours, theirs) = (format!("{expected:#?}"), format!("{records:#?}"));
