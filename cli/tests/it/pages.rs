@@ -84,6 +84,11 @@ fn every_example_prints_what_the_page_says() {
 }
 
 #[test]
+fn the_examples_in_how_the_log_works_print_what_the_page_says() {
+    follow_page("how-the-log-works.md", &copy("disk").path().join("clean"));
+}
+
+#[test]
 fn the_corrupt_segment_guide_repairs_the_partition() {
     follow_guide("corrupt-segment", |data| {
         let path = data.join("plain-0/00000000000000000000.log");
