@@ -34,8 +34,8 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like `append`. A task that holds the job for which a full queue waits gets `Full`,
-    /// unless it acknowledges a job within a second.
+    /// Fails like `append`, except that a task which holds the job for which a full queue waits
+    /// gets no `Full`, because it can still acknowledge. Bound that wait with a timeout.
     ///
     /// # Examples
     ///
