@@ -1,7 +1,9 @@
 //! `diff BACKUP DIR` fails if a node lacks what its backup had.
 
+use alluvium_record_format::Uuid;
+
 use crate::fixture::{Host, batch, batch_of, file};
-use crate::install::OLD;
+use crate::install::{OLD, topic};
 use crate::restore_risks::{COMPACT, NEW, configured};
 
 const FOREVER: (&str, &str) = ("retention.ms", "-1");
@@ -65,4 +67,38 @@ fn other_replicas_excuse_no_empty_one() {
     host.exits(0, "diff b d");
     host.write(crate::fixture::STARTS, "0\n1\nt 0 9\n");
     host.exits(1, "diff b/1 b/2 d").assert_stderr("offsets 0..9");
+}
+
+/// The check used to take a missing topic ID for another one, and so the topic for a deleted one.
+#[test]
+fn a_partition_that_was_saved_without_a_topic_id_is_compared() {
+    for has_metadata in [true, false] {
+        let host = Host::new();
+        if has_metadata {
+            host.node("d", &configured(OLD, &[1], &[FOREVER]));
+        }
+        host.exits(0, "backup d b");
+        host.node("d", &configured(OLD, &[1], &[FOREVER]));
+        assert_eq!(host.json("diff b d --json")[0]["partitions"], 1);
+        host.remove(&file(3, "log"));
+        host.exits(1, "diff b d").assert_stderr("offsets 3..6");
+        host.remove("d/t-0");
+        host.exits(1, "diff b d").assert_stderr("no replica");
+    }
+}
+
+#[test]
+fn only_intact_metadata_that_continues_the_backup_proves_a_deletion() {
+    let (host, other) = (Host::new(), topic("u", NEW, &[2], 1));
+    host.exits(0, "backup d without-ids");
+    host.node("d", &[topic("t", OLD, &[1], 1), other.clone()].concat());
+    host.exits(0, "backup d b");
+    host.remove("d/t-0");
+    host.node("d", &[topic("t", Uuid::from_bytes([3; 16]), &[1], 1), other.clone()].concat());
+    host.exits(0, "diff b d").assert_stderr("the topic was deleted");
+    host.node("d", &[other, topic("v", Uuid::from_bytes([4; 16]), &[2], 1)].concat());
+    host.exits(0, "diff b d").assert_stderr("the topic was deleted");
+    host.exits(1, "diff without-ids d").assert_stderr("no replica");
+    host.edit(&format!("d/__cluster_metadata-0/{:020}.log", 0), |log| log.extend(batch(4)));
+    host.exits(1, "diff b d").assert_stderr("no replica");
 }

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use alluvium_log_manager::inspect::Inventory;
 use alluvium_log_manager::metadata::{InternalLog, TopicImage, group_partition};
 use alluvium_log_manager::repair::install::InstallError;
-use alluvium_log_manager::{MetadataImage, MetadataLog, Node};
+use alluvium_log_manager::{MetadataImage, MetadataLog, Node, Uuid};
 
 use self::replica::Replica;
 use super::FindingKind::{NotCarriedOver, NotOnNode, SourceLoss, Unchecked};
 use super::backup::until_stable;
 use super::facts::{stored_topic_id, usable_metadata};
+use super::generation::NO_TOPIC_ID;
 use super::source::list;
 use super::{ArchiveError, Backup, Findings, RestoreSource, Result, some_of};
 use crate::PartitionId;
@@ -34,7 +35,12 @@ impl RestoreSource {
     pub fn check(&self, findings: &mut Findings) -> Result<Vec<PartitionId>> {
         let node = &self.options.read_node(&self.options.dirs)?;
         let image = usable_metadata(node).map(MetadataLog::image);
-        let allows_deletions = !self.options.names_topics() && self.continuity(node).is_ok();
+        // Any metadata log seems to continue a backup that has no topic IDs.
+        let has_ids = self.image().is_some()
+            || self.ids.is_empty()
+            || self.ids.iter().any(|it| it.topic_id != NO_TOPIC_ID);
+        let allows_deletions =
+            has_ids && !self.options.names_topics() && self.continuity(node).is_ok();
         let is_other = |id: Option<i32>| id.is_some() && id != node.node_id();
         if allows_deletions && self.locations.iter().all(|it| is_other(it.node_id())) {
             let reason = "it has no backup of this node; pass that one, or --topic";
@@ -57,6 +63,13 @@ impl RestoreSource {
         }
         Ok(compared)
     }
+
+    /// Returns a partition's topic ID. The saved metadata log has it if the partition had none.
+    fn saved_topic_id(&self, id: &PartitionId) -> Option<Uuid> {
+        // A copy that has left its node may be of an earlier topic with this name.
+        let listed = || Some(self.run_of(id).and(self.image())?.topic(&id.topic)?.id());
+        Some(id.topic_id).filter(|it| *it != NO_TOPIC_ID).or_else(listed)
+    }
 }
 
 impl Check<'_> {
@@ -69,17 +82,21 @@ impl Check<'_> {
             dir.as_deref().and_then(stored_topic_id),
             self.image.and_then(|it| it.topic(&id.topic)),
         );
-        let is_same = topic.map(TopicImage::id).or(stored) == Some(id.topic_id);
+        let ids = topic.map(TopicImage::id).or(stored).zip(source.saved_topic_id(id));
+        let is_same = ids.is_some_and(|(own, saved)| own == saved);
+        // An unknown topic ID or an unreadable metadata log proves no deletion.
+        let is_gone = !is_same && (ids.is_some() || (self.image.is_some() && topic.is_none()));
         let assigned = topic.and_then(|it| it.partition(id.partition));
         let is_elsewhere =
             assigned.zip(self.node.node_id()).is_some_and(|(it, own)| !it.replicas.contains(&own));
         // Another cluster has its own internal topics.
-        if is_elsewhere || (!is_same && InternalLog::of_topic(&id.topic).is_some()) {
+        let is_foreign = is_gone || !(is_same || self.allows_deletions);
+        if is_elsewhere || (is_foreign && InternalLog::of_topic(&id.topic).is_some()) {
             return Ok(false);
         }
         let has_left = source.run_of(id).is_none() && !source.origin(id).runs.is_empty();
         let was_deleted = has_left && topic.is_none() && dir.is_none();
-        if (!is_same && self.allows_deletions) || (was_deleted && !source.options.names_topics()) {
+        if (is_gone && self.allows_deletions) || (was_deleted && !source.options.names_topics()) {
             let text = "not compared: the topic was deleted; --topic compares it with a new one";
             self.findings.add(NotCarriedOver, &id.topic, text);
             return Ok(false);
