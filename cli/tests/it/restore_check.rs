@@ -102,3 +102,42 @@ fn only_intact_metadata_that_continues_the_backup_proves_a_deletion() {
     host.edit(&format!("d/__cluster_metadata-0/{:020}.log", 0), |log| log.extend(batch(4)));
     host.exits(1, "diff b d").assert_stderr("no replica");
 }
+
+/// The check used to discard the errors of reading the saved commits, and found no group to miss.
+#[test]
+fn unreadable_saved_commits_fail_the_check() {
+    let host = Host::with_topic(&[FOREVER]);
+    host.commit(4);
+    let log = format!("d/__consumer_offsets-0/{:020}.log", 0);
+    host.edit(&log, |log| log.extend(batch_of(1, &[0, 1, 0x7f], b"a truncated key")));
+    host.exits(0, "backup d b");
+    host.node("n", &configured(NEW, &[1], &[FOREVER]));
+    host.exits(2, "restore b n --topic t").assert_stdout("restored 1 partition");
+    host.exits(2, "diff b n").assert_stdout("incomplete");
+}
+
+#[test]
+fn a_missing_generation_fails_the_check_once() {
+    let host = Host::with_topic(&[FOREVER]);
+    host.exits(0, "backup d b");
+    host.write(&file(9, "log"), batch(9));
+    host.exits(0, "backup d b");
+    host.remove(&file(9, "log"));
+    let mut objects = testkit::files_below(&host.path("b"));
+    objects.retain(|it| it.extension().is_some_and(|it| it == "backup"));
+    std::fs::remove_file(objects.iter().max().unwrap()).unwrap();
+    for line in ["diff b d --json", "diff b d --json --topic t"] {
+        let findings = &host.exits(1, line).objects()[0]["findings"];
+        assert_eq!(findings.to_string().matches("generation 2 is missing").count(), 1, "{line}");
+    }
+}
+
+#[test]
+fn a_replica_that_the_commit_check_cannot_read_fails_it() {
+    let host = Host::with_topic(&[FOREVER]);
+    host.commit(4);
+    host.exits(0, "backup d b");
+    host.exits(0, "diff b d --topic t");
+    host.write("d/__consumer_offsets-0/partition.metadata", "corrupt");
+    host.run("diff b d --topic t").assert_stdout("incomplete");
+}

@@ -89,6 +89,18 @@ impl Findings {
         }
     }
 
+    /// Runs a step of a restore, and adds its new losses and failures without its advice.
+    pub(super) fn keep_problems<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+        let mut found = Self::default();
+        let result = step(&mut found);
+        for it in found.0 {
+            if it.severity >= Severity::Loss && !self.0.contains(&it) {
+                self.0.push(it);
+            }
+        }
+        result
+    }
+
     /// Adds the findings of another step.
     pub fn append(&mut self, other: Self) {
         self.0.extend(other.0);

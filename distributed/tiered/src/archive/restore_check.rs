@@ -106,7 +106,7 @@ impl Check<'_> {
             self.findings.add(NotOnNode, name, "the node has no replica of it");
             return Ok(false);
         };
-        let mut log = source.origin(id).log(id, &mut Findings::default())?;
+        let mut log = self.findings.keep_problems(|it| source.origin(id).log(id, it))?;
         log.ignore_indexes();
         source.options.limit(&mut log, self.findings)?;
         log.take_problems().iter().for_each(|it| self.findings.add_error(it));
@@ -133,7 +133,12 @@ impl Check<'_> {
     /// Checks that the consumer groups whose commits belong on this node have them.
     fn commits(&mut self) -> Result<()> {
         let (source, topic) = (self.source, InternalLog::ConsumerOffsets.topic());
-        let inventory = Inventory::read(self.node.log_dirs(), &mut Vec::new());
+        let mut errors = Vec::new();
+        let inventory = Inventory::read(self.node.log_dirs(), &mut errors);
+        // The groups in an unreadable log directory would seem to belong to another node.
+        for error in errors {
+            self.findings.add_error(&InstallError::from(error).into());
+        }
         let (replicas, mut local) = (inventory.partitions(topic), BTreeMap::new());
         for replica in replicas.values() {
             local.extend(replica.groups().map_err(InstallError::from)?);
@@ -142,7 +147,7 @@ impl Check<'_> {
         let ids = source.user_ids().into_iter();
         let wanted = ids.filter(|it| source.options.names_topics() || source.run_of(it).is_some());
         let wanted: BTreeSet<_> = wanted.map(|it| &it.topic).collect();
-        for saved in source.group_offsets(&mut Findings::default())? {
+        for saved in self.findings.keep_problems(|it| source.group_offsets(it))? {
             let home = count.and_then(|it| group_partition(&saved.group, it));
             if saved.is_share_group || home.is_some_and(|it| !replicas.contains_key(&it)) {
                 continue;
