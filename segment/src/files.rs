@@ -6,6 +6,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use crate::names::{STRAY, id_text};
+
 /// The lock of a log directory.
 pub const LOCK: &str = ".lock";
 // An index probes the same file.
@@ -117,6 +119,14 @@ pub fn is_managed(dir: &Path) -> bool {
     let checkpoints = [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, CLEANER_OFFSETS];
     let others = [META_PROPERTIES, CLEAN_SHUTDOWN].iter().chain(&JOURNAL);
     others.chain(&checkpoints).any(|name| dir.join(name).exists())
+}
+
+/// Returns the `-stray` name under which a file with a fixed name is set aside.
+///
+/// A partition needs [`to_stray`](crate::PartitionDirName::to_stray), which shortens a long topic.
+#[must_use]
+pub fn stray_name(name: &str, unique: u128) -> String {
+    format!("{name}.{}{STRAY}", id_text(unique))
 }
 
 /// Deletes the files of a deleted partition. Keeps its subdirectories and the target of a symlink.

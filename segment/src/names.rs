@@ -317,7 +317,7 @@ fn truncate(text: &str, max: usize) -> &str {
 }
 
 /// Formats a unique id as Kafka does: a UUID without dashes.
-fn id_text(unique: u128) -> Box<str> {
+pub(crate) fn id_text(unique: u128) -> Box<str> {
     format!("{unique:032x}").into()
 }
 
@@ -326,7 +326,7 @@ const DIGITS: usize = 20;
 
 const DELETE: &str = "-delete";
 const FUTURE: &str = "-future";
-const STRAY: &str = "-stray";
+pub(crate) const STRAY: &str = "-stray";
 
 #[cfg(test)]
 mod tests {

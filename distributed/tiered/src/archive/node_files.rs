@@ -326,10 +326,10 @@ pub(super) fn has_empty_metadata(dir: &Path) -> bool {
 /// Gives the identity files and the metadata log in the locked `dirs` a stray name. The files that
 /// show the need for this are last, so that a repeated restore completes it.
 pub(super) fn set_aside(dirs: &[PathBuf]) -> Result<()> {
-    let (io, unique) = (Io::new(), SystemClock.now().get());
+    let (io, unique) = (Io::new(), SystemClock.now().get().unsigned_abs().into());
     for name in IDENTITY.into_iter().chain([files::METADATA_LOG]) {
         for dir in dirs.iter().filter(|dir| dir.join(name).exists()) {
-            let (old, new) = (dir.join(name), dir.join(format!("{name}.{unique:032x}-stray")));
+            let (old, new) = (dir.join(name), dir.join(files::stray_name(name, unique)));
             io.rename(&old, &new).map_err(TieredError::io("rename", &old))?;
             sync_directory(&io, dir)?;
         }
