@@ -1,8 +1,10 @@
 //! Explains why a replica starts later than its backup.
 
+use std::collections::BTreeMap;
+
 use alluvium_log_manager::{Clock, LogConfig, Offset, SystemClock, Timestamp};
 
-use super::{ArchivedLog, Extent};
+use super::{ArchivedLog, Extent, Result};
 
 /// The keys that decide what retention deletes.
 pub(super) const KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
@@ -10,9 +12,7 @@ pub(super) const KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention
 impl ArchivedLog {
     /// Returns the backup's cleanup policy and limits, unless the topic's config was unknown.
     pub(super) fn retention(&self) -> Option<LogConfig> {
-        let values = self.effective_config()?;
-        let stated = KEYS.into_iter().filter_map(|key| Some((key, values.get(key)?.as_str())));
-        LogConfig::from_properties(stated).ok()
+        retention_config(&self.effective_config()?).ok()
     }
 
     /// Returns the offset below which the records have exceeded the `retention.ms` of `config`.
@@ -43,6 +43,12 @@ impl ArchivedLog {
         let stated = first.max(self.backup.as_ref().map(|it| it.checkpoint));
         self.offsets.is_empty() || stated >= Some(self.offsets.start)
     }
+}
+
+/// Returns a config that has only the [`KEYS`] among `values`.
+pub(super) fn retention_config(values: &BTreeMap<String, String>) -> Result<LogConfig> {
+    let stated = KEYS.into_iter().filter_map(|key| Some((key, values.get(key)?.as_str())));
+    Ok(LogConfig::from_properties(stated)?)
 }
 
 fn oldest_kept(config: &LogConfig) -> Option<Timestamp> {

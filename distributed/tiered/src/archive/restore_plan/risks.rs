@@ -12,7 +12,7 @@ use crate::archive::FindingKind::{
     TopicConfigDiffers, Unchecked, UnknownConfig,
 };
 use crate::archive::facts::{Fact, Unknown};
-use crate::archive::retention::KEYS;
+use crate::archive::retention::{KEYS, retention_config};
 use crate::archive::topic::is_assumed;
 use crate::archive::{ArchivedLog, BackupRun, Findings, RestoreSource, Result, some_of};
 
@@ -139,8 +139,7 @@ impl<'a> Risks<'a> {
     ) -> Result<Option<&'static str>> {
         if !self.intended.contains_key(&log.id.topic) {
             let saved = self.source.topic(&log.id, &mut Findings::default())?.config;
-            let values = KEYS.into_iter().filter_map(|key| Some((key, saved.get(key)?.as_str())));
-            self.intended.insert(log.id.topic.clone(), LogConfig::from_properties(values)?);
+            self.intended.insert(log.id.topic.clone(), retention_config(&saved)?);
         }
         let old = &self.intended[&log.id.topic];
         let (was, is) = (old.cleanup_policy(), config.cleanup_policy());
