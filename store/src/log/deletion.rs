@@ -1,4 +1,4 @@
-//! Decides what a log may delete: `ARCHITECTURE.md#what-a-log-may-delete`.
+//! Decides what a log may delete: `docs/internals/store.md#what-a-log-may-delete`.
 //!
 //! Every deletion takes a [`Permit`]. The cleaner asks [`holds`] instead.
 
