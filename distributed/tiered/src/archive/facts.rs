@@ -12,6 +12,7 @@ use alluvium_recovery::PartitionMetadata;
 
 use super::generation::NO_TOPIC_ID;
 use super::restore_source::SavedMetadata;
+use super::topic::is_throttle;
 use super::{ArchivedLog, BackupRun, FindingKind, Findings, RestoreSource};
 
 pub(super) type Fact<T> = Result<T, Unknown>;
@@ -173,7 +174,7 @@ impl RestoreSource {
             stated.contains_key(*key)
                 && found.unknown().is_none()
                 && own.get(key) != Some(value)
-                && !key.ends_with(".throttled.replicas")
+                && !is_throttle(key)
                 && self.options.settings.iter().all(|it| it.0 != *key)
         };
         saved.into_iter().filter(is_lost).map(|(key, value)| format!("{key}={value}")).collect()

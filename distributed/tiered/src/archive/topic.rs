@@ -91,6 +91,11 @@ pub(super) fn is_assumed(config: &TopicConfig, key: &str) -> bool {
     config.assumed().iter().any(|it| it.0 == key)
 }
 
+/// Returns whether `key` lists throttled replicas, which name the brokers of one cluster.
+pub(super) fn is_throttle(key: &str) -> bool {
+    key.ends_with(".throttled.replicas")
+}
+
 fn was_cleaned(node: &Node, id: &PartitionId) -> bool {
     let (io, key) = (Io::new(), TopicPartition::new(&*id.topic, id.partition));
     let mut all = node.log_dirs().iter().flat_map(|it| it.checkpoint(&io, CheckpointKind::Cleaner));

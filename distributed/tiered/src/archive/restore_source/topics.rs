@@ -9,6 +9,7 @@ use alluvium_log_manager::{ConfigSource, LogConfig, TopicDefaults};
 use super::RestoreSource;
 use crate::PartitionId;
 use crate::archive::FindingKind::UnknownConfig;
+use crate::archive::topic::is_throttle;
 use crate::archive::{ArchivedLog, Findings, Result, retention};
 
 /// A topic that the destination's cluster needs before the restore.
@@ -78,8 +79,7 @@ impl RestoreSource {
         } else {
             config = self.effective_config(&name, logs, findings);
         }
-        // Throttles name the old cluster's brokers.
-        config.retain(|key, _| !key.ends_with(".throttled.replicas"));
+        config.retain(|key, _| !is_throttle(key));
         let partitions = topic.partitions.unwrap_or(seen).max(seen);
         SavedTopic { name, partitions, replication_factor: topic.replication_factor, config }
     }
