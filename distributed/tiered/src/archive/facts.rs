@@ -11,7 +11,7 @@ use alluvium_log_manager::{
 use alluvium_recovery::PartitionMetadata;
 
 use super::generation::NO_TOPIC_ID;
-use super::restore_source::SavedMetadata;
+use super::restore_source::deleted_topics;
 use super::topic::is_throttle;
 use super::{ArchivedLog, BackupRun, FindingKind, Findings, RestoreSource};
 
@@ -67,9 +67,9 @@ pub(super) fn usable_metadata(node: &Node) -> Option<&MetadataLog> {
 
 /// Returns whether a metadata log has one of these topics, or records its deletion.
 pub(super) fn knows_any(log: &MetadataLog, topic_ids: &BTreeSet<Uuid>) -> bool {
-    let scan = || SavedMetadata::of_dir(log.path(), None).ok().flatten();
     topic_ids.iter().any(|id| log.image().topic_by_id(*id).is_some())
-        || scan().is_some_and(|it| !it.deleted.is_disjoint(topic_ids))
+        || (log.problems().is_empty()
+            && deleted_topics(log.path()).is_ok_and(|it| !it.is_disjoint(topic_ids)))
 }
 
 /// Returns the topic ID that a partition directory states.

@@ -18,7 +18,7 @@ use alluvium_segment::files::STORE_STATE_TOPIC;
 
 pub use self::commits::GroupOffsets;
 use self::location::Location;
-pub(super) use self::metadata::SavedMetadata;
+pub(super) use self::metadata::{SavedMetadata, deleted_topics};
 pub use self::options::{ExistingPartition, RestoreOptions};
 pub use self::topics::SavedTopic;
 use super::{ArchiveError, ArchivedLog, BackupRun, FindingKind, Findings, Result, Selection};

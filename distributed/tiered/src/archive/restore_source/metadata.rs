@@ -23,8 +23,6 @@ pub(crate) struct SavedMetadata {
     /// The time of the last batch. An idle controller writes two per second, so this shows when the
     /// node was last part of its cluster.
     pub(crate) last_write: Option<Timestamp>,
-    /// The topics whose deletion the segments still record.
-    pub(crate) deleted: BTreeSet<Uuid>,
     /// Holds the files of `log`, if they were downloaded.
     _scratch: Option<ScratchDir>,
 }
@@ -41,38 +39,9 @@ impl SavedMetadata {
         if !log.problems().is_empty() {
             return Ok(None);
         }
-        let mut saved = Self {
-            log,
-            node_id,
-            voters,
-            last_write: None,
-            deleted: BTreeSet::new(),
-            _scratch: None,
-        };
-        let partition = Partition::read(dir)?;
-        let others = partition.others.iter().map(|it| &it.path);
-        let snapshot =
-            others.filter(|it| it.extension().is_some_and(|it| it == "checkpoint")).max();
-        for path in snapshot.into_iter().chain(partition.logs().map(|it| &it.1.path)) {
-            saved.scan(path)?;
-        }
+        let mut saved = Self { log, node_id, voters, last_write: None, _scratch: None };
+        saved.last_write = scan(dir, true, |key, value| saved.note_voters(key, value))?;
         Ok(Some(saved))
-    }
-
-    fn scan(&mut self, path: &Path) -> Result<()> {
-        let mut scanner = Scanner::new(&LogFile::open(path)?, 0);
-        while let Some(head) = scanner.next_head()? {
-            self.last_write = head.max_timestamp;
-            let Ok(Entry::Batch(batch)) = scanner.entry(&head)? else { continue };
-            for record in batch.records().into_iter().flatten().flatten() {
-                if batch.header().attributes().is_control() {
-                    self.note_voters(record.key(), record.value());
-                } else {
-                    self.deleted.extend(record.value().and_then(deleted_topic));
-                }
-            }
-        }
-        Ok(())
     }
 
     fn note_voters(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
@@ -82,6 +51,38 @@ impl SavedMetadata {
             _ => return,
         };
     }
+}
+
+/// Returns the topics whose deletion the metadata log in `dir` still records.
+pub(crate) fn deleted_topics(dir: &Path) -> Result<BTreeSet<Uuid>> {
+    let mut deleted = BTreeSet::new();
+    scan(dir, false, |_, value| deleted.extend(value.and_then(deleted_topic)))?;
+    Ok(deleted)
+}
+
+/// Visits the keys and values of either the control records or the others, in the newest snapshot
+/// and the segments. Returns the time of the last batch.
+fn scan(
+    dir: &Path,
+    is_control: bool,
+    mut visit: impl FnMut(Option<&[u8]>, Option<&[u8]>),
+) -> Result<Option<Timestamp>> {
+    let (partition, mut last_write) = (Partition::read(dir)?, None);
+    let others = partition.others.iter().map(|it| &it.path);
+    let snapshot = others.filter(|it| it.extension().is_some_and(|it| it == "checkpoint")).max();
+    for path in snapshot.into_iter().chain(partition.logs().map(|it| &it.1.path)) {
+        let mut scanner = Scanner::new(&LogFile::open(path)?, 0);
+        while let Some(head) = scanner.next_head()? {
+            last_write = head.max_timestamp;
+            if let Ok(Entry::Batch(batch)) = scanner.entry(&head)?
+                && batch.header().attributes().is_control() == is_control
+            {
+                let records = batch.records().into_iter().flatten().flatten();
+                records.for_each(|it| visit(it.key(), it.value()));
+            }
+        }
+    }
+    Ok(last_write)
 }
 
 fn deleted_topic(value: &[u8]) -> Option<Uuid> {
