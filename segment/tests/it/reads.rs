@@ -32,7 +32,7 @@ fn worked_segment(fixture: &Fixture, config: SegmentConfig) -> std::sync::Arc<Se
     active.seal().unwrap()
 }
 
-/// The table of `docs/format/segment.md#read`, as Kafka 4.4.0 answers.
+/// The rules of `docs/format/segment.md#read`, as Kafka 4.4.0 answers.
 #[test]
 fn a_slice_has_the_bytes_that_kafka_sends() {
     for config in [every_batch(), SegmentConfig::new(), every_batch().index_interval_bytes(200)] {
