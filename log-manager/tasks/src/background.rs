@@ -94,12 +94,15 @@ pub fn device_default(device: u64) -> io::Result<Arc<dyn Background>> {
     Ok(scheduler)
 }
 
-/// The default executor of a device, whose thread each task tries to spawn again.
+/// The default executor of a device, whose thread each task tries to spawn until it runs.
 #[derive(Debug)]
 struct Unstarted(u64, OnceLock<Arc<dyn Background>>);
 
 impl Background for Unstarted {
     fn after(&self, delay_ms: u64, task: Task) {
+        if let Some(started) = self.1.get() {
+            return started.after(delay_ms, task);
+        }
         match device_default(self.0) {
             Ok(started) => self.1.get_or_init(|| started).after(delay_ms, task),
             Err(_) => task.run(),
@@ -165,5 +168,5 @@ fn each_device_has_its_own_default_thread_up_to_the_limit() {
     assert!(threads[0] != threads[1] && threads[0] == threads[100]);
     assert_eq!(threads.iter().collect::<std::collections::HashSet<_>>().len(), MAX_DEFAULTS);
     let late = Lease::new(Some(Arc::new(Unstarted(1, OnceLock::new()))));
-    assert_eq!(thread_of(&late), threads[0]);
+    assert_eq!([thread_of(&late), thread_of(&late)], [threads[0]; 2]);
 }
