@@ -69,7 +69,7 @@ fn other_replicas_excuse_no_empty_one() {
     host.exits(1, "diff b/1 b/2 d").assert_stderr("offsets 0..9");
 }
 
-/// The check used to take a missing topic ID for another one, and so the topic for a deleted one.
+/// A missing topic ID is not a different one, so it proves no deletion.
 #[test]
 fn a_partition_that_was_saved_without_a_topic_id_is_compared() {
     for has_metadata in [true, false] {
@@ -103,7 +103,7 @@ fn only_intact_metadata_that_continues_the_backup_proves_a_deletion() {
     host.exits(1, "diff b d").assert_stderr("no replica");
 }
 
-/// The check used to discard the errors of reading the saved commits, and found no group to miss.
+/// Unreadable commits yield no groups, which must not pass for a backup without groups.
 #[test]
 fn unreadable_saved_commits_fail_the_check() {
     let host = Host::with_topic(&[FOREVER]);
