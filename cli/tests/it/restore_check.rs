@@ -141,3 +141,18 @@ fn a_replica_that_the_commit_check_cannot_read_fails_it() {
     host.write("d/__consumer_offsets-0/partition.metadata", "corrupt");
     host.run("diff b d --topic t").assert_stdout("incomplete");
 }
+
+/// A missing partition directory does not show that its groups belong to another node.
+#[test]
+fn only_the_assignment_excuses_a_missing_commit_partition() {
+    let host = Host::with_topic(&[FOREVER]);
+    host.commit(4);
+    host.exits(0, "backup d b");
+    host.remove("d/__consumer_offsets-0");
+    for (replica, code) in [(1, 1), (2, 0)] {
+        let offsets = topic("__consumer_offsets", Uuid::from_bytes([9; 16]), &[replica], 0);
+        host.node("d", &[configured(OLD, &[1], &[FOREVER]), offsets].concat());
+        let output = host.exits(code, "diff b d --topic t");
+        assert_eq!(output.stderr.contains("no commit for t-0"), code == 1);
+    }
+}

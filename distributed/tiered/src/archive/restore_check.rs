@@ -87,8 +87,7 @@ impl Check<'_> {
         // An unknown topic ID or an unreadable metadata log proves no deletion.
         let is_gone = !is_same && (ids.is_some() || (self.image.is_some() && topic.is_none()));
         let assigned = topic.and_then(|it| it.partition(id.partition));
-        let is_elsewhere =
-            assigned.zip(self.node.node_id()).is_some_and(|(it, own)| !it.replicas.contains(&own));
+        let is_elsewhere = self.is_elsewhere(&id.topic, id.partition);
         // Another cluster has its own internal topics.
         let is_foreign = is_gone || !(is_same || self.allows_deletions);
         if is_elsewhere || (is_foreign && InternalLog::of_topic(&id.topic).is_some()) {
@@ -149,7 +148,8 @@ impl Check<'_> {
         let wanted: BTreeSet<_> = wanted.map(|it| &it.topic).collect();
         for saved in self.findings.keep_problems(|it| source.group_offsets(it))? {
             let home = count.and_then(|it| group_partition(&saved.group, it));
-            if saved.is_share_group || home.is_some_and(|it| !replicas.contains_key(&it)) {
+            let is_foreign = |it| !replicas.contains_key(&it) && self.is_elsewhere(topic, it);
+            if saved.is_share_group || home.is_some_and(is_foreign) {
                 continue;
             }
             let own = local.get(&saved.group);
@@ -163,5 +163,11 @@ impl Check<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the node's metadata assigns a partition to other nodes only.
+    fn is_elsewhere(&self, topic: &str, partition: i32) -> bool {
+        let assigned = self.image.and_then(|it| it.topic(topic)?.partition(partition));
+        assigned.zip(self.node.node_id()).is_some_and(|(it, own)| !it.replicas.contains(&own))
     }
 }
