@@ -16,7 +16,8 @@ use crate::{Codec, Compressor, ControlRecord, Header, Offset, Record, SimpleReco
 /// The builder keeps its buffers across [`reset`](Self::reset), so it stops allocating once they
 /// have grown to the largest batch. Uncompressed output is byte-identical to Kafka's.
 ///
-/// It rejects the same input as Kafka's builder. A rejected record leaves the batch unchanged.
+/// It rejects the input that Kafka's builder rejects, and also offsets below the base offset and
+/// batches above `i32::MAX` bytes. A rejected record leaves the batch unchanged.
 ///
 /// Source: `MemoryRecordsBuilder` in Kafka.
 ///

@@ -226,8 +226,7 @@ impl BatchHeader {
 
     /// Returns `true` if the record count is zero. Readers ignore the payload of such a batch.
     ///
-    /// Compaction leaves empty batches to preserve a producer's sequence or the last offset of the
-    /// cleaned range.
+    /// Compaction leaves empty batches to preserve a producer's sequence or the log end offset.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.record_count.get() == 0

@@ -73,7 +73,7 @@ impl Config {
     ///
     /// The cap must be at least 8 MiB, and eight [segments](Self::segment_bytes). Segments default
     /// to a sixteenth of it, from 1 to 64 MiB, and an append must fit in one. Two segments' worth
-    /// is kept free for preallocation, and space returns one segment at a time.
+    /// is kept free for preallocation and requeued jobs, and space returns one segment at a time.
     ///
     /// A capped log cannot be compacted, and is not tiered.
     #[doc(alias = "max_size", alias = "capacity", alias = "backpressure")]
