@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Instant;
 
+use alluvium_segment::files::RECOVERY_POINTS;
 use anyhow::{Result, ensure};
 use serde_json::json;
 use xtask::workspace;
@@ -53,6 +54,8 @@ fn restart(
         replaced.try_for_each(fs::remove_file)?;
         disk::copy(&harness.data().join(&partition), &data.join(&partition))?;
     }
+    // A log without a recovery point is scanned whole, as if an operator had asked for that.
+    fs::copy(harness.data().join(RECOVERY_POINTS), data.join(RECOVERY_POINTS))?;
     disk::evict(&data)?;
     let before = disk::log_bytes(&harness.data())?;
     let (broker, start) = spawn(&data, &log)?;
