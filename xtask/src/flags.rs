@@ -205,17 +205,19 @@ xflags::xflags! {
             optional --full
             /// Compares with Kafka's log in a warm JVM instead, using the same batches.
             optional --vs-kafka
-            /// Compares with commitlog, raft-engine, okaywal, SQLite and kafka-protocol instead.
+            /// Compares with other crates, SQLite and an earlier release of the store instead.
             optional --vs-peers
             /// Runs the crates' criterion benchmarks instead. Takes only `--only` and `--smoke`.
             optional --micro
             /// Runs the baselines, Kafka's log, the other crates and both brokers.
             optional --all
+            /// Runs the benchmarks whose figures the README and the docs show.
+            optional --published
             /// Runs one round on tiny inputs in a debug build. The figures are meaningless.
             optional --smoke
             /// Saves the results as JSON Lines here; default `target/xtask/bench.jsonl`.
             optional --out file: PathBuf
-            /// Measures nothing, and generates the benchmark pages from saved results.
+            /// Measures nothing, and generates the published figures from saved results.
             optional --report results: PathBuf
             /// Prints one JSON object per line instead of a table.
             optional --json

@@ -55,7 +55,10 @@ fn tools() -> Result<()> {
         let dir = manifest.parent().context("a manifest has no directory")?;
         workspace::run(workspace::command(executable).current_dir(dir).arg("--quiet"))?;
     }
-    Ok(())
+    // This separate workspace checks the published figures against the saved results.
+    let mut report = workspace::cargo();
+    report.args(["test", "--quiet", "--manifest-path=xtask/report/Cargo.toml", "--target-dir"]);
+    workspace::run(report.arg(workspace::target().join("report")))
 }
 
 /// Returns the [`executables`] of the crates under `xtask`.

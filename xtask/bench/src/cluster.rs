@@ -4,6 +4,7 @@ pub(crate) mod producer;
 mod security;
 mod side;
 
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -63,18 +64,8 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
     let groups: &[Group] = if flags.baseline.is_some() { &[REGRESSION] } else { &GROUPS };
     let mut benches = groups.iter().flat_map(|it| it.0);
     ensure!(benches.any(|it| it.0.contains(only)), "no benchmark name contains `{only}`");
-    let (bench, profile) =
-        if flags.smoke { (Bench::smoke(), "dev") } else { (Bench::new(0), "bench") };
-    let broker = flags
-        .broker
-        .clone()
-        .map_or_else(|| workspace::build_with(profile, "alluvium-broker"), Ok)?;
-    let ready = |broker| {
-        let mut programs = Programs::ready(Some(broker))?;
-        programs.is_measured = true;
-        anyhow::Ok(programs)
-    };
-    let programs = [ready(&broker)?, ready(flags.baseline.as_ref().unwrap_or(&broker))?];
+    let bench = if flags.smoke { Bench::smoke() } else { Bench::new(0) };
+    let brokers = [flags.broker.as_deref(), flags.baseline.as_deref().or(flags.broker.as_deref())];
     let flags = flags::Bench {
         out: flags.out.clone().or_else(|| Some(workspace::scratch().join("cluster.jsonl"))),
         only: flags.only.clone(),
@@ -83,17 +74,43 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         vs_peers: false,
         micro: false,
         all: false,
+        published: false,
         full: false,
         report: None,
         json: false,
         strict: false,
         slices: None,
     };
-    let mut results = Results::create(&flags)?;
-    for &(benches, setups) in groups {
-        results.measure_with(|| Clusters::start(&programs, &bench, setups), benches)?;
-    }
+    let mut results = Results::create(&flags, None)?;
+    measure(groups, brokers, &bench, &mut results)?;
     results.finish()
+}
+
+/// Runs the selected comparisons with Kafka, as part of a longer run.
+pub(crate) fn compare(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
+    measure(&GROUPS, [None; 2], bench, results)
+}
+
+/// Measures each group. A side without an executable in `brokers` uses a build of the working tree.
+fn measure(
+    groups: &[Group],
+    brokers: [Option<&Path>; 2],
+    bench: &Bench,
+    results: &mut Results<'_>,
+) -> Result<()> {
+    let ready = |broker: Option<&Path>| {
+        let profile = if bench.is_smoke() { "dev" } else { "bench" };
+        let build = || workspace::build_with(profile, "alluvium-broker");
+        let broker = broker.map_or_else(build, |it| Ok(it.to_owned()))?;
+        let mut programs = Programs::ready(Some(&broker))?;
+        programs.is_measured = true;
+        anyhow::Ok(programs)
+    };
+    for &(benches, setups) in groups {
+        let start = || Clusters::start(&[ready(brokers[0])?, ready(brokers[1])?], bench, setups);
+        results.measure_with(start, benches)?;
+    }
+    Ok(())
 }
 
 /// Both clusters, indexed by [`Turn`]. One is idle while the other is measured.

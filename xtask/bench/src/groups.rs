@@ -15,8 +15,8 @@ type Modules = &'static [&'static [(&'static str, Run)]];
 /// The benchmarks under one heading.
 pub(super) struct Group {
     pub(super) title: &'static str,
-    /// A core crate's benchmark in the summary, and what it compares.
-    pub(super) headline: Option<(&'static str, &'static str)>,
+    /// A core crate's benchmarks in the summary, and what each compares.
+    pub(super) headlines: &'static [(&'static str, &'static str)],
     default: Modules,
     /// The benchmarks that `--full` adds.
     full: Modules,
@@ -26,27 +26,33 @@ pub(super) struct Group {
 pub(super) const GROUPS: &[Group] = &[
     Group {
         title: "record-format",
-        headline: Some(("walk-16KiB-batches", "parse and verify batches vs crc32c")),
+        headlines: &[("walk-16KiB-batches", "parse and verify batches vs crc32c")],
         default: &[walk::BENCHES, iterate::BENCHES],
         full: &[],
     },
     Group {
         title: "sparse-index",
-        headline: Some(("index-lookup-1.3M", "offset lookup vs Vec search")),
+        headlines: &[("index-lookup-1.3M", "offset lookup vs Vec search")],
         default: &[lookup::BENCHES],
         full: &[],
     },
     Group {
         title: "segment",
-        headline: Some(("segment-append-verified-16KiB", "append vs pwrite")),
+        headlines: &[("segment-append-verified-16KiB", "append vs pwrite")],
         default: &[append::BENCHES],
         full: &[],
     },
     Group {
         title: "recovery",
-        headline: Some(("recover-1GiB-1-thread", "crash recovery vs cached read and CRC")),
+        headlines: &[
+            ("recover-1GiB-1-thread", "full scan vs cached read and CRC"),
+            ("recover-1GiB-disk", "full scan vs disk read, then the same"),
+            ("recover-1GiB-resumed", "resumed restart vs full scan"),
+        ],
         default: &[
             recover::BENCHES,
+            #[cfg(target_os = "linux")]
+            recover::COSTS,
             #[cfg(target_os = "linux")]
             cold::RECOVERY,
         ],
@@ -54,7 +60,7 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         title: "log-manager",
-        headline: Some(("leader-append-16KiB", "leader append vs pwrite")),
+        headlines: &[("leader-append-16KiB", "leader append vs pwrite")],
         default: &[
             leader::BENCHES,
             read::BENCHES,
@@ -73,33 +79,37 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         title: "cleaner",
-        headline: Some(("compact-1GiB", "compaction vs synced copy")),
+        headlines: &[("compact-1GiB", "compaction vs synced copy")],
         default: &[compact::BENCHES],
         full: &[],
     },
     #[cfg(target_os = "linux")]
     Group {
         title: "zerocopy-net",
-        headline: Some(("serve-1MiB", "fetch response vs sendfile loop")),
+        headlines: &[("serve-1MiB", "fetch response vs sendfile loop")],
         default: &[serve::BENCHES, fetch::crates::BENCHES],
         full: &[fetch::crates::VARIANTS, fetch::slices::BENCHES],
     },
-    Group { title: "store", headline: None, default: &[store::BENCHES], full: &[] },
+    Group { title: "store", headlines: &[], default: &[store::BENCHES], full: &[] },
     Group {
         title: "cli",
-        headline: None,
+        headlines: &[],
         default: &[],
         full: &[verify::BENCHES, compressed::VERIFICATION, search::BENCHES],
     },
     // Last, because deleting many files slows down inode allocation on ext4.
-    Group { title: "log-manager, at scale", headline: None, default: &[], full: &[scale::BENCHES] },
+    Group { title: "log-manager, at scale", headlines: &[], default: &[], full: &[scale::BENCHES] },
 ];
 
 impl Group {
     /// Returns the benchmarks that `flags` enable. The caller still filters them by `--only`.
     pub(super) fn benches(&self, flags: &flags::Bench) -> Vec<(&'static str, Run)> {
-        let is_full =
-            flags.full || flags.all || flags.smoke || flags.strict || flags.only.is_some();
+        let is_full = flags.full
+            || flags.all
+            || flags.published
+            || flags.smoke
+            || flags.strict
+            || flags.only.is_some();
         [self.default, if is_full { self.full } else { &[] }].concat().concat()
     }
 }
@@ -116,8 +126,10 @@ mod tests {
 
     #[test]
     fn the_default_run_has_the_headline_of_each_core_crate() {
-        let has_headline =
-            |it: &&Group| it.headline.is_some_and(|(name, _)| names(it, "bench").contains(&name));
+        for group in GROUPS {
+            assert!(group.headlines.iter().all(|it| names(group, "bench").contains(&it.0)));
+        }
+        let has_headline = |it: &&Group| !it.headlines.is_empty();
         let titles: Vec<_> = GROUPS.iter().filter(has_headline).map(|it| it.title).collect();
         assert_eq!(
             titles.join(" "),
@@ -130,11 +142,14 @@ mod tests {
         let path = xtask::workspace::root().join("docs/reference/benchmarks/results.jsonl");
         let text = std::fs::read_to_string(path).unwrap();
         let rows: Vec<serde_json::Value> = text.lines().map(|it| it.parse().unwrap()).collect();
-        let comparisons = ["kafka-", "peer-", "durable-", "queue-", "keys-", "broker-"];
+        let comparisons = [
+            "kafka-", "peer-", "durable-", "queue-", "keys-", "broker-", "restart-", "fetch-",
+            "cluster-",
+        ];
         let mut published: Vec<_> = rows.iter().filter_map(|it| it["bench"].as_str()).collect();
         published.retain(|name| !comparisons.iter().any(|it| name.starts_with(it)));
         assert!(!published.is_empty());
-        for flag in ["--full", "--all", "--smoke", "--strict", "--only x"] {
+        for flag in ["--full", "--all", "--published", "--smoke", "--strict", "--only x"] {
             let task = format!("bench {flag}");
             let run: Vec<_> = GROUPS.iter().flat_map(|it| names(it, &task)).collect();
             for name in &published {

@@ -85,26 +85,28 @@ fn run(flags: &flags::Bench) -> Result<()> {
     }
     if let Some(results) = &flags.report {
         let mut report = workspace::command(build_tool("report", "dev")?);
-        return workspace::run(report.arg(std::path::absolute(results)?).arg("docs/reference"));
+        return workspace::run(report.arg("write").arg(std::path::absolute(results)?));
     }
     let bench = if flags.smoke { Bench::smoke() } else { Bench::new(flags.slices.unwrap_or(0)) };
-    let mut results = Results::create(flags)?;
-    if flags.all || flags.vs_kafka {
+    let published = flags.published.then(published_names).transpose()?;
+    let mut results = Results::create(flags, published)?;
+    let all = flags.all || flags.published;
+    if all || flags.vs_kafka {
         results.heading("compared with Kafka's log");
         vs_kafka::run(&bench, &mut results)?;
     }
-    if flags.all || flags.vs_peers {
+    if all || flags.vs_peers {
         results.heading("compared with other crates");
         vs_peers::run(&bench, &mut results)?;
         durable::run(&bench, &mut results)?;
         queue::run(&bench, &mut results)?;
         keys::run(&bench, &mut results)?;
     }
-    if flags.all {
+    if all {
         results.heading("compared with a Kafka broker");
         broker::run(&bench, &mut results)?;
     }
-    if flags.all || !(flags.vs_kafka || flags.vs_peers) {
+    if all || !(flags.vs_kafka || flags.vs_peers) {
         for group in groups::GROUPS {
             results.heading(group.title);
             for (name, run) in group.benches(flags) {
@@ -112,21 +114,34 @@ fn run(flags: &flags::Bench) -> Result<()> {
             }
         }
     }
-    if flags.all || flags.vs_peers {
+    if all || flags.vs_peers {
         results.heading("compared with an earlier release");
         vs_release::run(&bench, &mut results)?;
     }
     #[cfg(target_os = "linux")]
-    if flags.only.as_ref().is_some_and(|it| it.contains("restart")) {
+    let is_named =
+        |group| flags.published || flags.only.as_ref().is_some_and(|it| it.contains(group));
+    #[cfg(target_os = "linux")]
+    if is_named("restart") {
         results.heading("restart after a crash");
         restart::run(&bench, &mut results)?;
     }
     #[cfg(target_os = "linux")]
-    if flags.only.as_ref().is_some_and(|it| it.contains("fetch")) {
+    if is_named("fetch") {
         results.heading("fetches, compared with a Kafka broker");
         fetch::brokers::run(&bench, &mut results)?;
     }
+    if flags.published {
+        results.heading("compared with a Kafka cluster");
+        cluster::compare(&bench, &mut results)?;
+    }
     results.finish()
+}
+
+/// Returns the benchmarks that the README and the docs name.
+fn published_names() -> Result<Vec<String>> {
+    let names = workspace::output(workspace::command(build_tool("report", "dev")?).arg("names"))?;
+    Ok(String::from_utf8(names)?.lines().map(str::to_owned).collect())
 }
 
 type Run = fn(&Bench, &'static str) -> Result<Outcome>;

@@ -1,13 +1,20 @@
-//! Crash recovery. Baseline: reading and checksumming 256 KiB chunks on as many threads.
+//! Crash recovery. Baseline: reading and checksumming cached 256 KiB chunks on as many threads.
+//!
+//! Recovery also compares the cached pages with the disk, so that baseline sets no target.
+
+#[cfg(target_os = "linux")]
+mod costs;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::{Log, LogConfig};
 use alluvium_record_format::crc32c as our_crc;
 use anyhow::{Context, Result, ensure};
 
+#[cfg(target_os = "linux")]
+pub(super) use self::costs::BENCHES as COSTS;
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches};
 use super::crc_pass::{CHUNK_BYTES, Crc, LOG, corrupt, read_range, sum};
@@ -35,11 +42,10 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
     check_validation(&dir, threads)?;
     let log = path.join(LOG);
     let bytes = fs::metadata(&log).context("cannot stat the log")?.len();
-    let target = if threads == 1 { Target(0.8) } else { Target(0.9) };
     bench.fewer(101).pair(
         name,
         (mib(bytes), "MiB/s"),
-        target,
+        Target::NONE,
         || {
             let recovered = recover(&dir, &path, threads)?;
             ensure!(recovered == end, "the log ends at {recovered}, not at {end}");
@@ -51,14 +57,24 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
 
 /// Writes a log without closing it, and returns its directory and end offset.
 fn fill(dir: &LogDir, partition: &str, bytes: u64) -> Result<(PathBuf, u64)> {
+    let log = create(dir, partition, None)?;
+    grow(&log, bytes)?;
+    Ok((dir.path().join(partition), log.log_end_offset().get().unsigned_abs()))
+}
+
+fn create(dir: &LogDir, partition: &str, budget_bytes: Option<u64>) -> Result<Log> {
     let config = LogConfig::builder().segment_bytes(1 << 30).build()?;
-    let log = dir.log(partition, dir.options().config(config).recovery_budget_bytes(None))?;
+    dir.log(partition, dir.options().config(config).recovery_budget_bytes(budget_bytes))
+}
+
+/// Appends until the log's only segment has `bytes`.
+fn grow(log: &Log, bytes: u64) -> Result<()> {
     let mut batches = Batches::build(256, BATCH_BYTES)?.copies();
     while log.size_bytes() < bytes {
-        append_all(&log, &mut batches)?;
+        append_all(log, &mut batches)?;
     }
     ensure!(log.segment_count() == 1, "the log has rolled");
-    Ok((dir.path().join(partition), log.log_end_offset().get().unsigned_abs()))
+    Ok(())
 }
 
 /// Checks that validation is active: recovery must truncate at a flipped bit.

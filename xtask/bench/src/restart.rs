@@ -4,7 +4,7 @@
 
 mod appends;
 mod broker;
-mod disk;
+pub(crate) mod disk;
 mod loads;
 
 use std::collections::BTreeMap;
@@ -55,8 +55,6 @@ pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
         Ok(Harness {
             bench: bench.clone(),
             ours: PROGRAM.build_current()?,
-            // The targets refer to the last release without resume points.
-            release: PROGRAM.build_release(4)?,
             kafka: Kafka::ready()?,
             dir,
             crashed: None,
@@ -78,7 +76,6 @@ enum Side {
 struct Harness {
     bench: Bench,
     ours: PathBuf,
-    release: PathBuf,
     kafka: Kafka,
     dir: LogDir,
     /// The writer of the data directory, its MiB per partition, and its last output.
@@ -117,14 +114,15 @@ impl Harness {
         self.dir.path().join("data")
     }
 
-    fn command(&self, side: Side, step: &str, dir: &Path) -> Command {
+    fn command(&self, side: Side, step: &str, dir: &Path) -> Result<Command> {
         let mut command = match side {
             Side::Ours => workspace::command(&self.ours),
-            Side::Release => workspace::command(&self.release),
+            // The targets refer to the last release without resume points.
+            Side::Release => workspace::command(PROGRAM.build_release(4)?),
             Side::Kafka => self.kafka.measured_java("harness.Restart"),
         };
         command.arg(step).arg(dir);
-        command
+        Ok(command)
     }
 
     /// Deletes the logs, so that no turn pays for the writes of the previous one.
@@ -139,7 +137,7 @@ impl Harness {
         let [mib, pause_s] = [work.mib, work.pause_s].map(|it| self.bench.size(it).to_string());
         let rate = work.mib_per_s.map_or_else(|| "Infinity".into(), |it| it.to_string());
         let args = [work.partitions.to_string(), mib, rate, pause_s];
-        Figures::of(self.command(side, "append", &self.data()).args(args))
+        Figures::of(self.command(side, "append", &self.data())?.args(args))
     }
 
     /// Lets `side` grow each partition to `mib` and crash. Returns the writer's output.

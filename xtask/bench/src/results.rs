@@ -16,6 +16,8 @@ use super::summary;
 /// The results of one run.
 pub(super) struct Results<'a> {
     flags: &'a flags::Bench,
+    /// The exact names that `--published` selects.
+    published: Option<Vec<String>>,
     /// Created on the first result, so that a mistyped `--only` leaves an existing file intact.
     file: Option<File>,
     /// The heading to print before the next selected benchmark.
@@ -27,13 +29,14 @@ pub(super) struct Results<'a> {
 
 impl<'a> Results<'a> {
     /// Starts a run and prints the table header.
-    pub(super) fn create(flags: &'a flags::Bench) -> Result<Self> {
+    pub(super) fn create(flags: &'a flags::Bench, published: Option<Vec<String>>) -> Result<Self> {
         fs::create_dir_all(workspace::scratch())?;
         if !flags.json {
             println!("{}", Outcome::HEAD);
         }
         Ok(Self {
             flags,
+            published,
             file: None,
             heading: None,
             start: Instant::now(),
@@ -54,7 +57,8 @@ impl<'a> Results<'a> {
         run: impl FnOnce() -> Result<Outcome>,
     ) -> Result<()> {
         let only = self.flags.only.as_deref().unwrap_or_default();
-        if !only.split(',').any(|it| name.contains(it)) {
+        let is_listed = self.published.as_ref().is_none_or(|all| all.iter().any(|it| it == name));
+        if !is_listed || !only.split(',').any(|it| name.contains(it)) {
             return Ok(());
         }
         if let Some(title) = self.heading.take() {

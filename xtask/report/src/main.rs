@@ -1,55 +1,75 @@
-//! Fills the tables and draws the charts of the benchmark pages from saved results.
+//! Generates the published figures and charts from saved results. Run it in the repository's root.
+//!
+//! The pages decide what is published: `names` lists the benchmarks that they show, and `write`
+//! fills them in.
 
 mod chart;
+mod link;
 mod page;
+mod run;
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::Value;
 
-use crate::page::Coverage;
+use crate::run::Run;
 
-const PAGES: [(&str, Coverage); 2] =
-    [("benchmark-tables.md", Coverage::All), ("benchmarks.md", Coverage::Selected)];
+const README: &str = "README.md";
+const PAGES: [&str; 3] = [README, "docs/how-the-log-works.md", "docs/reference/benchmarks.md"];
 
 fn main() -> Result<()> {
-    let args: Vec<PathBuf> = std::env::args_os().map(PathBuf::from).collect();
-    let [_, results, docs] = &args[..] else { bail!("usage: alluvium-report RESULTS DOCS_DIR") };
-    let read = |path: &PathBuf| {
-        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
-    };
-    let saved = read(results)?;
-    let lines: Result<Vec<Value>, _> =
-        serde_json::Deserializer::from_str(&saved).into_iter().collect();
-    let lines = lines.with_context(|| format!("{} is not JSON Lines", results.display()))?;
-    let (run, rows) = lines.split_first().context("the results file is empty")?;
-    ensure!(run["smoke"] == false, "expected the results of `bench --all` without `--smoke`");
-    // Fill both pages before writing either, so that a missing row changes nothing.
-    let mut pages = Vec::new();
-    for (name, coverage) in PAGES {
-        let path = docs.join(name);
-        let page = page::fill(&read(&path)?, text(&run["machine"]), rows, coverage)
-            .with_context(|| format!("cannot fill {}", path.display()))?;
-        pages.push((path, page));
-    }
-    fs::create_dir_all(docs.join("benchmarks"))?;
-    for (path, page) in pages {
-        for chart in &page.charts {
-            chart.draw(docs)?;
+    let (args, root): (Vec<_>, _) = (std::env::args().skip(1).collect(), Path::new("."));
+    match &args[..] {
+        [task] if task == "names" => {
+            for name in published(root)? {
+                println!("{name}");
+            }
         }
-        fs::write(path, page.text)?;
+        [task, results] if task == "write" => {
+            // Every file is generated before any is written, so that an error changes nothing.
+            for (path, text) in generate(root, &Run::parse(&read(results.as_ref())?)?)? {
+                fs::write(&path, text)
+                    .with_context(|| format!("cannot write {}", path.display()))?;
+            }
+        }
+        _ => bail!("usage: alluvium-report names | write RESULTS"),
     }
     Ok(())
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+/// Returns the names of the benchmarks that the pages show.
+fn published(root: &Path) -> Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for page in PAGES {
+        names.extend(page::names(&read(&root.join(page))?).map(str::to_owned));
+    }
+    Ok(names)
 }
 
-fn number(value: &Value) -> f64 {
-    value.as_f64().unwrap_or(f64::NAN)
+/// Returns the path and the new content of each page and chart.
+fn generate(root: &Path, run: &Run) -> Result<Vec<(PathBuf, String)>> {
+    run.check_published(&published(root)?)?;
+    let mut files = Vec::new();
+    for name in PAGES {
+        let path = root.join(name);
+        let old = read(&path)?;
+        if let Some(worst) = run.worst_comparison().filter(|_| name == README) {
+            let is_shown = page::names(&old).any(|it| it == worst);
+            ensure!(is_shown, "add `{worst}`, the worst comparison, to the README's table");
+        }
+        let page = page::fill(&old, run).with_context(|| format!("cannot fill {name}"))?;
+        for chart in &page.charts {
+            files.push((path.with_file_name(&chart.file), chart.draw()?));
+        }
+        files.push((path, page.text));
+    }
+    Ok(files)
+}
+
+fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Formats a figure with about three significant digits.
@@ -59,5 +79,16 @@ fn figure(value: f64) -> String {
         10.0.. => format!("{value:.1}"),
         0.0.. => format!("{value:.2}"),
         _ => String::new(),
+    }
+}
+
+#[test]
+fn the_pages_and_charts_show_the_saved_results() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let results = "docs/reference/benchmarks/results.jsonl";
+    let run = Run::parse(&read(&root.join(results)).unwrap()).unwrap();
+    for (path, text) in generate(&root, &run).unwrap() {
+        let is_current = read(&path).unwrap() == text;
+        assert!(is_current, "{}: run `cargo xtask bench --report {results}`", path.display());
     }
 }

@@ -1,13 +1,15 @@
-//! Rewrites the generated parts of a page.
+//! Rewrites the generated parts of a page: its tables, its [`link`]ed figures and its machine line.
 //!
 //! In a table whose first column is `Benchmark`, the author writes each row's name and description,
-//! and the other column headings select the figures. An image charts the table that follows it.
+//! and the other column headings select the figures. An image in `benchmarks/` charts the table
+//! that follows it.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use serde_json::Value;
 
 use crate::chart::Chart;
-use crate::{figure, number, text};
+use crate::run::{Run, number, text};
+use crate::{figure, link};
 
 /// The new text and the charts that it links to.
 #[derive(Default)]
@@ -16,93 +18,74 @@ pub(crate) struct Page<'a> {
     pub(crate) charts: Vec<Chart<'a>>,
 }
 
-/// Whether a page must list every result of a run.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Coverage {
-    All,
-    Selected,
+/// A line of a page.
+struct Line<'a> {
+    text: &'a str,
+    /// Empty outside a table.
+    cells: Vec<&'a str>,
+    /// In a row of a `Benchmark` table, the benchmark's name and the headings of the figures.
+    benchmark: Option<(&'a str, Vec<&'a str>)>,
 }
 
-/// The runs that are saved in separate files: the prefix of their names, and their machine line.
-const RUNS: [(&str, &str); 5] = [
-    ("fetch-", "Fetch machine:"),
-    ("restart-", "Restart machine:"),
-    ("cluster-secured-", "Secured cluster machine:"),
-    ("cluster-", "Cluster machine:"),
-    ("", "Machine:"),
-];
+fn lines(page: &str) -> impl Iterator<Item = Line<'_>> {
+    let mut columns = None;
+    page.lines().map(move |text| {
+        let row = text.strip_prefix('|').and_then(|it| it.strip_suffix('|'));
+        let cells: Vec<_> = row.into_iter().flat_map(|it| it.split('|')).map(str::trim).collect();
+        match &cells[..] {
+            ["Benchmark", _, rest @ ..] => columns = Some(rest.to_vec()),
+            [] => columns = None,
+            _ => {}
+        }
+        let name = cells.first().and_then(|it| it.strip_prefix('`')?.strip_suffix('`'));
+        Line { text, cells, benchmark: name.zip(columns.clone()) }
+    })
+}
 
-/// Fills in the figures of one run. Fails if a row has no result, or a required row is missing.
-pub(crate) fn fill<'a>(
-    old: &str,
-    machine: &str,
-    rows: &'a [Value],
-    coverage: Coverage,
-) -> Result<Page<'a>> {
-    let (mut page, mut unlisted) = (Page::default(), rows.iter().collect::<Vec<_>>());
-    let (mut columns, mut chart) = (Vec::new(), None::<Chart<'_>>);
-    let heading_of = |name: &str| RUNS.iter().find(|run| name.starts_with(run.0)).map(|run| run.1);
-    let mut headings: Vec<_> =
-        rows.iter().filter_map(|it| heading_of(text(&it["bench"]))).collect();
-    if headings.is_empty() {
-        headings.extend(heading_of(""));
-    }
-    for line in old.lines() {
-        let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let mut new = line.to_owned();
-        match cells[..] {
-            ["Benchmark", _, ref rest @ ..] => columns = rest.to_vec(),
-            [""] if !columns.is_empty() => {
-                columns.clear();
-                page.charts.extend(chart.take());
-            }
-            [name, _, ..]
-                if !columns.is_empty()
-                    && name
-                        .strip_prefix('`')
-                        .and_then(heading_of)
-                        .is_some_and(|it| !headings.contains(&it)) =>
-            {
-                // The row and its chart belong to the other run.
-                chart = None;
-            }
-            [name, label, ..] if !columns.is_empty() && name.starts_with('`') => {
-                let at = unlisted.iter().position(|row| row["bench"] == name.trim_matches('`'));
-                let row = unlisted.remove(at.with_context(|| format!("no result for {name}"))?);
+/// Returns the benchmarks that a page shows.
+pub(crate) fn names(page: &str) -> impl Iterator<Item = &str> {
+    lines(page).flat_map(|line| {
+        let linked = link::find(line.text).flat_map(link::Link::names);
+        line.benchmark.map(|it| it.0).into_iter().chain(linked)
+    })
+}
+
+/// Fills in the figures. Fails if one has no result.
+pub(crate) fn fill<'a>(old: &str, run: &'a Run) -> Result<Page<'a>> {
+    let (mut page, mut chart) = (Page::default(), None::<Chart<'_>>);
+    for line in lines(old) {
+        let (new, bar) = match (&line.benchmark, &line.cells[..]) {
+            (Some((name, columns)), [_, label, ..]) => {
+                let row = run.row(name)?;
                 let figures: Vec<_> = columns.iter().map(|column| cell(column, row)).collect();
-                new = format!("| {name} | {label} | {} |", figures.join(" | "));
-                if let Some(chart) = &mut chart {
-                    chart.add(label, row);
-                }
+                (format!("| `{name}` | {label} | {} |", figures.join(" | ")), Some((*name, *label)))
             }
-            _ => match headings.iter().find(|heading| line.starts_with(**heading)) {
-                Some(heading) => new = format!("{heading} {machine}."),
-                None => chart = Chart::parse(line).or(chart),
-            },
+            _ if line.text.starts_with("Machine:") => (format!("Machine: {}.", run.machine), None),
+            (_, cells) => {
+                let name = link::find(line.text).next().map(|it| it.title);
+                (link::fill(line.text, run)?, name.zip(cells.first().copied()))
+            }
+        };
+        if let Some((chart, (name, label))) = chart.as_mut().zip(bar) {
+            chart.add(label, run.row(name)?);
+        } else if line.cells.is_empty() {
+            page.charts.extend(chart.take_if(|it| !it.is_empty()));
+            chart = Chart::parse(line.text).or(chart);
         }
         page.text += &(new + "\n");
     }
     page.charts.extend(chart);
-    let names: Vec<_> = unlisted.iter().map(|row| text(&row["bench"])).collect();
-    ensure!(
-        coverage == Coverage::Selected || names.is_empty(),
-        "add table rows for: {}",
-        names.join(", ")
-    );
     Ok(page)
 }
 
 fn cell(column: &str, row: &Value) -> String {
     let shown = |value: &Value| figure(number(value));
-    let speed = number(&row["speed"]);
-    let (limit, quartiles) = (&row["counts"]["limit"], &row["speed_quartiles"]);
+    let (speed, quartiles) = (shown(&row["speed"]), &row["speed_quartiles"]);
     match column {
-        _ if row["error"].is_string() => "failed".to_owned(),
         "Result" => format!("{} {}", shown(&row["ours"]), text(&row["unit"])),
-        "Speed" if row["rounds"] == 1 => figure(speed),
-        "Speed" => format!("{} ({}–{})", figure(speed), shown(&quartiles[0]), shown(&quartiles[1])),
-        "Noise" => shown(&row["twin_against_itself"]),
-        "Limit" => shown(limit),
+        "Speed" if row["rounds"] == 1 => speed,
+        "Speed" => format!("{speed} ({}–{})", shown(&quartiles[0]), shown(&quartiles[1])),
+        "Limit" => shown(&row["counts"]["limit"]),
         "Details" => {
             let labels = row["labels"].as_array().into_iter().flatten();
             let count =
@@ -116,40 +99,41 @@ fn cell(column: &str, row: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
-    use super::Coverage::{All, Selected};
-    use super::fill;
+    use super::*;
+    use crate::run::tests::run;
 
     const PAGE: &str = "| Benchmark | Work | Speed | Limit |\n|---|\n| `a` | Append | 9 | |\n";
+    const RESULT: &str = r#"{"bench": "a", "speed": 0.5, "counts": {"limit": 2.0}, "rounds": 1}"#;
 
     #[test]
     fn the_column_headings_select_the_figures() {
-        let rows = [json!({"bench": "a", "speed": 0.5, "counts": {"limit": 2.0}, "rounds": 1})];
-        let text = fill(PAGE, "", &rows, All).unwrap().text;
+        let text = fill(PAGE, &run(RESULT)).unwrap().text;
         assert!(text.ends_with("| `a` | Append | 0.50 | 2.00 |\n"), "{text}");
     }
 
     #[test]
-    fn each_run_fills_only_its_own_rows() {
-        let old = format!("{PAGE}| `cluster-a` | Produce | 7 | |\n");
-        for (name, kept) in [("a", "Produce | 7 |"), ("cluster-a", "Append | 9 |")] {
-            let rows = [json!({"bench": name, "speed": 3.0, "rounds": 1})];
-            let text = fill(&old, "", &rows, All).unwrap().text;
-            assert!(text.contains(kept) && text.contains("| 3.00 |"), "{text}");
-        }
+    fn a_missing_or_failed_result_leaves_no_stale_row() {
+        assert!(fill(PAGE, &run("")).is_err());
+        assert!(fill(PAGE, &run(r#"{"bench": "a", "error": "no disk"}"#)).is_err());
     }
 
     #[test]
-    fn a_selection_may_omit_results_but_has_no_stale_row() {
-        let rows = [json!({"bench": "a"}), json!({"bench": "b"})];
-        assert!(fill(PAGE, "", &rows, Selected).is_ok());
-        assert!(fill(PAGE, "", &rows[1..], Selected).is_err());
+    fn other_tables_name_no_benchmark() {
+        let page = format!("{PAGE}\n| Key | Default |\n|---|\n| `b` | 1 |\n");
+        assert_eq!(names(&page).collect::<Vec<_>>(), ["a"]);
     }
 
     #[test]
-    fn no_result_is_omitted_or_left_stale() {
-        assert!(fill(PAGE, "", &[], All).is_err());
-        assert!(fill(PAGE, "", &[json!({"bench": "a"}), json!({"bench": "b"})], All).is_err());
+    fn a_chart_has_the_rows_of_the_next_table_only() {
+        let row = r#"| Linked | [1×](benchmarks.md#x "a") |"#;
+        let old =
+            format!("![Drawn](pictures/a.svg)\n![Speed](benchmarks/a.svg)\n\n{row}\n\n{PAGE}");
+        let run = run(RESULT);
+        let [chart] = &fill(&old, &run).unwrap().charts[..] else { panic!("expected one chart") };
+        let svg = chart.draw().unwrap();
+        assert!(
+            svg.contains("Linked") && svg.contains("0.50×") && !svg.contains("Append"),
+            "{svg}"
+        );
     }
 }

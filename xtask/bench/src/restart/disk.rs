@@ -15,7 +15,7 @@ const THREADS: usize = 2;
 
 /// Copies a directory for a recovery to modify. Log files are hard links: they hold only complete
 /// batches, so recovery does not change them.
-pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to)?;
     let mut others = Vec::new();
     for path in workspace::entries(from)? {
