@@ -1,5 +1,8 @@
 //! A temporary log directory on the build's disk.
 
+#[cfg(target_os = "linux")]
+pub(crate) mod disk;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -4,7 +4,6 @@
 
 mod appends;
 mod broker;
-pub(crate) mod disk;
 mod loads;
 
 use std::collections::BTreeMap;

@@ -14,9 +14,8 @@ use super::{LOG_BYTES, create, fill, grow, read, recover};
 use crate::Run;
 use crate::contest::{Contest, Turn};
 use crate::crc_pass::{LOG, page_aligned, sum};
-use crate::log_dir::LogDir;
+use crate::log_dir::{LogDir, disk};
 use crate::pair::{Bench, Outcome};
-use crate::restart::disk;
 use crate::units::{mib, seconds};
 
 pub(crate) const BENCHES: &[(&str, Run)] =

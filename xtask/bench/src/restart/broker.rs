@@ -14,10 +14,11 @@ use xtask_rig::procfs;
 use xtask_rig::wait::{TIMEOUT, poll};
 use xtask_rig::wire::{connect, read_frame, request};
 
-use super::{Figures, Harness, PARTITION_MIB, PARTITIONS, Side, disk, loads};
+use super::{Figures, Harness, PARTITION_MIB, PARTITIONS, Side, loads};
 use crate::batches::ONE_RECORD;
 use crate::broker::client::current_batches;
 use crate::cluster::producer::Producer;
+use crate::log_dir::disk;
 use crate::outcome::Outcome;
 use crate::units::mib;
 

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::{Figures, Harness, PARTITION_MIB, PARTITIONS, Side, Workload, disk};
+use super::{Figures, Harness, PARTITION_MIB, PARTITIONS, Side, Workload};
+use crate::log_dir::disk;
 use crate::outcome::Outcome;
 use crate::units::{mib, seconds};
 

@@ -33,8 +33,8 @@ pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Syncs all files, and evicts them from the page cache.
-pub(super) fn evict(dir: &Path) -> Result<()> {
-    for path in files(dir)? {
+pub(crate) fn evict(dir: &Path) -> Result<()> {
+    for path in workspace::files_below(dir)? {
         let file = File::open(path)?;
         file.sync_all()?;
         fadvise(&file, 0, None, Advice::DontNeed)?;
@@ -43,7 +43,7 @@ pub(super) fn evict(dir: &Path) -> Result<()> {
 }
 
 /// Reads all log files without a checksum, on as many threads as recovery uses.
-pub(super) fn read(dir: &Path) -> Result<()> {
+pub(crate) fn read(dir: &Path) -> Result<()> {
     let logs = logs(dir)?;
     let read = |path: &PathBuf| read_range(&File::open(path)?, 0, path.metadata()?.len(), |_| 0);
     thread::scope(|scope| {
@@ -53,22 +53,14 @@ pub(super) fn read(dir: &Path) -> Result<()> {
 }
 
 /// Returns the total size of the log files.
-pub(super) fn log_bytes(dir: &Path) -> Result<u64> {
+pub(crate) fn log_bytes(dir: &Path) -> Result<u64> {
     logs(dir)?.iter().map(|it| Ok(it.metadata()?.len())).sum()
 }
 
 fn logs(dir: &Path) -> Result<Vec<PathBuf>> {
-    Ok(files(dir)?.into_iter().filter(|it| is_log(it)).collect())
+    Ok(workspace::files_below(dir)?.into_iter().filter(|it| is_log(it)).collect())
 }
 
 fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "log")
-}
-
-fn files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for path in workspace::entries(dir)? {
-        found.extend(if path.is_dir() { files(&path)? } else { vec![path] });
-    }
-    Ok(found)
 }
