@@ -1,5 +1,9 @@
 //! The baseline benchmarks, grouped by the crate that they measure.
 
+#[cfg(all(test, target_os = "linux"))]
+#[path = "../../report/src/comparison.rs"]
+mod comparison;
+
 use xtask::flags;
 
 use super::iterate::{self, reader};
@@ -142,12 +146,8 @@ mod tests {
         let path = xtask::workspace::root().join("docs/reference/benchmarks/results.jsonl");
         let text = std::fs::read_to_string(path).unwrap();
         let rows: Vec<serde_json::Value> = text.lines().map(|it| it.parse().unwrap()).collect();
-        let comparisons = [
-            "kafka-", "peer-", "durable-", "queue-", "keys-", "broker-", "restart-", "fetch-",
-            "cluster-",
-        ];
         let mut published: Vec<_> = rows.iter().filter_map(|it| it["bench"].as_str()).collect();
-        published.retain(|name| !comparisons.iter().any(|it| name.starts_with(it)));
+        published.retain(|name| !comparison::is_comparison(name));
         assert!(!published.is_empty());
         for flag in ["--full", "--all", "--published", "--smoke", "--strict", "--only x"] {
             let task = format!("bench {flag}");

@@ -4,6 +4,7 @@
 //! fills them in.
 
 mod chart;
+mod comparison;
 mod link;
 mod page;
 mod run;

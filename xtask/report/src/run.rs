@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// The name prefixes of the comparisons with Kafka and with other crates.
-const COMPARISONS: [&str; 9] =
-    ["kafka-", "restart-", "fetch-", "broker-", "cluster-", "peer-", "durable-", "queue-", "keys-"];
+use crate::comparison::is_comparison;
 
 pub(crate) struct Run {
     pub(crate) machine: String,
@@ -45,8 +43,7 @@ impl Run {
     /// Returns the name of the comparison with the lowest speed.
     pub(crate) fn worst_comparison(&self) -> Option<&str> {
         let speeds = self.rows.iter().filter_map(|it| Some((it["speed"].as_f64()?, &it["bench"])));
-        let comparisons =
-            speeds.filter(|it| COMPARISONS.iter().any(|of| text(it.1).starts_with(of)));
+        let comparisons = speeds.filter(|it| is_comparison(text(it.1)));
         comparisons.min_by(|a, b| a.0.total_cmp(&b.0)).map(|it| text(it.1))
     }
 }
