@@ -316,6 +316,32 @@ fn an_unset_rule_deletes_nothing_when_another_rule_is_set() {
     }
 }
 
+fn explanation(settings: &[&str]) -> String {
+    let mut args = vec!["retain", "--dry-run", "--explain", "plain-0"];
+    args.extend(settings.iter().flat_map(|it| ["--set", it]));
+    run(&clean(), &args).exits(0).text().to_owned()
+}
+
+/// "No limit" alone would promise that a running log keeps the records too.
+#[test]
+fn the_explanation_names_a_retention_time_that_only_a_running_log_may_apply() {
+    let size = "retention.bytes=1000000";
+    let text = explanation(&[size]);
+    assert!(text.contains("a running log may still delete records after 7 d"), "{text}");
+    for other in ["retention.ms=-1", "retention.ms=1d", "cleanup.policy=compact"] {
+        let text = explanation(&[size, other]);
+        assert!(!text.contains("a running log"), "{other}\n{text}");
+    }
+}
+
+#[test]
+fn the_explanation_names_a_policy_that_disables_the_limits() {
+    for (policy, is_named) in [("compact", true), ("compact,delete", false), ("delete", false)] {
+        let text = explanation(&["retention.ms=1", &format!("cleanup.policy={policy}")]);
+        assert_eq!(text.contains("cleanup.policy does not include delete"), is_named, "{text}");
+    }
+}
+
 #[test]
 fn dynamic_broker_config_overrides_the_config_file() {
     let year = "31536000000000";

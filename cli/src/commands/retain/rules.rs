@@ -28,6 +28,7 @@ pub(super) enum Exemption {
 pub(super) struct Rules {
     pub(super) exemption: Option<Exemption>,
     pub(super) config: LogConfig,
+    pub(super) unapplied_retention_ms: Option<u64>,
     /// Set if `config` is a guess, which only a dry run may use.
     pub(super) refusal: Option<CliError>,
 }
@@ -64,7 +65,9 @@ impl Rules {
         let unstated = LIMITS.into_iter().filter(|key| has_limit && !is_stated(key));
         let builder = builder.properties(unstated.map(|key| (key, "-1")));
         let config = builder?.build()?;
-        Ok(Self { exemption, config, refusal })
+        let unapplied_retention_ms =
+            topic.config().retention_ms().filter(|_| config.retention_ms().is_none());
+        Ok(Self { exemption, config, unapplied_retention_ms, refusal })
     }
 
     /// Returns whether the limits would delete records of a topic that may be compacted.

@@ -6,7 +6,7 @@ use alluvium_log_manager::{Node, RetentionFinding, RetentionRule, RetentionVerdi
 use alluvium_record_format::{Offset, Timestamp};
 use serde_json::{Value, json};
 
-use super::rules::Exemption;
+use super::rules::{Exemption, Rules};
 use super::{Decision, RetainArgs};
 use crate::console::Console;
 use crate::readable::{Bytes, Count, Span, Time};
@@ -57,6 +57,9 @@ pub(super) fn decision(
             "  treated as compacted: internal topic (override with --set cleanup.policy=delete)\n"
         )),
     }
+    if args.explain && decision.rules.exemption.is_none() {
+        unapplied_limits(&decision.rules, console);
+    }
     for segment in &decision.plan.segments {
         if args.explain || segment.dropped_by().is_some() {
             fate(segment, decision, args, console);
@@ -64,6 +67,19 @@ pub(super) fn decision(
     }
     if args.dry_run {
         decision.changes.print(true, console);
+    }
+}
+
+fn unapplied_limits(rules: &Rules, console: &mut Console) {
+    if !rules.config.cleanup_policy().deletes() {
+        console.print(format_args!(
+            "  no limit applies: the effective cleanup.policy does not include delete\n"
+        ));
+    } else if let Some(time) = rules.unapplied_retention_ms.map(Span) {
+        console.print(format_args!(
+            "  retention.ms is unconfirmed and not applied; a running log may still delete \
+             records after {time} (confirm with --set)\n"
+        ));
     }
 }
 
