@@ -171,11 +171,13 @@ fn a_tiered_replica_is_reported_offline_and_kept() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "simulates a disk failure; no fsync needed")]
 fn a_failed_directory_is_reported_and_new_replicas_avoid_it() {
     let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
     let (one, two) = (disk.path().join("one"), disk.path().join("two"));
     let _broker = start(&quorum, format!("{},{}", one.display(), two.display()).as_ref());
-    fs::remove_dir_all(&one).unwrap();
+    // A recursive deletion would race with the broker, which is creating its metadata log there.
+    fs::rename(&one, disk.path().join("lost")).unwrap();
     quorum.commit(topic("t", 1));
     eventually(|| quorum.state().heartbeats.last().unwrap().offline_log_dirs.len() == 1);
     eventually(|| is_placed(&quorum, 1));
