@@ -211,6 +211,12 @@ impl World {
         });
     }
 
+    /// Repeats the seek that a kill can separate from a restart.
+    fn finish_restart(&self) {
+        let (log, consumer) = (&self.logs[PLAIN], &self.consumers[PLAIN]);
+        consumer.seek(consumer.position().max(log.start_offset())).unwrap();
+    }
+
     fn check_reads(&self, index: usize) {
         let (log, view) = (&self.logs[index], self.models[index].view(index));
         if index == TABLE {
@@ -288,11 +294,25 @@ fn random_calls_and_kills_match_the_model() {
                     && is_partly_truncated(&last[1], &actual, &before[2], &last[2])),
             "{last:?}\n{before:?}\n{actual}"
         );
+        if last[1] == "restart" {
+            world.finish_restart();
+        }
         let health = world.store.health();
         assert!(health.is_healthy(), "{last:?}: {health}");
-        for (log, consumer) in world.logs.iter().zip(&world.consumers) {
-            // A kill can separate a restart from its seek.
-            consumer.seek(consumer.position().max(log.start_offset())).ok();
-        }
     }
+}
+
+#[test]
+fn a_restart_without_its_seek_is_unhealthy_until_the_consumer_seeks() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::open(dir.path());
+    world.logs[PLAIN].append(Model::default().append(&mut Rng::with_seed(1), 0)).unwrap();
+    world.logs[PLAIN].restart_at(50).unwrap();
+    drop(world);
+
+    let world = World::open(dir.path());
+    let health = world.store.health().to_string();
+    assert!(health.contains("log `plain`: consumer `c` has lost records"), "{health}");
+    world.finish_restart();
+    assert!(world.store.health().is_healthy());
 }
