@@ -3,6 +3,8 @@
 //! They replace the current ones in a copy of the workspace. The copy keeps our lock file, profiles
 //! and dependencies, so it reuses the compiled third-party crates.
 
+mod patches;
+
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
@@ -53,6 +55,11 @@ const CORRECTED: &[Corrected] = &[
         "alluvium",
         "restore_risks::the_cleaner_checkpoint_stands_for_an_unknown_default_policy",
         "an old replica rejoins although its default cleanup policy is unknown",
+    ),
+    (
+        "alluvium-broker",
+        "cluster::disks_do_not_move_between_clusters_or_modes",
+        "a cluster member's disk has no metadata log, so all of its topic configs are unknown",
     ),
     (
         "alluvium-store",
@@ -162,6 +169,9 @@ fn assemble(
     let sources = ["testkit", GUIDE].map(|it| release.join("xtask").join(it).join("src"));
     for dir in dirs.filter(|it| it.is_dir()).chain(sources) {
         update(&dir, &draft.join(dir.strip_prefix(release)?))?;
+    }
+    for patch in patches::all() {
+        patch.apply(draft)?;
     }
     // A test checks that the tests which this page cites exist.
     let facts = "docs/internals/kafka-facts.md";
