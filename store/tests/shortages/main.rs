@@ -166,6 +166,10 @@ fn check_background_work(world: &mut World) {
         step(world).expect(name);
         world.check();
     }
+    // The reopen has reset the counters, and one round may not reach the table's dirty ratio.
+    // Twenty of the smallest records outweigh the active segment and four of the largest.
+    let maintain = STEPS.iter().find(|it| it.0 == "maintain").unwrap().1;
+    (0..5).try_for_each(|_| maintain(world)).unwrap();
     let health = world.store().health();
     for kind in [TaskKind::Deletion, TaskKind::Compaction] {
         assert!(health.task(kind).unwrap().progress > 0, "{health:?}");

@@ -30,5 +30,14 @@ pub(super) fn all() -> Vec<Patch> {
             let health = world.store.health();"#
                 .into(),
         },
+        // One round of the workload may not reach the table's dirty ratio.
+        Patch {
+            file: "store/tests/shortages/main.rs",
+            old: "let health = world.store().health();",
+            new: r#"let maintain = STEPS.iter().find(|it| it.0 == "maintain").unwrap().1;
+            (0..5).try_for_each(|_| maintain(world)).unwrap();
+            let health = world.store().health();"#
+                .into(),
+        },
     ]
 }
