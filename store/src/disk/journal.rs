@@ -5,6 +5,8 @@
 pub(crate) mod checkpoint;
 pub(crate) mod file;
 pub(crate) mod member;
+#[cfg(test)]
+mod tests;
 
 use std::hash::{BuildHasher, RandomState};
 use std::mem;

@@ -1,7 +1,7 @@
 //! Stores the durable offset, so that recovery can tell corruption from a torn write.
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::DurableOffset;
+use alluvium_recovery::{DurableOffset, FileAction, FileError};
 use alluvium_segment::FileKind;
 
 use crate::log::{LogError, Shared};
@@ -15,6 +15,17 @@ impl Shared {
             let _flushing = self.flusher.lock();
             self.store_durable_offset();
         }
+    }
+
+    /// Creates an empty file if there is none, as in a journaled log before its first flush. This
+    /// overwrites no offset, so it needs no flush lock.
+    pub(crate) fn ensure_durable_offset_file(&self) -> Result<(), FileError> {
+        let path = self.dir.path().join(DurableOffset::FILE_NAME);
+        if !path.exists() {
+            let created = self.dir.io().open_or_create(&path);
+            created.map_err(|error| FileError::io(&path, FileAction::Open, error))?;
+        }
+        Ok(())
     }
 
     /// Stores the durable offset after a sync. The caller holds the flush lock.

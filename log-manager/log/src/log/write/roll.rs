@@ -160,10 +160,11 @@ impl Writer {
         Ok(base)
     }
 
-    /// Fsyncs the directory before the first roll of a log without a replica or a journal. Recovery
-    /// needs the side files to tell the lost end of a sealed segment from a valid gap.
+    /// Fsyncs the directory before the first roll of a log without a replica. Recovery needs the
+    /// side files to tell the lost end of a sealed segment from a valid gap.
     fn sync_side_file_entries(&mut self, shared: &Shared) -> Result<(), LogError> {
-        if shared.copies.is_sole() && shared.journaled().is_none() && !self.has_synced_side_files {
+        if shared.copies.is_sole() && !self.has_synced_side_files {
+            shared.ensure_durable_offset_file()?;
             shared.dir.names_changed();
             shared.check_sync(shared.dir.sync_names())?;
             self.has_synced_side_files = true;
