@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use alluvium_store::{Durability, ErrorKind, Options, Record, Store, TaskKind};
 
 use injector::{Injector, SHORTAGES};
-use world::{STEPS, World};
+use world::{STEPS, World, step_named};
 
 /// The number of faults per kind of store.
 const DEFAULT_SAMPLE: usize = 60;
@@ -68,8 +68,7 @@ fn trim_past_marker(injector: &Injector) {
 fn open_without_thread(injector: &Injector) {
     let dir = memory_dir();
     let mut world = World::new(dir.path(), Store::options(), 1);
-    let [reopen, restart] =
-        ["reopen", "restart"].map(|name| STEPS.iter().find(|it| it.0 == name).unwrap().1);
+    let [reopen, restart] = ["reopen", "restart"].map(step_named);
     for thread in 0.. {
         injector.arm(libc::EAGAIN, thread, false);
         let reopened = reopen(&mut world);
@@ -168,7 +167,7 @@ fn check_background_work(world: &mut World) {
     }
     // The reopen has reset the counters, and one round may not reach the table's dirty ratio.
     // Twenty of the smallest records outweigh the active segment and four of the largest.
-    let maintain = STEPS.iter().find(|it| it.0 == "maintain").unwrap().1;
+    let maintain = step_named("maintain");
     (0..5).try_for_each(|_| maintain(world)).unwrap();
     let health = world.store().health();
     for kind in [TaskKind::Deletion, TaskKind::Compaction] {

@@ -52,6 +52,10 @@ pub(crate) const STEPS: [(&str, Step); 20] = [
     ("reopen", World::reopen),
 ];
 
+pub(crate) fn step_named(name: &str) -> Step {
+    STEPS.iter().find(|it| it.0 == name).expect(name).1
+}
+
 pub(crate) struct World {
     dir: PathBuf,
     options: Options,
