@@ -27,6 +27,16 @@ struct Check<'a> {
     findings: &'a mut Findings,
 }
 
+/// How the node's topic relates to the saved topic of the same name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Identity {
+    Same,
+    /// The topic was deleted, or the name has another topic ID.
+    Gone,
+    /// An unknown topic ID or an unreadable metadata log proves no deletion.
+    Unknown,
+}
+
 impl RestoreSource {
     /// Reports the selected topics, records, topic configs and commits that the destination
     /// lacks. Returns the partitions that it compared.
@@ -82,20 +92,27 @@ impl Check<'_> {
             dir.as_deref().and_then(stored_topic_id),
             self.image.and_then(|it| it.topic(&id.topic)),
         );
-        let ids = topic.map(TopicImage::id).or(stored).zip(source.saved_topic_id(id));
-        let is_same = ids.is_some_and(|(own, saved)| own == saved);
-        // An unknown topic ID or an unreadable metadata log proves no deletion.
-        let is_gone = !is_same && (ids.is_some() || (self.image.is_some() && topic.is_none()));
+        let identity = match topic.map(TopicImage::id).or(stored).zip(source.saved_topic_id(id)) {
+            Some((own, saved)) if own == saved => Identity::Same,
+            None if self.image.is_none() || topic.is_some() => Identity::Unknown,
+            _ => Identity::Gone,
+        };
         let assigned = topic.and_then(|it| it.partition(id.partition));
         let is_elsewhere = self.is_elsewhere(&id.topic, id.partition);
         // Another cluster has its own internal topics.
-        let is_foreign = is_gone || !(is_same || self.allows_deletions);
+        let is_foreign = match identity {
+            Identity::Same => false,
+            Identity::Gone => true,
+            Identity::Unknown => !self.allows_deletions,
+        };
         if is_elsewhere || (is_foreign && InternalLog::of_topic(&id.topic).is_some()) {
             return Ok(false);
         }
         let has_left = source.run_of(id).is_none() && !source.origin(id).runs.is_empty();
         let was_deleted = has_left && topic.is_none() && dir.is_none();
-        if (is_gone && self.allows_deletions) || (was_deleted && !source.options.names_topics()) {
+        if (identity == Identity::Gone && self.allows_deletions)
+            || (was_deleted && !source.options.names_topics())
+        {
             let text = "not compared: the topic was deleted; --topic compares it with a new one";
             self.findings.add(NotCarriedOver, &id.topic, text);
             return Ok(false);
@@ -110,6 +127,7 @@ impl Check<'_> {
         source.options.limit(&mut log, self.findings)?;
         log.take_problems().iter().for_each(|it| self.findings.add_error(it));
         log.losses().for_each(|it| self.findings.add(SourceLoss, &name, it));
+        let is_same = identity == Identity::Same;
         let has_peers = is_same && assigned.is_some_and(|it| it.replicas.len() > 1);
         let found = until_stable(|| {
             let (partition, mut found) = (list(&dir)?, Findings::default());
