@@ -5,7 +5,7 @@ use std::path::Path;
 use alluvium_record_format::{Offset, crc32c};
 use alluvium_segment::{Io, files};
 
-use crate::durable::{read_start, write_file};
+use crate::durable::{read_start, set_len, sync_file, write_file};
 use crate::{FileAction, FileError};
 
 /// The size of the file: the offset and its CRC-32C, both big-endian.
@@ -58,7 +58,26 @@ impl DurableOffset {
         write_file(io, &partition_dir.join(Self::FILE_NAME), &encode(offset), false)
     }
 
-    /// Durably deletes the file, if it exists. Call this before truncating the log.
+    /// Durably discards the stored offset, and tries to store the lower `offset`. Call this before
+    /// truncating the log.
+    ///
+    /// The file keeps its directory entry, which recovery needs to detect an interrupted roll.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if the file cannot be emptied or synced.
+    pub fn lower(io: &Io, partition_dir: &Path, offset: Offset) -> Result<(), FileError> {
+        let path = partition_dir.join(Self::FILE_NAME);
+        match set_len(io, &path, 0) {
+            Err(error) if error.is_not_found() => {}
+            emptied => emptied.and_then(|()| sync_file(io, &path))?,
+        }
+        // An empty file is a valid lower bound too.
+        drop(Self::write(io, partition_dir, offset));
+        Ok(())
+    }
+
+    /// Deletes the file, if it exists. A power failure cannot bring its offset back.
     ///
     /// # Errors
     ///

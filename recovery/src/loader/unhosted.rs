@@ -99,9 +99,7 @@ fn forget_from(dir: &PartitionDir, end: Offset) -> Result<(), FileError> {
     StoredOffsets::lower(io, path, end)?;
     let evidence = Evidence::read(io, path)?;
     if evidence.durable > Some(end) {
-        DurableOffset::remove(io, path)?;
-        // The file is only a lower bound.
-        drop(DurableOffset::write(io, path, end));
+        DurableOffset::lower(io, path, end)?;
     }
     let mut ledger = evidence.ledger.clone();
     ledger.truncate(end);

@@ -66,12 +66,13 @@ impl Shared {
         if offset >= self.log_end() {
             return Ok(());
         }
-        DurableOffset::remove(self.dir.io(), &self.dir.path()).map_err(|it| self.failed(it))?;
-        // Recovery detects an interrupted roll only in a log that has the file.
-        if self.copies.is_sole() {
-            drop(DurableOffset::write(self.dir.io(), &self.dir.path(), Offset::new(0)));
-        }
-        Ok(())
+        let (io, dir) = (self.dir.io(), self.dir.path());
+        let cleared = if self.copies.is_sole() {
+            DurableOffset::lower(io, &dir, Offset::new(0))
+        } else {
+            DurableOffset::remove(io, &dir)
+        };
+        cleared.map_err(|error| self.failed(error))
     }
 
     /// Deletes the stored durable offset once the final producer snapshot records the log end.
