@@ -18,7 +18,9 @@ impl ActiveSegment {
     /// end up below `offset`. If the segment becomes empty, its creation time is reset to `now`.
     ///
     /// After `load` in `alluvium-recovery`, truncating the last segment also lowers the stored
-    /// offsets, so that the next startup reports no loss.
+    /// offsets, so that the next startup reports no loss. To truncate across segments, start with
+    /// the newest, and call this on each one before deleting it. Otherwise, recovery after a crash
+    /// between those steps reports the deleted records as lost.
     ///
     /// Source: `LogSegment.truncateTo` in Kafka.
     ///

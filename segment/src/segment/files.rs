@@ -196,6 +196,9 @@ impl Segment {
     ///
     /// Existing slices remain readable. Later operations that need a file return `Gone`.
     ///
+    /// This lowers no stored offset, so recovery can report a deleted last segment as lost. To
+    /// truncate a log, see [`ActiveSegment::truncate_to`](crate::ActiveSegment::truncate_to).
+    ///
     /// # Errors
     ///
     /// Returns `Io` if a file cannot be deleted, or `ReadOnly`.
