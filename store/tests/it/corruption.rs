@@ -214,6 +214,23 @@ fn flipped_bits_are_kept_without_any_stored_offset() {
     }
 }
 
+/// No sync follows the truncation, so it must store the durable offset itself.
+#[test]
+fn a_truncation_keeps_the_evidence_that_the_remaining_records_are_synced() {
+    // With index entries, the truncation would roll and advance the recovery point.
+    let config = Config::new().set("index.interval.bytes", 1 << 20);
+    let images = Image::written((Durability::Synced, config), |log| {
+        fill(log);
+        log.append([Record::unkeyed("truncated").timestamp(time(0))]).unwrap();
+        log.truncate(COUNT).unwrap();
+    });
+    for image in images {
+        assert_eq!(unreadable(&image.copy().open().0), []);
+        image.edit(0, |bytes| bytes.truncate(27 * BATCH));
+        check(&image, &(27..COUNT), "a lost end");
+    }
+}
+
 #[test]
 fn a_log_that_lost_its_end_resumes_at_the_old_end_offset() {
     let last = format!("{:020}.log", 24);

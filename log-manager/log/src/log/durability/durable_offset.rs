@@ -29,7 +29,7 @@ impl Shared {
     }
 
     /// Stores the durable offset after a sync. The caller holds the flush lock.
-    pub(super) fn store_durable_offset(&self) {
+    pub(crate) fn store_durable_offset(&self) {
         if !self.copies.is_sole() {
             return;
         }

@@ -136,6 +136,10 @@ impl Shared {
             self.note_truncation();
             drop(writer);
             self.save_gaps();
+            if matches!(truncation.goal, Goal::Segments) {
+                // The remaining records are still synced, and an idle log has no next sync.
+                self.store_durable_offset();
+            }
             return Ok(!matches!(truncation.goal, Goal::Records));
         }
     }
