@@ -74,19 +74,21 @@ impl Login {
                     let delay = state.settings.number(key).unwrap_or(FAILURE_DELAY_MS);
                     sleep(Duration::from_millis(delay)).await;
                 }
+                // The session starts before the client learns its lifetime.
+                let started = Instant::now();
                 send(stream, sender, reply, limit).await?;
                 match step {
                     Step::Running(next) => running = next,
-                    Step::Done(authenticated) => return Ok(authenticated),
+                    Step::Done(authenticated) => return Ok((authenticated, started)),
                     Step::Failed(reason) => return Err(Disconnect::Authentication { reason }),
                 }
             }
         };
-        let done = timeout(limit, exchange)
+        let (done, started) = timeout(limit, exchange)
             .await
             .map_err(|_elapsed| Disconnect::AuthenticationTimeout)??;
         self.requester = Requester::user(&done.user, self.requester.address());
-        let expiry = done.lifetime.and_then(|it| Instant::now().checked_add(it));
+        let expiry = done.lifetime.and_then(|it| started.checked_add(it));
         self.session = Some((done, expiry));
         Ok(())
     }
