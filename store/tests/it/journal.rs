@@ -67,10 +67,11 @@ fn quarantined(store: &Store, dir: &str) -> Vec<Vec<u8>> {
 fn a_replay_restores_whatever_a_power_failure_takes() {
     // On a slow machine, the cleaner would run between two copies.
     let (_dir, store, _log) = filled(Config::compacted().set("min.compaction.lag.ms", i64::MAX));
-    let losses: [(Loss<'_>, _); 6] = [
+    let losses: [(Loss<'_>, _); 7] = [
         (&|_| {}, None),
         (&|dir| edit(segment(dir, 8), |bytes| bytes.truncate(5000)), Some((9, 10))),
         (&|dir| edit(segment(dir, 4), |bytes| bytes[512..1024].fill(0)), Some((4, 5))),
+        (&|dir| edit(segment(dir, 4), |bytes| bytes[17..21].fill(0)), Some((4, 5))),
         (&|dir| fs::remove_file(segment(dir, 8)).unwrap(), Some((8, 10))),
         (&|dir| edit(dir.path().join("log-0/alluvium-config.properties"), Vec::clear), None),
         (&|dir| fs::remove_dir_all(dir.path().join("log-0")).unwrap(), Some((0, 10))),
@@ -150,7 +151,8 @@ fn corrupt_bytes_are_repaired_and_quarantined() {
     let (_dir, store, _log) = filled(Config::new());
     for at in [7, 9, 13, 16, 18, 100] {
         let dir = killed(&store);
-        edit(segment(&dir, 4), |bytes| bytes[at] ^= 0x41);
+        // The CRC depends on the time, and a byte that becomes zero is a torn write.
+        edit(segment(&dir, 4), |bytes| bytes[at] = (bytes[at] ^ 0x41).max(1));
         let corrupt = fs::read(segment(&dir, 4)).unwrap();
         let (store, log) = reopen(&dir);
         assert_eq!((findings(&store), numbers(&log)), (vec![(Repaired, 4, 5)], (0..10).collect()));

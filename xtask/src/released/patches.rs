@@ -30,6 +30,12 @@ pub(super) fn all() -> Vec<Patch> {
             let health = world.store.health();"#
                 .into(),
         },
+        // The CRC depends on the time, and a byte that becomes zero is a torn write.
+        Patch {
+            file: "store/tests/it/journal.rs",
+            old: "bytes[at] ^= 0x41",
+            new: "bytes[at] = (bytes[at] ^ 0x41).max(1)".into(),
+        },
         // One round of the workload may not reach the table's dirty ratio.
         Patch {
             file: "store/tests/shortages/main.rs",
