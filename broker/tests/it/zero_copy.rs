@@ -3,7 +3,7 @@
 //! The log is 64 MiB by default. `cargo xtask strace` sets `ALLUVIUM_STRACE_MIB` for 1 GiB. The
 //! tests print a notice if `strace` is unavailable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::env;
 use std::fs;
 use std::io::{Read, Write};
@@ -96,12 +96,7 @@ impl Traced {
         let pid = first.split(' ').next().unwrap();
         assert!(Command::new("kill").args(["-TERM", pid]).status().unwrap().success());
         assert!(self.strace.wait().unwrap().success());
-        let trace = fs::read_to_string(&path).unwrap();
-        // These threads load cold data into the page cache, and send nothing.
-        let loads = trace.lines().filter(|it| it.contains("sendfile(") && it.contains("/dev/null"));
-        let loaders: BTreeSet<_> = loads.map(|it| it.split(' ').next()).collect();
-        let others = trace.lines().filter(|it| !loaders.contains(&it.split(' ').next()));
-        bytes_by_call(&others.collect::<Vec<_>>().join("\n"))
+        bytes_by_call(&fs::read_to_string(&path).unwrap())
     }
 }
 

@@ -51,7 +51,7 @@ fn a_cold_fetch_is_loaded_and_sent_without_a_copy() {
     let this = "strace::a_cold_fetch_is_loaded_and_sent_without_a_copy";
     let Some(calls) = fetch_under_strace(this, Case::Cold) else { return };
     println!("{} bytes of cold records, moved by call: {calls:?}", log_bytes());
-    assert!(calls["sendfile"] > log_bytes(), "{calls:?}");
+    assert!(calls["load"] > 0 && calls["sendfile"] == log_bytes(), "{calls:?}");
     let copied: u64 = ["read", "pread64", "preadv2"].iter().filter_map(|it| calls.get(*it)).sum();
     assert!(copied * 100 <= log_bytes(), "{calls:?}");
 }
@@ -91,8 +91,15 @@ fn fetch_under_strace(test: &str, case: Case) -> Option<BTreeMap<String, u64>> {
     for _ in 0..log_bytes() / MIB {
         log.write_all(&block).unwrap();
     }
-    if case == Case::Cold {
-        evict(&log);
+    match case {
+        Case::Cached => {}
+        Case::Cold => evict(&log),
+        // Covers both cached and cold data.
+        Case::Tls => {
+            evict(&log);
+            let mut half = File::open(folder.path().join("log")).unwrap().take(log_bytes() / 2);
+            while half.read(&mut [0; 8192]).unwrap() > 0 {}
+        }
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     fs::write(folder.path().join("address"), listener.local_addr().unwrap().to_string()).unwrap();
@@ -116,7 +123,7 @@ fn fetch_under_strace(test: &str, case: Case) -> Option<BTreeMap<String, u64>> {
 /// Starts this test program again under `strace`, for one test.
 fn start(test: &str, folder: &Path) -> Child {
     Command::new("strace")
-        .args(["-f", "-e"])
+        .args(["-f", "-y", "-e"])
         .arg(
             "trace=sendfile,read,pread64,preadv2,write,writev,sendto,sendmsg,splice,io_uring_enter",
         )
