@@ -12,6 +12,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
+use alluvium_segment::page_cache::drop_pages;
 use alluvium_zerocopy_net::{CopyReason, FileSlice, Response, SendPath, SocketSender};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection, StreamOwned};
@@ -96,9 +97,8 @@ fn fetch_under_strace(test: &str, case: Case) -> Option<BTreeMap<String, u64>> {
         Case::Cold => evict(&log),
         // Covers both cached and cold data.
         Case::Tls => {
-            evict(&log);
-            let mut half = File::open(folder.path().join("log")).unwrap().take(log_bytes() / 2);
-            while half.read(&mut [0; 8192]).unwrap() > 0 {}
+            log.sync_all().unwrap();
+            drop_pages(&log, &(log_bytes() / 2..log_bytes())).unwrap();
         }
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
