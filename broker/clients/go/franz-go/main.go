@@ -182,10 +182,12 @@ func checkAdmin(bootstrap, topic string) error {
 	if _, err := admin.CreateTopic(ctx, 2, int16(program.ReplicationFactor()), nil, topic); err != nil {
 		return err
 	}
-	if _, err := admin.CreatePartitions(ctx, 1, topic); err != nil {
+	// CreatePartitions would ask for the current count, and that broker may not know the topic yet.
+	updated, err := admin.UpdatePartitions(ctx, 3, topic)
+	if err = errors.Join(err, updated.Error()); err != nil {
 		return err
 	}
-	err := program.Eventually(func() error {
+	err = program.Eventually(func() error {
 		details, err := admin.ListTopics(ctx, topic)
 		if err != nil || len(details[topic].Partitions) != 3 {
 			return fmt.Errorf("%d partitions, %v", len(details[topic].Partitions), err)
