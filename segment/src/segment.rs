@@ -5,6 +5,7 @@ mod files;
 mod idle;
 mod indexes;
 mod key_index;
+mod largest;
 mod locate;
 mod next_batch;
 mod open_index;
@@ -26,6 +27,7 @@ use alluvium_sparse_index::{BuiltIndexes, TimeEntry, TransactionIndexFile};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
+use self::largest::Largest;
 use crate::active::Birth;
 use crate::config::SegmentConfig;
 use crate::error::{IoOp, SegmentError};
@@ -114,15 +116,6 @@ pub struct Segment {
     deferred_indexes: ArcSwapOption<BuiltIndexes>,
     /// Whether the open transaction index has entries that its file lacks.
     has_deferred_aborts: AtomicBool,
-}
-
-/// The cached largest timestamp.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Largest {
-    /// Not loaded from the time index yet.
-    Unknown,
-    /// The final time index entry, written or pending. `None` if no batch has a timestamp.
-    Known(Option<TimeEntry>),
 }
 
 impl Segment {

@@ -73,6 +73,17 @@ fn an_index_that_leads_astray_is_named_and_the_log_scanned_instead() {
 }
 
 #[test]
+fn a_truncated_time_index_hides_no_record() {
+    let dir = scratch(&[
+        ("t-0/00000000000000000000.log", &three_batches()),
+        ("t-0/00000000000000000000.timeindex", &hex("00000000000003ea 00000002")),
+        ("t-0/00000000000000000009.log", &[]),
+    ]);
+    let run = run(dir.path(), &["lookup", "t-0", "--json", "--timestamp", "1004"]);
+    assert_eq!(objects(run.text())[0]["offset"], 4);
+}
+
+#[test]
 fn times_are_read_in_milliseconds_and_in_rfc_3339() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
     for time in ["1004", "1970-01-01T00:00:01.004Z", "1970-01-01T02:00:01.004+02:00"] {

@@ -1,20 +1,17 @@
-//! Timestamp lookups and the segment's largest timestamp.
+//! Timestamp lookups.
 
 mod search;
 
 use std::cell::Cell;
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
-use alluvium_sparse_index::{TimeEntry, TimeIndex};
+use alluvium_sparse_index::TimeEntry;
 
 use search::Search;
 
-use super::{Largest, Segment};
+use super::Segment;
 use crate::error::SegmentError;
-use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
-use crate::names::FileKind;
 
 /// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,108 +137,6 @@ impl Segment {
         find(best.get())
     }
 
-    /// Returns the largest timestamp and the last offset of the first batch that has it.
-    ///
-    /// Returns `None` if no batch has a timestamp. The value is read from the time index and
-    /// cached. If the index is empty, the batch headers are scanned once, whereas Kafka assumes
-    /// that the segment has no timestamps.
-    /// The batches after the last index entry are scanned too, in case the segment was not sealed.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Index`, `Gone` or `Io` if a file cannot be read.
-    pub fn max_timestamp(&self) -> Result<Option<TimeEntry>, SegmentError> {
-        if let Largest::Known(entry) = *self.largest.lock() {
-            return Ok(entry);
-        }
-        let indexed = self.time_hints()?.as_ref().and_then(|hints| hints.last_entry());
-        let mut largest = indexed;
-        if indexed.is_none() && self.size_bytes() > 0 {
-            self.for_each_batch(|batch| {
-                note_timestamp(&mut largest, batch);
-                true
-            })?;
-        } else if let Some(indexed) = indexed.filter(|_| !self.has_final_time_entry()) {
-            largest = self.largest_with_unindexed(indexed)?;
-        }
-        let mut known = self.largest.lock();
-        if let Largest::Known(entry) = *known {
-            return Ok(entry);
-        }
-        *known = Largest::Known(largest);
-        Ok(largest)
-    }
-
-    /// Like [`max_timestamp`](Self::max_timestamp), but checks the result against its batch,
-    /// because the time index has no checksum. Scans the segment if they differ.
-    ///
-    /// The result is never lower, and is unchanged if the batches are corrupt or lost.
-    ///
-    /// # Errors
-    ///
-    /// Returns the failure to read the segment.
-    pub fn confirm_max_timestamp(&self) -> Result<Option<TimeEntry>, SegmentError> {
-        let Some(indexed) = self.max_timestamp()? else { return Ok(None) };
-        let mut largest = Some(indexed);
-        let scanned = self.batch_of(indexed.offset).and_then(|batch| {
-            if batch.is_none_or(|batch| batch.max_timestamp != Some(indexed.timestamp)) {
-                self.for_each_batch(|batch| {
-                    note_timestamp(&mut largest, batch);
-                    true
-                })?;
-            }
-            Ok(())
-        });
-        match scanned {
-            Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
-            Err(error) if !error.is_corruption() => return Err(error),
-            _ => {}
-        }
-        let mut known = self.largest.lock();
-        if matches!(*known, Largest::Known(entry) if entry == Some(indexed)) {
-            *known = Largest::Known(largest);
-        }
-        Ok(largest)
-    }
-
-    /// Returns the timestamp that time-based retention uses.
-    ///
-    /// This is the largest record timestamp, or the modification time if no record has one.
-    ///
-    /// Source: `LogSegment.largestTimestamp` in Kafka.
-    ///
-    /// # Errors
-    ///
-    /// See [`Segment::max_timestamp`].
-    pub fn largest_timestamp(&self) -> Result<Timestamp, SegmentError> {
-        match self.max_timestamp()? {
-            Some(entry) if entry.timestamp.get() >= 0 => Ok(entry.timestamp),
-            _ => self.modified(),
-        }
-    }
-
-    /// Returns whether the time index is known to be complete. An owner has recovered its segments.
-    fn has_final_time_entry(&self) -> bool {
-        self.dir.has_owner()
-    }
-
-    /// Raises the last time index entry by the batches that were appended after it was written.
-    fn largest_with_unindexed(
-        &self,
-        indexed: TimeEntry,
-    ) -> Result<Option<TimeEntry>, SegmentError> {
-        // Each offset index entry updates the time index, unless that is full.
-        let count = self.time_hints()?.as_ref().map_or(0, |hints| hints.len());
-        let is_full = (count + 2) * TimeIndex::ENTRY_LEN > self.config().max_index_bytes as usize;
-        let last = self.index_entry(Offset::MAX)?.filter(|_| !is_full);
-        let from = last.map_or(indexed.offset, |it| it.offset.max(indexed.offset));
-        match self.largest_from(Some(TimeEntry::new(indexed.timestamp, from))) {
-            Ok(Some(later)) if later.timestamp > indexed.timestamp => Ok(Some(later)),
-            Err(error) if !error.is_corruption() => Err(error),
-            _ => Ok(Some(indexed)),
-        }
-    }
-
     /// Returns the cached first record, unless a truncation has invalidated it.
     fn first_record(&self) -> Option<FoundRecord> {
         let first = self.first_record.load();
@@ -256,35 +151,5 @@ impl Segment {
         if self.is_current(generation) && !self.dir.is_read_only() {
             self.first_record.store(Some(Arc::new(FirstRecord { generation, record })));
         }
-    }
-
-    /// Returns the largest timestamp, given that `known` is the largest up to its offset.
-    pub(crate) fn largest_from(
-        &self,
-        known: Option<TimeEntry>,
-    ) -> Result<Option<TimeEntry>, SegmentError> {
-        let file = self.log_file()?;
-        let from = match known {
-            Some(entry) => self.locate(&file, entry.offset)?.map(|batch| batch.position.get()),
-            None => Some(0),
-        };
-        let mut largest = known;
-        let Some(from) = from else { return Ok(largest) };
-        let path = || self.path(FileKind::Log);
-        let range = (from, self.size_bytes());
-        let mut scan = HeaderScan::new(self.dir.io(), &file, &path, range, SCRATCH_BYTES);
-        while let Step::Batch(batch) = scan.step()? {
-            note_timestamp(&mut largest, &batch);
-        }
-        Ok(largest)
-    }
-}
-
-/// Updates the largest timestamp. As in Kafka, negative values are ignored and the first of equal
-/// values wins.
-pub(super) fn note_timestamp(largest: &mut Option<TimeEntry>, batch: &BatchAt) {
-    let Some(timestamp) = batch.max_timestamp else { return };
-    if timestamp > largest.map_or(Timestamp::new(-1), |entry| entry.timestamp) {
-        *largest = Some(TimeEntry::new(timestamp, batch.last_offset));
     }
 }

@@ -109,20 +109,18 @@ impl Finder {
         self.stopped_at = None;
         let segments = self.segments.clone();
         let first = segments.partition_point(|(segment, _)| segment.base <= self.log_start);
-        for (index, (segment, log)) in segments.iter().enumerate().skip(first.saturating_sub(1)) {
+        for (segment, log) in segments.iter().skip(first.saturating_sub(1)) {
             let file = LogFile::open(log)?;
             let times = read_index(segment.time_index.as_ref())?;
             let times = TimeIndex::new(segment.base, &times).without_padding();
-            let is_last = index + 1 == segments.len();
-            match largest_timestamp(&file, &times, is_last)? {
-                Some(largest) if largest < target => continue,
-                Some(_) => {}
-                None if file.modified_ms()? < target.get() => continue,
-                None => {
-                    self.stopped_at = Some(log.clone());
-                    return Ok(None);
+            if times.last_entry().is_none() && !has_timestamp(&file)? {
+                if file.modified_ms()? < target.get() {
+                    continue;
                 }
+                self.stopped_at = Some(log.clone());
+                return Ok(None);
             }
+            // An index can lack its last entries, so the batches after its end are always scanned.
             let entry = times.lookup(target);
             let from = entry.map_or(segment.base, |entry| entry.offset).max(self.log_start);
             let way = ScanStart::to_offset(segment, &file, from, entry, console)?;
@@ -133,7 +131,6 @@ impl Finder {
             let wanted = |record: &RecordRef<'_>| {
                 record.timestamp >= Some(target) && record.offset >= log_start
             };
-            // The segment's matching records can all be deleted.
             if let Some(found) = self.scan(&file, way, may_hold, wanted, console)? {
                 return Ok(Some(found));
             }
@@ -234,23 +231,15 @@ impl ScanStart {
     }
 }
 
-/// Returns a segment's largest timestamp. Scans the batches if the segment is active or its time
-/// index is empty.
-fn largest_timestamp(
-    log: &LogFile,
-    times: &TimeIndex<'_>,
-    is_last: bool,
-) -> Result<Option<Timestamp>, CliError> {
-    let indexed = times.last_entry().map(|entry| entry.timestamp);
-    if indexed.is_some() && !is_last {
-        return Ok(indexed);
-    }
-    let mut largest = indexed;
+/// Returns whether any batch of a segment has a timestamp.
+fn has_timestamp(log: &LogFile) -> Result<bool, CliError> {
     let mut walk = Scanner::new(log, 0);
     while let Some(head) = walk.next_head()? {
-        largest = largest.max(head.max_timestamp);
+        if head.max_timestamp.is_some() {
+            return Ok(true);
+        }
     }
-    Ok(largest)
+    Ok(false)
 }
 
 fn read_index(file: Option<&FileInfo>) -> Result<Vec<u8>, RepairError> {

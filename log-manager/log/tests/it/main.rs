@@ -26,6 +26,7 @@ mod retention;
 mod segment_replacement;
 mod segment_roll;
 mod serving;
+mod short_time_index;
 mod slow_disk;
 mod spans;
 mod tiering;

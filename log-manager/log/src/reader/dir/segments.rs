@@ -165,8 +165,12 @@ impl Segments {
             let next = self.files.get(index + 1).map_or(Offset::MAX, |next| next.base);
             let floor = floor.filter(|(floor, _)| *floor < next);
             offset = floor.map_or(file.base, |(floor, _)| floor);
-            // Only a sealed and trimmed time index ends with the segment's largest timestamp.
-            if file.is_swap || !floor.is_some_and(|(_, is_last)| is_last) {
+            // A sealed time index ends with the largest timestamp, unless it has lost entries.
+            // After an error, the read starts here and reports it.
+            if file.is_swap
+                || !floor.is_some_and(|(_, is_last)| is_last)
+                || self.reaches_time(*file, offset, time).unwrap_or(true)
+            {
                 break;
             }
         }
@@ -176,6 +180,22 @@ impl Segments {
         } else {
             offset
         })
+    }
+
+    /// Returns whether a valid batch of `file` from `offset` on has a timestamp at or after `time`.
+    fn reaches_time(
+        &self,
+        file: SegmentFile,
+        offset: Offset,
+        time: Timestamp,
+    ) -> Result<bool, ReadError> {
+        let mut walker = self.walk_near(file, offset)?;
+        while let WalkStep::Entry(head) = walker.step()? {
+            if head.max_timestamp >= Some(time) && walker.check_crc(&head)?.is_ok() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Finds the first batch that ends at or after `offset`.

@@ -1,0 +1,74 @@
+//! A time index that lost its last entries hides no records from lookups or retention.
+
+use alluvium_log::{Log, OffsetQuery, ReadOptions, RecordReader};
+use alluvium_record_format::Timestamp;
+
+use crate::batches::{NOW, batch};
+use crate::disk::{Disk, append};
+
+const INDEX: &str = "00000000000000000000.timeindex";
+const EXPIRED: i64 = NOW.get() - 10_000;
+
+/// Returns a log with one batch for each time, whose time index has only its first entry.
+fn shortened(times: &[i64], is_sealed: bool) -> (Disk, Log) {
+    let disk = Disk::with(|config| config.retention_ms(Some(1000)));
+    let log = disk.open_clean();
+    for time in times {
+        append(&log, &batch(&[(Some(&[7; 5000]), *time)]));
+    }
+    if is_sealed {
+        log.roll().unwrap();
+        append(&log, &batch(&[(None, times[0])]));
+    }
+    let index = disk.file(INDEX);
+    let log = disk.reopen_with(log, &[(INDEX, &index[..12])]);
+    log.update_high_watermark(log.log_end_offset()).unwrap();
+    (disk, log)
+}
+
+/// Returns 100 expired times, except for a current one at offset 10.
+fn one_current() -> Vec<i64> {
+    (0..100).map(|offset| if offset == 10 { NOW.get() } else { EXPIRED }).collect()
+}
+
+#[test]
+fn lookups_find_the_records_after_the_last_entry() {
+    // The newest record is far from the end, and the last one is late.
+    let times: Vec<_> = (0..10).chain([500]).chain(11..99).chain([0]).map(|n| 2000 + n).collect();
+    for is_sealed in [true, false] {
+        let (_disk, log) = shortened(&times, is_sealed);
+        let at = |query| log.offset_for(query).unwrap().map(|found| found.offset.get());
+        for (time, offset) in [(2005, Some(5)), (2500, Some(10)), (2501, None)] {
+            assert_eq!(at(OffsetQuery::AtOrAfter(Timestamp::new(time))), offset, "{time}");
+        }
+        assert_eq!(at(OffsetQuery::MaxTimestamp), Some(10));
+    }
+}
+
+#[test]
+fn a_directory_reader_finds_the_records_after_the_last_entry() {
+    let (disk, _log) = shortened(&one_current(), true);
+    let reader = RecordReader::open(disk.dir(), ReadOptions::new().times(NOW..)).unwrap();
+    let offsets: Vec<_> = reader.into_iter().map(|it| it.unwrap().offset.get()).collect();
+    assert_eq!(offsets, [10]);
+}
+
+#[test]
+fn retention_keeps_a_current_record_after_the_last_entry() {
+    for is_sealed in [true, false] {
+        let (_disk, log) = shortened(&one_current(), is_sealed);
+        assert_eq!(log.delete_old_segments().unwrap(), 0);
+    }
+}
+
+#[test]
+fn a_corrupt_timestamp_after_the_last_entry_does_not_block_retention() {
+    let (disk, log) = shortened(&[EXPIRED; 4], true);
+    let name = "00000000000000000000.log";
+    let mut bytes = disk.file(name);
+    let max_timestamp = bytes.len() / 2 + 35;
+    bytes[max_timestamp] = 1;
+    let log = disk.reopen_with(log, &[(name, &bytes)]);
+    log.update_high_watermark(log.log_end_offset()).unwrap();
+    assert_eq!(log.delete_old_segments().unwrap(), 2);
+}
