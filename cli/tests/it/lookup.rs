@@ -84,6 +84,16 @@ fn a_truncated_time_index_hides_no_record() {
 }
 
 #[test]
+fn a_time_lookup_reports_no_corruption_in_a_segment_that_it_skips() {
+    let dir = scratch(&[
+        ("t-0/00000000000000000000.log", &[three_batches(), vec![0; 100]].concat()),
+        ("t-0/00000000000000000000.index", &hex("00000005 00000010")),
+        ("t-0/00000000000000000000.timeindex", &hex("00000000000003f0 00000008")),
+    ]);
+    run(dir.path(), &["lookup", "t-0", "--timestamp", "1009"]).exits(0);
+}
+
+#[test]
 fn times_are_read_in_milliseconds_and_in_rfc_3339() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
     for time in ["1004", "1970-01-01T00:00:01.004Z", "1970-01-01T02:00:01.004+02:00"] {

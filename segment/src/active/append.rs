@@ -31,7 +31,8 @@ impl ActiveSegment {
     /// If the write fails, the partial data is truncated and the append can be retried.
     ///
     /// If an index file was deleted or replaced, it is rebuilt when it next needs to grow, or when
-    /// the segment is sealed.
+    /// the segment is sealed. The first append that raises a reopened segment's largest timestamp
+    /// reads the batch headers after the last time index entry.
     ///
     /// Source: `LogSegment.append` in Kafka; `docs/format/segment.md#append`.
     ///
@@ -59,7 +60,10 @@ impl ActiveSegment {
 
     fn append_checking(&mut self, bytes: &[u8], verifies: bool) -> Result<Position, SegmentError> {
         let size = self.segment.size_bytes();
-        let plan = self.plan(bytes, size)?;
+        let mut plan = self.plan(bytes, size)?;
+        if plan.rule.max_timestamp() != self.rule.max_timestamp() && self.correct_maximum()? {
+            plan = self.plan(bytes, size)?;
+        }
         if verifies {
             let path = || self.segment.path(FileKind::Log);
             verify_crcs(bytes, Position::new(size))
@@ -110,6 +114,21 @@ impl ActiveSegment {
     /// Use it for bulk writes that will not be read soon, such as compaction output.
     pub const fn set_uncached(&mut self, yes: bool) {
         self.uncached = yes;
+    }
+
+    /// Confirms the largest timestamp that a reopened segment took from its time index, and returns
+    /// whether it was too low. A new entry would otherwise hide the newer records for good.
+    fn correct_maximum(&mut self) -> Result<bool, SegmentError> {
+        if self.reopened_at == 0 {
+            return Ok(false);
+        }
+        let largest = self.segment.confirm_max_timestamp()?;
+        let is_higher =
+            largest.map(|it| it.timestamp) > self.rule.max_timestamp().map(|it| it.timestamp);
+        if is_higher {
+            self.rule.restart(largest);
+        }
+        Ok(is_higher)
     }
 
     /// Validates the batch headers and collects the index entries that are due.

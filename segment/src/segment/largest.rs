@@ -49,7 +49,11 @@ impl Segment {
             }
             let indexed = self.time_hints()?.as_ref().and_then(|hints| hints.last_entry());
             let loaded = match indexed {
-                Some(entry) => Largest::Indexed(or_indexed(self.check_recent(entry), entry)?),
+                Some(entry) => Largest::Indexed(match self.check_recent(entry) {
+                    // A lost log file must not fail the lookups in other segments.
+                    Err(SegmentError::Gone { .. }) => entry,
+                    checked => or_indexed(checked, entry)?,
+                }),
                 None if self.size_bytes() == 0 => Largest::Known(None),
                 None => Largest::Known(self.largest_from(None)?),
             };
@@ -61,16 +65,16 @@ impl Segment {
     /// its batch and all later ones. Call this before deleting a segment because of its age.
     ///
     /// Scans the whole segment if the entry does not match its batch. The result is cached. It is
-    /// never lower, and is unchanged if the batches are corrupt or lost.
+    /// never lower, and is unchanged if the batches are corrupt.
     ///
     /// # Errors
     ///
     /// Returns the failure to read the segment.
     pub fn confirm_max_timestamp(&self) -> Result<Option<TimeEntry>, SegmentError> {
-        let Some(indexed) = self.max_timestamp()? else { return Ok(None) };
         if let Largest::Known(entry) = *self.largest.lock() {
             return Ok(entry);
         }
+        let Some(indexed) = self.max_timestamp()? else { return Ok(None) };
         let scanned = self.batch_of(indexed.offset).and_then(|batch| {
             let matches = batch.is_some_and(|it| it.max_timestamp == Some(indexed.timestamp));
             self.raise_from(if matches { indexed.offset } else { self.base }, indexed)

@@ -113,14 +113,15 @@ impl Finder {
             let file = LogFile::open(log)?;
             let times = read_index(segment.time_index.as_ref())?;
             let times = TimeIndex::new(segment.base, &times).without_padding();
-            if times.last_entry().is_none() && !has_timestamp(&file)? {
-                if file.modified_ms()? < target.get() {
-                    continue;
+            match largest_timestamp(segment, &file, &times)? {
+                Some(largest) if largest < target => continue,
+                Some(_) => {}
+                None if file.modified_ms()? < target.get() => continue,
+                None => {
+                    self.stopped_at = Some(log.clone());
+                    return Ok(None);
                 }
-                self.stopped_at = Some(log.clone());
-                return Ok(None);
             }
-            // An index can lack its last entries, so the batches after its end are always scanned.
             let entry = times.lookup(target);
             let from = entry.map_or(segment.base, |entry| entry.offset).max(self.log_start);
             let way = ScanStart::to_offset(segment, &file, from, entry, console)?;
@@ -131,6 +132,7 @@ impl Finder {
             let wanted = |record: &RecordRef<'_>| {
                 record.timestamp >= Some(target) && record.offset >= log_start
             };
+            // The segment's matching records can all be deleted.
             if let Some(found) = self.scan(&file, way, may_hold, wanted, console)? {
                 return Ok(Some(found));
             }
@@ -205,20 +207,10 @@ impl ScanStart {
         time_entry: Option<TimeEntry>,
         console: &mut Console,
     ) -> Result<Self, CliError> {
-        let bytes = read_index(segment.index.as_ref())?;
-        let index = OffsetIndex::new(segment.base, &bytes).without_padding();
-        let entry = index.lookup(target);
+        let (entry, is_valid) = index_floor(segment, log, target)?;
         let start = u64::from(entry.position.get());
-        if start == 0 {
-            return Ok(Self { start, index_entry: None, time_entry });
-        }
-        let mut walker = log.walker(u64::MAX).headers_only();
-        walker.seek(entry.position);
-        if let WalkStep::Entry(head) = walker.step()?
-            && head.base_offset <= entry.offset
-            && head.base_offset > segment.base
-        {
-            return Ok(Self { start, index_entry: Some(entry), time_entry });
+        if is_valid {
+            return Ok(Self { start, index_entry: (start > 0).then_some(entry), time_entry });
         }
         let path = segment.index.as_ref().map_or(log.path(), |file| &file.path);
         let what = format_args!(
@@ -231,15 +223,37 @@ impl ScanStart {
     }
 }
 
-/// Returns whether any batch of a segment has a timestamp.
-fn has_timestamp(log: &LogFile) -> Result<bool, CliError> {
-    let mut walk = Scanner::new(log, 0);
+/// Returns the last offset index entry at or below `target`, and whether it matches the log.
+fn index_floor(
+    segment: &SegmentFiles,
+    log: &LogFile,
+    target: Offset,
+) -> Result<(OffsetEntry, bool), CliError> {
+    let bytes = read_index(segment.index.as_ref())?;
+    let entry = OffsetIndex::new(segment.base, &bytes).without_padding().lookup(target);
+    let mut walker = log.walker(u64::MAX).headers_only();
+    walker.seek(entry.position);
+    let is_valid = entry.position.get() == 0
+        || matches!(walker.step()?, WalkStep::Entry(head)
+            if head.base_offset <= entry.offset && head.base_offset > segment.base);
+    Ok((entry, is_valid))
+}
+
+/// Returns a segment's largest timestamp. Scans the batches from the last time index entry on,
+/// because an unsealed or truncated index lacks their entries.
+fn largest_timestamp(
+    segment: &SegmentFiles,
+    log: &LogFile,
+    times: &TimeIndex<'_>,
+) -> Result<Option<Timestamp>, CliError> {
+    let last = times.last_entry();
+    let (entry, is_valid) = index_floor(segment, log, last.map_or(segment.base, |it| it.offset))?;
+    let mut largest = last.map(|it| it.timestamp);
+    let mut walk = Scanner::new(log, if is_valid { entry.position.get().into() } else { 0 });
     while let Some(head) = walk.next_head()? {
-        if head.max_timestamp.is_some() {
-            return Ok(true);
-        }
+        largest = largest.max(head.max_timestamp);
     }
-    Ok(false)
+    Ok(largest)
 }
 
 fn read_index(file: Option<&FileInfo>) -> Result<Vec<u8>, RepairError> {

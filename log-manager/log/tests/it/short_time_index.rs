@@ -6,6 +6,7 @@ use alluvium_record_format::Timestamp;
 use crate::batches::{NOW, batch};
 use crate::disk::{Disk, append};
 
+const SEGMENT: &str = "00000000000000000000.log";
 const INDEX: &str = "00000000000000000000.timeindex";
 const EXPIRED: i64 = NOW.get() - 10_000;
 
@@ -62,13 +63,30 @@ fn retention_keeps_a_current_record_after_the_last_entry() {
 }
 
 #[test]
+fn an_append_does_not_index_a_maximum_below_an_earlier_record() {
+    let (disk, log) = shortened(&one_current(), false);
+    append(&log, &batch(&[(None, EXPIRED + 1)]));
+    let log = disk.reopen(log);
+    log.update_high_watermark(log.log_end_offset()).unwrap();
+    assert_eq!(log.delete_old_segments().unwrap(), 0);
+    assert_eq!(log.offset_for(OffsetQuery::AtOrAfter(NOW)).unwrap().unwrap().offset.get(), 10);
+}
+
+#[test]
+fn a_lookup_passes_an_older_segment_whose_log_file_is_missing() {
+    let (disk, log) = shortened(&[EXPIRED], true);
+    append(&log, &batch(&[(None, NOW.get())]));
+    std::fs::remove_file(disk.dir().join(SEGMENT)).unwrap();
+    assert_eq!(log.offset_for(OffsetQuery::AtOrAfter(NOW)).unwrap().unwrap().offset.get(), 2);
+}
+
+#[test]
 fn a_corrupt_timestamp_after_the_last_entry_does_not_block_retention() {
     let (disk, log) = shortened(&[EXPIRED; 4], true);
-    let name = "00000000000000000000.log";
-    let mut bytes = disk.file(name);
+    let mut bytes = disk.file(SEGMENT);
     let max_timestamp = bytes.len() / 2 + 35;
     bytes[max_timestamp] = 1;
-    let log = disk.reopen_with(log, &[(name, &bytes)]);
+    let log = disk.reopen_with(log, &[(SEGMENT, &bytes)]);
     log.update_high_watermark(log.log_end_offset()).unwrap();
     assert_eq!(log.delete_old_segments().unwrap(), 2);
 }
