@@ -117,7 +117,7 @@ impl ActiveSegment {
     }
 
     /// Confirms the largest timestamp that a reopened segment took from its time index, and returns
-    /// whether it was too low. A new entry would otherwise hide the newer records for good.
+    /// whether it was too low. A new entry would then hide the newer records permanently.
     fn correct_maximum(&mut self) -> Result<bool, SegmentError> {
         if self.reopened_at == 0 {
             return Ok(false);

@@ -127,7 +127,7 @@ impl Segment {
     }
 
     /// Raises `largest` by the batches from `offset` on. A batch counts only if its CRC matches,
-    /// because a corrupt timestamp could stop retention for good.
+    /// because a corrupt timestamp could stop retention permanently.
     fn raise_from(
         &self,
         offset: Offset,
