@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Entries, Entry, Position};
 
-use super::kafka_loader::Case;
+use super::kafka_loader::{Case, add_batches};
 
 /// A description of a known difference, and its predicate.
 type Row = (&'static str, fn(&Case<'_>, &[Segment]) -> bool);
 
 /// The known differences in startup recovery.
-const ROWS: [Row; 3] = [
+const ROWS: [Row; 4] = [
     ("unclean shutdown: a segment after a corrupt one has no usable index", |case, segments| {
         let refused = case.kafka.as_ref().is_err_and(|why| {
             why.contains("CorruptRecordException") || why.contains("InvalidRecordException")
@@ -36,6 +36,11 @@ const ROWS: [Row; 3] = [
         let has_gap = case.ours.batches.windows(2).any(|pair| pair[0].1 + 1 < pair[1].0);
         !case.is_clean && refused && has_gap
     }),
+    ("unclean shutdown: a torn write zeroes only a batch's base offset", |case, segments| {
+        let refused = case.kafka.as_ref().is_err_and(|why| why.contains("Split operation is only"));
+        let end = segments.iter().find_map(|it| it.end_before_misplaced);
+        !case.is_clean && refused && end.is_some_and(|end| case.ours.end == end.max(case.log_start))
+    }),
 ];
 
 /// Returns the known difference that matches, if any.
@@ -52,6 +57,8 @@ struct Segment {
     valid: usize,
     /// Whether an index is missing or unusable, so that Kafka recovers the segment out of order.
     lacks_index: bool,
+    /// The end offset before a batch below the base offset, which Kafka takes for an overflow.
+    end_before_misplaced: Option<i64>,
 }
 
 impl Case<'_> {
@@ -67,6 +74,7 @@ impl Case<'_> {
                     .iter()
                     .any(|kind| !self.state.files.contains_key(&path.with_extension(kind)))
                     || self.has_corrupt_txn_index(path),
+                end_before_misplaced: end_before_misplaced(bytes, base_offset(path)),
             })
             .collect()
     }
@@ -76,7 +84,7 @@ impl Case<'_> {
     fn has_corrupt_txn_index(&self, log: &Path) -> bool {
         const ENTRY_BYTES: usize = 34;
         const LAST_OFFSET_AT: usize = 18;
-        let base = log.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0);
+        let base = base_offset(log);
         let index = self.state.files.get(&log.with_extension("txnindex"));
         let entries = index.into_iter().flat_map(|bytes| bytes.chunks_exact(ENTRY_BYTES));
         let mut last_offsets = entries.filter_map(|entry| entry[LAST_OFFSET_AT..].first_chunk());
@@ -97,10 +105,48 @@ impl Case<'_> {
     }
 }
 
+fn base_offset(log: &Path) -> i64 {
+    log.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0)
+}
+
+fn end_before_misplaced(bytes: &[u8], base: i64) -> Option<i64> {
+    let mut batches = Vec::new();
+    add_batches(bytes, &mut batches);
+    let misplaced = batches.iter().position(|(first, ..)| *first < base)?;
+    Some(batches[..misplaced].last().map_or(base, |(_, last, _)| last + 1))
+}
+
 fn valid_bytes(bytes: &[u8]) -> usize {
     let valid = Entries::new(bytes, Position::new(0)).map_while(|entry| match entry {
         Ok(Entry::Batch(batch)) => batch.verify_crc().ok().map(|()| batch.bytes().len()),
         _ => None,
     });
     valid.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::{at_offset, one_record};
+
+    use super::*;
+    use crate::crash::disk::State;
+    use crate::crash::kafka_loader::Kept;
+
+    #[test]
+    fn a_zeroed_base_offset_explains_only_a_truncation_at_its_batch() {
+        for (second, end, is_explained) in [(0, 37, true), (0, 36, false), (37, 37, false)] {
+            let log = [36, second].map(|base| at_offset(one_record(), base)).concat();
+            let files = [("t-0/00000000000000000036.log".into(), log)].into();
+            let case = Case {
+                state: &State { files, ..State::default() },
+                dir: Path::new("t-0"),
+                is_clean: false,
+                recovery_point: 36,
+                log_start: 36,
+                ours: Kept { start: 36, end, batches: Vec::new(), rest: 0 },
+                kafka: Err("Split operation is only permitted for segments with overflow".into()),
+            };
+            assert_eq!(row(&case).is_some(), is_explained, "{second}, {end}");
+        }
+    }
 }
