@@ -55,26 +55,44 @@ impl Source {
         missing.retain(|it| it.was_flushed);
         let checkpoint = partition.checkpoint(CheckpointKind::LogStart)?.unwrap_or_default();
         let high_watermark = hint(&partition, CheckpointKind::HighWatermark)?;
-        let ends = partition.logs().skip(1).map(|(files, _)| files.base).chain([Offset::MAX]);
-        let (mut segments, mut open) = (Vec::new(), 0);
-        for ((files, log), end) in partition.logs().zip(ends) {
-            let (offsets, path) = (files.base..end, log.path.clone());
-            let mut segment = LocalSegment { offsets, path, stamp: String::new(), opened: None };
-            segment.stamp = segment.current_stamp()?;
-            if segment.is_active() || (open < MAX_OPEN_FILES && !is_copied(&segment)) {
-                (segment.opened, open) = (Some(segment.open()?), open + 1);
-            }
-            segments.push(segment);
+        // A new listing keeps the time short in which a roll forces another attempt.
+        let mut segments = stamp_segments(&list(dir)?, may_compact(config))?;
+        let uncopied = segments.iter_mut().filter(|it| !it.is_active() && !is_copied(it));
+        for segment in uncopied.take(MAX_OPEN_FILES) {
+            segment.opened = Some(segment.open()?);
         }
         let epochs = read_valid_epochs(dir)?;
-        let again = list(dir)?;
-        let bases = again.logs().take(segments.len()).map(|(files, _)| files.base);
-        if !bases.eq(segments.iter().map(|it| it.offsets.start)) {
-            return Err(ArchiveError::Changed(dir.into()));
-        }
         segments.iter().try_for_each(LocalSegment::check_stamp)?;
         Ok(Self { segments, checkpoint, high_watermark, epochs, missing })
     }
+}
+
+/// Returns whether the topic is compacted, or its cleanup policy is unknown.
+pub(super) fn may_compact(config: Option<&TopicConfig>) -> bool {
+    config.is_none_or(|it| it.unknown().is_some() || it.config().cleanup_policy().compacts())
+}
+
+/// Stamps the listed segments, opens the active one, and checks that the listing still holds.
+fn stamp_segments(partition: &Partition, may_compact: bool) -> Result<Vec<LocalSegment>> {
+    let ends = partition.logs().skip(1).map(|(files, _)| files.base).chain([Offset::MAX]);
+    let mut segments = Vec::new();
+    for ((files, log), end) in partition.logs().zip(ends) {
+        let (offsets, path) = (files.base..end, log.path.clone());
+        let mut segment = LocalSegment { offsets, path, stamp: String::new(), opened: None };
+        segment.stamp = segment.current_stamp()?;
+        if segment.is_active() {
+            segment.opened = Some(segment.open()?);
+        }
+        segments.push(segment);
+    }
+    // After a roll, the cleaner may have removed a value because of a record in an unlisted file.
+    let relevant = if may_compact { usize::MAX } else { segments.len() };
+    let again = list(&partition.path)?;
+    let bases = again.logs().take(relevant).map(|(files, _)| files.base);
+    if !bases.eq(segments.iter().map(|it| it.offsets.start)) {
+        return Err(ArchiveError::Changed(partition.path.clone()));
+    }
+    Ok(segments)
 }
 
 /// Returns no epochs for a corrupt file. Recovery rebuilds them from the batches.
@@ -191,4 +209,23 @@ pub(super) fn crc_of(file: &LogFile, range: Range<u32>) -> Result<Option<u32>> {
         at = at.saturating_add_len(bytes.len());
     }
     Ok(Some(crc.finalize()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_roll_outdates_the_listing_only_of_a_compacted_log() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("t-0");
+        fs::create_dir(&dir).unwrap();
+        let roll = |base: i64| fs::write(dir.join(format!("{base:020}.log")), []).unwrap();
+        roll(0);
+        let listed = list(&dir).unwrap();
+        roll(4);
+        assert!(matches!(stamp_segments(&listed, true), Err(ArchiveError::Changed(_))));
+        assert_eq!(stamp_segments(&listed, false).unwrap().len(), 1);
+        assert_eq!(stamp_segments(&list(&dir).unwrap(), true).unwrap().len(), 2);
+    }
 }

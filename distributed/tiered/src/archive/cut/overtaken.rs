@@ -8,7 +8,7 @@ use alluvium_record_format::ProducerId;
 
 use super::tail::Tail;
 use super::{Cut, End, file_id};
-use crate::archive::source::LocalSegment;
+use crate::archive::source::{LocalSegment, may_compact};
 use crate::archive::{ArchiveError, Result};
 
 impl End {
@@ -23,9 +23,7 @@ impl End {
             return self.offset;
         };
         // Without compaction, only retention deletes the first segments.
-        let may_compact = config
-            .is_none_or(|it| it.unknown().is_some() || it.config().cleanup_policy().compacts());
-        let from = if may_compact { Offset::default() } else { first.offsets.start };
+        let from = if may_compact(config) { Offset::default() } else { first.offsets.start };
         let before = self.files.range(from..).map(|it| (*it.0, *it.1));
         let now = segments.iter().map(|it| (it.offsets.start, file_id(&it.path)));
         if before.take_while(|it| it.0 < self.offset).eq(now.take_while(|it| it.0 < self.offset)) {
