@@ -8,6 +8,7 @@ use super::Segment;
 use crate::error::SegmentError;
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
+use crate::walk::{BatchWalker, EntryHead};
 
 /// The number of offset index intervals that a lookup compares with the last time index entry.
 /// Without a limit, one timestamp far ahead would make every startup scan the active segment.
@@ -75,7 +76,9 @@ impl Segment {
         let from = (self.reachable_batch(indexed.offset)?)
             .filter(|batch| batch.max_timestamp == Some(indexed.timestamp))
             .map_or(Position::new(0), |batch| batch.position);
-        let largest = self.newest_after(from, indexed.timestamp)?.or(Some(indexed));
+        let largest = self
+            .search(from, |it| it.newest_after(indexed.timestamp, self.base))?
+            .or(Some(indexed));
         self.replace_largest(Largest::Indexed(indexed), Largest::Known(largest));
         Ok(largest)
     }
@@ -124,7 +127,9 @@ impl Segment {
     /// that offset cannot be found.
     fn raise_from(&self, offset: Offset, largest: TimeEntry) -> Result<TimeEntry, SegmentError> {
         let from = self.reachable_batch(offset)?.map_or(Position::new(0), |it| it.position);
-        Ok(self.newest_after(from, largest.timestamp)?.unwrap_or(largest))
+        Ok(self
+            .search(from, |it| it.newest_after(largest.timestamp, self.base))?
+            .unwrap_or(largest))
     }
 
     /// Returns the largest timestamp, given that `known` is the largest up to its offset.
@@ -151,18 +156,22 @@ impl Segment {
                     let later = batch.max_timestamp.filter(|it| *it > time);
                     largest = later.map(|it| TimeEntry::new(it, batch.last_offset)).or(largest);
                 }
-                Step::Damage(_) => return Ok(self.newest_after(from, time)?.or(largest)),
+                Step::Damage(_) => {
+                    let hidden = self.search(from, |it| it.newest_valid_after(time, self.base))?;
+                    return Ok(hidden.or(largest));
+                }
                 Step::End => return Ok(largest),
             }
         }
     }
 
-    fn newest_after(
+    /// Returns the time index entry for the batch that `find` selects at or after `from`.
+    fn search(
         &self,
         from: Position,
-        time: Timestamp,
+        find: impl Fn(BatchWalker) -> Result<Option<EntryHead>, SegmentError>,
     ) -> Result<Option<TimeEntry>, SegmentError> {
-        let search = || self.walk(from)?.headers_only().newest_after(time, self.base);
+        let search = || find(self.walk(from)?.headers_only());
         let newest = self.log().truncations().retrying(search)?;
         Ok(newest.and_then(|it| Some(TimeEntry::new(it.max_timestamp?, it.last_offset))))
     }

@@ -21,14 +21,9 @@ impl BatchWalker {
         time: Timestamp,
         segment_base: Offset,
     ) -> Result<Option<EntryHead>, SegmentError> {
-        let note = |newest: &mut Option<EntryHead>, head: EntryHead| {
-            if head.max_timestamp > newest.as_ref().map_or(Some(time), |it| it.max_timestamp) {
-                *newest = Some(head);
-            }
-        };
         let (start, mut newest) = (self.position(), None);
         while let WalkStep::Entry(head) = self.step()? {
-            note(&mut newest, head);
+            keep_newer(&mut newest, head, time);
         }
         if self.position() >= self.end() {
             let Some(head) = newest else { return Ok(None) };
@@ -38,13 +33,29 @@ impl BatchWalker {
         }
         // A corrupt length can have skipped valid entries, so the search starts again.
         self.seek(start);
+        self.newest_valid_after(time, segment_base)
+    }
+
+    /// Like [`newest_after`](Self::newest_after), but verifies every entry.
+    pub(crate) fn newest_valid_after(
+        self,
+        time: Timestamp,
+        segment_base: Offset,
+    ) -> Result<Option<EntryHead>, SegmentError> {
         let mut walker = SkippingWalker::new(self, segment_base, segment_base);
-        newest = None;
+        let mut newest = None;
         while let Some(span) = walker.next_span()? {
             if let Span::Batch(head) = span {
-                note(&mut newest, head);
+                keep_newer(&mut newest, head, time);
             }
         }
         Ok(newest)
+    }
+}
+
+/// Replaces `newest` if `head` is later than it and than `time`.
+fn keep_newer(newest: &mut Option<EntryHead>, head: EntryHead, time: Timestamp) {
+    if head.max_timestamp > newest.as_ref().map_or(Some(time), |it| it.max_timestamp) {
+        *newest = Some(head);
     }
 }
