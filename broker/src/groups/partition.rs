@@ -120,7 +120,7 @@ impl Partition {
                 self.has_writes.notified().await;
             }
             let config = log.log().config();
-            let max_bytes = config.max_message_bytes().min(config.segment_bytes());
+            let max_bytes = config.max_message_bytes().min(config.roll_bytes());
             let max_bytes = MAX_BATCH_BYTES.min(max_bytes as usize);
             let writes = self.with(|shard, _| shard.next_batch(max_bytes))?;
             let outcome = append(log, &writes, codec, max_bytes).await;

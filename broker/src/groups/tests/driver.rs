@@ -51,3 +51,22 @@ async fn a_stalled_append_delays_only_writes_and_unloading_fails_them() {
     assert_eq!(Coordinator::committed(first, later).await, Err(Error::NotCoordinator));
     assert_eq!(groups.with("g", later, beat).await, Err(Error::NotCoordinator));
 }
+
+#[tokio::test]
+async fn a_commit_larger_than_the_internal_segment_size_is_refused() {
+    let disk = tempfile::tempdir().unwrap();
+    let config = LogConfig::builder().internal_segment_bytes(Some(200)).build().unwrap();
+    let log = Log::open(disk.path().join("offsets-0"), config).unwrap();
+    let groups = Coordinator::new(GroupSettings::default());
+    let (started, mut appends) = mpsc::unbounded_channel();
+    groups.load(0, 1, Stalled(log, started));
+    let later = Instant::now() + Duration::from_mins(2);
+    let offsets = || (0..20).map(|index| (("t".to_owned(), index), Commit::default())).collect();
+    let commit = groups.with("g", later, |shard, now| shard.commit("g", ADMIN, offsets(), now));
+    tokio::select! {
+        outcome = Coordinator::committed(commit.await, later) => {
+            assert_eq!(outcome, Err(Error::MessageTooLarge));
+        }
+        _ = appends.recv() => panic!("the log was given a batch that it must refuse"),
+    }
+}
