@@ -62,6 +62,13 @@ impl Mount {
         Ok(fs::remove_file(self.pool.join("filler"))?)
     }
 
+    /// Returns whether every file is readable, and a new one can be created.
+    ///
+    /// ext4 can fail reads of evicted lost pages, and turns read-only if it loses metadata.
+    pub(super) fn is_usable(&self) -> bool {
+        self.shell("find root -type f -exec cat {} + > /dev/null; touch root/probe").is_ok()
+    }
+
     /// Runs a script in the pool's directory.
     pub(super) fn shell(&self, script: &str) -> Result<()> {
         let output =

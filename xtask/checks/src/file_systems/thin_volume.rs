@@ -1,6 +1,7 @@
 //! Fails syncs by exhausting a thin volume, and reopens without a remount.
 //!
-//! Whatever the reopened log has acknowledged or flushed must be there after the next mount.
+//! Whatever the reopened log has acknowledged or flushed must be there after the next mount. The
+//! reopen may fail only if the file system also fails other programs, and a remount must cure it.
 
 use std::path::Path;
 
@@ -32,16 +33,26 @@ const CASES: [(Writer, usize); 5] = [
     (Writer::Manager, 20_000),
 ];
 
+/// What memory pressure has evicted since the failed sync, and the matching operands of `dd`.
+const EVICTIONS: [(&str, &str); 3] = [
+    ("nothing", "count=0"),
+    ("a page near the end", "iflag=nocache count=1 skip=$(($(stat -c %s $file) / 4096 - 1))"),
+    ("every page", "iflag=nocache count=0"),
+];
+
 pub(super) fn run(name: &str) -> Result<()> {
     for (writer, bytes) in CASES {
-        check(name, writer, bytes)
-            .with_context(|| format!("{writer:?}, values of {bytes} bytes"))?;
+        for (evicted, operands) in EVICTIONS {
+            check(name, writer, bytes, operands).with_context(|| {
+                format!("{writer:?}, values of {bytes} bytes, {evicted} evicted")
+            })?;
+        }
     }
     println!("{name}: a store, a log and a manager keep their records after a failed sync");
     Ok(())
 }
 
-fn check(name: &str, writer: Writer, bytes: usize) -> Result<()> {
+fn check(name: &str, writer: Writer, bytes: usize, eviction: &str) -> Result<()> {
     let mount = Mount::create(name, |_| Ok(()))?;
     let (dir, mut acknowledged) = (mount.root().join("data"), 0);
     let failed = writer.session(&dir, bytes, |append| {
@@ -51,11 +62,25 @@ fn check(name: &str, writer: Writer, bytes: usize) -> Result<()> {
     });
     let failure = format!("{:#}", failed.err().context("no sync has failed")?);
     ensure!(failure.contains("offline"), "expected a failed sync: {failure}");
+    mount.shell(&format!(
+        "for file in root/data/events-0/*.log; do dd if=$file of=/dev/null bs=4096 {eviction}; done"
+    ))?;
     // A supervisor restarts the program before space is added.
     drop(writer.session(&dir, bytes, |_| Ok(())));
     mount.extend_pool()?;
     let mut end = 0;
-    writer.session(&dir, bytes, |append| append().map(|it| end = it))?;
+    let mut reopen = || writer.session(&dir, bytes, |append| append().map(|it| end = it));
+    if let Err(error) = reopen() {
+        ensure!(!mount.is_usable(), "the file system works, but the reopen fails: {error:#}");
+        let error = format!("{error:#}");
+        // `ManagerError::AllOffline` has no source. The manager logs each directory's cause.
+        let causes =
+            ["mount it again", "cannot read", "Read-only", "every log directory is offline"];
+        ensure!(causes.iter().any(|it| error.contains(it)), "the cause is not named: {error}");
+        println!("{name}: {writer:?} needs a remount");
+        mount.remount()?;
+        reopen()?;
+    }
     ensure!(end > acknowledged.max(5), "the log ends at {end}, below {acknowledged}");
     mount.remount()?;
     let mut records = read_partition(dir.join("events-0"), ..)?;
