@@ -28,7 +28,7 @@ impl Workload {
             return self.append_by(log, None);
         }
         let id = i64::try_from(1 + self.rng.below(PRODUCERS))?;
-        let mut producer = self.producer(log, id);
+        let mut producer = self.producer(log, id)?;
         if self.rng.one_in(4) {
             self.send_invalid_batch(log, id, &producer)?;
         }
@@ -47,10 +47,18 @@ impl Workload {
         self.append_by(log, Some(producer.next(id, kind)))
     }
 
-    fn producer(&self, log: &Log, id: i64) -> Producer {
-        let model = self.history.log(log.name());
-        let producers = model.map(LogHistory::producers).unwrap_or_default();
-        producers.get(&id).copied().unwrap_or_default()
+    /// Returns a producer's state. As in Kafka, startup deletes the snapshots up to the log start
+    /// offset, so the log may have forgotten a deleted batch. The sequence then restarts.
+    fn producer(&self, log: &Log, id: i64) -> Result<Producer> {
+        let Some(model) = self.history.log(log.name()) else { return Ok(Producer::default()) };
+        let mut producer = model.producers().get(&id).copied().unwrap_or_default();
+        if producer.last.is_some_and(|last| last.to < model.earlier_start()) {
+            let known = log.active_producers()?;
+            if !known.iter().any(|it| it.producer_id.get() == id && it.last_batch().is_some()) {
+                producer.last = None;
+            }
+        }
+        Ok(producer)
     }
 
     /// Returns the log end offset according to the model.
@@ -108,8 +116,8 @@ impl Workload {
     /// Appends a transactional batch, and aborts its transaction.
     pub(super) fn abort_transaction(&mut self, log: &Log) -> Result<()> {
         let id = 1;
-        self.append_by(log, Some(self.producer(log, id).next(id, Kind::Transactional)))?;
-        self.append_marker(log, self.producer(log, id).next(id, Kind::Abort))
+        self.append_by(log, Some(self.producer(log, id)?.next(id, Kind::Transactional)))?;
+        self.append_marker(log, self.producer(log, id)?.next(id, Kind::Abort))
     }
 
     fn end_transaction(&mut self, log: &Log, id: i64, producer: &Producer) -> Result<()> {
@@ -131,7 +139,7 @@ impl Workload {
     /// Ends all open transactions.
     pub(super) fn end_transactions(&mut self, log: &Log) -> Result<()> {
         for id in (1..).take(usize::try_from(PRODUCERS)?) {
-            let producer = self.producer(log, id);
+            let producer = self.producer(log, id)?;
             if producer.open.is_some() {
                 self.end_transaction(log, id, &producer)?;
             }
@@ -163,4 +171,10 @@ impl Workload {
         ensure!(appended.first_offset.is_some(), "the follower append wrote nothing");
         self.mark(&format!("acked {}", log.name()))
     }
+}
+
+#[test]
+fn a_producer_continues_after_a_restart_has_dropped_its_state() {
+    // This seed deletes all batches of a producer, kills the log, and then tries to fence it.
+    super::workload::run(tempfile::tempdir().unwrap().path(), 325_220).unwrap();
 }

@@ -171,6 +171,11 @@ impl LogHistory {
         self.start
     }
 
+    /// Returns the offset below which records were deleted before the last restart.
+    pub(super) const fn earlier_start(&self) -> i64 {
+        self.earlier_start
+    }
+
     /// Returns the offset from which the leader epochs must be known. As in Kafka, a kill before
     /// the log start checkpoint brings deleted records back, but not their epochs.
     pub(super) fn epochs_start(&self) -> i64 {
