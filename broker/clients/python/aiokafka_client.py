@@ -14,7 +14,7 @@ from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, st
 
 async def send(bootstrap, topic, items, codec=None, timestamps=None, **more):
     async with AIOKafkaProducer(bootstrap_servers=bootstrap, compression_type=codec, linger_ms=5,
-                                **more) as producer:
+                                acks="all", **more) as producer:
         sent = [await producer.send(topic, value, key, partition=0,
                                     timestamp_ms=timestamps[at] if timestamps else None)
                 for at, (key, value) in enumerate(items)]

@@ -12,7 +12,8 @@ from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, st
 
 
 def producer(bootstrap, codec=None, **more):
-    return KafkaProducer(bootstrap_servers=bootstrap, compression_type=codec, linger_ms=5, **more)
+    return KafkaProducer(bootstrap_servers=bootstrap, compression_type=codec, linger_ms=5,
+                         acks="all", **more)
 
 
 def send(client, topic, items):
