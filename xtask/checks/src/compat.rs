@@ -8,6 +8,7 @@ mod cli;
 mod format3;
 mod format4;
 mod format5;
+mod format6;
 mod logs;
 mod names;
 mod store_workload;
@@ -83,6 +84,9 @@ fn check(
     names::check(&fixture, literals, &mut tally);
     logs::check(work, release.format, alluvium, &mut tally);
     tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 6 {
+        format6::check(work, alluvium, &mut tally);
+    }
     if release.format >= 5 {
         format5::check(work, alluvium, &mut tally);
     }
@@ -118,6 +122,7 @@ fn write(work: &Path, fixture: &Path, cli: &Path, broker: &Path) -> Result<()> {
     format4::workload::write(work, cli)?;
     format4::record_all(work)?;
     format5::write(work, alluvium)?;
+    format6::write(work, broker)?;
     broker::write(work, broker, alluvium)?;
     names::write(fixture, broker)?;
     pack::pack(work, &fixture.join("data.tar.zst"))

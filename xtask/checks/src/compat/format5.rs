@@ -1,7 +1,7 @@
 //! Writes and checks what format 5 adds: resume points, segment manifests, stored manager defaults
 //! and a backup's unproven records. Each check fails if the fixture lacks its feature.
 
-mod configs;
+pub(super) mod configs;
 mod manifest;
 mod resume;
 mod unproven;
@@ -30,7 +30,7 @@ pub(super) fn write(work: &Path, alluvium: &Alluvium) -> Result<()> {
 }
 
 /// Returns a value of a `key=value` file, without using the product's parser.
-fn stored_value(file: &Path, key: &str) -> Result<String> {
+pub(super) fn stored_value(file: &Path, key: &str) -> Result<String> {
     let text = read(file)?;
     let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     value.map(str::to_owned).with_context(|| format!("{} has no `{key}`", file.display()))

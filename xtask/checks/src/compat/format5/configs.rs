@@ -14,6 +14,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_segment::files::STORED_CONFIG;
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
+use xtask::workspace;
 
 use crate::compat::format3::copy_out;
 use crate::compat::format3::workload::STATE;
@@ -22,16 +23,18 @@ use crate::compat::store_workload::open;
 use crate::compat::tally::ReleaseTally;
 use crate::compat::workload::{NOW, check_append};
 
-type Properties = &'static [(&'static str, &'static str)];
+pub(crate) type Properties = &'static [(&'static str, &'static str)];
 /// Effective values, by partition name and key.
-type Values = BTreeMap<String, String>;
+pub(crate) type Values = BTreeMap<String, String>;
 /// Opens a directory, returns the values of its logs and closes it.
-type Reader = fn(&Path) -> Result<Values>;
+pub(crate) type Reader = fn(&Path) -> Result<Values>;
+/// A directory, the name of a case, and the program that opens a copy of the directory.
+pub(crate) type Case = (&'static str, &'static str, Reader);
 
 /// A manager's directory with the defaults [`STORED`].
-const RETAINING: &str = "defaults-retaining";
+pub(crate) const RETAINING: &str = "defaults-retaining";
 /// A manager's directory whose default policy is `compact`.
-const COMPACTING: &str = "defaults-compacting";
+pub(crate) const COMPACTING: &str = "defaults-compacting";
 
 const STORED: Properties = &[
     ("log.retention.hours", "720"),
@@ -40,13 +43,14 @@ const STORED: Properties = &[
     ("log.cleaner.min.compaction.lag.ms", "60000"),
     ("log.segment.bytes", "4194304"),
 ];
-const LOWER: Properties = &[
+pub(crate) const LOWER: Properties = &[
     ("log.retention.hours", "1"),
     ("log.retention.bytes", "1000"),
     ("log.cleaner.delete.retention.ms", "1000"),
     ("log.segment.bytes", "2097152"),
 ];
-const HIGHER: Properties = &[("log.retention.hours", "2160"), ("log.retention.bytes", "9000000")];
+pub(crate) const HIGHER: Properties =
+    &[("log.retention.hours", "2160"), ("log.retention.bytes", "9000000")];
 
 /// The topics, and the keys that each names.
 const TOPICS: [(&str, Properties); 6] = [
@@ -59,60 +63,65 @@ const TOPICS: [(&str, Properties); 6] = [
     ("like-manager", &[("retention.ms", "2592000000"), ("segment.bytes", "4194304")]),
 ];
 
-/// Each directory, and the programs that open a copy of it.
-const CASES: [(&str, &str, Reader); 8] = [
+const CASES: [Case; 8] = [
     (RETAINING, "no-defaults", |dir| read_managed(dir, &[])),
     (RETAINING, "same-defaults", |dir| read_managed(dir, STORED)),
     (RETAINING, "lower-defaults", |dir| read_managed(dir, LOWER)),
     (RETAINING, "higher-defaults", |dir| read_managed(dir, HIGHER)),
-    (RETAINING, "standalone", read_standalone),
+    (RETAINING, "standalone", |dir| read_standalone(dir, None)),
     (COMPACTING, "no-defaults", |dir| read_managed(dir, &[])),
     ("store-clean", "configs", read_store),
     (STATE, "configs", read_store),
 ];
 
-/// The directory, case, partitions and keys for which the release recorded a wrong value. Kafka's
-/// default is the right one.
-const CORRECTED: [(&str, &str, &[&str], &[&str]); 5] = [
+/// The format, directory, case and partitions for which a release recorded wrong values, and the
+/// right values.
+const CORRECTED: &[(u8, &str, &str, &[&str], Properties)] = &[
     // A new topic got defaults that were no longer named.
-    (RETAINING, "no-defaults", &["new-0"], &["retention.ms", TOMBSTONES, LAG]),
-    (RETAINING, "lower-defaults", &["new-0"], &[LAG]),
-    (RETAINING, "higher-defaults", &["new-0"], &[TOMBSTONES, LAG]),
-    (COMPACTING, "no-defaults", &["new-0"], &["cleanup.policy", "retention.ms"]),
+    (5, RETAINING, "no-defaults", &["new-0"], &[RETENTION, TOMBSTONES, LAG]),
+    (5, RETAINING, "lower-defaults", &["new-0"], &[LAG]),
+    (5, RETAINING, "higher-defaults", &["new-0"], &[TOMBSTONES, LAG]),
+    (5, COMPACTING, "no-defaults", &["new-0"], &[("cleanup.policy", "delete"), RETENTION]),
     // A restart replaced the stored retention time of a compact-only topic with -1.
     (
+        5,
         COMPACTING,
         "no-defaults",
         &["capped-0", "capped-1", "compacted-0", "inherited-0", "tuned-0"],
-        &["retention.ms"],
+        &[RETENTION],
     ),
 ];
-const TOMBSTONES: &str = "delete.retention.ms";
-const LAG: &str = "min.compaction.lag.ms";
+// Kafka's defaults.
+const RETENTION: (&str, &str) = ("retention.ms", "604800000");
+const TOMBSTONES: (&str, &str) = ("delete.retention.ms", "86400000");
+const LAG: (&str, &str) = ("min.compaction.lag.ms", "0");
 
 /// The time on the manager's clock. Kafka's default retention has expired every record by then.
 const TEN_DAYS_LATER: i64 = NOW + 10 * 86_400_000;
 
 pub(super) fn check(work: &Path, tally: &mut ReleaseTally) {
-    for (name, case, reader) in CASES {
-        tally.check(&format!("{name}, {case}"), check_values(work, name, case, reader));
-    }
+    check_cases(work, &CASES, tally);
     for name in [RETAINING, COMPACTING] {
         tally.check(&format!("{name}, retention"), check_retention(work, name));
     }
 }
 
+/// Compares the values of each case with those that the release recorded.
+pub(crate) fn check_cases(work: &Path, cases: &[Case], tally: &mut ReleaseTally) {
+    for case in cases {
+        tally.check(&format!("{}, {}", case.0, case.1), check_values(work, tally.format, *case));
+    }
+}
+
 /// Compares every recorded key. The second open reads any file that the first one has migrated.
-fn check_values(work: &Path, name: &str, case: &str, reader: Reader) -> Result<()> {
+fn check_values(work: &Path, format: u8, (name, case, reader): Case) -> Result<()> {
     let mut recorded: Values =
         serde_json::from_str(&read(&work.join(format!("{name}.{case}.json")))?)?;
     ensure!(!recorded.is_empty(), "the fixture has no values");
-    let kafka = LogConfig::default();
-    for (_, _, partitions, keys) in CORRECTED.iter().filter(|it| (it.0, it.1) == (name, case)) {
-        for (partition, key) in
-            partitions.iter().flat_map(|it| keys.iter().map(move |key| (it, key)))
-        {
-            recorded.extend(kafka.value(key).map(|it| (format!("{partition} {key}"), it)));
+    let corrected = CORRECTED.iter().filter(|it| (it.0, it.1, it.2) == (format, name, case));
+    for &(.., partitions, values) in corrected {
+        for (key, value) in values {
+            recorded.extend(partitions.iter().map(|it| (format!("{it} {key}"), (*value).into())));
         }
     }
     let copy = copy_out(work, name)?;
@@ -144,7 +153,12 @@ fn check_retention(work: &Path, name: &str) -> Result<()> {
 pub(super) fn write(work: &Path) -> Result<()> {
     write_managed(&work.join(RETAINING), STORED)?;
     write_managed(&work.join(COMPACTING), &[("log.cleanup.policy", "compact")])?;
-    for (name, case, reader) in CASES {
+    record_cases(work, &CASES)
+}
+
+/// Writes the values of each case to `DIRECTORY.CASE.json`.
+pub(crate) fn record_cases(work: &Path, cases: &[Case]) -> Result<()> {
+    for (name, case, reader) in cases {
         let values = serde_json::to_string_pretty(&reader(&copy_out(work, name)?)?)?;
         fs::write(work.join(format!("{name}.{case}.json")), values)?;
     }
@@ -166,7 +180,7 @@ fn write_managed(dir: &Path, defaults: Properties) -> Result<()> {
 }
 
 /// Returns the values of the stored logs, of a new partition and of a new topic.
-fn read_managed(dir: &Path, defaults: Properties) -> Result<Values> {
+pub(crate) fn read_managed(dir: &Path, defaults: Properties) -> Result<Values> {
     let (manager, mut values) = (start(dir, defaults)?, Values::new());
     for partition in [TopicPartition::new("capped", 1), TopicPartition::new("new", 0)] {
         manager.get_or_create(&partition, &NewLog::new())?;
@@ -178,15 +192,24 @@ fn read_managed(dir: &Path, defaults: Properties) -> Result<Values> {
     Ok(values)
 }
 
-fn read_standalone(dir: &Path) -> Result<Values> {
+/// Returns the values of each partition as a standalone log that is opened with `keys`.
+pub(crate) fn read_standalone(dir: &Path, keys: Option<Properties>) -> Result<Values> {
     let mut values = Values::new();
-    for (topic, _) in TOPICS {
-        let options = Log::options().background(Arc::new(TaskQueue::new(clock())));
-        let log = options.open(dir.join(format!("{topic}-0")))?;
+    for partition in workspace::entries(dir)?.iter().filter(|it| it.is_dir()) {
+        let log = open_standalone(partition, keys)?;
         add_values(&mut values, &log);
         log.close()?;
     }
     Ok(values)
+}
+
+/// Opens a log with a config that names `keys`, or without a config.
+pub(crate) fn open_standalone(partition: &Path, keys: Option<Properties>) -> Result<Log> {
+    let mut options = Log::options().background(Arc::new(TaskQueue::new(clock())));
+    if let Some(keys) = keys {
+        options = options.config(LogConfig::from_properties(keys.iter().copied())?);
+    }
+    Ok(options.open(partition)?)
 }
 
 fn read_store(dir: &Path) -> Result<Values> {
