@@ -240,13 +240,14 @@ xflags::xflags! {
             /// Requires the model to find the known faults of de766fc0 and d5596a08.
             optional --release
         }
-        /// Hands one directory between a manager, a log, `load` and `clean`, against a model.
+        /// Hands one directory between a manager, a log, `load` and `clean`, against models and
+        /// the last two releases.
         cmd handover {
             /// The number of histories; default 600.
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64
-            /// Requires the model to find the known faults of d5596a08 and 1da2cb2f.
+            /// Requires the checks to find the known faults of d5596a08, 1da2cb2f and d9e2c472.
             optional --release
         }
         /// Checks concurrent calls on a store for linearizability and progress.

@@ -1,10 +1,17 @@
-//! `handover`: hands one directory between the crates, and checks it against a model.
+//! `handover`: hands one directory between the crates, and checks it against models and
+//! releases.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
 use fs_err as fs;
 use xtask::{flags, release, workspace};
+
+use crate::histories::build_release;
+
+/// The releases whose records the current code must keep. The second loses some of the first's.
+const COMPARED: [&str; 2] = ["1da2cb2f", "d9e2c472"];
 
 /// A release, the directory of the crate with the model, and what that model must report.
 const FAULTY: [(&str, &str, &[&str]); 2] =
@@ -26,10 +33,11 @@ const LOSSES: [&str; 6] = [
 ];
 
 pub(crate) fn run(flags: &flags::Handover) -> Result<()> {
+    let home = workspace::root().join(workspace::scratch()).join("handover");
+    compare(flags, &home.join("upgrades"))?;
     if !flags.release {
         return workspace::run(test(flags).args(["--test=it", "--", "prop_handover::"]));
     }
-    let home = workspace::root().join(workspace::scratch()).join("handover");
     for (commit, dir, faults) in FAULTY {
         let (tree, mut test) = (home.join(commit), test(flags));
         release::check_out(commit, &home, &tree)?;
@@ -48,10 +56,25 @@ pub(crate) fn run(flags: &flags::Handover) -> Result<()> {
     Ok(())
 }
 
+/// Runs the same programs on the releases and on the current code, or else on the faulty release.
+fn compare(flags: &flags::Handover, home: &Path) -> Result<()> {
+    let [older, newer] = COMPARED.map(|it| build_release(home, it, "xtask/upgrades", ""));
+    let (older, newer, ours) = (older?, newer?, workspace::build_executable("xtask-upgrades")?);
+    let (mode, builds) = if flags.release {
+        ("find", vec![&newer, &older])
+    } else {
+        ("check", vec![&ours, &older, &newer])
+    };
+    workspace::run(workspace::command(&ours).arg(mode).args(seed_and_count(flags)).args(builds))
+}
+
+fn seed_and_count(flags: &flags::Handover) -> [String; 2] {
+    [flags.seed.unwrap_or(1), flags.count.unwrap_or(600)].map(|it| it.to_string())
+}
+
 fn test(flags: &flags::Handover) -> Command {
     let mut test = workspace::cargo();
-    test.env("MODEL_SEED", flags.seed.unwrap_or(1).to_string());
-    test.env("HANDOVER_HISTORIES", flags.count.unwrap_or(600).to_string());
+    test.envs(["MODEL_SEED", "HANDOVER_HISTORIES"].into_iter().zip(seed_and_count(flags)));
     test.args(["test", "--quiet"]);
     test
 }

@@ -28,7 +28,8 @@ pub(crate) fn run(flags: &flags::Histories) -> Result<()> {
         workspace::run(workspace::command(program).arg(mode).args(numbers).arg(&linearizer))
     };
     if flags.release {
-        let search = |(commit, features, mode)| run(build_release(&home, commit, features)?, mode);
+        let search =
+            |(commit, features, mode)| run(build_release(&home, commit, DIR, features)?, mode);
         return SEARCHES.into_iter().try_for_each(search);
     }
     // Only a long search repays an optimized build.
@@ -63,19 +64,24 @@ pub(crate) fn check_out(home: &Path, commit: &str) -> Result<PathBuf> {
     Ok(tree)
 }
 
-/// Builds the current checker in the workspace of a release.
-fn build_release(home: &Path, commit: &str, features: &str) -> Result<PathBuf> {
-    let tree = check_out(home, commit)?;
-    workspace::empty_dir(&tree.join(DIR))?;
-    for file in workspace::files()?.iter().filter(|it| it.starts_with(DIR)) {
+/// Builds the current checker in `dir` in the workspace of a release.
+pub(crate) fn build_release(
+    home: &Path,
+    commit: &str,
+    dir: &str,
+    features: &str,
+) -> Result<PathBuf> {
+    let (tree, package) = (check_out(home, commit)?, dir.replace('/', "-"));
+    workspace::empty_dir(&tree.join(dir))?;
+    for file in workspace::files()?.iter().filter(|it| it.starts_with(dir)) {
         fs::create_dir_all(tree.join(file).with_file_name(""))?;
         fs::copy(workspace::root().join(file), tree.join(file))?;
     }
     let (manifest, members) = (tree.join("Cargo.toml"), "\nmembers = [");
-    let text = fs::read_to_string(&manifest)?.replace(members, &format!("{members}{DIR:?},"));
+    let text = fs::read_to_string(&manifest)?.replace(members, &format!("{members}{dir:?},"));
     fs::write(manifest, text)?;
     let mut cargo = workspace::cargo_in_copy(&tree);
-    cargo.args(["build", "--quiet", "--package", PACKAGE, "--no-default-features"]);
+    cargo.args(["build", "--quiet", "--package", &package, "--no-default-features"]);
     workspace::run(cargo.args(["--features", features]))?;
-    Ok(tree.join("target/debug").join(PACKAGE))
+    Ok(tree.join("target/debug").join(package))
 }

@@ -38,7 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PROGRAM: &str = "alluvium";
 
 /// The crates that may use any library. The runner and the rig in `xtask` use none.
-const EXECUTABLES: [&str; 7] = [
+const EXECUTABLES: [&str; 8] = [
     PROGRAM,
     "quickstart",
     "long-poll",
@@ -46,6 +46,7 @@ const EXECUTABLES: [&str; 7] = [
     "xtask-bench",
     "xtask-checks",
     "xtask-histories",
+    "xtask-upgrades",
 ];
 
 /// Checks every crate and prints each violation.

@@ -138,11 +138,14 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
     },
     Campaign {
         name: "properties",
-        stages: &[stage("test-random", "test random --seed {n}", &[])],
+        stages: &[
+            stage("test-random", "test random --seed {n}", &[]),
+            stage("handover", "handover --seed {n}", &[]),
+        ],
         inputs: &[
             CratesAndBelow(&["cli", "store", "distributed/replication", "zerocopy-net"]),
             Tests,
-            Paths("xtask", &["src/test", "testkit"]),
+            Paths("xtask", &["src/handover", "src/test", "testkit", "upgrades"]),
         ],
     },
     Campaign {
@@ -190,7 +193,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Paths("", &["distributed/replication/tests", "log-manager/log/schedules"]),
             Paths("", &["cli/tests/it/prop_backup", "xtask/histories"]),
             Paths("", &["cleaner/tests/it/prop_handover", "xtask/src/handover"]),
-            Paths("", &["log-manager/tests/it/prop_handover"]),
+            Paths("", &["log-manager/tests/it/prop_handover", "xtask/upgrades"]),
             Paths(CHECKS, &["cluster/faults", "crash", "store_calls", "test_data"]),
             Paths(RUNNER, &["backups", "histories", "patch", "schedules", "simulate"]),
             RIG,

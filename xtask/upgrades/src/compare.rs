@@ -1,0 +1,100 @@
+//! Finds the records that a release keeps and the subject deletes.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::execute::{Logs, Remaining};
+use crate::program::{Change, Owner, POLICY, Program};
+
+/// The paths of this executable's builds.
+pub struct Builds<'a> {
+    pub subject: &'a str,
+    /// Oldest first.
+    pub releases: &'a [&'a str],
+}
+
+impl Builds<'_> {
+    /// Returns a description of each program's first loss.
+    pub fn losses(&self, programs: impl IntoIterator<Item = Program>) -> Result<Vec<String>> {
+        let loss = |it: Program| self.loss(&it).with_context(|| format!("{it:?}")).transpose();
+        programs.into_iter().filter_map(loss).collect()
+    }
+
+    fn loss(&self, program: &Program) -> Result<Option<String>> {
+        // The subject runs the whole program, and then takes over halfway from each release.
+        let upgrades = (0..self.releases.len()).map(|first| (first, program.runs.len() / 2));
+        for (first, split) in [(0, 0)].into_iter().chain(upgrades) {
+            let run = |second| execute(program, self.releases[first], split, second);
+            let ours = run(self.subject)?;
+            for release in &self.releases[first..] {
+                if let Some(loss) = first_loss(program, &ours, &run(release)?) {
+                    let (name, age_ms, first) =
+                        (&program.name, program.age_ms, self.releases[first]);
+                    let mut text = format!("{name}: {loss} under {release}");
+                    write!(text, "\n    age {age_ms} ms; the first {split} runs use {first}")?;
+                    for run in &program.runs {
+                        write!(text, "\n    {}", serde_json::to_string(run)?)?;
+                    }
+                    return Ok(Some(text));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Executes the runs before `split` with the build `first`, and the others with `second`.
+fn execute(program: &Program, first: &str, split: usize, second: &str) -> Result<Vec<Logs>> {
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+    let mut results = Vec::new();
+    let parts = [(first, [0, split]), (second, [split, program.runs.len()])];
+    for (build, runs) in parts.into_iter().filter(|(_, [from, to])| from < to) {
+        let mut command = Command::new(build);
+        command.arg("run").arg(dir.path()).arg(serde_json::to_string(program)?);
+        let output = command.args(runs.map(|it| it.to_string())).output()?;
+        ensure!(output.status.success(), "{build}: {}", String::from_utf8_lossy(&output.stderr));
+        results.extend(serde_json::from_slice::<Vec<Logs>>(&output.stdout)?);
+    }
+    Ok(results)
+}
+
+fn first_loss(program: &Program, ours: &[Logs], theirs: &[Logs]) -> Option<String> {
+    let mut corrected = BTreeSet::new();
+    for (index, (ours, theirs)) in ours.iter().zip(theirs).enumerate() {
+        for (partition, theirs) in theirs {
+            let (ours, topic) = (&ours[partition], partition.split('-').next());
+            if is_corrected(program, index, ours, theirs) {
+                corrected.insert(topic);
+            }
+            if !corrected.contains(&topic) && !ours.offsets.is_superset(&theirs.offsets) {
+                return Some(format!("run {index} leaves {ours:?} in {partition}, but {theirs:?}"));
+            }
+        }
+    }
+    None
+}
+
+/// Returns whether the release's cleanup policy after a run is a known wrong result.
+fn is_corrected(program: &Program, index: usize, ours: &Remaining, theirs: &Remaining) -> bool {
+    let named = program.runs[..=index].iter().filter_map(|run| match &run.owner {
+        Owner::Manager { defaults, .. } => Some(defaults.get(POLICY).map(String::as_str)),
+        Owner::Log(_) => None,
+    });
+    let is_managed = matches!(program.runs[index].owner, Owner::Manager { .. });
+    match (&named.collect::<Vec<_>>()[..], &*ours.policy, &*theirs.policy) {
+        // Compaction has made the release doubt a policy that compacts.
+        ([Some("compact,delete"), ..], ours, "") => !ours.is_empty(),
+        // An unset ends that doubt, and the release then takes Kafka's policy.
+        ([Some("compact,delete"), ..], "compact,delete", "delete") => {
+            matches!(program.runs[index].change, Some(Change::Reset | Change::Unset(_)))
+        }
+        // The release compacts a new topic, although the manager has removed that default.
+        ([Some("compact"), .., None], "delete", "compact") => {
+            is_managed && ours.limits != ["-1"; 2]
+        }
+        _ => false,
+    }
+}
