@@ -108,7 +108,7 @@ struct Shared {
     /// Future replicas, which are being moved between log directories.
     futures: DashMap<TopicPartition, Hosted>,
     /// The partitions in `logs` and `futures` by topic, and possibly some that went offline.
-    partitions_of: DashMap<String, BTreeSet<i32>>,
+    partitions_of: Arc<DashMap<String, BTreeSet<i32>>>,
     /// Partitions on offline disks. They must not be recreated elsewhere.
     offline: DashMap<TopicPartition, Arc<DataDir>>,
     /// Logs on online disks that failed to load, by directory path.

@@ -3,6 +3,7 @@
 mod broker;
 mod broker_keys;
 mod error;
+mod floors;
 mod keys;
 mod layers;
 mod macros;
@@ -21,7 +22,8 @@ use alluvium_segment::SegmentConfig;
 
 pub use broker::{BrokerConfig, BrokerConfigBuilder, UnknownKey};
 pub use error::{ConfigError, Expected};
-pub(crate) use layers::LIMITS;
+pub(crate) use floors::{DELETION_KEYS, limit, raised};
+pub(crate) use layers::{LIMITS, POLICY};
 pub(crate) use properties::{is_log_synonym, is_static_only, topic_values};
 pub use tiering::TieringConfig;
 pub use value::{CleanupPolicy, CompressionType};

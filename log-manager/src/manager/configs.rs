@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_log::hosting;
@@ -154,7 +155,7 @@ struct Update {
 
 impl Update {
     fn new(partition: &TopicPartition, log: &Log, config: LogConfig, is_known: bool) -> Self {
-        let config = log.effective_config(config);
+        let config = log.unhosted().effective_config(config);
         Self { partition: partition.clone(), log: log.clone(), config, is_known }
     }
 }
@@ -174,6 +175,17 @@ impl Shared {
         first_error(updates.iter().map(|it| self.apply(it)))
     }
 
+    /// Returns the config that a change of its topic would give `log`, if the change is valid.
+    pub(super) fn predict_config(
+        &self,
+        topic: &str,
+        log: &Log,
+        config: LogConfig,
+    ) -> Option<LogConfig> {
+        let (_, updates) = self.plan_change(&self.topics.read(), topic, config).ok()?;
+        Some(updates.into_iter().find(|it| Arc::ptr_eq(it.log.dir(), log.dir()))?.config)
+    }
+
     /// Validates a change. Returns all of the topic's named keys, and the config of each log.
     fn plan_change(
         &self,
@@ -181,6 +193,7 @@ impl Shared {
         topic: &str,
         config: LogConfig,
     ) -> Result<(LogConfig, Vec<Update>), ManagerError> {
+        let config = config.as_change_of(&config);
         let given = match topics.named(topic) {
             _ if config.is_reset(&self.config.log_defaults()) => {
                 self.node.topic_defaults(topic).as_reset()
@@ -190,6 +203,7 @@ impl Shared {
         };
         let logs = self.logs_of(topic);
         if logs.is_empty() && !given.is_complete() {
+            let given = self.node.without_lag_conflict(given.clone());
             let defaults = self.node.new_topic_defaults(topic);
             given.layered_over(&defaults.unwrap_or_else(|| self.node.topic_defaults(topic)))?;
         }
@@ -236,7 +250,7 @@ impl Shared {
     ) -> Result<LogConfig, LogError> {
         let topic = partition.topic();
         let named = self.topics.read().named(topic).cloned();
-        let given = named.clone().unwrap_or_default();
+        let mut given = named.clone().unwrap_or_default();
         if given.is_complete() && !self.detects_tiering {
             return Ok(given);
         }
@@ -257,10 +271,16 @@ impl Shared {
                 tracing::warn!(%partition, "Kafka's default retention is unknown; set `log.retention.ms`");
             }
         }
+        if found.config().min_compaction_lag_ms() > given.max_compaction_lag_ms()
+            && !found.config().overrides().contains_key("min.compaction.lag.ms")
+        {
+            given = self.node.without_lag_conflict(given);
+        }
         let found = found.with_keys(&given)?;
         if let Some(reason) = found.unknown() {
             self.unknown_configs.insert(partition.clone(), reason.clone());
         }
+        warn_if_held(partition, found.config());
         let mut config = found.config().to_builder();
         if !self.detects_tiering && found.tiering().stated_by.is_none() && named.is_some() {
             config = config.remote_storage(given.remote_storage());
@@ -448,6 +468,13 @@ impl Shared {
 fn defaults_dir(log: &Log) -> Option<PathBuf> {
     let relies = log.config().inherited_limits().any(|it| it == "retention.ms");
     log.dir().path().parent().filter(|_| relies).map(Into::into)
+}
+
+/// Warns if a log deletes less than the manager's defaults, although it does not override them.
+fn warn_if_held(partition: &TopicPartition, config: &LogConfig) {
+    for (key, value) in config.held_keys() {
+        tracing::warn!(%partition, key, value, "the default would delete more than the log's earlier one; set or unset the key for the topic");
+    }
 }
 
 /// Runs every step, and returns the first error.

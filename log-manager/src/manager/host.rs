@@ -1,5 +1,6 @@
 //! Gives a call on a managed log the effect of the same call on its manager.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Weak};
 
@@ -8,6 +9,7 @@ use alluvium_log::{Log, LogError};
 use alluvium_node::{LogConfig, StoredConfig};
 use alluvium_record_format::Offset;
 use alluvium_recovery::TopicPartition;
+use dashmap::DashMap;
 
 use super::{ManagerError, Shared};
 
@@ -15,6 +17,8 @@ use super::{ManagerError, Shared};
 pub(super) struct Host {
     pub(super) manager: Weak<Shared>,
     pub(super) partition: TopicPartition,
+    /// The partition numbers of each topic, which outlive the manager.
+    pub(super) partitions_of: Arc<DashMap<String, BTreeSet<i32>>>,
     pub(super) stores_configs: bool,
 }
 
@@ -30,7 +34,18 @@ impl LogHost for Host {
         if self.stores_configs {
             StoredConfig::write(log.dir().io(), &log.dir().path(), &log.config())?;
         }
+        if self.partitions_of.get(self.partition.topic()).is_some_and(|it| it.len() > 1) {
+            let reason = "the log manager was dropped, so only this partition has the new config; \
+                          start the manager and repeat the change";
+            return Err(directory_error(log.dir().path(), io::Error::other(reason)));
+        }
         Ok(())
+    }
+
+    fn effective_config(&self, log: &Log, config: &LogConfig) -> Option<LogConfig> {
+        let manager = self.manager.upgrade().filter(|_| log.check_open().is_ok())?;
+        let predicted = manager.predict_config(self.partition.topic(), log, config.clone());
+        Some(predicted.unwrap_or_else(|| log.config()))
     }
 
     fn defaults(&self) -> Option<LogConfig> {

@@ -326,6 +326,7 @@ impl Shared {
         log.set_host(Box::new(super::host::Host {
             manager,
             partition: partition.clone(),
+            partitions_of: Arc::clone(&self.partitions_of),
             stores_configs,
         }));
         let hosted = Hosted { log, dir: Arc::clone(dir), _cleaner_pause: cleaner_pause };

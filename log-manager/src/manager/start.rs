@@ -170,7 +170,7 @@ impl ManagerOptions {
                 dirs,
                 logs: DashMap::new(),
                 futures: DashMap::new(),
-                partitions_of: DashMap::new(),
+                partitions_of: Arc::default(),
                 offline: DashMap::new(),
                 unloaded: DashMap::new(),
                 deferred: DashMap::new(),

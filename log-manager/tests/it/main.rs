@@ -31,3 +31,4 @@ mod standalone;
 mod topic_configs;
 mod topic_creation;
 mod truncation;
+mod upgrades;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use alluvium_log_manager::{
-    BrokerConfig, Log, LogConfig, LogManager, NewLog, StoredConfig, TopicPartition,
+    BrokerConfig, Log, LogConfig, LogManager, LogOptions, NewLog, StoredConfig, TopicPartition,
 };
 use fastrand::Rng;
 use tempfile::TempDir;
@@ -35,7 +35,13 @@ fn a_config_is_its_overrides_over_the_current_defaults() {
     let (first, count): (u64, _) = (number("MODEL_SEED", 1), number("HANDOVER_HISTORIES", 24));
     let fault = |seed| {
         let (rng, disk) = (Rng::with_seed(seed), tempfile::tempdir().unwrap());
-        let mut world = World { rng, disk, topics: BTreeMap::new(), steps: Vec::new() };
+        let mut world = World {
+            rng,
+            disk,
+            stored: Default::default(),
+            topics: BTreeMap::new(),
+            steps: Vec::new(),
+        };
         let error = world.run().err()?;
         Some(format!("seed {seed}: {error}\n    {}", world.steps.join("; ")))
     };
@@ -43,25 +49,72 @@ fn a_config_is_its_overrides_over_the_current_defaults() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
+const POLICY: &str = KEYS[0].0;
+
+/// Returns the value of a deletion key that deletes only what both values delete.
+fn safer(key: &str, one: &'static str, other: &'static str) -> &'static str {
+    match key {
+        POLICY if one.contains(other) => other,
+        POLICY if other.contains(one) => one,
+        POLICY => "",
+        _ => std::cmp::max_by_key(one, other, |it| it.parse().unwrap_or(u64::MAX)),
+    }
+}
+
+/// Returns the value of each deletion key.
+fn deletion(keys: &Keys) -> Keys {
+    KEYS[..5].iter().map(|(key, values)| (*key, *keys.get(key).unwrap_or(&values[0]))).collect()
+}
+
+/// Raises each limit that the program does not name to its `earlier` value.
+fn keep(defaults: &mut Keys, named: &Keys, earlier: &Keys) {
+    for (key, value) in deletion(earlier) {
+        if key != POLICY && !named.contains_key(key) {
+            defaults.insert(key, safer(key, deletion(defaults)[key], value));
+        }
+    }
+}
+
+/// Like [`keep`], for the defaults in a log directory. Under `compact`, no record has expired.
+fn keep_stored(defaults: &mut Keys, named: &Keys, stored: &Keys) {
+    keep(defaults, named, stored);
+    if stored.get(POLICY) == Some(&"compact") && !named.contains_key(POLICY) {
+        let limits = KEYS[1..3].iter().filter(|it| !named.contains_key(it.0));
+        defaults.extend(limits.map(|it| (it.0, "-1")));
+    }
+}
+
+/// Returns `defaults` with the earlier policy, unless they have one.
+fn with_policy(defaults: &Keys, earlier: &Keys, has_file: bool) -> Keys {
+    let kept = earlier.get(POLICY).filter(|it| has_file || **it == "compact");
+    kept.map(|it| (POLICY, *it)).into_iter().chain(defaults.clone()).collect()
+}
+
 #[derive(Default)]
 struct Topic {
     defaults: Keys,
+    /// The defaults that a standalone log has stored.
+    floors: Keys,
     overrides: Keys,
     partitions: i32,
 }
 
 impl Topic {
-    /// Takes the defaults that a program names, and keeps its policy and its longer limits.
-    fn restart(&mut self, named: &Keys) {
-        let limit = |text: &str| text.parse().unwrap_or(u64::MAX);
-        self.defaults.retain(|key, value| {
-            KEYS[..5].iter().any(|it| it.0 == *key && limit(value) >= limit(it.1[0]))
-        });
-        self.defaults.extend(named);
+    /// Takes the defaults of a new topic, and keeps its own policy and its longer limits.
+    fn restart(&mut self, named: &Keys, fresh: &Keys, has_file: bool) {
+        let mut defaults = with_policy(fresh, &self.defaults, has_file);
+        keep(&mut defaults, named, &self.defaults);
+        self.defaults = defaults;
+    }
+
+    fn floored(&self) -> Keys {
+        let defaults = deletion(&self.defaults);
+        self.floors.iter().map(|(key, floor)| (*key, safer(key, defaults[key], floor))).collect()
     }
 
     fn check(&self, log: &Log, step: &str) -> Outcome {
-        let keys: Keys = self.defaults.clone().into_iter().chain(self.overrides.clone()).collect();
+        let layers = [self.defaults.clone(), self.floored(), self.overrides.clone()];
+        let keys: Keys = layers.into_iter().flatten().collect();
         let [expected, found] =
             [LogConfig::from_properties(keys)?, log.config()].map(|it| it.to_properties());
         let mut keys = expected.keys().chain(found.keys());
@@ -75,6 +128,8 @@ impl Topic {
 struct World {
     rng: Rng,
     disk: TempDir,
+    /// The defaults in each log directory.
+    stored: [Keys; 2],
     topics: BTreeMap<&'static str, Topic>,
     steps: Vec<String>,
 }
@@ -105,13 +160,25 @@ impl World {
         let config = BrokerConfig::builder().log_dirs(self.dirs().into());
         let config = config.log_defaults(LogConfig::from_properties(defaults.clone())?);
         let manager = LogManager::start(config.build()?)?;
-        self.topics.values_mut().for_each(|it| it.restart(defaults));
+        let (mut fresh, dirs) = (defaults.clone(), self.dirs());
+        for stored in &self.stored {
+            keep_stored(&mut fresh, defaults, stored);
+        }
+        for (name, topic) in &mut self.topics {
+            let has_file =
+                dirs.iter().any(|it| StoredConfig::exists(&it.join(format!("{name}-0"))));
+            topic.restart(defaults, &fresh, has_file);
+        }
         let mut step = "a restart";
         for _ in 0..5 {
             self.check(&manager, step)?;
-            step = self.change(&manager, defaults)?;
+            step = self.change(&manager, &fresh)?;
         }
         self.check(&manager, step)?;
+        for (stored, _) in self.stored.iter_mut().zip(dirs).filter(|it| StoredConfig::exists(&it.1))
+        {
+            *stored = with_policy(&fresh, stored, false);
+        }
         Ok(self.rng.bool().then(|| manager.stop(None)).transpose().map(drop)?)
     }
 
@@ -136,9 +203,12 @@ impl World {
             }
             (_, 2) => {
                 topic.overrides.clear();
+                topic.floors.clear();
                 manager.try_set_topic_config(name, LogConfig::default()).map(|()| "a reset")?
             }
-            _ => manager.alter_topic_config(name, self.alter(name)).map(|()| "a change")?,
+            _ => manager
+                .alter_topic_config(name, self.alter(name, &Keys::new()))
+                .map(|()| "a change")?,
         };
         self.steps.push(format!("{step} of {name}"));
         Ok(step)
@@ -151,24 +221,56 @@ impl World {
 
     fn standalone(&mut self, name: &str) -> Outcome {
         self.steps.push(format!("open {name}"));
-        let [first, second] = self.dirs().map(|it| it.join(format!("{name}-0")));
-        let dir = if second.exists() { second } else { first };
+        let dirs = self.dirs().map(|it| it.join(format!("{name}-0")));
+        let index = usize::from(dirs[1].exists());
+        let (dir, stored, named) = (dirs[index].clone(), &self.stored[index], Keys::new());
+        let (topic, file) = (self.topics.get_mut(name).unwrap(), dir.join(StoredConfig::FILE_NAME));
+        let (before, text) =
+            ((topic.defaults.clone(), topic.floors.clone()), std::fs::read(&file).ok());
+        let mut own = with_policy(&named, stored, false);
+        keep_stored(&mut own, &named, stored);
+        let floors = deletion(&own);
         // Only a stored config tells a standalone log all of the manager's defaults.
-        if !StoredConfig::exists(&dir) {
-            self.topics.get_mut(name).unwrap().restart(&Keys::new());
+        if text.is_none() {
+            (topic.defaults, topic.floors) = (own, floors.clone());
+        } else if !stored.is_empty() {
+            keep_stored(&mut topic.defaults, &named, stored);
+            for (key, value) in deletion(&topic.defaults) {
+                let is_raised = key.starts_with("retention") && value != deletion(&before.0)[key];
+                if is_raised && !topic.overrides.contains_key(key) {
+                    topic.floors.entry(key).or_insert(value);
+                }
+            }
         }
-        let log = Log::open(dir, LogConfig::default())?;
+        // Without a checkpoint, an empty config would reset the limits of a manager's defaults.
+        let is_managed = dir.with_file_name("recovery-point-offset-checkpoint").exists();
+        let has_limits = topic.defaults.keys().any(|it| it.starts_with("retention"));
+        let config = (is_managed || !has_limits).then(LogConfig::default);
+        let log = config.into_iter().fold(Log::options(), LogOptions::config).open(&dir)?;
         self.topics[name].check(&log, "`Log::open`")?;
-        log.alter_config(self.alter(name))?;
-        self.topics[name].check(&log, "a change")
+        log.alter_config(self.alter(name, &floors))?;
+        self.topics[name].check(&log, "a change")?;
+        // Defaults that the log has not stored do not outlast it.
+        if std::fs::read(&file).ok() == text {
+            let topic = self.topics.get_mut(name).unwrap();
+            (topic.defaults, topic.floors) = before;
+        }
+        Ok(())
     }
 
-    /// Sets and unsets random keys in the model, and returns the changes.
-    fn alter(&mut self, name: &str) -> Vec<(&'static str, Option<&'static str>)> {
-        let (set, overrides) = (self.keys(2), &mut self.topics.get_mut(name).unwrap().overrides);
-        let unset: Vec<_> = overrides.keys().copied().filter(|_| self.rng.bool()).collect();
-        overrides.retain(|key, _| !unset.contains(key));
-        overrides.extend(&set);
+    /// Sets and unsets random keys in the model, and returns the changes. An unset key gets its
+    /// floor from `floors`.
+    fn alter(&mut self, name: &str, floors: &Keys) -> Vec<(&'static str, Option<&'static str>)> {
+        let (set, topic) = (self.keys(2), self.topics.get_mut(name).unwrap());
+        let unset: Vec<_> = topic.overrides.keys().copied().filter(|_| self.rng.bool()).collect();
+        if !(set.is_empty() && unset.is_empty()) {
+            let limits = topic.floored().into_iter().filter(|it| it.0.starts_with("retention"));
+            topic.floors.extend(limits);
+        }
+        topic.floors.extend(floors.iter().filter(|it| unset.contains(it.0)));
+        topic.floors.retain(|key, _| !set.contains_key(key));
+        topic.overrides.retain(|key, _| !unset.contains(key));
+        topic.overrides.extend(&set);
         self.steps.push(format!("unset {unset:?}, set {set:?}"));
         let set = set.into_iter().map(|(key, value)| (key, Some(value)));
         unset.into_iter().map(|key| (key, None)).chain(set).collect()

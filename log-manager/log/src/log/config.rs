@@ -50,10 +50,15 @@ impl Log {
         LogConfig::clone(&self.shared.config.load())
     }
 
-    /// Returns the config that [`try_set_config`](Self::try_set_config) would put in effect.
+    /// Returns the config that [`try_set_config`](Self::try_set_config) would put in effect. That
+    /// is the current config if it would refuse `config`.
     #[must_use]
     pub fn effective_config(&self, config: LogConfig) -> LogConfig {
-        if self.shared.is_tiered() { config.tiered() } else { config }
+        let hosted = self.host().and_then(|it| it.effective_config(&self.unhosted(), &config));
+        hosted.unwrap_or_else(|| {
+            let pending = self.shared.config.pending_keys.lock().clone();
+            self.plan_config(config, pending.as_ref()).map_or_else(|_| self.config(), |it| it.0)
+        })
     }
 
     /// Sets and unsets single keys, like Kafka's `IncrementalAlterConfigs`, and stores the result.
@@ -70,6 +75,9 @@ impl Log {
     /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
     /// `Closed` or `Offline`, or the failure of the write. The config is then in effect regardless,
     /// so that retention can free a full disk. A write that hit a shortage is retried.
+    ///
+    /// After its manager is dropped, a log can change only itself. It then returns `Directory` if
+    /// the topic has other partitions.
     ///
     /// # Examples
     ///
@@ -107,29 +115,15 @@ impl Log {
         if let Some(host) = self.host() {
             return host.set_config(&self.unhosted(), config);
         }
-        let given = if config.is_empty() { config.as_defaults() } else { config };
         if self.is_unhosted {
-            // A host orders its own calls, and decides the defaults.
-            let is_resolved = given.defaults().is_some();
-            self.put_in_effect(if is_resolved {
-                given
-            } else {
-                given.layered_over(&self.config())?
-            });
-            return Ok(());
+            // A host orders its own calls.
+            return self.plan_config(config, None).map(|it| self.put_in_effect(it.0));
         }
         let (shared, dir) = (&self.shared, self.shared.dir.path());
         let mut pending = shared.config.pending_keys.lock();
-        if let Some(earlier) = &*pending {
-            // The config in effect has suspended cleanup, so it is no base for the stored one.
-            let keys = given.layered_over(earlier)?;
-            let partition = PartitionPath::listed(dir.clone());
-            let (config, is_known) = resolve(&node_of(&partition)?, &partition, &keys)?;
-            self.put_in_effect(config);
-            *pending = (!is_known).then_some(keys);
-        } else {
-            self.put_in_effect(given.layered_over(&self.config())?);
-        }
+        let (config, keys) = self.plan_config(config, pending.as_ref())?;
+        self.put_in_effect(config);
+        *pending = keys;
         let is_stored = pending.is_none() && may_store(&dir, shared.config.owns_state);
         drop(pending);
         shared.config.is_stored.fetch_or(is_stored, Ordering::AcqRel);
@@ -151,9 +145,31 @@ impl Log {
         }
     }
 
+    /// Returns the config after a change, and the caller's keys if the rest remains unknown.
+    fn plan_config(
+        &self,
+        config: LogConfig,
+        pending: Option<&LogConfig>,
+    ) -> Result<(LogConfig, Option<LogConfig>), LogError> {
+        let (given, current) =
+            (if config.is_empty() { config.as_defaults() } else { config }, self.config());
+        let (config, pending) = if self.is_unhosted || self.shared.is_hosted() {
+            // A host decides the defaults.
+            (if given.defaults().is_some() { given } else { given.layered_over(&current)? }, None)
+        } else if let Some(earlier) = pending {
+            // The config in effect has suspended cleanup, so it is no base for the stored one.
+            let keys = given.as_change_of(&current).layered_over(earlier)?;
+            let partition = PartitionPath::listed(self.shared.dir.path());
+            let (config, is_known) = resolve(&node_of(&partition)?, &partition, &keys)?;
+            (config, (!is_known).then_some(keys))
+        } else {
+            (given.as_change_of(&current).layered_over(&current)?, None)
+        };
+        Ok((if self.shared.is_tiered() { config.tiered() } else { config }.complete(), pending))
+    }
+
     fn put_in_effect(&self, config: LogConfig) {
         let (shared, before) = (&self.shared, self.config());
-        let config = self.effective_config(config).complete();
         let flushes_sooner = config.flush_ms() < before.flush_ms();
         shared.config.current.store(Arc::new(config));
         if flushes_sooner {
@@ -171,7 +187,8 @@ impl LogOptions {
     ) -> Result<Config, LogError> {
         let path = partition.path();
         DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
-        let (given, has_keeper) = (self.config.clone().unwrap_or_default(), self.keeper.is_some());
+        let (mut given, has_keeper) =
+            (self.config.clone().unwrap_or_default(), self.keeper.is_some());
         let (config, is_known) = if given.is_complete()
             && (has_keeper || !is_managed(partition.log_dir()))
         {
@@ -182,7 +199,15 @@ impl LogOptions {
         } else {
             let node = node_of(partition)?;
             node.prepare_partition(io, partition).map_err(|it| LogError::directory(path, it))?;
-            resolve(&node, partition, &given)?
+            let (config, is_known) = resolve(&node, partition, &given)?;
+            let is_empty = self.config.as_ref().is_some_and(LogConfig::is_empty);
+            if is_known && is_empty && !is_managed(partition.log_dir()) {
+                let unset = config.limits_of_open().map(|key| (key, None));
+                given = LogConfig::from_changes(unset, &node.topic_defaults(""))?;
+                (given.layered_over(&config)?, true)
+            } else {
+                (config, is_known)
+            }
         };
         let must_store = is_known
             && !given.is_empty()
@@ -240,6 +265,7 @@ fn resolve(
             .map_err(|it| LogError::directory(dir, it))?
     {
         let config = found.config().following(&sibling, may_have_records(path));
+        let config = config.raised_to(&found.config().keeping(&sibling));
         return Ok((found.replaced_by(&given.layered_over(&config)?.complete()), true));
     }
     Ok((found.config().clone(), true))

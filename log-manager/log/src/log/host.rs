@@ -18,6 +18,12 @@ pub trait LogHost: fmt::Debug + Send + Sync {
     /// Returns the failure to store it.
     fn set_config(&self, log: &Log, config: LogConfig) -> Result<(), LogError>;
 
+    /// Returns the config that [`set_config`](Self::set_config) would put in effect, or `None` if
+    /// the log can predict it.
+    fn effective_config(&self, _log: &Log, _config: &LogConfig) -> Option<LogConfig> {
+        None
+    }
+
     /// Returns the values to which an unset key returns, or `None` for those of the directory.
     fn defaults(&self) -> Option<LogConfig> {
         None

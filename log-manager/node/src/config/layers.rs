@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use super::floors::DELETION_KEYS;
 use super::named::topic_keys;
 use super::{CleanupPolicy, ConfigError, LogConfig, LogConfigBuilder, REMOTE_STORAGE, Settings};
 
 pub(crate) const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
-const POLICY: &str = "cleanup.policy";
+pub(crate) const POLICY: &str = "cleanup.policy";
 
 impl LogConfig {
     /// Returns `base` with the keys that this config names.
@@ -37,10 +38,16 @@ impl LogConfig {
             let mut named = topic_keys().filter(|key| self.names(key));
             named.try_fold(others.to_builder(), |config, key| config.copy(key, self))?
         };
-        match base.defaults() {
-            Some(defaults) => merged.over(defaults),
-            None => merged.build(),
-        }
+        let Some(defaults) = base.defaults() else { return merged.build() };
+        // No later default may delete what this change has kept.
+        let is_kept = |key: &&str| {
+            if self.0.named.resets_others {
+                base.floor(key).is_some() || !base.inherits(key)
+            } else {
+                !self.is_empty() && LIMITS.contains(key) && base.floor(key).is_some()
+            }
+        };
+        merged.floored(DELETION_KEYS.into_iter().filter(is_kept)).over(defaults)
     }
 
     /// Builds the config that sets and unsets single keys, as Kafka's `IncrementalAlterConfigs`
@@ -64,6 +71,36 @@ impl LogConfig {
             config.properties([(key, text)])
         };
         changes.into_iter().try_fold(Self::builder(), change)?.build()
+    }
+
+    /// Returns a copy for an open log. Its limits are not [`limits_of_open`](Self::limits_of_open).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_change_of(&self, current: &Self) -> Self {
+        // A config that is built on the current one names the unchanged keys too.
+        let is_copy = |key: &str| self.is_complete() && self.value(key) == current.value(key);
+        self.altering(|key| if is_copy(key) { current.is_altered(key) } else { self.names(key) })
+    }
+
+    /// Returns the limits that an open with an empty config resets: those that delete more than
+    /// Kafka's defaults, unless they were set while the log was open.
+    #[doc(hidden)]
+    pub fn limits_of_open(&self) -> impl Iterator<Item = &'static str> {
+        let reset = Self::default().keeping(self);
+        LIMITS.into_iter().filter(move |key| {
+            self.cleanup_policy().deletes()
+                && !self.is_altered(key)
+                && reset.value(key) != self.value(key)
+        })
+    }
+
+    pub(crate) fn is_altered(&self, key: &str) -> bool {
+        self.0.named.is_altered(key) && !self.inherits(key)
+    }
+
+    pub(crate) fn altering(&self, is_altered: impl Fn(&str) -> bool) -> Self {
+        let keys = LIMITS.into_iter().filter(|key| is_altered(key));
+        self.edited(|it| keys.for_each(|key| it.named.alter(key)))
     }
 
     /// Returns whether the caller has set `key`, even to its default.
@@ -137,7 +174,7 @@ impl LogConfig {
     #[must_use]
     pub fn following(&self, sibling: &Self, has_records: bool) -> Self {
         if has_records && !sibling.deletes_like(self) {
-            sibling.keeping(self)
+            sibling.keeping(self).raised_to(sibling)
         } else {
             sibling.clone()
         }
@@ -177,11 +214,7 @@ impl LogConfigBuilder {
         } else {
             self.properties([(key, &*from.text_of(key).unwrap_or_default())])?
         };
-        if from.0.named.is_unset(key) {
-            copied.0.named.unset(key);
-        } else if from.0.named.inherits(key) {
-            copied.0.named.inherit(key);
-        }
+        copied.0.named.copy(key, &from.0.named);
         Ok(copied)
     }
 }

@@ -1,5 +1,7 @@
 //! Tracks which keys of a config its caller has named.
 
+use std::collections::BTreeMap;
+
 use super::LogConfig;
 
 /// Distinguishes a value that the caller set from an equal default. Ignored in comparisons.
@@ -13,9 +15,13 @@ pub(super) struct Named {
     inherited: u64,
     /// The keys that take their value from the defaults of the log to which the config is applied.
     unset: u64,
+    /// The keys that were set on an open log, rather than passed to open it.
+    altered: u64,
+    /// The values below which inherited keys do not follow their defaults.
+    pub(super) floors: BTreeMap<&'static str, String>,
     /// The defaults below the overrides, if this is the config of a log.
     pub(super) defaults: Option<LogConfig>,
-    /// Whether these are the defaults of a topic that keeps none of its log directory's.
+    /// Whether these are the defaults of a topic that keeps no policy of its log directory.
     pub(super) is_detached: bool,
 }
 
@@ -28,6 +34,25 @@ impl Named {
         self.keys |= bit;
         self.inherited &= !bit;
         self.unset &= !bit;
+        self.altered &= !bit;
+        self.floors.remove(key);
+    }
+
+    /// Takes what `from` knows about a key that was just [recorded](Self::record).
+    pub(super) fn copy(&mut self, key: &str, from: &Self) {
+        let bit = bit(key);
+        self.inherited |= from.inherited & bit;
+        self.unset |= from.unset & bit;
+        self.altered |= from.altered & bit;
+        self.floors.extend(from.floors.get_key_value(key).map(|it| (*it.0, it.1.clone())));
+    }
+
+    pub(super) fn alter(&mut self, key: &str) {
+        self.altered |= bit(key);
+    }
+
+    pub(super) fn is_altered(&self, key: &str) -> bool {
+        self.altered & bit(key) != 0
     }
 
     pub(super) fn inherit(&mut self, key: &str) {
@@ -66,7 +91,8 @@ impl Named {
     /// Names every key. Those that had no name are inherited from `defaults`.
     pub(super) fn set_defaults(&mut self, defaults: &LogConfig) {
         let (inherited, defaults) = (self.inherited | !self.keys, Some(defaults.clone()));
-        *self = Self { keys: u64::MAX, inherited, defaults, ..Self::default() };
+        let (altered, floors) = (self.altered, std::mem::take(&mut self.floors));
+        *self = Self { keys: u64::MAX, inherited, altered, floors, defaults, ..Self::default() };
     }
 
     pub(super) fn has(&self, key: &str) -> bool {

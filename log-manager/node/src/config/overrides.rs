@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::floors::raised;
 use super::named::topic_keys;
 use super::{ConfigError, LogConfig, LogConfigBuilder};
 
@@ -52,6 +53,9 @@ impl LogConfig {
     /// whatever has changed it.
     pub(crate) fn inherits(&self, key: &str) -> bool {
         let is_same = |it: &Self| {
+            if let Some(floor) = self.0.named.floors.get(key) {
+                return self.value(key) == it.value(key).map(|it| raised(key, &it, floor));
+            }
             self.has_same_value(it, key).unwrap_or_else(|| {
                 (it.tiering(), it.remote_storage()) == (self.tiering(), self.remote_storage())
                     || it.text_of(key) == self.text_of(key)
@@ -78,7 +82,7 @@ impl LogConfig {
         self.edited(|it| it.named.set_defaults(defaults))
     }
 
-    /// Returns whether the log keeps none of the defaults that its log directory has stored.
+    /// Returns whether the log ignores the default policy that its log directory has stored.
     pub(crate) fn is_detached(&self) -> bool {
         self.defaults().is_some_and(|it| it.0.named.is_detached)
     }
@@ -100,7 +104,12 @@ impl LogConfigBuilder {
     pub(super) fn over(mut self, defaults: &LogConfig) -> Result<LogConfig, ConfigError> {
         for key in topic_keys() {
             if self.0.named.is_unset(key) {
+                let floor = self.0.named.floors.remove(key);
                 self = self.copy(key, defaults)?;
+                if let Some((floor, default)) = floor.zip(defaults.value(key)) {
+                    self = self.properties([(key, &*raised(key, &default, &floor))])?;
+                    self.0.named.floors.insert(key, floor);
+                }
                 self.0.named.inherit(key);
             }
         }

@@ -4,14 +4,17 @@
 use std::path::{Path, PathBuf};
 
 use alluvium_recovery::FileError;
-use alluvium_segment::{Io, PartitionDirName, PartitionDirState, SegmentFileName, files};
+use alluvium_segment::{Io, PartitionDirName, PartitionDirState, SegmentFileName};
 
 use super::dir_kind::names;
 use super::partition_path::is_same_dir;
 use super::probe::Probe;
-use super::values::{DELETION_KEYS, Values};
-use super::{ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig, UnknownConfig};
-use crate::config::LIMITS;
+use super::values::Values;
+use super::{
+    ConfigSource, ConfigValue, Node, NodeError, NodeKind, PartitionPath, StoredConfig,
+    UnknownConfig,
+};
+use crate::config::{DELETION_KEYS, LIMITS, POLICY, limit, raised};
 use crate::{CleanupPolicy, LogConfig};
 
 const LAGS: [&str; 2] = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
@@ -20,37 +23,36 @@ impl Node {
     /// Gives a partition directory that has no segment yet the config of its topic. Call this
     /// before [`config`](Self::config) and before opening the log, with the directory's lock.
     ///
-    /// A partition without a stored config keeps the defaults of an earlier manager. If those are
-    /// no longer named, a new partition gets a stored config: for a new topic, the current ones.
+    /// A partition without a stored config keeps the cleanup policy of an earlier manager. If that
+    /// is no longer named, a new partition gets a stored config: for a new topic, the current one.
     ///
     /// # Errors
     ///
     /// Fails if a directory cannot be listed, or a config cannot be read or written.
     pub fn prepare_partition(&self, io: &Io, partition: &PartitionPath) -> Result<(), NodeError> {
         let (dir, topic) = (partition.path(), partition.name().map_or("", |it| &it.topic));
-        let fresh = self.new_topic_defaults(topic);
-        // A manager has the configs of the other partitions in memory.
-        let needs_sibling = !self.has_static_config && files::is_managed(partition.log_dir());
-        if (fresh.is_none() && !needs_sibling)
-            || self.kind != NodeKind::Standalone
-            || names(dir)?.iter().any(|it| is_used(it))
+        let Some(fresh) = self.new_topic_defaults(topic) else { return Ok(()) };
+        if names(dir)?.iter().any(|it| is_used(it))
             || self.config(partition).unknown.is_some_and(|it| it != UnknownConfig::LooksCompacted)
         {
             return Ok(());
         }
         let siblings = self.siblings(partition)?;
+        if !(self.has_static_config || siblings.is_empty()) {
+            // A standalone log combines the sibling's config with its own defaults.
+            return Ok(());
+        }
         let stored = siblings.iter().find(|it| StoredConfig::exists(it));
-        let is_detached = fresh.is_some();
-        let config = match stored.or(siblings.first().filter(|_| is_detached)) {
+        let config = match stored.or(siblings.first()) {
             Some(sibling) => {
                 let found = self.config(&PartitionPath::listed(sibling.clone()));
                 found.check_read(sibling).map_err(NodeError::file)?;
                 found.unknown.is_none().then_some(found.config)
             }
-            None => fresh,
+            None => Some(fresh),
         };
         let Some(config) = config else { return Ok(()) };
-        StoredConfig::write(io, dir, &config.detached_if(is_detached)).map_err(NodeError::file)
+        StoredConfig::write(io, dir, &config.detached_if(true)).map_err(NodeError::file)
     }
 
     /// Returns the directories of the topic's other partitions, or only one with a stored config.
@@ -84,7 +86,7 @@ impl Node {
     /// Fails like [`StoredConfig::write`].
     pub fn store_defaults(&self, io: &Io, log_dir: &Path) -> Result<(), FileError> {
         let (mut values, mut errors) = self.defaults.for_topic("");
-        self.keep_defaults(&mut values, Some(log_dir), None);
+        self.keep_defaults(&mut values, true, Some(log_dir), None);
         let (defaults, kafka) = (values.build(&mut errors), LogConfig::default());
         let is_kept = defaults.cleanup_policy().compacts() || kafka.keeping(&defaults) != kafka;
         // An error may be caused by a corrupt file of defaults, which must stay.
@@ -104,15 +106,17 @@ impl Node {
     pub fn new_topic_defaults(&self, topic: &str) -> Option<LogConfig> {
         self.defaults.stored.first().filter(|_| self.kind == NodeKind::Standalone)?;
         let mut values = self.defaults.for_topic(topic).0;
-        let mut current = values.build(&mut Vec::new());
-        self.keep_defaults(&mut values, None, None);
-        let kept = values.build(&mut Vec::new());
-        if !self.has_static_config {
-            // A standalone log cannot see which limits the manager still names.
-            let (ms, bytes) = (kept.retention_ms(), kept.retention_bytes());
-            current = kept.with_deletion(current.cleanup_policy(), ms, bytes);
-        }
-        (current != kept).then(|| current.without_overrides())
+        let policy = values.build(&mut Vec::new()).cleanup_policy();
+        self.keep_defaults(&mut values, self.evidence.compacted.contains(topic), None, None);
+        let kept =
+            Some(values.build(&mut Vec::new())).filter(|it| it.cleanup_policy() != policy)?;
+        let current = kept.with_deletion(policy, kept.retention_ms(), kept.retention_bytes());
+        Some(if self.has_static_config {
+            current.without_overrides()
+        } else {
+            // A standalone log cannot see whether the manager still names its policy.
+            current.without_overrides().raised_to(&kept).with_floors(|key| kept.value(key))
+        })
     }
 
     /// Replaces the unnamed defaults with those that the topic keeps: its cleanup policy, and each
@@ -120,33 +124,42 @@ impl Node {
     pub(super) fn keep_defaults(
         &self,
         values: &mut Values,
+        was_compacted: bool,
         log_dir: Option<&Path>,
         file: Option<&LogConfig>,
     ) {
         let own = file.and_then(LogConfig::defaults);
         // For a standalone log or a tool, the manager's last defaults are the current ones.
-        let last = own.filter(|_| !self.has_static_config).map(LogConfig::to_properties);
+        let last = file.filter(|_| !self.has_static_config).map(|file| {
+            let limits = file.inherited_limits().filter_map(|key| Some((key, file.value(key)?)));
+            own.map_or_else(|| limits.collect(), LogConfig::to_properties)
+        });
         for (key, value) in last.unwrap_or_default() {
             if !self.is_named(values, key) {
                 values.set(ConfigSource::Default, key, value);
             }
         }
         // The log directory's file is newer if the partition was not loaded or not writable.
-        let stored =
-            self.defaults.stored.iter().filter(|_| !file.is_some_and(LogConfig::is_detached));
-        let stored = stored.map(|(dir, stored)| {
+        let names_policy = self.is_named(values, POLICY);
+        let stored = self.defaults.stored.iter().map(|(dir, stored)| {
+            let policy = stored.cleanup_policy();
             // A file without defaults does not show whether its topic ever had this policy.
-            let is_other =
-                |it: &LogConfig| own.is_none() && it.cleanup_policy() != stored.cleanup_policy();
+            let is_other = |it: &LogConfig| {
+                it.is_detached() || (own.is_none() && it.cleanup_policy() != policy)
+            };
             // Another disk can have been absent when the topic was created.
-            (stored, log_dir.is_none_or(|it| is_same_dir(it, dir)) && !file.is_some_and(is_other))
+            let had_policy = log_dir.is_none_or(|it| is_same_dir(it, dir))
+                && !file.is_some_and(is_other)
+                && (was_compacted || !policy.deletes());
+            // Under a policy without `delete`, the retention time was unlimited in effect.
+            (if names_policy { stored.clone() } else { stored.keeping(stored) }, had_policy)
         });
-        for (earlier, had_policy) in own.map(|it| (it, true)).into_iter().chain(stored) {
+        for (earlier, had_policy) in own.map(|it| (it.clone(), true)).into_iter().chain(stored) {
             let policy = earlier.cleanup_policy();
             for key in DELETION_KEYS {
                 let value = earlier.value(key).unwrap_or_default();
                 let is_kept = match key {
-                    "cleanup.policy" => had_policy && policy != CleanupPolicy::DELETE,
+                    POLICY => had_policy && policy != CleanupPolicy::DELETE,
                     _ => values.0.get(key).is_some_and(|it| limit(&value) > limit(&it.value)),
                 };
                 if is_kept && !self.is_named(values, key) {
@@ -159,7 +172,7 @@ impl Node {
     /// Applies the overrides of a stored config. Returns the keys that follow their defaults.
     pub(super) fn apply_overrides(&self, values: &mut Values, file: &LogConfig) -> Vec<&str> {
         let mut followed: Vec<_> = file.inherited_keys().collect();
-        followed.retain(|key| file.defaults().is_some() || self.is_raised(values, key, file));
+        followed.retain(|_| file.defaults().is_some() || self.kind == NodeKind::Standalone);
         // The file confirms a default that the program does not name. Limits remain assumptions.
         let is_confirmed = |key| {
             let default = values.0.get(key).map(|it| &it.value);
@@ -173,7 +186,13 @@ impl Node {
             values.0.remove(key);
         }
         values.apply_config(ConfigSource::Stored, file);
-        for (key, default) in defaults {
+        for (key, mut default) in defaults {
+            if let Some((default, floor)) = default.as_mut().zip(file.floor(key)) {
+                let value = raised(key, &default.value, floor);
+                if value != default.value {
+                    *default = ConfigValue { value, source: ConfigSource::Stored };
+                }
+            }
             values.0.remove(key);
             values.0.extend(default.map(|it| (key, it)));
         }
@@ -185,14 +204,34 @@ impl Node {
         followed
     }
 
-    /// Returns whether a limit in a format 5 file follows its default, which it does only upwards.
-    fn is_raised(&self, values: &Values, key: &str, file: &LogConfig) -> bool {
-        let stored = file.value(key).unwrap_or_default();
-        let default = values.0.get(key).map_or("", |it| &it.value);
-        let is_chosen =
-            self.has_static_config || LogConfig::default().value(key).as_deref() != Some(default);
-        self.kind == NodeKind::Standalone
-            && (default == stored || (is_chosen && limit(default) > limit(&stored)))
+    /// Returns the floor of a key: the stored one, or the default that a standalone log now uses.
+    pub(super) fn floor(
+        &self,
+        key: &str,
+        file: Option<&LogConfig>,
+        defaults: &LogConfig,
+    ) -> Option<String> {
+        let is_new = |file: &LogConfig| {
+            LIMITS.contains(&key)
+                && file.defaults().is_some_and(|it| it.value(key) != defaults.value(key))
+        };
+        let stored = file.and_then(|it| it.floor(key)).map(Into::into);
+        let is_standalone = !self.has_static_config && self.kind == NodeKind::Standalone;
+        stored
+            .or_else(|| (is_standalone && file.is_none_or(is_new)).then(|| defaults.value(key))?)
+    }
+
+    /// Returns the keys of a topic, with Kafka's `min.compaction.lag.ms` if only a kept default
+    /// contradicts their maximum.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_lag_conflict(&self, keys: LogConfig) -> LogConfig {
+        let max = keys.max_compaction_lag_ms();
+        let is_kept = !keys.names(LAGS[0]) && !self.is_named(&self.defaults.values, LAGS[0]);
+        if is_kept && self.defaults.stored.iter().any(|it| it.1.min_compaction_lag_ms() > max) {
+            return keys.to_builder().min_compaction_lag_ms(0).build().unwrap_or(keys);
+        }
+        keys
     }
 
     fn is_named(&self, values: &Values, key: &str) -> bool {
@@ -215,9 +254,4 @@ impl PartitionPath {
 /// Returns whether a file in a partition directory shows that the log is not new.
 fn is_used(name: &str) -> bool {
     name == StoredConfig::FILE_NAME || SegmentFileName::parse(name).is_some()
-}
-
-/// Parses a time or size. A negative one is unlimited.
-fn limit(text: &str) -> u64 {
-    text.parse().unwrap_or(u64::MAX)
 }

@@ -8,12 +8,13 @@ use super::dir_kind::{names, segment_base};
 use super::error::with_causes;
 use super::log_dir::CHECKPOINT_HEADER_BYTES;
 use super::probe::Probe;
-use super::values::{DELETION_KEYS, Values};
+use super::values::Values;
 use super::{
     BrokerTopics, ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig,
     TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
 };
 use crate::LogConfig;
+use crate::config::DELETION_KEYS;
 
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 
@@ -50,8 +51,9 @@ impl Node {
         let kafka = in_metadata.then(|| values.clone());
         let file = partition.map_or(Ok(None), |it| StoredConfig::read(&Io::new(), it.path()));
         let file = file.map_err(|it| errors.push(it)).unwrap_or_default();
-        self.keep_defaults(&mut values, partition.map(PartitionPath::log_dir), file.as_ref());
-        let is_detached = file.as_ref().is_some_and(LogConfig::is_detached);
+        let was_compacted = self.evidence.compacted.contains(topic);
+        let log_dir = partition.map(PartitionPath::log_dir);
+        self.keep_defaults(&mut values, was_compacted, log_dir, file.as_ref());
         let defaults = self.build_defaults(values.clone());
         let of_broker = self.evidence.broker_topics.iter().filter_map(|copy| copy.get(topic));
         errors.extend(values.apply(ConfigSource::Stored, of_broker.clone().flatten()));
@@ -86,12 +88,12 @@ impl Node {
         let facts = Facts {
             unknown,
             is_confirmed: in_metadata || is_stored,
-            was_compacted: self.evidence.compacted.contains(topic),
+            is_standalone: self.kind == NodeKind::Standalone,
+            was_compacted,
             may_have_been_compacted: self.evidence.unreadable_cleaner.clone(),
             tiering: TieringEvidence { stated_by: None, has_catalog, starts_below_local },
         };
         let mut config = self.defaults.conclude(values, errors, facts);
-        config.is_standalone = self.kind == NodeKind::Standalone;
         let is_inherited = |key: &str| match (&followed, config.values.source(key)) {
             (Some(keys), source) => source != ConfigSource::Override && keys.contains(&key),
             (None, source) => source > ConfigSource::InternalTopic,
@@ -100,7 +102,9 @@ impl Node {
             .config
             .inheriting(is_inherited)
             .with_defaults(&defaults)
-            .detached_if(is_detached);
+            .with_floors(|key| self.floor(key, file.as_ref(), &defaults))
+            .altering(|key| file.as_ref().is_some_and(|it| it.is_altered(key)))
+            .detached_if(file.as_ref().is_some_and(LogConfig::is_detached));
         let stored_defaults = file.as_ref().and_then(LogConfig::followed_defaults);
         config.is_outdated = stored_defaults.is_some_and(|it| *it != defaults);
         config.guesses_retention_time = self.guesses_retention_time(&config.values);
@@ -228,6 +232,8 @@ pub(super) struct Facts {
     pub(super) unknown: Option<UnknownConfig>,
     /// Whether the topic's own config was found.
     pub(super) is_confirmed: bool,
+    /// Whether only Alluvium keeps the topic configs.
+    pub(super) is_standalone: bool,
     pub(super) was_compacted: bool,
     /// The reason that `was_compacted` may be wrong.
     pub(super) may_have_been_compacted: Option<String>,
@@ -261,8 +267,10 @@ impl TopicDefaults {
             config = values.build(&mut errors);
         }
         let is_default_policy = values.source("cleanup.policy") > ConfigSource::InternalTopic;
-        let could_be_wrong =
-            !facts.is_confirmed && is_default_policy && config.cleanup_policy().deletes();
+        let policy = config.cleanup_policy();
+        // On Kafka's disks, an unseen override can be `compact` alone.
+        let is_explained = facts.is_confirmed || (facts.is_standalone && policy.compacts());
+        let could_be_wrong = !is_explained && is_default_policy && policy.deletes();
         let looks_compacted = could_be_wrong && facts.was_compacted;
         let all_errors = || self.errors.iter().chain(&errors);
         let invalid = all_errors().next().map(|error| with_causes(error));
@@ -275,7 +283,7 @@ impl TopicDefaults {
         TopicConfig {
             shortage: all_errors().find_map(|error| Shortage::of(error)),
             assumed_from: (!facts.is_confirmed).then_some(ConfigSource::DynamicBroker),
-            is_standalone: false,
+            is_standalone: facts.is_standalone,
             is_outdated: false,
             guesses_retention_time: false,
             config,

@@ -5,9 +5,8 @@ use std::path::Path;
 use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::{Io, files};
 
-use super::values::DELETION_KEYS;
 use super::{ConfigSource, NodeError, PartitionPath};
-use crate::config::LIMITS;
+use crate::config::{DELETION_KEYS, LIMITS};
 use crate::{ConfigError, LogConfig};
 
 /// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
@@ -73,7 +72,7 @@ impl StoredConfig {
         if DELETION_KEYS.iter().chain(&[LAST_KEY]).any(|key| stored.value(key).is_none()) {
             return Err(NodeError::IncompleteConfig { path });
         }
-        parse(&stored)
+        parse(&stored, partition_dir)
             .map(Some)
             .map_err(|source| NodeError::Config { origin: ConfigSource::Stored, source })
     }
@@ -112,12 +111,19 @@ impl StoredConfig {
         for key in config.inherited_limits() {
             properties.set(&inherited(key), "true");
         }
+        let altered: Vec<_> = LIMITS.into_iter().filter(|key| config.is_altered(key)).collect();
+        if !altered.is_empty() || config.followed_defaults().is_some() {
+            properties.set(ALTERED, altered.join(","));
+        }
         if let Some(defaults) = config.followed_defaults() {
             let keys: Vec<_> = config.overrides().into_keys().collect();
             properties.set(OVERRIDES, keys.join(","));
             properties.set(DETACHED, config.is_detached().to_string());
             for (key, value) in defaults.to_properties() {
                 properties.set(&format!("{key}{DEFAULT}"), value);
+                if let Some(floor) = config.floor(key) {
+                    properties.set(&format!("{key}{FLOOR}"), floor);
+                }
             }
         }
         properties.set(LAST_KEY, "1");
@@ -125,29 +131,51 @@ impl StoredConfig {
     }
 }
 
-fn parse(stored: &Properties) -> Result<LogConfig, ConfigError> {
+fn parse(stored: &Properties, dir: &Path) -> Result<LogConfig, ConfigError> {
     let with_suffix = |suffix: &str| {
         let pairs = stored.iter().filter_map(|(key, it)| Some((key.strip_suffix(suffix)?, it)));
-        let pairs = pairs.filter(|(key, _)| LogConfig::is_topic_key(key));
-        LogConfig::from_properties(pairs).map(|it| it.complete())
+        LogConfig::from_properties(pairs.filter(|(key, _)| LogConfig::is_topic_key(key)))
     };
-    let config = with_suffix("")?;
-    let Some(overrides) = stored.value(OVERRIDES) else {
+    let lists =
+        |list, key: &str| Some(stored.value(list)?.split([',', ' ', '\t']).any(|it| it == key));
+    let has_overrides = stored.value(OVERRIDES).is_some();
+    // Format 6 keeps every limit across an open with an empty config, and format 5 keeps none.
+    let is_altered = |key: &str| lists(ALTERED, key).unwrap_or(has_overrides);
+    let config = with_suffix("")?.complete().altering(is_altered);
+    if !has_overrides {
         let is_marked =
             |key: &str| LIMITS.contains(&key) && stored.value(&inherited(key)).is_some();
-        return Ok(config.inheriting(is_marked));
+        let floor = |key: &str| config.value(key).filter(|_| is_marked(key));
+        return Ok(config.inheriting(is_marked).with_floors(floor));
+    }
+    let defaults = with_suffix(DEFAULT)?.complete();
+    let floors = if stored.value(ALTERED).is_none() && may_be_standalone(&defaults, dir) {
+        defaults.clone()
+    } else {
+        with_suffix(FLOOR)?
     };
-    let overrides: Vec<_> = overrides.split([',', ' ', '\t']).collect();
-    let is_inherited = |key: &str| !overrides.contains(&key);
-    let config = config.inheriting(is_inherited).with_defaults(&with_suffix(DEFAULT)?);
-    Ok(config.detached_if(stored.value(DETACHED) == Some("true")))
+    Ok(config
+        .inheriting(|key| lists(OVERRIDES, key) == Some(false))
+        .with_defaults(&defaults)
+        .with_floors(|key| floors.value(key).filter(|_| floors.names(key)))
+        .detached_if(stored.value(DETACHED) == Some("true")))
+}
+
+/// Returns whether a standalone log can have written a format 6 file, which has no floors. Such a
+/// log has a state file, and Kafka's defaults apart from those that it keeps.
+fn may_be_standalone(defaults: &LogConfig, dir: &Path) -> bool {
+    LogConfig::default().keeping(defaults) == defaults.keeping(defaults)
+        && dir.join(files::LOG_STATE).exists()
 }
 
 const OVERRIDES: &str = "overrides";
+const ALTERED: &str = "altered";
 const DETACHED: &str = "detached";
 
 /// The suffix of the key that holds a default.
 const DEFAULT: &str = ".default";
+/// The suffix of the key that holds a floor.
+const FLOOR: &str = ".floor";
 
 /// Returns the key that marks a limit as a copy of a default in format 5.
 fn inherited(key: &str) -> String {

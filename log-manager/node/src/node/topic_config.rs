@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use alluvium_platform::Shortage;
 use alluvium_recovery::{FileAction, FileError};
 
-use super::values::{DELETION_KEYS, Values};
+use super::values::Values;
 use super::{ConfigSource, ConfigValue, NodeError, TieringEvidence};
+use crate::config::DELETION_KEYS;
 use crate::{CleanupPolicy, ConfigError, LogConfig};
 
 /// The effective config of a topic, with the source of each value. See [`Node`](crate::Node).

@@ -4,16 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::NodeError;
+use crate::config::DELETION_KEYS;
 use crate::{ConfigError, LogConfig};
-
-/// The topic keys that decide which records retention and compaction delete.
-pub(super) const DELETION_KEYS: [&str; 5] = [
-    "cleanup.policy",
-    "retention.ms",
-    "retention.bytes",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-];
 
 /// Where a config value was set. The variants are in order of precedence, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
