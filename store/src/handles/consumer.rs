@@ -127,6 +127,9 @@ impl Consumer {
 
     /// Durably sets the position, to read records again or to skip them.
     ///
+    /// After a restore or another program's compaction, any missing offset can have held a
+    /// tombstone. A seek into that range reads the rest of it, and fails at the first gap.
+    ///
     /// # Errors
     ///
     /// Returns `OutOfRange` unless `offset` is between the start offset and the readable end, or if

@@ -153,6 +153,16 @@ impl Subscription {
     }
 
     pub(crate) fn seek(&self, offset: u64) -> Result<()> {
+        let stays = |entries: &Entries| {
+            entries.number(&self.key) == Some(offset)
+                && entries.get(&key::missed_delete(&self.key)).is_none()
+        };
+        let released = || self.log.holds.removed_below().max(offset);
+        let released_before = released();
+        let moves = !stays(&self.log.disk.state.entries());
+        // This read can be long, so it precedes the locks.
+        let is_complete =
+            moves && offset > self.log.start_offset() && self.log.keeps_all_from(offset)?;
         self.log.change_consumers(false, |entries| {
             entries.get(&self.key).ok_or_else(|| unknown(&self.key, ErrorKind::Closed))?;
             let range = self.log.start_offset()..=from_offset(self.log.raw.last_stable_offset());
@@ -160,10 +170,9 @@ impl Subscription {
                 let message = format!("offset {offset} is out of range ({range:?})");
                 return Err(Error::new(ErrorKind::OutOfRange, message));
             }
-            let stays = entries.number(&self.key) == Some(offset)
-                && entries.get(&key::missed_delete(&self.key)).is_none();
+            let is_safe = stays(entries) || (is_complete && released() == released_before);
             let kept_from = self.log.tombstones_kept_from();
-            if !stays && (range.start() + 1..kept_from).contains(&offset) {
+            if !is_safe && (range.start() + 1..kept_from).contains(&offset) {
                 let message = format!(
                     "cannot seek to offset {offset} of log `{}`, because compaction may have removed \
                      deletes below {kept_from}; discard the copy of the table, and seek to the start \

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::Io;
-use alluvium_store::log_manager::{ManualClock, Timestamp};
+use alluvium_store::log_manager::{ManualClock, Offset, Timestamp};
 use alluvium_store::{
     Config, Durability, ErrorKind, Log, Record, Result, Store, StoredRecord, TaskKind,
 };
@@ -247,15 +247,55 @@ fn another_programs_compaction_may_have_removed_any_tombstone() {
     table.compact();
     table.log.consumer("mirror").unwrap().seek(1).unwrap();
     drop(table);
-    let (io, path) = (Io::new(), dir.path().join("log-0"));
-    let mut ledger = Ledger::read(&io, &path).unwrap();
-    ledger.allow_compaction(ledger.compacted_below);
-    ledger.write(&io, &path).unwrap();
+    allow_untracked_compaction(dir.path(), 0);
     let table = Table::small(dir.path());
     let (mirror, end) = (table.log.consumer("mirror").unwrap(), table.log.end_offset());
     table.compact();
     assert_eq!(kind(mirror.seek(end - 1)), ErrorKind::OutOfRange);
     mirror.seek(end).unwrap();
+}
+
+/// Changes the ledger as a restore or another cleaner does.
+fn allow_untracked_compaction(store: &Path, end: u64) {
+    let (io, path) = (Io::new(), store.join("log-0"));
+    let mut ledger = Ledger::read(&io, &path).unwrap();
+    ledger.allow_compaction(Offset::new(end.cast_signed()));
+    ledger.write(&io, &path).unwrap();
+}
+
+#[test]
+fn a_seek_succeeds_wherever_no_later_offset_is_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    let row = |key| Record::new(key, "");
+    table.log.append([row("a"), Record::tombstone("b"), row("c"), row("d")]).unwrap();
+    table.compact();
+    let refused = |log: &Log| -> Vec<u64> {
+        let mirror = log.consumer("mirror").unwrap();
+        let is_refused = |it: &u64| {
+            mirror.seek(*it).inspect_err(|it| assert_eq!(it.kind(), ErrorKind::OutOfRange)).is_err()
+        };
+        (0..=log.end_offset()).filter(is_refused).collect()
+    };
+    assert_eq!(refused(&table.log), [1]);
+    // Markers, aborted records and kept tombstones have their offsets.
+    let mut aborted = table.log.transaction();
+    aborted.append([row("e")]).unwrap();
+    aborted.abort().unwrap();
+    let last = table.log.append([Record::tombstone("a")]).unwrap();
+    drop(table);
+    allow_untracked_compaction(dir.path(), last + 1);
+    // Nothing shows that offset 4 held a superseded value.
+    assert_eq!(refused(&Table::small(dir.path()).log), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_seek_fails_before_a_tombstone_that_the_cleaner_is_removing() {
+    let dir = tempfile::tempdir().unwrap();
+    let table = Table::small(dir.path());
+    table.log.append([Record::new("a", ""), Record::tombstone("a")]).unwrap();
+    assert!(table.log.raw().compaction_guard().unwrap().may_remove_tombstones(Offset::new(1), 1));
+    assert_eq!(kind(table.log.consumer("mirror").unwrap().seek(1)), ErrorKind::OutOfRange);
 }
 
 #[test]

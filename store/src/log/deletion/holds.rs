@@ -1,8 +1,10 @@
 //! Keeps the records that readers, consumers and a backup still need from compaction.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use alluvium_log_manager::Isolation;
 use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_platform::file::disk_space;
 use alluvium_record_format::{Offset, Timestamp};
@@ -11,8 +13,8 @@ use parking_lot::Mutex;
 use crate::disk::entries::{Entries, key, set};
 use crate::log::OpenLog;
 use crate::log::backup_copy::{LogCopy, Threat};
-use crate::values::error::Result;
-use crate::values::units::{from_offset, to_offset};
+use crate::values::error::{Error, ErrorKind, Result};
+use crate::values::units::{committed, from_offset, to_offset};
 
 /// The bytes that a reader may keep from compaction, if the disk has as many free.
 const MAX_HELD_BYTES: u64 = 256 << 20;
@@ -91,6 +93,10 @@ impl Holds {
         self.readers().iter().any(|it| it.end < Offset::MAX)
     }
 
+    pub(crate) fn removed_below(&self) -> u64 {
+        self.0.lock().removed_below
+    }
+
     fn readers(&self) -> Vec<Arc<Hold>> {
         self.0
             .lock()
@@ -148,8 +154,31 @@ impl OpenLog {
 
     /// Returns the offset from which no expired tombstone is removed, or about to be.
     pub(crate) fn tombstones_kept_from(&self) -> u64 {
-        let pending = self.holds.0.lock().removed_below;
-        pending.max(from_offset(self.raw.tombstones_kept_from()))
+        self.holds.removed_below().max(from_offset(self.raw.tombstones_kept_from()))
+    }
+
+    /// Returns whether each offset from `offset` to [`Self::tombstones_kept_from`] has a record,
+    /// other than a tombstone that the cleaner may be removing. Reads up to the first gap.
+    pub(crate) fn keeps_all_from(&self, offset: u64) -> Result<bool> {
+        let (released, end) = (self.holds.removed_below(), self.tombstones_kept_from());
+        if offset >= end {
+            return Ok(true);
+        }
+        let options = committed(&(offset..end)).isolation(Isolation::LogEnd).control_records(true);
+        let mut next = offset;
+        let read = self.source().reader(options)?.visit(|record| {
+            if from_offset(record.offset) != next || (next < released && record.value.is_none()) {
+                return ControlFlow::Break(());
+            }
+            next += 1;
+            ControlFlow::Continue(())
+        });
+        match read.map_err(Error::from) {
+            Err(error) if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::OutOfRange) => {
+                Err(error)
+            }
+            _ => Ok(next == end),
+        }
     }
 
     /// Returns whether a reader may keep `bytes`. It may always keep `allowance`, if there is room.
@@ -223,7 +252,7 @@ impl CompactionGuard for OpenLog {
     }
 
     fn tombstones_removed_below(&self) -> Option<Offset> {
-        Some(to_offset(self.holds.0.lock().removed_below))
+        Some(to_offset(self.holds.removed_below()))
     }
 
     fn appended_since(&self, offset: Offset) -> Option<Timestamp> {
