@@ -5,7 +5,8 @@ use std::path::Path;
 
 use alluvium_cleaner::{CleanOptions, Cleaner, CleanerConfig, Offline};
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_segment::{DirLock, FilePool, PartitionDir, Segment, SegmentConfig};
+use alluvium_recovery::evidence::Ledger;
+use alluvium_segment::{DirLock, FilePool, Io, PartitionDir, Segment, SegmentConfig};
 use alluvium_store::{Config, Log, Record, Store};
 use tempfile::TempDir;
 
@@ -122,4 +123,51 @@ fn offline_compaction_raises_no_alarm_and_hides_no_loss() {
     let expected = ((0..21).filter(|it| it % 10 != 5).collect(), vec![]);
     assert_eq!(survey_dir(&dir), expected);
     assert_eq!(survey_log(&reopen(&dir).1), expected);
+}
+
+/// Recovery counts the gap that compaction has left before a lost tail as part of the loss.
+#[test]
+fn accepting_the_missing_offsets_of_a_table_restores_its_health() {
+    let fill = |log: &Log, count: u8| {
+        for row in 0..count {
+            // Compaction removes the last record of each segment.
+            let key = if row % 4 == 3 || row > 11 { 99 } else { row };
+            log.append([Record::new([key], vec![7; 250_000])]).unwrap();
+        }
+    };
+    let source = tempfile::tempdir().unwrap();
+    let store = Store::open(&source).unwrap();
+    fill(&store.log_with("log", Config::compacted().segment_bytes(1 << 20)).unwrap(), 18);
+    store.run_maintenance().and_then(|()| store.close()).unwrap();
+    let losses = [&[4, 8, 12, 16][..], &[12, 16], &[16], &[4, 12, 16], &[0, 8, 12, 16], &[8]];
+    for case @ (bases, is_listed) in losses.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let dir = tempfile::tempdir().unwrap();
+        testkit::copy_dir(source.path(), dir.path(), |_| true);
+        bases.iter().for_each(|base| fs::remove_file(segment(&dir, *base)).unwrap());
+        let (io, path) = (Io::new(), dir.path().join("log-0"));
+        let mut ledger = Ledger::read(&io, &path).unwrap();
+        ledger.manifest.retain(|_| is_listed);
+        ledger.write(&io, &path).unwrap();
+        let (store, log) = reopen(&dir);
+        fill(&log, 18);
+        drop(store.run_maintenance());
+        let missing = log.missing_offsets().unwrap();
+        assert_eq!(missing.iter().any(|it| it.contains(&17)), bases.contains(&16), "{case:?}");
+        for range in missing.into_iter().rev() {
+            assert!(!store.health().is_healthy(), "{case:?}");
+            log.accept_missing(range).unwrap();
+        }
+        let check = |store: &Store| assert_eq!(store.health().to_string(), "healthy", "{case:?}");
+        assert_eq!(store.health().unreadable_offsets, [], "{case:?}");
+        // This repeats the compaction that the loss has failed.
+        store.run_maintenance().unwrap();
+        check(&store);
+        drop((store, log));
+        for _ in 0..2 {
+            let (store, _) = reopen(&dir);
+            check(&store);
+            store.run_maintenance().unwrap();
+            check(&store);
+        }
+    }
 }

@@ -295,9 +295,11 @@ impl Shared {
                 evidence.add_missing_at(scan, &suspects, &mut found)
             })?;
         }
+        for offsets in self.load_report.unreadable() {
+            self.note_unreadable(offsets, &found)?;
+        }
         let found = sorted([found, self.known_losses(ALL)].concat());
         let mut current = self.gaps.current.lock();
-        current.corrupt.extend(self.load_report.unreadable());
         for missing in &found {
             trace::warn!(log = self.name(), "{missing}");
             if !missing.was_flushed {
@@ -308,6 +310,40 @@ impl Shared {
         self.gaps.found_at_open.get_or_init(|| found);
         self.gaps.end_at_open.get_or_init(|| self.log_end());
         self.save_gaps();
+        Ok(())
+    }
+
+    /// Remembers a range that recovery cannot read, so that it agrees with the reported losses.
+    ///
+    /// Recovery counts a lost tail from the last batch, including a gap that compaction left.
+    fn note_unreadable(
+        &self,
+        mut offsets: Range<Offset>,
+        found: &[MissingOffsets],
+    ) -> Result<(), LogError> {
+        let Range { start, end } = offsets;
+        let starts_in_compacted_gap = self.with_evidence(Offset::MAX, |check, scan| {
+            Ok(start < check.ledger.compacted_below && scan.gap_at(start)?.is_some())
+        })?;
+        let current = &mut *self.gaps.current.lock();
+        if starts_in_compacted_gap {
+            let unaccepted = current.ledger.unaccepted(start..end, start);
+            let first_accepted =
+                unaccepted.filter(|it| it.start == start).map_or(start, |it| it.end);
+            let losses = found.iter().chain(&current.found).filter(|it| it.offsets.end > start);
+            let first = losses.map(|it| it.offsets.start).fold(first_accepted, Offset::min);
+            if first < end {
+                offsets.start = first.max(start);
+            } else if end < current.ledger.manifest.cleaned_below {
+                // A corruption marker outlives the swap that gives its segment this valid gap.
+                return Ok(());
+            } else if end >= current.ledger.compacted_below {
+                // Without a manifest, only recovery notices this loss.
+                let lost = vec![MissingOffsets::new(self.name(), start..end)];
+                current.found = sorted([lost, current.found.clone()].concat());
+            }
+        }
+        current.corrupt.push(offsets);
         Ok(())
     }
 
