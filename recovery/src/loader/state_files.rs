@@ -5,7 +5,7 @@ use alluvium_segment::{FileKind, SegmentFileName};
 
 use super::{Loader, Warning};
 use crate::scan::{Step, Walk};
-use crate::{FileError, FoundBatch, LeaderEpochCache, PartitionMetadata, read_epochs};
+use crate::{FileError, FoundBatch, FoundEntry, LeaderEpochCache, PartitionMetadata, read_epochs};
 
 /// The state in which the loader found the leader epoch checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,13 @@ impl Loader<'_> {
                 known.earliest().map(|entry| entry.start_offset) > first
             }
             _ => {
-                known.earliest().is_none() && samples.clone().any(|it| it.leader_epoch().is_some())
+                // A follower clears its epochs when it appends a magic 0 or 1 message.
+                let last = samples.clone().max_by_key(|it| it.last_offset());
+                let is_cleared =
+                    last.is_some_and(|it| matches!(it.entry, FoundEntry::Legacy { .. }));
+                known.earliest().is_none()
+                    && !is_cleared
+                    && samples.clone().any(|it| it.leader_epoch().is_some())
             }
         };
         if !is_lost && !self.are_epochs_suspect && !samples.any(|it| contradicts(&known, it)) {

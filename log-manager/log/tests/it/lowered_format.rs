@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use alluvium_log::{Isolation, Log, ReadOptions};
-use alluvium_record_format::{CorruptClass, Entries, Offset, Position, crc32_append};
+use alluvium_record_format::{CorruptClass, Entries, LeaderEpoch, Offset, Position, crc32_append};
 use alluvium_segment::{ActiveSegment, Birth, SegmentConfig, Suffix};
 use testkit::at_offset;
 
@@ -62,4 +62,26 @@ fn a_buffer_that_ends_inside_a_message_after_a_batch_is_incomplete() {
     let bytes = mixed();
     let mut entries = Entries::new(&bytes[..bytes.len() - 1], Position::new(0));
     assert_eq!(entries.nth(7).unwrap().unwrap_err().class(), CorruptClass::Incomplete);
+}
+
+/// Source: `UnifiedLog.append` in Kafka.
+#[test]
+fn a_message_clears_the_leader_epochs_of_a_follower() {
+    let epoch = LeaderEpoch::new(3);
+    let in_epoch = |offset| {
+        let mut bytes = at_offset(batch(&[(None, NOW.get())]), offset);
+        bytes[12..16].copy_from_slice(&epoch.get().to_be_bytes());
+        bytes
+    };
+    let epochs = |log: &Log| [0, 1, 2].map(|it| log.epoch_for_offset(Offset::new(it)));
+    for (magic, count, per_append) in [(0, 1, 1), (1, 1, 1), (1, 2, 1), (0, 2, 2)] {
+        let (disk, log) = Disk::with_log();
+        log.append_as_follower(&in_epoch(0), epoch).unwrap();
+        for entries in [message(1, magic, 1), in_epoch(2)][..count].chunks(per_append) {
+            log.append_as_follower(&entries.concat(), epoch).unwrap();
+        }
+        let expected = [None, None, (count == 2).then_some(epoch)];
+        assert_eq!(epochs(&log), expected);
+        assert_eq!(epochs(&disk.reopen(log)), expected);
+    }
 }

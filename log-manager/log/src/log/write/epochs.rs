@@ -63,13 +63,19 @@ impl Writer {
         incoming: &Incoming<'_>,
         effects: &mut Effects,
     ) {
+        // As in Kafka's `UnifiedLog.append`, no earlier epoch may cover a magic 0 or 1 message.
+        // Within one append, such messages precede all batches.
+        let clears = incoming.is_legacy && self.epochs.latest().is_some();
+        if clears {
+            self.epochs.clear();
+        }
         let changed = if let Some(batch) = &incoming.only {
             self.note_epoch(batch.header())
         } else {
             let news = |batch: &Batch<'_>| self.note_epoch(batch.header());
             batches_of(incoming.bytes).filter(news).count() > 0
         };
-        if changed {
+        if clears || changed {
             self.publish_epochs(shared);
             effects.write_epochs();
         }
