@@ -13,7 +13,6 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{OFlags, fcntl_getfl};
-use rustix::io::Errno;
 use rustix::param::page_size;
 
 use self::direct::OnDisk;
@@ -103,7 +102,9 @@ impl Chunk<'_> {
             }
             buffer
         });
-        read_back(file, &mut cached[..len], position)?;
+        // Once a lost page is evicted, ext4 can fail its reads until the next mount. A bad sector
+        // looks the same, so the page is not overwritten.
+        file.read_exact_at(&mut cached[..len], position)?;
         let cached = &cached[..len];
         let on_disk = match self.kind {
             FileSystem::Fuse => OnDisk::Unknown,
@@ -137,23 +138,6 @@ impl Chunk<'_> {
         }
         Ok(lost.contains(&true))
     }
-}
-
-/// Reads bytes that may have to be written again.
-///
-/// Once a lost page is evicted, ext4 can fail its reads until the next mount. A bad sector looks
-/// the same, so the page is not overwritten.
-fn read_back(file: &File, buffer: &mut [u8], position: u64) -> io::Result<()> {
-    file.read_exact_at(buffer, position).map_err(|error| {
-        if Errno::from_io_error(&error) != Some(Errno::IO) {
-            return error;
-        }
-        let reason = format!(
-            "its unsynced data is unreadable: {error}; check the device, then unmount the file \
-             system and mount it again"
-        );
-        io::Error::new(error.kind(), reason)
-    })
 }
 
 /// Writes the pages of `bytes` that `selected` marks.
@@ -193,7 +177,7 @@ fn wait_for_writeback(file: &File, kind: FileSystem) -> io::Result<()> {
 /// Makes XFS and Btrfs store the file's length, which they do only after a successful write.
 fn repeat_last_byte(file: &File, position: u64) -> io::Result<()> {
     let mut byte = [0];
-    read_back(file, &mut byte, position)?;
+    file.read_exact_at(&mut byte, position)?;
     unless_full(file.write_all_at(&byte, position))
 }
 

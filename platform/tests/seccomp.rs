@@ -4,7 +4,9 @@
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 
-use alluvium_platform::cache::{is_memory_resident, mincore, stat};
+use alluvium_platform::cache::{
+    is_memory_resident, mincore, stat,
+};
 use alluvium_platform::seccomp::OptionalCall;
 use alluvium_platform::writeback::repeat_lost_writes;
 use testkit::child::delegate;
@@ -76,4 +78,14 @@ fn a_full_disk_fails_recovery_only_after_a_failed_writeback() {
     repeat_lost_writes(&file, 0).unwrap();
     fail(&[libc::SYS_fdatasync, libc::SYS_sync_file_range], libc::EIO);
     assert_eq!(repeat_lost_writes(&file, 0).unwrap_err().kind(), ErrorKind::StorageFull);
+}
+
+#[test]
+fn an_unreadable_page_fails_recovery_with_its_errno() {
+    if delegate("an_unreadable_page_fails_recovery_with_its_errno") {
+        return;
+    }
+    let file = cached_file();
+    install(&[libc::SYS_pread64], libc::SECCOMP_RET_ERRNO | libc::EIO.unsigned_abs(), 0).unwrap();
+    assert_eq!(repeat_lost_writes(&file, 0).unwrap_err().raw_os_error(), Some(libc::EIO));
 }

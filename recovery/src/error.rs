@@ -19,7 +19,7 @@ pub enum FileError {
         source: Damage,
     },
     /// A system call failed. The content may be valid.
-    #[error("cannot {action} {}", path.display())]
+    #[error("cannot {action} {}{}", path.display(), remedy(*action, source))]
     #[non_exhaustive]
     Io {
         /// The file or directory.
@@ -83,6 +83,19 @@ impl FileError {
     }
 }
 
+/// Returns the next step after a failed call, if one is known.
+///
+/// After a failed sync, ext4 can refuse to repeat a lost write until the next mount.
+fn remedy(action: FileAction, source: &io::Error) -> &'static str {
+    const EIO: i32 = 5;
+    match (action, source.raw_os_error()) {
+        (FileAction::Write, Some(EIO)) => {
+            " (check the device, then unmount the file system and mount it again)"
+        }
+        _ => "",
+    }
+}
+
 /// A file system operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -118,4 +131,14 @@ impl fmt::Display for FileAction {
             Self::Remove => "remove",
         })
     }
+}
+
+#[test]
+fn only_a_device_error_advises_a_remount() {
+    let text = |errno| {
+        FileError::io(Path::new("a"), FileAction::Write, io::Error::from_raw_os_error(errno))
+            .to_string()
+    };
+    assert!(text(5).contains("mount it again"));
+    assert_eq!(text(28), "cannot write a");
 }
