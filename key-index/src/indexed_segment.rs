@@ -1,5 +1,7 @@
 //! Reads one segment file by key, and keeps its index current.
 
+use std::error::Error;
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -49,9 +51,7 @@ impl IndexedSegment {
             let read = |hit| self.reader.find(&segment, hit, key, |record| visit(record, hit));
             hits.into_iter().rev().try_for_each(read)
         });
-        found.map_err(|it| {
-            io::Error::new(it.kind(), format!("cannot search {}: {it}", self.path.display()))
-        })
+        found.map_err(|it| io::Error::new(it.kind(), SearchError(self.path.clone(), it)))
     }
 
     fn hits(&mut self, segment: &File, hash: KeyHash) -> io::Result<Vec<Hit>> {
@@ -80,5 +80,21 @@ impl IndexedSegment {
             self.unsaved = Vec::new();
         }
         Ok(builder.hits(hash).collect())
+    }
+}
+
+/// Adds a segment's path to an error, and keeps the errno in its source.
+#[derive(Debug)]
+struct SearchError(PathBuf, io::Error);
+
+impl fmt::Display for SearchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cannot search {}: {}", self.0.display(), self.1)
+    }
+}
+
+impl Error for SearchError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&self.1)
     }
 }

@@ -122,3 +122,10 @@ fn a_builder_refuses_a_segment_that_was_truncated() {
         assert_eq!(extend(segment(refilled)).unwrap_err().kind(), std::io::ErrorKind::InvalidData);
     }
 }
+
+#[test]
+fn a_failed_search_keeps_its_errno() {
+    let error = find(tempfile::tempdir().unwrap().path(), 0).unwrap_err();
+    let cause = std::error::Error::source(&error).unwrap().downcast_ref::<std::io::Error>();
+    assert_eq!(cause.unwrap().raw_os_error(), Some(2));
+}
