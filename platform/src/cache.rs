@@ -63,6 +63,12 @@ pub fn try_read_cached(file: &File, buffer: &mut [u8], position: u64) -> Option<
         use rustix::io::{Errno, ReadWriteFlags, preadv2};
         match preadv2(file, &mut [io::IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => None,
+            // Linux 5.9 and 5.10 can return 0 before the end of the file. Source: `readv(2)`.
+            Ok(0)
+                if !buffer.is_empty() && !file.metadata().is_ok_and(|it| it.len() <= position) =>
+            {
+                Some(Err(Errno::AGAIN.into()))
+            }
             result => Some(result.map_err(io::Error::from)),
         }
     });

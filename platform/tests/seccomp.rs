@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Write};
 
 use alluvium_platform::cache::{
-    is_memory_resident, mincore, stat,
+    is_memory_resident, mincore, read_may_block, stat, try_read_cached,
 };
 use alluvium_platform::seccomp::OptionalCall;
 use alluvium_platform::writeback::repeat_lost_writes;
@@ -88,4 +88,22 @@ fn an_unreadable_page_fails_recovery_with_its_errno() {
     let file = cached_file();
     install(&[libc::SYS_pread64], libc::SECCOMP_RET_ERRNO | libc::EIO.unsigned_abs(), 0).unwrap();
     assert_eq!(repeat_lost_writes(&file, 0).unwrap_err().raw_os_error(), Some(libc::EIO));
+}
+
+/// On Linux 5.9 and 5.10, `RWF_NOWAIT` can return 0 instead of `EAGAIN`.
+#[test]
+fn an_empty_read_before_the_end_is_a_cache_miss() {
+    if delegate("an_empty_read_before_the_end_is_a_cache_miss") {
+        return;
+    }
+    let file = cached_file();
+    install(&[libc::SYS_preadv2], libc::SECCOMP_RET_ERRNO, 0).unwrap();
+    assert!(read_may_block(&file, 99_999));
+    for (len, position, expected) in
+        [(1, 99_999, Err(ErrorKind::WouldBlock)), (1, 100_000, Ok(0)), (0, 0, Ok(0))]
+    {
+        let read = try_read_cached(&file, &mut [0][..len], position);
+        let expected = (!alluvium_platform::is_portable()).then_some(expected);
+        assert_eq!(read.map(|it| it.map_err(|it| it.kind())), expected);
+    }
 }
