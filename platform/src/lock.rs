@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
@@ -158,8 +159,38 @@ pub fn is_locked_by_other_process(path: &std::path::Path) -> bool {
 /// Marks a file as used by this process, until this descriptor and its mappings are closed.
 ///
 /// The mark is a shared OFD lock. The fallback, and a file system without locks, set none.
+/// On overlayfs, a mapping needs a [`KeptMark`].
 pub fn mark_in_use(file: &File) {
     drop(set_description_lock(file, Kind::Read));
+}
+
+/// A descriptor that keeps the [mark](mark_in_use) of a mapped file on overlayfs, where a mapping
+/// refers only to the file in the upper layer.
+#[derive(Debug)]
+pub struct KeptMark {
+    _file: File,
+}
+
+/// The number of descriptors that this process may still spend on a [`KeptMark`].
+static SPARE_MARKS: AtomicUsize = AtomicUsize::new(64);
+
+impl KeptMark {
+    /// Duplicates a marked descriptor. Returns `None` on other file systems, if no descriptor is
+    /// free, or if the process already keeps 64 marks.
+    #[must_use]
+    pub fn new(file: &File) -> Option<Self> {
+        let file = (FileSystem::of(file) == FileSystem::Overlay).then(|| file.try_clone())?.ok()?;
+        SPARE_MARKS
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1))
+            .ok()?;
+        Some(Self { _file: file })
+    }
+}
+
+impl Drop for KeptMark {
+    fn drop(&mut self) {
+        SPARE_MARKS.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 /// Returns whether another process is known to have called [`mark_in_use`] for the file.

@@ -63,15 +63,19 @@ pub(crate) fn check_unclaimed(path: &Path) -> Result<(), IndexError> {
 }
 
 fn is_claimed(index: &Path) -> bool {
-    let (Some(dir), Some(name)) = (index.parent(), index.file_name()) else { return false };
-    let name = name.to_string_lossy();
-    let mut parts = name.split('.');
-    let is_of_segment = parts.next().is_some_and(|it| it.len() == 20 && it.parse::<u64>().is_ok())
-        && matches!(parts.next(), Some("index" | "timeindex" | "txnindex"));
-    is_of_segment
+    let Some(dir) = index.parent() else { return false };
+    is_of_segment(index)
         && (claimed().contains_key(dir)
             || is_locked_by_other_process(dir)
             || is_locked_by_other_process(&dir.with_file_name(DirClaim::LOCK_FILE)))
+}
+
+/// Returns whether an index is named after a segment, so that its directory's lock covers it.
+pub(crate) fn is_of_segment(index: &Path) -> bool {
+    let name = index.file_name().unwrap_or_default().to_string_lossy();
+    let mut parts = name.split('.');
+    parts.next().is_some_and(|it| it.len() == 20 && it.parse::<u64>().is_ok())
+        && matches!(parts.next(), Some("index" | "timeindex" | "txnindex"))
 }
 
 /// Returns the number of claims on each path.

@@ -20,8 +20,9 @@ use core::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use alluvium_platform::lock::KeptMark;
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::mm::{MapFlags, ProtFlags, mmap, mmap_anonymous};
 use rustix::param::page_size;
@@ -82,6 +83,8 @@ pub(crate) struct Map {
     published: Published,
     /// The position from which anonymous pages replace the file's pages, or `usize::MAX`.
     anonymous_from: AtomicUsize,
+    /// Held until the file is unmapped.
+    mark: Mutex<Option<KeptMark>>,
     /// `None` for a read-only copy of the file. Must be dropped after the mappings.
     permit: Option<MapPermit>,
 }
@@ -138,6 +141,7 @@ impl Map {
             copy: OnceLock::new(),
             is_wide: false,
             anonymous_from: AtomicUsize::new(usize::MAX),
+            mark: Mutex::new(None),
             permit: None,
         }
     }
@@ -189,7 +193,11 @@ impl Map {
         }
         // Set first, so that a reader of an anonymous page finds its view changed.
         self.copy.get_or_init(|| self.copy_of(self.view().valid_bytes().min(readable_bytes)));
-        self.map_anonymous_from(0)
+        self.map_anonymous_from(0).map(|()| self.set_mark(None))
+    }
+
+    pub(crate) fn set_mark(&self, mark: Option<KeptMark>) {
+        *self.mark.lock().unwrap_or_else(PoisonError::into_inner) = mark;
     }
 
     fn copy_of(&self, bytes: usize) -> Box<[AtomicU64]> {

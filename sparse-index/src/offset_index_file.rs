@@ -28,7 +28,7 @@ use crate::{IndexError, MapPermit, OffsetEntry, OffsetNeighbours, Refusal};
 /// at [`OffsetEntry::position`]. If it does not match, [`reset`](Self::reset) the index and rebuild
 /// it from the log.
 ///
-/// The index holds no file descriptor and reopens its path when necessary. Call
+/// The index normally holds no file descriptor and reopens its path when necessary. Call
 /// [`set_path`](Self::set_path) after a rename.
 ///
 /// # Examples

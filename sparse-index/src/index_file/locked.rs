@@ -41,7 +41,7 @@ impl Drop for LockedFile {
 
 /// Excludes a [`LockedFile`] from a file that is about to be mapped, if the file system has locks.
 ///
-/// On Linux, a mapping keeps the mark of its descriptor after that is closed.
+/// On Linux, a mapping keeps the mark of its descriptor after that is closed, except on overlayfs.
 pub(super) fn lock_for_mapping(path: &Path, file: &File) -> Result<(), IndexError> {
     mark_in_use(file);
     match file.try_lock_shared() {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use alluvium_platform::cache::page_bytes;
 use alluvium_platform::file::{MappedWrites, allocate, end_of_data};
+use alluvium_platform::lock::KeptMark;
 use alluvium_platform::sync::sync_all;
 use zerocopy::IntoBytes;
 
@@ -17,7 +18,7 @@ use super::{
     IndexFile, MAX_FILE_BYTES, Writer, checked_len, metadata_of, open_existing, open_to_read,
     u64_of, usize_of, whole_entries,
 };
-use crate::claim::check_unclaimed;
+use crate::claim::{check_unclaimed, is_of_segment};
 use crate::map::{Map, MapPermit};
 use crate::mapped_files::Inode;
 use crate::{IndexError, MappedFiles, Refusal, ownership};
@@ -108,6 +109,9 @@ impl IndexFile {
         let lengths = (usize_of(len), usize_of(max_len));
         let map = Map::new(&mut mappings, file, lengths, entry_len, permit.clone())
             .map_err(|source| IndexError::io("map", path, 0, source))?;
+        if !is_of_segment(path) {
+            map.set_mark(KeptMark::new(file));
+        }
         // On a full tmpfs, reading a hole through the mapping raises `SIGBUS`. A hole at the end is
         // padding and stays unread. A corrupt file can have others, which get their blocks now.
         let is_sparse = metadata.blocks().saturating_mul(STAT_BLOCK_BYTES) < len;

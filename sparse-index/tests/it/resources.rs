@@ -6,6 +6,7 @@ use std::path::Path;
 
 use alluvium_record_format::Offset;
 use alluvium_sparse_index::{IndexError, OffsetIndexFile, Refusal, TimeIndexFile};
+use testkit::child;
 
 use crate::support::{Dir, at, refusal, time};
 
@@ -152,4 +153,45 @@ fn an_index_follows_its_file_under_a_new_name_and_refuses_another_in_its_place()
     assert_eq!(error.path(), new);
     drop(index);
     TimeIndexFile::open(&new, Offset::new(0), 0, &dir.permit).unwrap();
+}
+
+/// On overlayfs, a mapping does not keep the locks of its descriptor.
+#[test]
+fn a_mapped_index_on_overlayfs_has_no_writer_in_another_process() {
+    const TEST: &str = "resources::a_mapped_index_on_overlayfs_has_no_writer_in_another_process";
+    const PATH: &str = "RESOURCES_TEST_PATH";
+    let base = Offset::new(0);
+    if let Some(path) = std::env::var_os(PATH) {
+        return drop(OffsetIndexFile::open_or_create(path, base, 8192).unwrap());
+    }
+    let layers = Dir::new();
+    let options = ["lowerdir", "upperdir", "workdir"].map(|it| {
+        fs::create_dir(layers.path(it)).unwrap();
+        format!("{it}={}", layers.path(it).display())
+    });
+    // An overlay cannot be the upper layer of another.
+    let is_overlay = rustix::fs::statfs(layers.path("")).unwrap().f_type == 0x794c_7630;
+    if alluvium_platform::is_portable()
+        || (!is_overlay && child::delegate_on("overlay", &options.join(","), TEST))
+        || child::delegate(TEST)
+    {
+        return;
+    }
+    let dir = Dir::new();
+    let open_elsewhere = || {
+        let output = child::command().args(["--exact", TEST]).env(PATH, dir.path("0")).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    let _of_segment = dir.offset_index(0, 8192);
+    assert_eq!(testkit::open_files(&dir.path("")), 0);
+    let create =
+        |it: u8| OffsetIndexFile::create(&dir.path(&it.to_string()), base, 8192, &dir.permit);
+    let indexes: Vec<_> = (0..100).map(|it| create(it).unwrap()).collect();
+    assert!(open_elsewhere().contains("Locked"));
+    assert_eq!(testkit::open_files(&dir.path("")), 64);
+    indexes[0].detach().unwrap();
+    assert!(open_elsewhere().contains(" 1 passed"));
+    drop(indexes);
+    let _later = create(100).unwrap();
+    assert_eq!(testkit::open_files(&dir.path("")), 1);
 }
