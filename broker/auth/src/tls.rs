@@ -263,6 +263,8 @@ impl Mapper {
     }
 }
 
+#[expect(clippy::allow_attributes, reason = "only rustls 0.23.48 and later warn")]
+#[allow(deprecated, reason = "CONTRIBUTING.md explains the choice of `ring`")]
 fn provider(config: &Config) -> Result<Arc<CryptoProvider>, ConfigError> {
     let mut provider = ring::default_provider();
     if config.get(SUITES).is_some() {

@@ -85,6 +85,8 @@ fn check_proof<H: Digest, M: Mac + hmac::digest::KeyInit>(
     sign(&keys.server_key).filter(|_| is_valid).map(|it| STANDARD.encode(it))
 }
 
+#[expect(clippy::allow_attributes, reason = "only rustls 0.23.48 and later warn")]
+#[allow(deprecated, reason = "CONTRIBUTING.md explains the choice of `ring`")]
 pub(super) fn random() -> Option<[u8; 32]> {
     let mut bytes = [0; 32];
     rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes).ok().map(|()| bytes)

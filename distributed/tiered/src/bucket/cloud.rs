@@ -23,6 +23,8 @@ const REQUEST_KEYS: [&str; 8] = [
     not(any(feature = "s3", feature = "gcs", feature = "azure")),
     expect(unused_variables, unused_macros, reason = "no cloud is enabled")
 )]
+#[expect(clippy::allow_attributes, reason = "only rustls 0.23.48 and later warn")]
+#[allow(deprecated, reason = "CONTRIBUTING.md explains the choice of `ring`")]
 pub(super) fn connect(
     scheme: &str,
     bucket: &str,
