@@ -2,6 +2,7 @@
 //!
 //! Whatever the reopened log has acknowledged or flushed must be there after the next mount. The
 //! reopen may fail only if the file system also fails other programs, and a remount must cure it.
+//! If no page was evicted, it must succeed.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
 use alluvium_store::{Durability, Record, Store, read_partition};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::mount::Mount;
 use super::value;
@@ -34,14 +35,18 @@ const CASES: [(Writer, usize); 5] = [
 ];
 
 /// What memory pressure has evicted since the failed sync, and the matching operands of `dd`.
-const EVICTIONS: [(&str, &str); 3] = [
-    ("nothing", "count=0"),
+const EVICTIONS: [(&str, &str); 2] = [
     ("a page near the end", "iflag=nocache count=1 skip=$(($(stat -c %s $file) / 4096 - 1))"),
     ("every page", "iflag=nocache count=0"),
 ];
 
+/// The most runs of a case that evicts nothing. Real memory pressure can evict a page in any run.
+const ATTEMPTS: usize = 5;
+
 pub(super) fn run(name: &str) -> Result<()> {
     for (writer, bytes) in CASES {
+        check_without_eviction(name, writer, bytes)
+            .with_context(|| format!("{writer:?}, values of {bytes} bytes, nothing evicted"))?;
         for (evicted, operands) in EVICTIONS {
             check(name, writer, bytes, operands).with_context(|| {
                 format!("{writer:?}, values of {bytes} bytes, {evicted} evicted")
@@ -52,7 +57,18 @@ pub(super) fn run(name: &str) -> Result<()> {
     Ok(())
 }
 
-fn check(name: &str, writer: Writer, bytes: usize, eviction: &str) -> Result<()> {
+/// Requires one run without a remount, so that recovery cannot itself lose a cached page.
+fn check_without_eviction(name: &str, writer: Writer, bytes: usize) -> Result<()> {
+    for _ in 0..ATTEMPTS {
+        if !check(name, writer, bytes, "count=0")? {
+            return Ok(());
+        }
+    }
+    bail!("all {ATTEMPTS} runs needed a remount; recovery may evict a page without rewriting it")
+}
+
+/// Runs one case, and returns whether the reopen needed a remount.
+fn check(name: &str, writer: Writer, bytes: usize, eviction: &str) -> Result<bool> {
     let mount = Mount::create(name, |_| Ok(()))?;
     let (dir, mut acknowledged) = (mount.root().join("data"), 0);
     let failed = writer.session(&dir, bytes, |append| {
@@ -70,7 +86,8 @@ fn check(name: &str, writer: Writer, bytes: usize, eviction: &str) -> Result<()>
     mount.extend_pool()?;
     let mut end = 0;
     let mut reopen = || writer.session(&dir, bytes, |append| append().map(|it| end = it));
-    if let Err(error) = reopen() {
+    let refusal = reopen().err();
+    if let Some(error) = &refusal {
         ensure!(!mount.is_usable(), "the file system works, but the reopen fails: {error:#}");
         let error = format!("{error:#}");
         // `ManagerError::AllOffline` has no source. The manager logs each directory's cause.
@@ -90,7 +107,7 @@ fn check(name: &str, writer: Writer, bytes: usize, eviction: &str) -> Result<()>
         ensure!(record.value.as_deref() == Some(&value(offset, bytes)), "offset {offset} differs");
     }
     drop(records);
-    mount.destroy()
+    mount.destroy().map(|()| refusal.is_some())
 }
 
 /// Durably appends one record, and returns the end offset.
