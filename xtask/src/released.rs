@@ -22,94 +22,19 @@ use xtask::{flags, patch};
 /// each release.
 const CORRECTED: &[Corrected] = &[
     (
-        "alluvium",
-        "install::no_topic_id_is_adopted_from_corrupt_metadata_or_for_a_re_created_topic_on_the_same_node",
-        "a restore onto a broker's disk guesses what no metadata log shows",
-    ),
-    (
-        "alluvium",
-        "restore_cluster::nothing_starts_on_an_unfinished_restore",
-        "a restore onto a broker's disk guesses what no metadata log shows",
-    ),
-    (
-        "alluvium",
-        "scale::ten_times_the_partitions_cost_at_most_twelve_times_the_io",
-        "a restore onto a broker's disk guesses what no metadata log shows",
-    ),
-    (
-        "alluvium",
-        "store_rules::skipping_does_not_finish_a_replacement",
-        "a restore onto a broker's disk guesses what no metadata log shows",
-    ),
-    (
-        "alluvium",
-        "restore_risks::newer_metadata_of_another_node_counts",
-        "a table is left to replicas that are lost with the quorum",
-    ),
-    (
-        "alluvium",
-        "restore_risks::only_an_old_compacted_replica_is_left_to_replication",
-        "an old replica rejoins although its default cleanup policy is unknown",
-    ),
-    (
-        "alluvium",
-        "restore_risks::the_cleaner_checkpoint_stands_for_an_unknown_default_policy",
-        "an old replica rejoins although its default cleanup policy is unknown",
-    ),
-    (
-        "alluvium-broker",
-        "cluster::disks_do_not_move_between_clusters_or_modes",
-        "a cluster member's disk has no metadata log, so all of its topic configs are unknown",
-    ),
-    (
-        "alluvium-store",
-        "draining::an_async_requeue_that_would_wait_for_itself_fails",
-        "an async append to a `Wait` queue returns `Full` while its task holds a job",
-    ),
-    (
-        "alluvium-store",
-        "truncation::opening_deletes_the_segments_of_an_interrupted_trim_and_applies_no_other_retention",
-        "a checkpoint entry that nothing confirms deletes segments",
-    ),
-    (
-        "alluvium-store",
-        "gaps::a_lost_partition_directory_is_reported_until_the_log_is_deleted",
-        "the text of `Health` names no remedy",
-    ),
-    (
-        "alluvium-store",
-        "manifest::a_compacted_segment_can_be_restored_or_given_up",
-        "the text of `Health` names no remedy",
-    ),
-    (
-        "alluvium-platform",
-        "a_filter_on_other_calls_keeps_the_queries",
-        "the library forks its host to learn that a seccomp filter allows `mincore`",
-    ),
-    (
-        "alluvium-zerocopy-net",
-        "recorder::every_counter_shows_before_it_counts",
-        "the crate has no other counter, such as `net_bytes_coalesced_total`",
-    ),
-    (
         "alluvium-log-manager",
-        "named_keys::a_longer_default_extends_only_a_retention_time_that_the_topic_never_named",
-        "an unrelated override makes a topic ignore a shorter default retention",
+        "prop_handover::a_config_is_its_overrides_over_the_current_defaults",
+        "a default deletes records that 1da2cb2f keeps",
     ),
     (
         "alluvium-log-manager",
         "topic_configs::a_topic_config_survives_restarts_moves_and_new_partitions",
-        "a new topic gets a default that the manager no longer names",
+        "a new topic expires records that 1da2cb2f keeps",
     ),
     (
         "alluvium-log-manager",
         "topic_configs::a_standalone_logs_cleanup_policy_is_honoured",
-        "`Log::open` with an empty config erases the stored limits",
-    ),
-    (
-        "alluvium-log",
-        "producers::the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one",
-        "a restart turns four of a producer's five retries into sequence errors",
+        "the limit of an earlier `Log::open` deletes records that 1da2cb2f keeps",
     ),
 ];
 

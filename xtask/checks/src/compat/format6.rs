@@ -2,7 +2,7 @@
 //! `tombstones.from` and a cluster member's metadata log. Each check fails if the fixture lacks its
 //! feature.
 
-mod configs;
+pub(super) mod configs;
 mod member;
 mod tombstones;
 

@@ -18,6 +18,7 @@ use xtask::workspace;
 
 use crate::compat::format3::copy_out;
 use crate::compat::format3::workload::STATE;
+use crate::compat::format6::configs::{DETACHED, STANDALONE};
 use crate::compat::read;
 use crate::compat::store_workload::open;
 use crate::compat::tally::ReleaseTally;
@@ -77,24 +78,31 @@ const CASES: [Case; 8] = [
 /// The format, directory, case and partitions for which a release recorded wrong values, and the
 /// right values.
 const CORRECTED: &[(u8, &str, &str, &[&str], Properties)] = &[
-    // A new topic got defaults that were no longer named.
-    (5, RETAINING, "no-defaults", &["new-0"], &[RETENTION, TOMBSTONES, LAG]),
-    (5, RETAINING, "lower-defaults", &["new-0"], &[LAG]),
-    (5, RETAINING, "higher-defaults", &["new-0"], &[TOMBSTONES, LAG]),
-    (5, COMPACTING, "no-defaults", &["new-0"], &[("cleanup.policy", "delete"), RETENTION]),
-    // A restart replaced the stored retention time of a compact-only topic with -1.
-    (
-        5,
-        COMPACTING,
-        "no-defaults",
-        &["capped-0", "capped-1", "compacted-0", "inherited-0", "tuned-0"],
-        &[RETENTION],
-    ),
+    // A new topic was compacted by a default that was no longer named.
+    (5, COMPACTING, "no-defaults", &["new-0"], &[("cleanup.policy", "delete")]),
+    // The others deleted records that the release before them kept.
+    (6, RETAINING, "no-defaults", &["new-0"], &[("retention.ms", "2592000000"), TOMBSTONES, LAG]),
+    (6, RETAINING, "lower-defaults", &["new-0"], &[LAG]),
+    (6, RETAINING, "higher-defaults", &["new-0"], &[TOMBSTONES, LAG]),
+    (6, COMPACTING, "no-defaults", WITHOUT_TIME, &[("retention.ms", "-1")]),
+    (6, DETACHED, "no-defaults", WITHOUT_TIME, &[("retention.ms", "-1")]),
+    (6, DETACHED, "standalone", WITHOUT_TIME, &[("retention.ms", "-1")]),
+    (6, STANDALONE, "compacting", WITHOUT_POLICY, &[("cleanup.policy", "")]),
+    (6, STANDALONE, "lower-defaults", WITHOUT_POLICY, &[ONE_DAY]),
+    (6, STANDALONE, "lower-defaults", &["opened-compacted-0"], &[ONE_DAY, ONE_WEEK]),
+    (6, STANDALONE, "lower-defaults", WITHOUT_SIZE, &[("retention.bytes", "-1")]),
+    (6, STANDALONE, "higher-defaults", WITHOUT_SIZE, &[("retention.bytes", "-1")]),
 ];
-// Kafka's defaults.
-const RETENTION: (&str, &str) = ("retention.ms", "604800000");
-const TOMBSTONES: (&str, &str) = ("delete.retention.ms", "86400000");
-const LAG: (&str, &str) = ("min.compaction.lag.ms", "0");
+const TOMBSTONES: (&str, &str) = ("delete.retention.ms", "259200000");
+const LAG: (&str, &str) = ("min.compaction.lag.ms", "60000");
+const ONE_DAY: (&str, &str) = ("delete.retention.ms", "86400000");
+const ONE_WEEK: (&str, &str) = ("retention.ms", "604800000");
+// The partitions that do not override a key.
+const WITHOUT_TIME: &[&str] =
+    &["capped-0", "capped-1", "compacted-0", "inherited-0", "new-0", "tuned-0"];
+const WITHOUT_SIZE: &[&str] = &["opened-compacted-0", "opened-unlimited-0"];
+const WITHOUT_POLICY: &[&str] =
+    &["altered-0", "opened-and-altered-0", "opened-limited-0", "opened-unlimited-0"];
 
 /// The time on the manager's clock. Kafka's default retention has expired every record by then.
 const TEN_DAYS_LATER: i64 = NOW + 10 * 86_400_000;

@@ -16,9 +16,9 @@ use crate::compat::tally::ReleaseTally;
 use crate::compat::workload::check_append;
 
 /// The directory of [`LOGS`], which no manager has opened.
-const STANDALONE: &str = "standalone-configs";
+pub(crate) const STANDALONE: &str = "standalone-configs";
 /// [`COMPACTING`], after a manager that names no defaults has created the topic `new`.
-const DETACHED: &str = "defaults-detached";
+pub(crate) const DETACHED: &str = "defaults-detached";
 
 const LIMITS: Properties = &[("retention.ms", "7200000"), ("retention.bytes", "1000000")];
 /// Each standalone log, the keys that it is opened with, and those that `alter_config` then sets.
