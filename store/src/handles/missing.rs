@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use alluvium_log_manager::{MissingOffsets, TaskKind};
+
 use super::log::Log;
 use crate::values::error::Result;
 use crate::values::units::to_offset;
@@ -42,7 +44,17 @@ impl Log {
     /// # Ok::<(), alluvium_store::Error>(())
     /// ```
     pub fn accept_missing(&self, offsets: Range<u64>) -> Result<()> {
-        self.open.raw.accept_missing(to_offset(offsets.start)..to_offset(offsets.end))?;
+        let offsets = to_offset(offsets.start)..to_offset(offsets.end);
+        let (raw, compaction) = (&self.open.raw, TaskKind::Compaction);
+        let overlaps =
+            |it: &MissingOffsets| it.offsets.start < offsets.end && offsets.start < it.offsets.end;
+        let was_cause = raw.tasks().status(compaction).failing.contains(raw.name())
+            && raw.missing_offsets().is_ok_and(|it| it.iter().any(overlaps));
+        raw.accept_missing(offsets)?;
+        if was_cause {
+            // A loss fails every compaction. The retry reports any other cause.
+            raw.tasks().succeeded(compaction, raw.name(), 0);
+        }
         self.retry_compaction();
         Ok(())
     }

@@ -158,7 +158,7 @@ fn accepting_the_missing_offsets_of_a_table_restores_its_health() {
             log.accept_missing(range).unwrap();
         }
         let check = |store: &Store| assert_eq!(store.health().to_string(), "healthy", "{case:?}");
-        assert_eq!(store.health().unreadable_offsets, [], "{case:?}");
+        check(&store);
         // This repeats the compaction that the loss has failed.
         store.run_maintenance().unwrap();
         check(&store);
@@ -170,4 +170,28 @@ fn accepting_the_missing_offsets_of_a_table_restores_its_health() {
             check(&store);
         }
     }
+}
+
+/// A restore allows gaps up to the log end, and compaction later widens the accepted one.
+#[test]
+fn a_lost_tail_is_missing_until_it_is_accepted_and_never_afterwards() {
+    let fill = |store: &Store, keys: &[u8]| {
+        let log = store.log_with("log", Config::compacted().segment_bytes(1 << 20)).unwrap();
+        for key in keys {
+            log.append([Record::new([*key], vec![7; 250_000])]).unwrap();
+        }
+        store.run_maintenance().unwrap();
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir).unwrap();
+    fill(&store, &Vec::from_iter(0..10));
+    store.close().unwrap();
+    crate::tables::allow_untracked_compaction(dir.path(), 10);
+    [4, 8].into_iter().for_each(|base| fs::remove_file(segment(&dir, base)).unwrap());
+    let (store, log) = reopen(&dir);
+    assert_eq!(log.missing_offsets().unwrap(), [4..8, 8..10]);
+    log.accept_missing(4..10).unwrap();
+    (0..3).for_each(|_| fill(&store, &[99; 13]));
+    drop((store, log));
+    assert_eq!(reopen(&dir).0.health().to_string(), "healthy");
 }

@@ -256,7 +256,7 @@ fn another_programs_compaction_may_have_removed_any_tombstone() {
 }
 
 /// Changes the ledger as a restore or another cleaner does.
-fn allow_untracked_compaction(store: &Path, end: u64) {
+pub(crate) fn allow_untracked_compaction(store: &Path, end: u64) {
     let (io, path) = (Io::new(), store.join("log-0"));
     let mut ledger = Ledger::read(&io, &path).unwrap();
     ledger.allow_compaction(Offset::new(end.cast_signed()));

@@ -327,21 +327,18 @@ impl Shared {
         })?;
         let current = &mut *self.gaps.current.lock();
         if starts_in_compacted_gap {
-            let unaccepted = current.ledger.unaccepted(start..end, start);
-            let first_accepted =
-                unaccepted.filter(|it| it.start == start).map_or(start, |it| it.end);
-            let losses = found.iter().chain(&current.found).filter(|it| it.offsets.end > start);
-            let first = losses.map(|it| it.offsets.start).fold(first_accepted, Offset::min);
-            if first < end {
-                offsets.start = first.max(start);
-            } else if end < current.ledger.manifest.cleaned_below {
+            if end < current.ledger.manifest.cleaned_below {
                 // A corruption marker outlives the swap that gives its segment this valid gap.
                 return Ok(());
-            } else if end >= current.ledger.compacted_below {
-                // Without a manifest, only recovery notices this loss.
-                let lost = vec![MissingOffsets::new(self.name(), start..end)];
-                current.found = sorted([lost, current.found.clone()].concat());
             }
+            let mut known = current.ledger.clone();
+            found.iter().chain(&current.found).for_each(|it| known.accept(it.offsets.clone()));
+            // A part before a known loss is such a gap. Only recovery notices the other parts.
+            let mut parts = known.unaccepted_parts(start..end).peekable();
+            offsets.start =
+                parts.next_if(|it| it.start == start && it.end < end).map_or(start, |it| it.end);
+            let lost = parts.map(|it| MissingOffsets::new(self.name(), it));
+            current.found = sorted(lost.chain(current.found.clone()).collect());
         }
         current.corrupt.push(offsets);
         Ok(())
