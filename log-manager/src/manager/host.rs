@@ -8,7 +8,7 @@ use alluvium_log::hosting::{LogHost, directory_error};
 use alluvium_log::{Log, LogError};
 use alluvium_node::{LogConfig, StoredConfig};
 use alluvium_record_format::Offset;
-use alluvium_recovery::TopicPartition;
+use alluvium_recovery::{FileAction, FileError, TopicPartition};
 use dashmap::DashMap;
 
 use super::{ManagerError, Shared};
@@ -37,7 +37,8 @@ impl LogHost for Host {
         if self.partitions_of.get(self.partition.topic()).is_some_and(|it| it.len() > 1) {
             let reason = "the log manager was dropped, so only this partition has the new config; \
                           start the manager and repeat the change";
-            return Err(directory_error(log.dir().path(), io::Error::other(reason)));
+            let path = log.dir().path().join(StoredConfig::FILE_NAME);
+            return Err(FileError::io(&path, FileAction::Write, io::Error::other(reason)).into());
         }
         Ok(())
     }

@@ -76,7 +76,7 @@ impl Log {
     /// `Closed` or `Offline`, or the failure of the write. The config is then in effect regardless,
     /// so that retention can free a full disk. A write that hit a shortage is retried.
     ///
-    /// After its manager is dropped, a log can change only itself. It then returns `Directory` if
+    /// After its manager is dropped, a log can change only itself. It then returns `File` if
     /// the topic has other partitions.
     ///
     /// # Examples

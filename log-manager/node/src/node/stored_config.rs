@@ -7,7 +7,7 @@ use alluvium_segment::{Io, files};
 
 use super::{ConfigSource, NodeError, PartitionPath};
 use crate::config::{DELETION_KEYS, LIMITS};
-use crate::{ConfigError, LogConfig};
+use crate::{CleanupPolicy, ConfigError, LogConfig};
 
 /// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
 ///
@@ -149,8 +149,12 @@ fn parse(stored: &Properties, dir: &Path) -> Result<LogConfig, ConfigError> {
         return Ok(config.inheriting(is_marked).with_floors(floor));
     }
     let defaults = with_suffix(DEFAULT)?.complete();
+    let is_detached = stored.value(DETACHED) == Some("true");
     let floors = if stored.value(ALTERED).is_none() && may_be_standalone(&defaults, dir) {
-        defaults.clone()
+        // Both releases give a detached log the policy that a manager names.
+        let policy =
+            if is_detached { CleanupPolicy::COMPACT_AND_DELETE } else { defaults.cleanup_policy() };
+        defaults.with_deletion(policy, defaults.retention_ms(), defaults.retention_bytes())
     } else {
         with_suffix(FLOOR)?
     };
@@ -158,7 +162,7 @@ fn parse(stored: &Properties, dir: &Path) -> Result<LogConfig, ConfigError> {
         .inheriting(|key| lists(OVERRIDES, key) == Some(false))
         .with_defaults(&defaults)
         .with_floors(|key| floors.value(key).filter(|_| floors.names(key)))
-        .detached_if(stored.value(DETACHED) == Some("true")))
+        .detached_if(is_detached))
 }
 
 /// Returns whether a standalone log can have written a format 6 file, which has no floors. Such a
