@@ -4,13 +4,11 @@ use std::path::Path;
 
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::Io;
-use alluvium_segment::files::GAP_LEDGER;
 use alluvium_store::{Config, ErrorKind, Record};
 use anyhow::{Result, ensure};
 use xtask_rig::wait::eventually;
 
 use crate::compat::format3::copy_out;
-use crate::compat::format5::stored_value;
 use crate::compat::store_workload::{append, open, small};
 use crate::compat::tally::ReleaseTally;
 
@@ -22,19 +20,30 @@ pub(super) fn check(work: &Path, tally: &mut ReleaseTally) {
     tally.check(&format!("{STORE}, seek"), check_seek(work));
 }
 
-/// Checks that `tombstones.from` bounds a seek, and that `compacted.below` does so without it.
+/// Checks that `tombstones.from` bounds a seek, and that the last gap does so without it.
 fn check_seek(work: &Path) -> Result<()> {
     let copy = copy_out(work, STORE)?;
     check_first_position(&copy, TOMBSTONE + 1)?;
 
     let copy = copy_out(work, STORE)?;
     let (io, partition) = (Io::new(), copy.join("table-0"));
-    let compacted_below = stored_value(&partition.join(GAP_LEDGER), "compacted.below")?.parse()?;
-    ensure!(compacted_below > TOMBSTONE + 1, "compaction ended at offset {compacted_below}");
+    let gapless_from = gapless_from(&copy)?;
+    ensure!(gapless_from > TOMBSTONE + 1, "the last gap ends at offset {gapless_from}");
     let mut ledger = Ledger::read(&io, &partition)?;
     ledger.tombstones_from = None;
     ledger.write(&io, &partition)?;
-    check_first_position(&copy, compacted_below)
+    check_first_position(&copy, gapless_from)
+}
+
+/// Returns the offset from which the table has every record.
+fn gapless_from(dir: &Path) -> Result<u64> {
+    let (store, mut run) = (open(dir)?, 0..0);
+    for record in store.log("table")?.records(..) {
+        let offset = record?.offset;
+        run = if offset == run.end { run.start } else { offset }..offset + 1;
+    }
+    store.close()?;
+    Ok(run.start)
 }
 
 /// Checks that a consumer can seek to `offset`, but not to the offset before it.
