@@ -6,7 +6,7 @@ mod backoff;
 mod queue;
 mod scheduler;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 pub use backoff::backoff_ms;
 pub use queue::TaskQueue;
 pub use scheduler::Scheduler;
+
+use crate::Disk;
 
 /// A named unit of background work.
 pub struct Task {
@@ -60,50 +62,35 @@ pub trait Background: fmt::Debug + Send + Sync {
 /// The thread ends, and discards its pending tasks, when the last returned handle is dropped.
 #[must_use]
 pub fn process_default() -> Arc<dyn Background> {
-    default_for(0)
+    default_for(&Disk::of(0))
 }
 
-/// The most default executors. One disk can have a device ID for each directory, as with Btrfs
-/// subvolumes.
-const MAX_DEFAULTS: usize = 8;
-
-fn default_for(device: u64) -> Arc<dyn Background> {
-    device_default(device).unwrap_or_else(|error| {
+fn default_for(disk: &Disk) -> Arc<dyn Background> {
+    disk.background().unwrap_or_else(|error| {
         tracing::warn!(target: "alluvium_log_manager::log", %error, "cannot spawn a background thread; running tasks inline");
-        Arc::new(Unstarted(device, OnceLock::new()))
+        Arc::new(Unstarted(disk.clone(), OnceLock::new()))
     })
 }
 
-/// Returns the executor that the logs on a device (`st_dev`) share. Up to eight devices get their
-/// own thread, and the others share the last one.
+/// Returns the executor that the logs on a device (`st_dev`) share: [`Disk::background`].
 ///
 /// # Errors
 ///
 /// Returns an error if the thread cannot be spawned.
 pub fn device_default(device: u64) -> io::Result<Arc<dyn Background>> {
-    static SCHEDULERS: Mutex<Vec<(u64, Weak<Scheduler>)>> = Mutex::new(Vec::new());
-    let mut all = SCHEDULERS.lock();
-    all.retain(|(_, it)| it.strong_count() > 0);
-    let index = all.iter().position(|it| it.0 == device).unwrap_or(all.len().min(MAX_DEFAULTS - 1));
-    if index == all.len() {
-        all.push((device, Weak::new()));
-    }
-    let shared = &mut all[index].1;
-    let scheduler = shared.upgrade().map_or_else(|| Scheduler::start(1).map(Arc::new), Ok)?;
-    *shared = Arc::downgrade(&scheduler);
-    Ok(scheduler)
+    Disk::of(device).background()
 }
 
 /// The default executor of a device, whose thread each task tries to spawn until it runs.
 #[derive(Debug)]
-struct Unstarted(u64, OnceLock<Arc<dyn Background>>);
+struct Unstarted(Disk, OnceLock<Arc<dyn Background>>);
 
 impl Background for Unstarted {
     fn after(&self, delay_ms: u64, task: Task) {
         if let Some(started) = self.1.get() {
             return started.after(delay_ms, task);
         }
-        match device_default(self.0) {
+        match self.0.background() {
             Ok(started) => self.1.get_or_init(|| started).after(delay_ms, task),
             Err(_) => task.run(),
         }
@@ -125,7 +112,13 @@ impl Lease {
     /// Holds `background`, or else the [`device_default`], so that a stalled disk delays no other.
     #[must_use]
     pub fn on_device(background: Option<Arc<dyn Background>>, device: u64) -> Self {
-        Self(Mutex::new(Some(background.unwrap_or_else(|| default_for(device)))))
+        Self::on_disk(background, &Disk::of(device))
+    }
+
+    /// Holds `background`, or else the disk's own executor.
+    #[must_use]
+    pub fn on_disk(background: Option<Arc<dyn Background>>, disk: &Disk) -> Self {
+        Self(Mutex::new(Some(background.unwrap_or_else(|| default_for(disk)))))
     }
 
     /// Drops the handle, which can wait for a running task. Later tasks are discarded.
@@ -156,17 +149,11 @@ impl Background for Inline {
 }
 
 #[test]
-fn each_device_has_its_own_default_thread_up_to_the_limit() {
-    let leases: Vec<_> = (1..=100).chain([1]).map(|it| Lease::on_device(None, it)).collect();
-    let thread_of = |lease: &Lease| {
-        let (sender, receiver) = std::sync::mpsc::channel();
-        lease
-            .after(0, Task::new("test", move || sender.send(std::thread::current().id()).unwrap()));
-        receiver.recv().unwrap()
-    };
-    let threads: Vec<_> = leases.iter().map(thread_of).collect();
-    assert!(threads[0] != threads[1] && threads[0] == threads[100]);
-    assert_eq!(threads.iter().collect::<std::collections::HashSet<_>>().len(), MAX_DEFAULTS);
-    let late = Lease::new(Some(Arc::new(Unstarted(1, OnceLock::new()))));
-    assert_eq!([thread_of(&late), thread_of(&late)], [threads[0]; 2]);
+fn an_executor_that_could_not_start_tries_again() {
+    let (late, (sender, receiver)) =
+        (Unstarted(Disk::of(1), OnceLock::new()), std::sync::mpsc::channel());
+    for sender in [sender.clone(), sender] {
+        late.after(0, Task::new("test", move || sender.send(std::thread::current()).unwrap()));
+        assert_eq!(receiver.recv().unwrap().name(), Some("log-task"));
+    }
 }

@@ -1,20 +1,17 @@
 //! A bounded thread pool for blocking work that a caller is waiting for.
 
-use std::collections::VecDeque;
+use std::fmt;
 use std::ops::ControlFlow;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use std::{fmt, thread};
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use crate::pool::Pool;
 
 /// How long a thread waits for work before it exits.
 const KEEP_ALIVE: Duration = Duration::from_millis(100);
 
-type Job = Box<dyn FnMut() -> ControlFlow<()> + Send>;
-
 /// A thread pool for a `static`. It starts a thread only when all others are busy, and keeps none
-/// while it is idle.
+/// while it is idle. For work that can wait for a disk, use [`Disk`](crate::Disk).
 ///
 /// # Examples
 ///
@@ -31,60 +28,25 @@ type Job = Box<dyn FnMut() -> ControlFlow<()> + Send>;
 pub struct ElasticPool {
     name: &'static str,
     max_threads: usize,
-    state: Mutex<State>,
-    has_work: Condvar,
-}
-
-struct State {
-    jobs: VecDeque<Job>,
-    threads: usize,
-    /// The number of threads that are running a job.
-    busy: usize,
+    pool: OnceLock<Arc<Pool>>,
 }
 
 impl ElasticPool {
     /// Creates a pool of at most `max_threads` threads, each called `name`.
     #[must_use]
     pub const fn new(name: &'static str, max_threads: usize) -> Self {
-        let state = Mutex::new(State { jobs: VecDeque::new(), threads: 0, busy: 0 });
-        Self { name, max_threads, state, has_work: Condvar::new() }
+        Self { name, max_threads, pool: OnceLock::new() }
     }
 
     /// Calls `job` until it returns `Break` or panics. Waiting jobs take turns between the calls.
     ///
     /// While the pool has no thread and cannot start one, the job runs on the calling thread.
-    pub fn run(&'static self, mut job: impl FnMut() -> ControlFlow<()> + Send + 'static) {
-        loop {
-            let mut state = self.state.lock();
-            if state.threads < self.max_threads.min(state.busy + state.jobs.len() + 1) {
-                let spawned = thread::Builder::new().name(self.name.into()).spawn(|| self.work());
-                state.threads += usize::from(spawned.is_ok());
-            }
-            if state.threads > 0 {
-                state.jobs.push_back(Box::new(job));
-                self.has_work.notify_one();
-                return;
-            }
-            drop(state);
-            if job().is_break() {
-                return;
-            }
-        }
+    pub fn run(&'static self, job: impl FnMut() -> ControlFlow<()> + Send + 'static) {
+        self.pool().submit(None, Box::new(job));
     }
 
-    fn work(&self) {
-        let mut state = self.state.lock();
-        loop {
-            self.has_work.wait_while_for(&mut state, |it| it.jobs.is_empty(), KEEP_ALIVE);
-            let Some(mut job) = state.jobs.pop_front() else { break };
-            state.busy += 1;
-            let step = AssertUnwindSafe(move || job().is_continue().then_some(job));
-            // The panic hook has already reported any panic.
-            let unfinished = MutexGuard::unlocked(&mut state, || catch_unwind(step).ok().flatten());
-            state.busy -= 1;
-            state.jobs.extend(unfinished);
-        }
-        state.threads -= 1;
+    fn pool(&self) -> &Arc<Pool> {
+        self.pool.get_or_init(|| Pool::new(self.name, self.max_threads, KEEP_ALIVE))
     }
 }
 
@@ -97,6 +59,9 @@ impl fmt::Debug for ElasticPool {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::channel;
+    use std::thread;
+
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -113,10 +78,10 @@ mod tests {
             });
         }
         assert_eq!(starts.iter().take(3).count(), 3);
-        assert_eq!(POOL.state.lock().threads, 3);
+        assert_eq!(POOL.pool().threads(), 3);
         drop(gate);
         assert_eq!(starts.iter().count(), 4997);
-        while POOL.state.lock().threads > 0 {
+        while POOL.pool().threads() > 0 {
             thread::sleep(KEEP_ALIVE);
         }
     }

@@ -3,8 +3,10 @@
 
 mod background;
 mod clock;
+mod disk;
 mod elastic_pool;
 mod parallel;
+mod pool;
 mod task_board;
 
 pub use background::{
@@ -12,6 +14,7 @@ pub use background::{
     process_default,
 };
 pub use clock::{Clock, ManualClock, SystemClock};
+pub use disk::{Disk, DiskCall, Lane, Tracked};
 pub use elastic_pool::ElasticPool;
 pub use parallel::parallel_map;
 pub use task_board::{TaskBoard, TaskFailure, TaskKind, TaskStatus};

@@ -1,0 +1,137 @@
+//! A job queue whose threads start on demand and exit when they are idle.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+pub(crate) type Work = Box<dyn FnMut() -> ControlFlow<()> + Send>;
+
+/// A job's place in the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket {
+    number: u64,
+    since: Instant,
+    /// Jobs with the same key run one at a time.
+    key: Option<usize>,
+}
+
+pub(crate) struct Pool {
+    name: &'static str,
+    max_threads: usize,
+    /// How long a thread waits for work before it exits.
+    keep_alive: Duration,
+    state: Mutex<State>,
+    has_work: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    ready: BTreeMap<Ticket, Work>,
+    /// The later jobs of each key that has a ready or running job.
+    held: HashMap<usize, BTreeMap<Ticket, Work>>,
+    running: Vec<Ticket>,
+    tickets: u64,
+    threads: usize,
+}
+
+impl Pool {
+    pub(crate) fn new(name: &'static str, max_threads: usize, keep_alive: Duration) -> Arc<Self> {
+        let (state, has_work) = Default::default();
+        Arc::new(Self { name, max_threads, keep_alive, state, has_work })
+    }
+
+    /// Queues `work`, which is called until it returns `Break` or panics.
+    ///
+    /// While the pool has no thread and cannot start one, the calling thread serves the queue.
+    pub(crate) fn submit(self: &Arc<Self>, key: Option<usize>, work: Work) -> Ticket {
+        let mut state = self.state.lock();
+        let ticket = state.ticket(key);
+        if let Some(held) = key.and_then(|key| state.held.get_mut(&key)) {
+            held.insert(ticket, work);
+            return ticket;
+        }
+        state.held.extend(key.map(|key| (key, BTreeMap::new())));
+        state.ready.insert(ticket, work);
+        while !self.find_thread(&mut state) && Self::run_next(&mut state) {}
+        drop(state);
+        self.has_work.notify_one();
+        ticket
+    }
+
+    /// Removes a job that has not started.
+    pub(crate) fn withdraw(&self, ticket: Ticket) -> Option<Work> {
+        let mut state = self.state.lock();
+        let ready = state.ready.remove(&ticket).inspect(|_| state.release(ticket));
+        ready.or_else(|| state.held.get_mut(&ticket.key?)?.remove(&ticket))
+    }
+
+    /// Returns when the oldest unfinished job was queued.
+    pub(crate) fn oldest(&self) -> Option<Instant> {
+        let state = self.state.lock();
+        state.running.iter().chain(state.ready.keys().next()).map(|it| it.since).min()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn threads(&self) -> usize {
+        self.state.lock().threads
+    }
+
+    /// Starts a thread if all are busy. Returns whether the pool has any.
+    fn find_thread(self: &Arc<Self>, state: &mut State) -> bool {
+        if state.threads < self.max_threads.min(state.running.len() + state.ready.len()) {
+            let pool = Arc::clone(self);
+            let spawned = thread::Builder::new().name(self.name.into()).spawn(move || pool.work());
+            state.threads += usize::from(spawned.is_ok());
+        }
+        state.threads > 0
+    }
+
+    fn work(&self) {
+        let mut state = self.state.lock();
+        loop {
+            self.has_work.wait_while_for(&mut state, |it| it.ready.is_empty(), self.keep_alive);
+            if !Self::run_next(&mut state) {
+                break;
+            }
+        }
+        state.threads -= 1;
+    }
+
+    /// Calls the first ready job once. Returns `false` if there is none.
+    fn run_next(state: &mut MutexGuard<'_, State>) -> bool {
+        let Some((ticket, mut work)) = state.ready.pop_first() else { return false };
+        state.running.push(ticket);
+        let step = AssertUnwindSafe(move || work().is_continue().then_some(work));
+        // The panic hook has already reported any panic.
+        let unfinished = MutexGuard::unlocked(state, || catch_unwind(step).ok().flatten());
+        state.running.retain(|it| it.number != ticket.number);
+        if let Some(work) = unfinished {
+            let ticket = state.ticket(ticket.key);
+            state.ready.insert(ticket, work);
+        } else {
+            state.release(ticket);
+        }
+        true
+    }
+}
+
+impl State {
+    fn ticket(&mut self, key: Option<usize>) -> Ticket {
+        self.tickets += 1;
+        Ticket { number: self.tickets, since: Instant::now(), key }
+    }
+
+    /// Makes the next job with the same key ready.
+    fn release(&mut self, ticket: Ticket) {
+        let Some(key) = ticket.key else { return };
+        match self.held.get_mut(&key).and_then(BTreeMap::pop_first) {
+            Some((next, work)) => drop(self.ready.insert(next, work)),
+            None => drop(self.held.remove(&key)),
+        }
+    }
+}
