@@ -11,14 +11,14 @@ pub mod metrics;
 #[doc(inline)]
 pub use alluvium_log::{
     AbortFilter, AbortedTransaction, AppendError, Appended, Background, BatchMeta, BatchRecords,
-    Changed, CheckpointKeeper, Chunk, CleaningView, Clock, Closed, Committed, DirHealth,
-    Durability, FetchRequest, Fetched, FetchedBytes, FoundOffset, Inline, Isolation, LeaderRequest,
-    Log, LogError, LogOptions, LogPosition, LogSource, LogState, LogVersion, ManualClock,
-    MissingOffsets, OffsetKeeper, OffsetQuery, OwnedRecord, OwnedRecords, Place, ReadBatch,
-    ReadError, ReadOptions, RecordDecoder, RecordReader, RecordRef, RecordSource, RetentionFinding,
-    RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, Scheduler, SegmentFate,
-    ShortagePolicy, SystemClock, Task, TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
-    hosting,
+    Changed, CheckpointKeeper, Chunk, CleaningView, Clock, Closed, Committed, DirHealth, Disk,
+    DiskCall, Durability, FetchRequest, Fetched, FetchedBytes, FoundOffset, Inline, Isolation,
+    Lane, LeaderRequest, Log, LogError, LogOptions, LogPosition, LogSource, LogState, LogVersion,
+    ManualClock, MissingOffsets, OffsetKeeper, OffsetQuery, OwnedRecord, OwnedRecords, Place,
+    ReadBatch, ReadError, ReadOptions, RecordDecoder, RecordReader, RecordRef, RecordSource,
+    RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, Scheduler,
+    SegmentFate, ShortagePolicy, SystemClock, Task, TaskBoard, TaskFailure, TaskKind, TaskQueue,
+    TaskStatus, hosting,
 };
 #[doc(no_inline)]
 pub use alluvium_metadata::{self as metadata, MetadataImage};

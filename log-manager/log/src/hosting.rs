@@ -19,7 +19,9 @@ use std::io;
 use std::path::PathBuf;
 
 use alluvium_segment::LockError;
-pub use alluvium_tasks::{Lease, backoff_ms, device_default, parallel_map, process_default};
+pub use alluvium_tasks::{
+    Lease, Tracked, backoff_ms, device_default, parallel_map, process_default,
+};
 
 use crate::LogError;
 pub use crate::gaps::DirGaps;

@@ -17,8 +17,8 @@ mod trace;
 pub use alluvium_node::{CheckpointKeeper, OffsetKeeper};
 pub use alluvium_recovery::Copies;
 pub use alluvium_tasks::{
-    Background, Clock, Inline, ManualClock, Scheduler, SystemClock, Task, TaskBoard, TaskFailure,
-    TaskKind, TaskQueue, TaskStatus,
+    Background, Clock, Disk, DiskCall, Inline, Lane, ManualClock, Scheduler, SystemClock, Task,
+    TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
 };
 pub use gaps::MissingOffsets;
 pub use log::{

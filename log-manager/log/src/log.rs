@@ -67,13 +67,13 @@ use write::view::View;
 /// | Task | Call | Async or `Bytes` form |
 /// |---|---|---|
 /// | Open or create a log | [`Log::open`] | |
-/// | Append a producer's batch | [`Log::append_as_leader`] | [`Log::append_bytes_as_leader`] |
+/// | Append a producer's batch | [`Log::append_as_leader`] | [`Log::append_as_leader_async`] |
 /// | Wait until it is durable | [`Log::commit_through`] | [`Log::commit_through_async`] |
-/// | Show it to consumers | [`Log::increment_high_watermark`] | |
+/// | Show it to consumers | [`Log::increment_high_watermark`] | In [`Log::unblock`] |
 /// | Wait for `min_bytes` | [`Log::wait_for_bytes`] | [`Log::wait_for_bytes_async`] |
 /// | Fetch batches | [`Log::read`] | [`Log::read_bytes`] |
 /// | Iterate over records | [`Log::reader`] | |
-/// | Find the start, the end or a time | [`Log::offset_for`] | |
+/// | Find the start, the end or a time | [`Log::offset_for`] | In [`Log::unblock`] |
 /// | Set or unset config keys | [`Log::alter_config`] | |
 /// | Apply retention | [`Log::delete_old_segments`] | |
 /// | Delete records below an offset | [`Log::delete_records`] | |
@@ -118,7 +118,8 @@ use write::view::View;
 /// - **Read offsets:** [`Log::log_start_offset`], [`Log::last_stable_offset`],
 ///   [`Log::high_watermark`], [`Log::log_end_offset`], [`Log::visible_end_offset`],
 ///   [`Log::durable_offset`], [`Log::recovery_point`].
-/// - **Serve requests:** [`Log::append_may_block`], [`Log::advance_high_watermark`],
+/// - **Serve requests:** [`Log::append_bytes_as_leader`], [`Log::advance_high_watermark`],
+///   [`Log::disk`], [`Log::append_lane`], [`Log::append_may_block`],
 ///   [`Log::readable_bytes`], [`Log::version`], [`Log::changed`], [`Log::wait_for_change`].
 /// - **Sync:** [`Log::commit_all`], [`Log::prepare_commit`], [`Log::flush`], [`Log::flush_if_due`],
 ///   [`Log::checkpoint`].

@@ -45,12 +45,7 @@ pub(super) struct Flusher {
 }
 
 impl Flusher {
-    pub(super) fn new(
-        options: &LogOptions,
-        loaded: &LoadedLog,
-        dir: &PartitionDir,
-        device: u64,
-    ) -> Self {
+    pub(super) fn new(options: &LogOptions, loaded: &LoadedLog, dir: &PartitionDir) -> Self {
         let point = loaded.recovery_point;
         let backlog = bytes_past(&SegmentList::new(&loaded.segments), point, loaded.resume_point);
         Self {
@@ -60,7 +55,7 @@ impl Flusher {
             journal: None,
             flushed: AtomicI64::new(point.get()),
             recovery_point: AtomicI64::new(point.get()),
-            backlog: Backlog::new(device, options.recovery_budget_bytes, backlog),
+            backlog: Backlog::new(options.recovery_budget_bytes, backlog),
             last_flush_ms: AtomicI64::new(options.clock.monotonic_ms()),
             is_flush_scheduled: AtomicBool::new(false),
         }

@@ -8,7 +8,7 @@ use alluvium_recovery::{ProducerStateConfig, ScanConfig};
 use alluvium_segment::{DirLock, FilePool};
 
 use super::{Closed, CommitJournal, DirHealth, Durability, LogState};
-use crate::{Background, Clock, Copies, OffsetKeeper, SystemClock};
+use crate::{Background, Clock, Copies, Disk, OffsetKeeper, SystemClock};
 
 /// Options for opening a log, created by [`Log::options`](crate::Log::options).
 ///
@@ -44,6 +44,7 @@ pub struct LogOptions {
     clean: Option<bool>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) background: Option<Arc<dyn Background>>,
+    pub(super) disk: Option<Disk>,
     pub(super) producers: ProducerStateConfig,
     pub(super) scan: ScanConfig,
     pub(super) rebuild_indexes: bool,
@@ -78,6 +79,7 @@ impl LogOptions {
             clean: None,
             clock: Arc::new(SystemClock),
             background: None,
+            disk: None,
             producers: ProducerStateConfig::new(),
             scan: ScanConfig::new(),
             durability: Durability::PageCache,
@@ -163,6 +165,12 @@ impl LogOptions {
 
     pub(super) fn resolved_copies(&self) -> Copies {
         self.copies.unwrap_or_default()
+    }
+
+    /// Sets the owner of the log's blocking work. By default, the logs of a device share one.
+    pub fn disk(mut self, disk: Disk) -> Self {
+        self.disk = Some(disk);
+        self
     }
 
     /// Sets the keys that `config` names. The others keep the values that the

@@ -4,6 +4,7 @@ pub(super) mod effects;
 pub(super) mod in_flight;
 mod pending_deletions;
 mod retry;
+mod unblock;
 
 use std::sync::Arc;
 
@@ -11,10 +12,12 @@ use self::in_flight::InFlight;
 use self::pending_deletions::PendingDeletions;
 use crate::hosting::Lease;
 use crate::sync::{AtomicBool, AtomicU32};
+use crate::{Background, Disk};
 
 /// The executor of a log, and the work that is running or waiting.
 #[derive(Debug)]
 pub(super) struct Tasks {
+    disk: Disk,
     background: Lease,
     in_flight: Arc<InFlight>,
     pending_deletions: PendingDeletions,
@@ -24,9 +27,14 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    pub(super) fn new(background: Lease) -> Self {
+    pub(super) fn new(disk: Disk, background: Option<Arc<dyn Background>>) -> Self {
+        let background = Lease::on_disk(background, &disk);
         let (in_flight, pending_deletions, is_retry_scheduled, failures) = Default::default();
-        Self { background, in_flight, pending_deletions, is_retry_scheduled, failures }
+        Self { disk, background, in_flight, pending_deletions, is_retry_scheduled, failures }
+    }
+
+    pub(super) const fn disk(&self) -> &Disk {
+        &self.disk
     }
 
     pub(super) const fn background(&self) -> &Lease {

@@ -1,6 +1,6 @@
 //! Commits that a task awaits.
 //!
-//! A log with pending futures has one job in a process-wide pool. The job runs the blocking commit
+//! A log with pending futures has one job in its disk's queue. The job runs the blocking commit
 //! for all of them, so it shares syncs and the journal with blocking callers. The log's
 //! `Background` is not used: it may run inline, wait to be polled, or be busy with a long flush.
 
@@ -12,12 +12,10 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use alluvium_record_format::Offset;
-use alluvium_tasks::ElasticPool;
+use alluvium_tasks::Lane;
 
 use crate::log::{InFlight, Log, LogError, Shared, offset_after};
 use crate::sync::Mutex;
-
-static POOL: ElasticPool = ElasticPool::new("log-commit", 16);
 
 type Outcome = Result<Offset, LogError>;
 
@@ -65,7 +63,7 @@ impl Log {
     /// Makes the records up to and including `last` durable, and resolves to the durable offset.
     ///
     /// The future holds no thread and works on any runtime. All pending commits of a log share one
-    /// sync. The syncs of all logs run on at most 16 threads, which exit when they are idle. If the
+    /// sync. The syncs of one disk run on at most 16 threads, which exit when they are idle. If the
     /// process cannot start any of them, this call runs the sync itself.
     ///
     /// # Cancel safety
@@ -84,16 +82,7 @@ impl Log {
     ///
     /// # Examples
     ///
-    /// ```
-    /// # use alluvium_log::{AppendError, LeaderRequest, Log};
-    /// # use bytes::Bytes;
-    /// async fn produce(log: &Log, batch: Bytes, from: LeaderRequest) -> Result<(), AppendError> {
-    ///     if let Some(last) = log.append_bytes_as_leader(batch, from)?.last_offset {
-    ///         log.increment_high_watermark(log.commit_through_async(last).await?)?;
-    ///     }
-    ///     Ok(())
-    /// }
-    /// ```
+    /// See [`append_as_leader_async`](Self::append_as_leader_async).
     #[doc(alias = "commit_async")]
     pub fn commit_through_async(&self, last: Offset) -> Committed {
         let (shared, reply) = (&self.shared, Arc::<Mutex<Reply>>::default());
@@ -111,7 +100,7 @@ impl Log {
         drop(waiters);
         if !has_job {
             let job = Job::new(shared);
-            POOL.run(move || job.run());
+            self.disk().repeat(Lane::Commit, move || job.run());
         }
         future
     }

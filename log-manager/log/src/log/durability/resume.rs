@@ -27,8 +27,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The bytes of one log that are past its resume point.
 #[derive(Debug)]
 pub(super) struct Backlog {
-    /// The device ID of the log directory.
-    device: u64,
     bytes: AtomicU64,
     /// `None` if the log stores no points by itself.
     budget_bytes: Option<u64>,
@@ -36,8 +34,8 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub(super) fn new(device: u64, budget_bytes: Option<u64>, bytes: u64) -> Arc<Self> {
-        Arc::new(Self { device, bytes: bytes.into(), budget_bytes, is_queued: false.into() })
+    pub(super) fn new(budget_bytes: Option<u64>, bytes: u64) -> Arc<Self> {
+        Arc::new(Self { bytes: bytes.into(), budget_bytes, is_queued: false.into() })
     }
 
     /// Counts an append. The caller holds the writer lock.
@@ -116,7 +114,7 @@ impl Shared {
             && !backlog.is_queued.swap(true, Ordering::SeqCst)
         {
             let task = task_of(self, "advance the resume point", Self::advance_queued);
-            if !dispatcher::add(self.health.dir(), backlog, task, delay) {
+            if !dispatcher::add(self.tasks.disk(), self.health.dir(), backlog, task, delay) {
                 backlog.is_queued.store(false, Ordering::SeqCst);
             }
         }

@@ -18,13 +18,12 @@ use alluvium_segment::{
 use super::Lifecycle;
 use super::close::DropGuard;
 use super::health::DirHealth;
-use crate::hosting::Lease;
 use crate::log::{
     Config, Effects, Flusher, Gaps, Layout, Log, LogError, LogOptions, LogState, OffsetStore,
     Shared, Tasks, Writer,
 };
 use crate::sync::Mutex;
-use crate::{TaskKind, trace};
+use crate::{Disk, TaskKind, trace};
 
 impl Log {
     /// Returns a builder for opening a log.
@@ -160,8 +159,8 @@ impl LogOptions {
             health.fail(&Arc::new(LogError::File { source }));
             health.check()?;
         }
-        let opening =
-            Opening { partition, device: lock.device(), config, health, state, offsets, gaps };
+        let disk = self.disk.take().unwrap_or_else(|| Disk::of(lock.device()));
+        let opening = Opening { partition, disk, config, health, state, offsets, gaps };
         let log = self.start(opening, loaded)?;
         log.shared.find_missing_at_open(state, evidence)?;
         log.finish_open(state.clean)?;
@@ -229,7 +228,7 @@ impl LogOptions {
     }
 
     fn start(self, opening: Opening, mut loaded: LoadedLog) -> Result<Log, LogError> {
-        let Opening { partition: dir, device, config, health, state, offsets, gaps } = opening;
+        let Opening { partition: dir, disk, config, health, state, offsets, gaps } = opening;
         let (path, settings, owner) = (dir.path(), config.load_full(), Arc::new(dir.own()?));
         let mut effects = Effects::default();
         if loaded.epochs.is_dirty() {
@@ -237,7 +236,7 @@ impl LogOptions {
         }
         let deleted = loaded.deleted.iter().map(|name| dir.file_path(*name)).collect();
         effects.delete(settings.file_delete_delay_ms(), Vec::new(), deleted);
-        let flusher = Flusher::new(&self, &loaded, &dir, device);
+        let flusher = Flusher::new(&self, &loaded, &dir);
         let load_report = std::mem::take(&mut loaded.report);
         let (writer, view) =
             Writer::open(loaded, (&dir, &owner), (&settings, self.clock.now()), state.clean)?;
@@ -254,7 +253,7 @@ impl LogOptions {
             config,
             lifecycle: Lifecycle { owner: Some(owner).into(), ..Lifecycle::default() },
             layout: Layout::default(),
-            tasks: Tasks::new(Lease::on_device(self.background, device)),
+            tasks: Tasks::new(disk, self.background),
             flusher: flusher.joining(self.journal, &path, this),
             offsets,
             writer: Mutex::new(writer),
@@ -268,7 +267,7 @@ impl LogOptions {
 /// Everything that is resolved before a log starts, other than its loaded segments.
 struct Opening {
     partition: Arc<PartitionDir>,
-    device: u64,
+    disk: Disk,
     config: Config,
     health: DirHealth,
     state: LogState,

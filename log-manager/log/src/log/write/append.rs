@@ -94,6 +94,17 @@ pub struct Appended {
 }
 
 impl Appended {
+    /// Returns the original offsets for a duplicate append.
+    fn duplicate_of(self, first: &recovery::BatchMetadata) -> Self {
+        Self {
+            first_offset: Some(first.first_offset()),
+            last_offset: Some(first.last_offset),
+            log_append_time: Some(first.timestamp),
+            is_duplicate: true,
+            ..self
+        }
+    }
+
     /// Returns the result for input without a complete batch.
     fn nothing(shared: &Shared) -> Self {
         Self {
@@ -134,6 +145,16 @@ impl Log {
         batches: &mut [u8],
         request: LeaderRequest,
     ) -> Result<Appended, AppendError> {
+        self.append_then(batches, request, |appended, is_due| self.sync_append(appended, is_due))
+    }
+
+    /// Writes a leader's batch, and passes `sync` the result and whether a flush is due.
+    pub(crate) fn append_then<T>(
+        &self,
+        batches: &mut [u8],
+        request: LeaderRequest,
+        sync: impl FnOnce(Appended, bool) -> Result<T, AppendError>,
+    ) -> Result<T, AppendError> {
         let shared = &*self.shared;
         shared.check_open()?;
         check_epoch(request.leader_epoch)?;
@@ -145,10 +166,12 @@ impl Log {
             require_complete(batches)?;
         }
         let Some(mut prepared) = Prepared::check(batches, &config, append)? else {
-            return Ok(Appended::nothing(shared));
+            return sync(Appended::nothing(shared), false);
         };
         let appended = self.append_prepared(&mut prepared, size_bytes, &config, now, request);
-        if !matches!(appended, Ok(Appended { is_duplicate: false, .. })) {
+        let is_duplicate = appended.as_ref().is_ok_and(|it| it.0.is_duplicate);
+        let appended = appended.and_then(|(appended, is_due)| sync(appended, is_due));
+        if is_duplicate || appended.is_err() {
             prepared.restore();
         }
         appended
@@ -162,7 +185,7 @@ impl Log {
         config: &LogConfig,
         now: Timestamp,
         request: LeaderRequest,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<(Appended, bool), AppendError> {
         let shared = &*self.shared;
         let (max_timestamp, log_append_time) = (prepared.max_timestamp(), prepared.append_time());
         let mut effects = Effects::default();
@@ -288,7 +311,8 @@ impl Log {
         let (first_offset, last_offset) = (Some(first_offset), Some(analysis.last_offset));
         let appended =
             Appended { first_offset, last_offset, max_timestamp, ..Appended::nothing(shared) };
-        self.after_append(written, effects, appended)
+        let (appended, is_due) = self.after_append(written, effects, appended)?;
+        self.sync_append(appended, is_due)
     }
 
     /// Takes the writer lock, after any step whose failure must precede the write.
@@ -306,11 +330,11 @@ impl Log {
         written: Result<Written, AppendError>,
         effects: Effects,
         appended: Appended,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<(Appended, bool), AppendError> {
         let shared = &self.shared;
         effects.run(shared);
         let (bytes, flush_due) = match written {
-            Ok(Written::Duplicate(first)) => return self.acknowledge_duplicate(&first, appended),
+            Ok(Written::Duplicate(first)) => return Ok((appended.duplicate_of(&first), false)),
             Ok(Written::Bytes { bytes, flush_due }) => (bytes, flush_due),
             Err(error) => {
                 // The batches may have been written before a later step failed.
@@ -321,30 +345,19 @@ impl Log {
         crate::metrics::appended(bytes);
         shared.notifier.notify();
         shared.queue_resume_point();
-        if flush_due {
-            blocking::run(|| shared.flush_after_append())?;
-        } else {
+        if !flush_due {
             schedule_flush(shared);
         }
-        let durable_offset = shared.commit_append(appended.last_offset)?;
-        Ok(Appended { durable_offset, ..appended })
+        Ok((appended, flush_due))
     }
 
-    /// Returns the original offsets for a duplicate append.
-    fn acknowledge_duplicate(
-        &self,
-        first: &recovery::BatchMetadata,
-        appended: Appended,
-    ) -> Result<Appended, AppendError> {
-        let durable_offset = self.shared.commit_append(Some(first.last_offset))?;
-        Ok(Appended {
-            first_offset: Some(first.first_offset()),
-            last_offset: Some(first.last_offset),
-            log_append_time: Some(first.timestamp),
-            is_duplicate: true,
-            durable_offset,
-            ..appended
-        })
+    /// Waits for any sync that `flush.messages` or group commit requires.
+    fn sync_append(&self, appended: Appended, flush_due: bool) -> Result<Appended, AppendError> {
+        if flush_due {
+            blocking::run(|| self.shared.flush_after_append())?;
+        }
+        let durable_offset = self.shared.commit_append(appended.last_offset)?;
+        Ok(Appended { durable_offset, ..appended })
     }
 }
 

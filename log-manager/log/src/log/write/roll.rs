@@ -23,7 +23,9 @@ const MAX_LOCK_WAIT: Duration = Duration::from_micros(500);
 impl Log {
     /// Returns whether a leader append of this batch may do more than write to the page cache.
     ///
-    /// An async caller uses this to move slow appends off its runtime threads. The result is `true`
+    /// Async code should use [`append_as_leader_async`](Self::append_as_leader_async) instead.
+    ///
+    /// The result is `true`
     /// if the log uses `flush.messages` or group commit, if the batch would roll a segment, or if
     /// the writer lock stays held for 0.5 ms.
     ///
@@ -34,7 +36,7 @@ impl Log {
     pub fn append_may_block(&self, batch: &BatchHeader) -> bool {
         let shared = &*self.shared;
         let config = shared.config.load();
-        if shared.flusher.commits_appends() || config.flush_messages() < i64::MAX.unsigned_abs() {
+        if self.append_lane() == crate::Lane::Commit {
             return true;
         }
         let input = RollInput {

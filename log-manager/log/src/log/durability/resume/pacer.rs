@@ -99,7 +99,7 @@ impl Queued {
 #[test]
 fn a_log_is_due_after_its_burst_or_at_half_the_budget() {
     const MIB: usize = 1 << 20;
-    let backlogs = [1, 32].map(|mib| Backlog::new(0, Some(100 << 20), mib << 20));
+    let backlogs = [1, 32].map(|mib| Backlog::new(Some(100 << 20), mib << 20));
     let mut logs = backlogs.each_ref().map(|it| Queued::new(it, Task::new("test", || {})));
     let mut now = Instant::now();
     for (appended, due) in [

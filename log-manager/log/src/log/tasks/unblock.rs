@@ -1,0 +1,100 @@
+//! Calls from async code, which run on the threads of the log's disk.
+
+use std::sync::Arc;
+
+use alluvium_tasks::{Disk, DiskCall, Lane};
+
+use crate::log::{AppendError, Appended, LeaderRequest, Log};
+
+/// # Async calls
+impl Log {
+    /// Appends like [`append_as_leader`](Self::append_as_leader), on a thread of the log's
+    /// [`Disk`]. Never waits for the disk on the calling thread, and works on any runtime.
+    ///
+    /// The call queues the append at once. A log's async appends get their offsets in the order of
+    /// the calls, whichever future is polled first. Under `flush.messages` or group commit, the
+    /// future also waits for the sync, during which later appends continue.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future withdraws an append that has not started. One that has started is
+    /// completed, and keeps the log open until then. After a timeout, the log therefore gets all of
+    /// the records or none, and only an idempotent producer can retry without a duplicate.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `append_as_leader`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_log::{AppendError, Lane, LeaderRequest, Log};
+    /// async fn produce(log: &Log, batch: Vec<u8>, from: LeaderRequest) -> Result<(), AppendError> {
+    ///     if let Some(last) = log.append_as_leader_async(batch, from).await?.last_offset {
+    ///         let durable = log.commit_through_async(last).await?;
+    ///         log.unblock(Lane::Append, move |log| log.increment_high_watermark(durable)).await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[doc(alias = "append_async")]
+    pub fn append_as_leader_async(
+        &self,
+        mut batches: Vec<u8>,
+        request: LeaderRequest,
+    ) -> impl Future<Output = Result<Appended, AppendError>> + Send + use<> {
+        let written = self.unblock(Lane::Append, move |log| {
+            let (appended, is_flush_due) =
+                log.append_then(&mut batches, request, |appended, is_due| Ok((appended, is_due)))?;
+            let flush = |log: &Self| log.shared.flush_after_append().map(|()| log.durable_offset());
+            let flushed = is_flush_due.then(|| log.unblock(Lane::Commit, flush).uncancellable());
+            let last = appended.last_offset.filter(|_| log.shared.flusher.commits_appends());
+            Ok::<_, AppendError>((appended, flushed, last.map(|it| log.commit_through_async(it))))
+        });
+        async move {
+            let (mut appended, flushed, committed) = written.await?;
+            if let Some(flushed) = flushed {
+                appended.durable_offset = flushed.await?;
+            }
+            if let Some(committed) = committed {
+                appended.durable_offset = committed.await?;
+            }
+            Ok(appended)
+        }
+    }
+
+    /// Queues a blocking call on the threads of the log's [`Disk`], and returns its future.
+    ///
+    /// Async code needs this for reads, lookups and changes of the high watermark, which can all
+    /// wait for a stalled disk. Calls on [`Lane::Read`] run concurrently. On any other lane, a log's
+    /// calls run in order.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`DiskCall`].
+    pub fn unblock<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> DiskCall<T> {
+        let log = self.clone();
+        let work = move || work(&log);
+        match lane {
+            Lane::Read => self.disk().run(lane, work),
+            _ => self.disk().run_in_order(lane, Arc::as_ptr(&self.shared).addr(), work),
+        }
+    }
+
+    /// Returns the owner of the blocking work on the log's disk.
+    #[must_use]
+    pub fn disk(&self) -> &Disk {
+        self.shared.tasks.disk()
+    }
+
+    /// Returns the lane for a blocking append: [`Lane::Commit`] if the log's appends can sync.
+    #[must_use]
+    pub fn append_lane(&self) -> Lane {
+        let flushes = self.shared.config.load().flush_messages() < i64::MAX.unsigned_abs();
+        if flushes || self.shared.flusher.commits_appends() { Lane::Commit } else { Lane::Append }
+    }
+}
