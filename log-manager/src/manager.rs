@@ -31,7 +31,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use alluvium_log::hosting::{CommitJournal, InFlight, Lease};
-use alluvium_log::{Clock, DirHealth, Log, TaskBoard};
+use alluvium_log::{Clock, DirHealth, Disk, Log, TaskBoard};
 use alluvium_node::{BrokerConfig, Node, UnknownConfig};
 use alluvium_recovery::{OffsetCheckpoint, ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
@@ -197,6 +197,13 @@ impl LogManager {
     #[must_use]
     pub fn dir_health(&self) -> Vec<DirHealth> {
         self.shared.dirs.iter().map(|dir| dir.health().clone()).collect()
+    }
+
+    /// Returns each log directory with the owner of its blocking work, in `log.dirs` order.
+    /// Includes offline directories, and does no I/O.
+    #[must_use]
+    pub fn disks(&self) -> Vec<(PathBuf, Disk)> {
+        self.shared.dirs.iter().map(|dir| (dir.path().to_path_buf(), dir.disk.clone())).collect()
     }
 
     /// Returns the log directory that holds a partition.

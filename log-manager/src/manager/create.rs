@@ -292,6 +292,7 @@ impl Shared {
             .offset_keeper(Arc::new(keeper))
             .clock(Arc::clone(&self.clock))
             .background(self.background.clone())
+            .disk(dir.disk.clone())
             .producers(self.producers)
             .recovery_budget_bytes(self.config.recovery_budget_bytes())
             .health(dir.health().clone())

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use alluvium_log::hosting::{CommitJournal, SharedSync};
-use alluvium_log::{Background, Copies, DirHealth, LogError, LogState, OffsetKeeper};
+use alluvium_log::{Background, Copies, DirHealth, Disk, LogError, LogState, OffsetKeeper};
 use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};
@@ -24,6 +24,7 @@ use super::options::StartJournal;
 #[derive(Debug)]
 pub(super) struct DataDir {
     health: DirHealth,
+    pub(super) disk: Disk,
     /// `None` once released.
     lock: Mutex<Option<DirLock>>,
     /// Whether it had a clean-shutdown marker at startup.
@@ -54,8 +55,12 @@ pub(super) struct DataDir {
 }
 
 impl DataDir {
-    pub(super) fn new(health: DirHealth, lock: Option<DirLock>) -> Self {
+    /// Creates the directory that follows `earlier` in `log.dirs`.
+    pub(super) fn new(health: DirHealth, lock: Option<DirLock>, earlier: &[Arc<Self>]) -> Self {
+        let device = lock.as_ref().map_or(0, DirLock::device);
+        let index = earlier.iter().filter(|it| it.disk.id().0 == device).count();
         Self {
+            disk: Disk::nth(device, index),
             had_recovery_points: CheckpointKind::RecoveryPoint.path(health.dir()).exists(),
             health,
             lock: Mutex::new(lock),

@@ -203,7 +203,7 @@ impl ManagerOptions {
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
         let health = |path| DirHealth::sharing(path, self.shortage_policy, tasks.clone());
         for path in self.config.log_dirs() {
-            let dir = open_dir(&path, io, health)?;
+            let dir = open_dir(&path, io, |path, lock| DataDir::new(health(path), lock, &dirs))?;
             if dirs.iter().any(|other| other.path() == dir.path()) {
                 return Err(ManagerError::SameDir { path });
             }
@@ -273,22 +273,22 @@ fn producer_config(config: &BrokerConfig) -> ProducerStateConfig {
 fn open_dir(
     path: &Path,
     io: &Io,
-    health: impl Fn(PathBuf) -> DirHealth,
+    new: impl Fn(PathBuf, Option<DirLock>) -> DataDir,
 ) -> Result<DataDir, ManagerError> {
     let path = match ready(path, io) {
         Ok(path) => path,
         Err(source) => {
-            let dir = DataDir::new(health(path.to_path_buf()), None);
+            let dir = new(path.to_path_buf(), None);
             let path = path.to_path_buf();
             dir.fail(hosting::directory_error(path, source));
             return Ok(dir);
         }
     };
     match DirLock::acquire_with(&path, io) {
-        Ok(lock) => Ok(DataDir::new(health(path), Some(lock))),
+        Ok(lock) => Ok(new(path, Some(lock))),
         Err(source @ LockError::Held { .. }) => Err(ManagerError::Locked { source }),
         Err(source) => {
-            let dir = DataDir::new(health(path), None);
+            let dir = new(path, None);
             dir.fail(hosting::lock_error(source));
             Ok(dir)
         }
