@@ -7,6 +7,11 @@ groups:
         for: 0m
         labels: { severity: page }
         annotations: { summary: "A disk has failed: its partitions are offline until a restart" }
+      - alert: LogDirStalled
+        expr: log_dir_oldest_pending_seconds > 30
+        for: 0m
+        labels: { severity: page }
+        annotations: { summary: "An operation in {{ $labels.dir }} has been pending for over 30 seconds" }
       - alert: LogsAreOffline
         expr: log_offline_count > 0
         for: 5m

@@ -6,6 +6,7 @@ tests:
     interval: 5m
     input_series:
       - { series: 'log_offline_dirs{instance="LogDirOffline"}', values: 1+0x600 }
+      - { series: 'log_dir_oldest_pending_seconds{instance="LogDirStalled",dir="/d1"}', values: 45+0x600 }
       - { series: 'log_offline_count{instance="LogsAreOffline"}', values: 1+0x600 }
       - { series: 'log_remaining_to_load{instance="LoadTakesLong"}', values: 3+0x600 }
       - { series: 'log_recovery_bytes{instance="RestartWouldBeSlow"}', values: 9e9+0x600 }
@@ -69,6 +70,7 @@ tests:
         eval_time: 50h
         exp_samples:
           - { labels: '{alertname="LogDirOffline",instance="LogDirOffline"}', value: 1 }
+          - { labels: '{alertname="LogDirStalled",instance="LogDirStalled"}', value: 1 }
           - { labels: '{alertname="LogsAreOffline",instance="LogsAreOffline"}', value: 1 }
           - { labels: '{alertname="LoadTakesLong",instance="LoadTakesLong"}', value: 1 }
           - { labels: '{alertname="RestartWouldBeSlow",instance="RestartWouldBeSlow"}', value: 1 }
@@ -128,6 +130,7 @@ tests:
     interval: 5m
     input_series:
       - { series: 'log_offline_dirs{instance="busy"}', values: 0+0x600 }
+      - { series: 'log_dir_oldest_pending_seconds{instance="busy",dir="/d1"}', values: 3+0x600 }
       - { series: 'log_offline_count{instance="busy"}', values: 0+0x600 }
       - { series: 'log_remaining_to_load{instance="busy"}', values: 0+0x600 }
       - { series: 'log_recovery_bytes{instance="busy"}', values: 2e8+0x600 }

@@ -10,12 +10,16 @@ mod data_dir;
 mod deferred;
 mod delete;
 mod error;
+mod executors;
 mod host;
 mod identity;
 mod loading;
 mod moving;
 mod options;
+mod placement;
+mod scope;
 mod scrub;
+mod stall;
 mod start;
 mod stop;
 mod stray;
@@ -28,11 +32,12 @@ mod unmade;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
-use alluvium_log::hosting::{CommitJournal, InFlight, Lease};
+use alluvium_log::hosting::{CommitJournal, InFlight};
 use alluvium_log::{Clock, DirHealth, Disk, Log, TaskBoard};
 use alluvium_node::{BrokerConfig, Node, UnknownConfig};
+use alluvium_record_format::Uuid;
 use alluvium_recovery::{OffsetCheckpoint, ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
 use dashmap::DashMap;
@@ -52,7 +57,9 @@ pub use stop::{DirStop, StopReport};
 
 use data_dir::DataDir;
 use delete::Deletion;
+use executors::Executors;
 use options::{AllOffline, IsStray};
+use scope::ScopeLock;
 use tasks::{Schedule, TickGuard};
 use unloaded::Unloaded;
 use unmade::Unmade;
@@ -61,6 +68,7 @@ use unmade::Unmade;
 ///
 /// Clones are cheap and share the same manager. A failed disk takes only its own logs offline,
 /// until the next startup. Use [`ManagerOptions::when_all_offline`] to exit when no disk is left.
+/// A stalled disk stays online, and delays only the calls and tasks that use it.
 ///
 /// A topic's config comes from the caller, or else from the config stored with its partitions, the
 /// KRaft metadata log or the broker defaults. If it cannot be determined, nothing is deleted; see
@@ -98,7 +106,7 @@ struct Shared {
     config: BrokerConfig,
     clock: Arc<dyn Clock>,
     this: Weak<Self>,
-    background: Arc<Lease>,
+    executors: Executors,
     pool: Arc<FilePool>,
     tasks: TaskBoard,
     producers: ProducerStateConfig,
@@ -107,7 +115,8 @@ struct Shared {
     logs: DashMap<TopicPartition, Hosted>,
     /// Future replicas, which are being moved between log directories.
     futures: DashMap<TopicPartition, Hosted>,
-    /// The partitions in `logs` and `futures` by topic, and possibly some that went offline.
+    /// The partitions in `logs` and `futures` by topic, and possibly some that went offline or
+    /// are being created.
     partitions_of: Arc<DashMap<String, BTreeSet<i32>>>,
     /// Partitions on offline disks. They must not be recreated elsewhere.
     offline: DashMap<TopicPartition, Arc<DataDir>>,
@@ -117,6 +126,7 @@ struct Shared {
     deferred: DashMap<TopicPartition, Arc<Mutex<DeferredLog>>>,
     activity: Arc<activity::Activity>,
     known_ends: OffsetCheckpoint,
+    /// Never held across I/O.
     topics: RwLock<configs::Topics>,
     /// The node as it was at startup.
     node: Node,
@@ -125,20 +135,20 @@ struct Shared {
     detects_tiering: bool,
     caller_owns_cleanup: bool,
     records_copies: bool,
-    has_unstored_configs: AtomicBool,
     /// Background tasks of offline logs, which hold their directory's lock until they finish.
     offline_tasks: Mutex<Vec<Arc<InFlight>>>,
     deletions: Mutex<Vec<Deletion>>,
-    /// The directories of a store's deleted logs, which stay until the checkpoints omit them.
-    emptied: Mutex<Vec<PathBuf>>,
     unmade: Mutex<Vec<Unmade>>,
     /// Serializes log creation, moves and deletion.
-    changing: Mutex<()>,
+    changing: ScopeLock,
+    /// Serializes config changes, and excludes them while a log is renamed. Follows `changing`.
+    configuring: ScopeLock,
     gate: Arc<Gates>,
     is_stray: Option<IsStray>,
     /// Called once when the last disk fails. Unset during startup.
     all_offline: Mutex<Option<AllOffline>>,
-    schedule: Mutex<Schedule>,
+    /// In `log.dirs` order.
+    schedules: Vec<Mutex<Schedule>>,
     stopped: AtomicBool,
 }
 
@@ -153,6 +163,8 @@ impl Shared {
 struct Hosted {
     log: Log,
     dir: Arc<DataDir>,
+    /// The id in `partition.metadata`, once it has been written or checked.
+    topic_id: Arc<OnceLock<Uuid>>,
     /// Pauses cleaning of the current log for as long as this future replica exists.
     _cleaner_pause: Option<Arc<OwnedCleanerPause>>,
 }
@@ -270,24 +282,28 @@ impl Shared {
             let shown = dir.path().display();
             let _span = tracing::error_span!("dir_offline", dir = %shown).entered();
             tracing::error!(dir = %shown, "taking the directory's logs offline");
+            let mut removed = Vec::new();
+            let mut stays = |hosted: &Hosted| {
+                let stays = !Arc::ptr_eq(&hosted.dir, dir);
+                if !stays {
+                    self.offline_tasks.lock().push(hosted.log.detach_tasks());
+                    removed.push(hosted.clone());
+                }
+                stays
+            };
             self.logs.retain(|partition, hosted| {
-                let stays = !self.abandon_in(hosted, dir);
+                let stays = stays(hosted);
                 if !stays {
                     self.offline.insert(partition.clone(), Arc::clone(dir));
                 }
                 stays
             });
-            // A future replica's current log is on another disk. Drop the replicas outside the map
-            // lock, because that resumes cleaning.
-            let mut copies = Vec::new();
-            self.futures.retain(|_, hosted| {
-                let stays = !self.abandon_in(hosted, dir);
-                if !stays {
-                    copies.push(hosted.clone());
-                }
-                stays
-            });
-            drop(copies);
+            // A future replica's current log is on another disk.
+            self.futures.retain(|_, hosted| stays(hosted));
+            // Outside the map locks, because this waits for appends and resumes cleaning.
+            for hosted in removed {
+                hosted.log.abandon_at_once();
+            }
             dir.unlock();
             is_any_new = true;
         }
@@ -301,16 +317,6 @@ impl Shared {
 
     fn dir(&self, path: &Path) -> Option<&Arc<DataDir>> {
         self.dirs.iter().find(|dir| dir.path() == path)
-    }
-
-    /// Abandons the log if it is in `dir`, and returns whether it is.
-    fn abandon_in(&self, hosted: &Hosted, dir: &Arc<DataDir>) -> bool {
-        let is_in_dir = Arc::ptr_eq(&hosted.dir, dir);
-        if is_in_dir {
-            hosted.log.abandon_at_once();
-            self.offline_tasks.lock().push(hosted.log.detach_tasks());
-        }
-        is_in_dir
     }
 
     fn wait_for_offline_tasks(&self) {

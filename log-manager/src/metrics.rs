@@ -19,7 +19,11 @@
 //! | `log_count` | gauge | online logs | |
 //! | `log_offline_dirs` | gauge | failed log directories | `OfflineLogDirectoryCount` |
 //! | `log_offline_count` | gauge | offline logs | `OfflineReplicaCount` |
+//! | `log_dir_oldest_pending_seconds` | gauge | age of the oldest pending operation, by `dir` | |
 //! | `log_remaining_to_load` | gauge | logs left to load at startup | `remainingLogsToRecover` |
+
+use std::path::Path;
+use std::time::Duration;
 
 #[doc(inline)]
 pub use alluvium_log::metrics::{BYTES_IN, BYTES_OUT, FLUSH_SECONDS, ROLLS, SEGMENTS_DELETED};
@@ -37,6 +41,8 @@ pub const LOGS: &str = "log_count";
 pub const OFFLINE_DIRS: &str = "log_offline_dirs";
 /// Number of logs that are in a failed directory or failed to load. Kafka: `OfflineReplicaCount`.
 pub const OFFLINE_LOGS: &str = "log_offline_count";
+/// Age in seconds of the oldest queued or running operation of a log directory (`dir`), or 0.
+pub const OLDEST_PENDING_SECONDS: &str = "log_dir_oldest_pending_seconds";
 /// Number of logs left to load at startup. Kafka: `remainingLogsToRecover`.
 pub const LOGS_TO_LOAD: &str = "log_remaining_to_load";
 
@@ -68,6 +74,7 @@ pub fn describe_metrics() {
     describe_gauge!(LOGS, "online logs");
     describe_gauge!(OFFLINE_DIRS, "log directories that have failed");
     describe_gauge!(OFFLINE_LOGS, "logs on failed directories, or that could not be loaded");
+    describe_gauge!(OLDEST_PENDING_SECONDS, "age of a log directory's oldest pending operation");
     describe_gauge!(LOGS_TO_LOAD, "logs left to load at startup");
     for name in COUNTERS {
         counter!(*name).increment(0);
@@ -105,6 +112,10 @@ pub(crate) fn offline(dirs: usize, logs: usize) {
     gauge!(OFFLINE_LOGS).set(rounded(logs));
 }
 
+pub(crate) fn pending(dir: &Path, age: Duration) {
+    gauge!(OLDEST_PENDING_SECONDS, "dir" => dir.display().to_string()).set(age.as_secs_f64());
+}
+
 pub(crate) fn to_recover(bytes: u64) {
     gauge!(RECOVERY_BYTES).set(rounded(usize::try_from(bytes).unwrap_or(usize::MAX)));
 }
@@ -134,7 +145,7 @@ mod tests {
             .filter_map(quoted)
             .collect();
         let rows = source.lines().filter_map(|line| line.strip_prefix("//! | `log_")).count();
-        assert_eq!((names.len(), rows), (15, 15));
+        assert_eq!((names.len(), rows), (16, 16));
         for name in names {
             assert!(source.contains(&format!("//! | `{name}` |")), "{name}");
         }

@@ -20,6 +20,9 @@ pub(super) struct CachedCheckpoint {
     kind: CheckpointKind,
     /// `None` after shutdown, when writes are rejected.
     written: Mutex<Option<Written>>,
+    /// A copy of the cleaner checkpoint's `offsets` and `is_in_doubt`. Operations on other
+    /// directories consult it, and must not wait for a write.
+    published: Mutex<(OffsetCheckpoint, bool)>,
 }
 
 /// The content last read or written.
@@ -34,15 +37,15 @@ struct Written {
 
 impl CachedCheckpoint {
     pub(super) fn new(kind: CheckpointKind) -> Self {
-        Self { kind, written: Mutex::new(Some(Written::default())) }
+        Self { kind, written: Mutex::new(Some(Written::default())), published: Mutex::default() }
     }
 
     /// Reads and caches the checkpoint. An unreadable file is cached as empty.
     pub(super) fn read(&self, io: &Io, dir: &Path) -> Result<OffsetCheckpoint, FileError> {
         let read = OffsetCheckpoint::read(io, self.kind, dir);
         let offsets = read.as_ref().map_or_else(|_| OffsetCheckpoint::new(), Clone::clone);
-        *self.written.lock() =
-            Some(Written { offsets, is_in_doubt: read.is_err(), ..Written::default() });
+        let written = Written { offsets, is_in_doubt: read.is_err(), ..Written::default() };
+        self.publish(self.written.lock().insert(written));
         read
     }
 
@@ -73,7 +76,7 @@ impl CachedCheckpoint {
             && self.kind.path(dir.path()).exists()
             && !has_raised();
         if !is_current {
-            written.write(io, self.kind, dir.path(), offsets)?;
+            self.store(written, io, dir.path(), offsets)?;
         }
         Ok(true)
     }
@@ -82,6 +85,17 @@ impl CachedCheckpoint {
     pub(super) fn offset(&self, partition: &TopicPartition) -> Option<Offset> {
         let kept = self.written.lock();
         kept.as_ref().and_then(|written| written.offsets.offset(partition))
+    }
+
+    /// Returns a partition's entry in the cleaner checkpoint, without waiting for a write.
+    pub(super) fn published_offset(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.published.lock().0.offset(partition)
+    }
+
+    /// Returns whether the cleaner checkpoint may list a partition, without waiting for a write.
+    pub(super) fn may_list(&self, partition: &TopicPartition) -> bool {
+        let (offsets, is_in_doubt) = &*self.published.lock();
+        *is_in_doubt || offsets.offset(partition).is_some()
     }
 
     /// Returns all checkpointed offsets.
@@ -116,7 +130,7 @@ impl CachedCheckpoint {
         if !dir.is_live() {
             return Err(self.closed(dir.path()));
         }
-        written.write(io, self.kind, dir.path(), offsets)
+        self.store(written, io, dir.path(), offsets)
     }
 
     /// Removes the entries for which `stays` returns `false`.
@@ -133,7 +147,7 @@ impl CachedCheckpoint {
         }
         let staying = written.offsets.iter().filter(|(name, _)| stays(name));
         let offsets = staying.map(|(name, offset)| (name.clone(), offset)).collect();
-        written.write(io, self.kind, dir, offsets)
+        self.store(written, io, dir, offsets)
     }
 
     /// Raises a partition's log start offset to the one that `wanted` returns under the lock.
@@ -190,6 +204,7 @@ impl CachedCheckpoint {
             // The entry must not be used again. The next change writes the file without it.
             if let Some(written) = &mut *self.written.lock() {
                 written.is_in_doubt |= written.offsets.remove(partition).is_some();
+                self.publish(written);
             }
         })
     }
@@ -214,7 +229,25 @@ impl CachedCheckpoint {
             Some(offset) => changed.insert(partition.clone(), offset),
             None => changed.remove(partition),
         };
-        written.write(io, self.kind, dir, changed)
+        self.store(written, io, dir, changed)
+    }
+
+    fn store(
+        &self,
+        written: &mut Written,
+        io: &Io,
+        dir: &Path,
+        offsets: OffsetCheckpoint,
+    ) -> Result<(), FileError> {
+        let result = written.write(io, self.kind, dir, offsets);
+        self.publish(written);
+        result
+    }
+
+    fn publish(&self, written: &Written) {
+        if self.kind == CheckpointKind::Cleaner {
+            *self.published.lock() = (written.offsets.clone(), written.is_in_doubt);
+        }
     }
 
     fn closed(&self, dir: &Path) -> FileError {

@@ -67,7 +67,7 @@ impl LogManager {
             .raise(shared.pool.io(), &dir, partition, || log.log_start_to_checkpoint());
         shared
             .written(&dir, raised)
-            .inspect_err(|_| shared.retry_checkpoint(CheckpointKind::LogStart))
+            .inspect_err(|_| shared.retry_checkpoint(&dir, CheckpointKind::LogStart))
     }
 
     /// Syncs the segments of the logs that have entries in the commit journal, if there is one.
@@ -97,6 +97,7 @@ impl Shared {
         kind: CheckpointKind,
     ) -> Result<(), ManagerError> {
         let Some(kept) = dir.checkpoint(kind) else { return Ok(()) };
+        let _pending = dir.disk.track();
         let subject = kind.path(dir.path()).display().to_string();
         match kept.write(self.pool.io(), dir, |stored| self.offsets_of(dir, kind, stored)) {
             Ok(true) => {
@@ -106,7 +107,7 @@ impl Shared {
             Ok(false) => self.check_running().and(Err(dir.offline())),
             Err(source) => {
                 self.tasks.failed(TaskKind::Checkpoint, &subject, &source);
-                self.retry_checkpoint(kind);
+                self.retry_checkpoint(dir, kind);
                 Err(dir.file_failed(source))
             }
         }

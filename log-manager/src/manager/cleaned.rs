@@ -23,7 +23,7 @@ impl LogManager {
         &self,
         partition: &TopicPartition,
     ) -> Result<Option<Offset>, ManagerError> {
-        self.shared.hosted(partition).map(|hosted| hosted.dir.cleaned.offset(partition))
+        self.shared.hosted(partition).map(|hosted| hosted.dir.cleaned.published_offset(partition))
     }
 
     /// Durably records a log's first dirty offset, and prunes entries of logs that left the
@@ -120,7 +120,7 @@ impl Shared {
 
     /// Removes a partition's entry from `dir`, unless that is offline.
     pub(super) fn forget_cleaned_in(&self, partition: &TopicPartition, dir: &Arc<DataDir>) {
-        if dir.is_live() {
+        if dir.is_live() && dir.cleaned.may_list(partition) {
             let forgotten = dir.cleaned.forget(self.pool.io(), dir.path(), partition);
             drop(self.written(dir, forgotten));
         }

@@ -1,6 +1,8 @@
 //! Resolves the config of each log, and stores the configs that the caller passes.
 
-use std::collections::{BTreeSet, HashMap};
+mod topics;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +15,10 @@ use alluvium_node::{
 use alluvium_platform::Shortage;
 use alluvium_recovery::TopicPartition;
 
-use super::{LogManager, ManagerError, Shared, StartReport};
+pub(super) use self::topics::Topics;
+use super::data_dir::DataDir;
+use super::scope::Scope;
+use super::{Hosted, LogManager, ManagerError, Shared, StartReport};
 
 impl LogManager {
     /// Sets and unsets single keys of a topic, like Kafka's `IncrementalAlterConfigs`.
@@ -67,8 +72,8 @@ impl LogManager {
         let shared = &*self.shared;
         shared.check_running()?;
         shared.load_deferred_topic(topic)?;
-        let mut topics = shared.topics.write();
-        let (given, updates) = shared.plan_change(&topics, topic, config)?;
+        let _configuring = shared.configuring.lock(Scope::topic(topic));
+        let (given, updates) = shared.plan_change(topic, config)?;
         let known: Vec<_> = updates.iter().filter(|it| it.is_known).collect();
         for (count, Update { log, config, .. }) in known.iter().enumerate() {
             if let Err(error) = shared.store_config(log, config) {
@@ -81,7 +86,7 @@ impl LogManager {
                 return Err(error);
             }
         }
-        topics.set_named(topic, Some(given));
+        shared.topics.write().set_named(topic, Some(given));
         updates.iter().try_for_each(|it| shared.put_in_effect(it))
     }
 
@@ -93,54 +98,6 @@ impl LogManager {
     #[must_use]
     pub fn unknown_config(&self, partition: &TopicPartition) -> Option<UnknownConfig> {
         self.shared.unknown_configs.get(partition).map(|reason| reason.clone())
-    }
-}
-
-/// What the manager knows about each topic's config, besides the configs of its logs.
-#[derive(Debug)]
-pub(super) struct Topics(HashMap<String, Topic>);
-
-#[derive(Debug, Default)]
-struct Topic {
-    /// The keys of the options, which every startup applies again.
-    declared: Option<LogConfig>,
-    /// The keys that the caller has set or unset, including the declared ones.
-    named: Option<LogConfig>,
-    /// The config found in a partition directory. New partitions inherit it.
-    stored: Option<LogConfig>,
-    /// Whether a partition's file was written with other defaults.
-    is_outdated: bool,
-}
-
-impl Topic {
-    fn new(declared: Option<LogConfig>, stored: Option<LogConfig>) -> Self {
-        Self { named: declared.clone(), declared, stored, is_outdated: false }
-    }
-}
-
-impl Topics {
-    pub(super) fn declared(configs: HashMap<String, LogConfig>) -> Self {
-        Self(configs.into_iter().map(|(name, it)| (name, Topic::new(Some(it), None))).collect())
-    }
-
-    pub(super) fn named(&self, topic: &str) -> Option<&LogConfig> {
-        self.0.get(topic)?.named.as_ref()
-    }
-
-    pub(super) fn set_named(&mut self, topic: &str, config: Option<LogConfig>) {
-        self.entry(topic).named = config;
-    }
-
-    pub(super) fn declares(&self, topic: &str, key: &str) -> bool {
-        self.0.get(topic).and_then(|it| it.declared.as_ref()).is_some_and(|it| it.names(key))
-    }
-
-    pub(super) fn remove(&mut self, topic: &str) {
-        self.0.remove(topic);
-    }
-
-    fn entry(&mut self, topic: &str) -> &mut Topic {
-        self.0.entry(topic.to_owned()).or_default()
     }
 }
 
@@ -169,10 +126,28 @@ impl Shared {
         self.check_running()?;
         self.load_deferred_topic(topic)?;
         // Held until all logs have the config, so that concurrent changes apply in one order.
-        let mut topics = self.topics.write();
-        let (given, updates) = self.plan_change(&topics, topic, config)?;
-        topics.set_named(topic, Some(given));
-        first_error(updates.iter().map(|it| self.apply(it)))
+        let configuring = self.configuring.lock(Scope::topic(topic));
+        let (given, updates) = self.plan_change(topic, config)?;
+        self.topics.write().set_named(topic, Some(given));
+        let applied = first_error(updates.iter().map(|it| self.put_in_effect(it)));
+        drop(configuring);
+        let known = updates.iter().filter(|it| it.is_known);
+        applied.and(first_error(known.map(|it| self.store_latest(&it.partition, &it.log))))
+    }
+
+    /// Stores the config that is in effect, unless the log has been removed. Locks only its
+    /// partition, so that the topic's partitions on other disks can be created and deleted.
+    fn store_latest(&self, partition: &TopicPartition, log: &Log) -> Result<(), ManagerError> {
+        let _configuring = self.configuring.lock(Scope::partition(partition));
+        let is_same = |it: &Hosted| Arc::ptr_eq(it.log.dir(), log.dir());
+        if [&self.futures, &self.logs]
+            .iter()
+            .any(|map| map.get(partition).is_some_and(|it| is_same(&it)))
+        {
+            return self.store_config(log, &log.config());
+        }
+        self.check_running()?;
+        self.offline.get(partition).map_or(Ok(()), |dir| Err(dir.offline()))
     }
 
     /// Returns the config that a change of its topic would give `log`, if the change is valid.
@@ -182,19 +157,19 @@ impl Shared {
         log: &Log,
         config: LogConfig,
     ) -> Option<LogConfig> {
-        let (_, updates) = self.plan_change(&self.topics.read(), topic, config).ok()?;
+        let (_, updates) = self.plan_change(topic, config).ok()?;
         Some(updates.into_iter().find(|it| Arc::ptr_eq(it.log.dir(), log.dir()))?.config)
     }
 
     /// Validates a change. Returns all of the topic's named keys, and the config of each log.
     fn plan_change(
         &self,
-        topics: &Topics,
         topic: &str,
         config: LogConfig,
     ) -> Result<(LogConfig, Vec<Update>), ManagerError> {
         let config = config.as_change_of(&config);
-        let given = match topics.named(topic) {
+        let named = self.topics.read().named(topic).cloned();
+        let given = match &named {
             _ if config.is_reset(&self.config.log_defaults()) => {
                 self.node.topic_defaults(topic).as_reset()
             }
@@ -306,7 +281,7 @@ impl Shared {
 
     /// Stores the configs of all loaded logs, and reports those that are unknown.
     pub(super) fn settle_configs(&self, report: &mut StartReport) {
-        warn_unstored(self.apply_all_configs());
+        warn_unstored(first_error(self.dirs.iter().map(|dir| self.apply_configs_in(dir))));
         for dir in &mut report.dirs {
             let unknown = dir.loaded.iter().filter_map(|(partition, _)| {
                 Some((partition.clone(), self.warn_if_unknown(partition)?))
@@ -317,21 +292,24 @@ impl Shared {
 
     /// Configures a newly registered log, whose topic config may have changed since it was opened.
     pub(super) fn configure_new(&self, partition: &TopicPartition, log: &Log) {
-        let topics = self.topics.write();
+        let _configuring = self.configuring.lock(Scope::partition(partition));
         // A future replica follows its current log, including any suspended retention.
-        if let Some(current) = self.logs.get(partition) {
-            let followed = log.unhosted().try_set_config(current.log.config());
+        let current = self.logs.get(partition).map(|it| it.log.config());
+        if let Some(current) = current {
+            let followed = log.unhosted().try_set_config(current);
             warn_unstored(followed.map_err(|it| log_failed(log, it)));
         }
-        warn_unstored(self.apply_config(&topics, partition, log));
+        warn_unstored(self.apply_config(partition, log));
         self.warn_if_unknown(partition);
     }
 
-    /// Retries the config writes that failed.
-    pub(super) fn retry_unstored_configs(&self) {
-        if self.has_unstored_configs.swap(false, Ordering::AcqRel) {
-            let stored = self.apply_all_configs();
+    /// Retries the config writes that failed in `dir`.
+    pub(super) fn retry_unstored_configs(&self, dir: &DataDir) {
+        if dir.has_unstored_configs.swap(false, Ordering::AcqRel) {
+            let stored = self.apply_configs_in(dir);
+            let is_pending = |it: &Arc<DataDir>| it.has_unstored_configs.load(Ordering::Acquire);
             match &stored {
+                Ok(()) if self.dirs.iter().any(is_pending) => {}
                 Ok(()) => self.tasks.succeeded(TaskKind::Checkpoint, StoredConfig::FILE_NAME, 0),
                 Err(error) => {
                     self.tasks.failed(TaskKind::Checkpoint, StoredConfig::FILE_NAME, error);
@@ -343,42 +321,57 @@ impl Shared {
 
     /// Drops what is known about a removed partition, so that a new topic does not inherit it.
     pub(super) fn forget_config(&self, partition: &TopicPartition) {
+        let _configuring = self.configuring.lock(Scope::partition(partition));
         self.unknown_configs.remove(partition);
-        let topic = partition.topic();
+        let mut topics = self.topics.write();
+        if self.unlist(partition) {
+            self.forget_topic(&mut topics, partition.topic());
+        }
+    }
+
+    /// Removes a partition without a log from its topic. Returns whether it was the last.
+    pub(super) fn unlist(&self, partition: &TopicPartition) -> bool {
         let is_last = |_: &String, indexes: &mut BTreeSet<i32>| {
             if !self.futures.contains_key(partition) {
                 indexes.remove(&partition.partition());
             }
             indexes.is_empty()
         };
-        if self.partitions_of.remove_if_mut(topic, is_last).is_some() {
-            self.forget_topic(topic);
-        }
+        self.partitions_of.remove_if_mut(partition.topic(), is_last).is_some()
     }
 
     /// Leaves a topic without partitions with the config that it would have after a restart.
-    pub(super) fn forget_topic(&self, topic: &str) {
+    pub(super) fn forget_topic(&self, topics: &mut Topics, topic: &str) {
         // The node still has the cleaner checkpoint of the deleted topic.
         let looks_compacted =
             self.node.topic_config(topic).unknown() == Some(&UnknownConfig::LooksCompacted);
-        let stored = looks_compacted.then(|| self.node.topic_defaults(topic));
-        let mut topics = self.topics.write();
-        let declared = topics.0.remove(topic).and_then(|it| it.declared);
-        if declared.is_some() || stored.is_some() {
-            *topics.entry(topic) = Topic::new(declared, stored);
-        }
+        topics.reset(topic, looks_compacted.then(|| self.node.topic_defaults(topic)));
     }
 
-    /// Configures all logs, and returns the first failed write.
-    fn apply_all_configs(&self) -> Result<(), ManagerError> {
-        let given = self.topics.write();
-        let topics: Vec<_> = self.partitions_of.iter().map(|it| it.key().clone()).collect();
-        let logs: Vec<_> = topics.iter().flat_map(|topic| self.logs_of(topic)).collect();
-        let applied = first_error(logs.iter().map(|it| self.apply_config(&given, &it.0, &it.1)));
+    /// Configures the logs in `dir`, and returns the first failed write.
+    fn apply_configs_in(&self, dir: &DataDir) -> Result<(), ManagerError> {
+        let maps = [&self.futures, &self.logs];
+        let is_here = |it: &Hosted| it.dir.index == dir.index && dir.is_live();
+        let entries = maps.into_iter().flatten().filter(|it| is_here(it));
+        let partitions: BTreeSet<_> = entries.map(|it| it.key().clone()).collect();
+        let mut dirs = BTreeSet::new();
+        let applied = first_error(partitions.iter().map(|partition| {
+            // A tick must not wait for a change that is writing to another disk.
+            let scope = || Scope::partition(partition);
+            let wait = || self.check_running().is_err().then(|| self.configuring.lock(scope()));
+            let Some(_configuring) = self.configuring.try_lock(scope()).or_else(wait) else {
+                dir.has_unstored_configs.store(true, Ordering::Release);
+                return Ok(());
+            };
+            let hosted =
+                maps.iter().filter_map(|it| Some(it.get(partition)?.clone())).find(is_here);
+            let Some(Hosted { log, .. }) = hosted else { return Ok(()) };
+            let applied = self.apply_config(partition, &log);
+            dirs.extend(defaults_dir(&log));
+            applied
+        }));
         // A stale file on a disk without logs would outlast a change of the defaults.
-        let stale = self.dirs.iter().filter(|it| it.is_live() && StoredConfig::exists(it.path()));
-        let needed = logs.iter().filter_map(|it| defaults_dir(&it.1));
-        let dirs: BTreeSet<_> = needed.chain(stale.map(|it| it.path().into())).collect();
+        dirs.extend((dir.is_live() && StoredConfig::exists(dir.path())).then(|| dir.path().into()));
         applied.and(first_error(dirs.iter().map(|it| self.store_defaults(it))))
     }
 
@@ -398,13 +391,8 @@ impl Shared {
 
     /// Applies and stores the caller's keys and the current defaults. A log that has no stored
     /// config first inherits that of another partition of its topic.
-    fn apply_config(
-        &self,
-        topics: &Topics,
-        partition: &TopicPartition,
-        log: &Log,
-    ) -> Result<(), ManagerError> {
-        let Some(topic) = topics.0.get(partition.topic()) else { return Ok(()) };
+    fn apply_config(&self, partition: &TopicPartition, log: &Log) -> Result<(), ManagerError> {
+        let Some(topic) = self.topics.read().get(partition.topic()) else { return Ok(()) };
         let sibling = topic.stored.as_ref().filter(|_| !StoredConfig::exists(&log.dir().path()));
         if let Some(sibling) = sibling {
             let config = log.config().following(sibling, log.size_bytes() > 0);
@@ -425,22 +413,24 @@ impl Shared {
         partition: &TopicPartition,
         log: &Log,
     ) -> Result<(), ManagerError> {
-        self.apply_config(&self.topics.read(), partition, log)?;
+        let _configuring = self.configuring.lock(Scope::partition(partition));
+        self.apply_config(partition, log)?;
         defaults_dir(log).map_or(Ok(()), |it| self.store_defaults(&it))
     }
 
     fn store_defaults(&self, dir: &Path) -> Result<(), ManagerError> {
         let stored = if self.stores_configs {
+            let _files = self.dir(dir).map(|it| it.shared_files.lock());
             self.node.store_defaults(self.pool.io(), dir)
         } else {
             Ok(())
         };
-        self.retried(stored.map_err(|source| ManagerError::File { source }))
+        self.retried(dir, stored.map_err(|source| ManagerError::File { source }))
     }
 
     /// Writes `config` to the log's directory. After a failure, ticks store the config in effect.
     fn store_config(&self, log: &Log, config: &LogConfig) -> Result<(), ManagerError> {
-        let dir = log.dir().path();
+        let (_pending, dir) = (log.disk().track(), log.dir().path());
         if !self.stores_configs && !StoredConfig::exists(&dir) {
             return Ok(());
         }
@@ -450,11 +440,16 @@ impl Shared {
                 .map_err(|source| ManagerError::File { source }),
             Err(source) => Err(log_failed(log, source)),
         };
-        self.retried(stored)
+        self.retried(dir.parent().unwrap_or(&dir), stored)
     }
 
-    fn retried<T>(&self, stored: Result<T, ManagerError>) -> Result<T, ManagerError> {
-        stored.inspect_err(|_| self.has_unstored_configs.store(true, Ordering::Release))
+    /// Schedules a retry if a write in the log directory `dir` failed.
+    fn retried(&self, dir: &Path, stored: Result<(), ManagerError>) -> Result<(), ManagerError> {
+        stored.inspect_err(|_| {
+            for dir in self.dir(dir).map_or(&self.dirs[..], std::slice::from_ref) {
+                dir.has_unstored_configs.store(true, Ordering::Release);
+            }
+        })
     }
 
     fn warn_if_unknown(&self, partition: &TopicPartition) -> Option<UnknownConfig> {

@@ -11,10 +11,10 @@ use alluvium_node::{LogConfig, StoredConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
 use alluvium_segment::{PartitionDirName, ownership};
-use parking_lot::MutexGuard;
 
 use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
+use super::scope::{Scope, ScopeGuard};
 use super::unmade::Unmade;
 use super::{LogManager, ManagerError, Shared};
 
@@ -58,7 +58,11 @@ impl LogManager {
     /// Returns the log of a partition, creating it if necessary.
     ///
     /// A new log is placed in the requested directory, or in the first one with the fewest logs. If
-    /// that directory fails, it goes offline and the next is tried.
+    /// that directory fails, it goes offline and the next is tried. A directory that the
+    /// [background ticks](Self::tick_in_background) find stalled is tried last.
+    ///
+    /// Finding an open log does no I/O, except that the first check of a loaded log's topic id
+    /// reads it.
     ///
     /// Source: `LogManager.getOrCreateLog` in Kafka.
     ///
@@ -74,12 +78,28 @@ impl LogManager {
         partition: &TopicPartition,
         new: &NewLog,
     ) -> Result<Log, ManagerError> {
-        self.get_or_create_locked(&self.shared.changing.lock(), partition, new)
+        let shared = &*self.shared;
+        shared.check_running()?;
+        let found = shared.logs.get(partition).map(|it| it.clone());
+        if let Some(hosted) = found
+            && hosted.log.check_open().is_ok()
+            && new.topic_id.is_none_or(|id| hosted.topic_id.get() == Some(&id))
+        {
+            return Ok(hosted.log);
+        }
+        // After a change of the default policy, a new partition reads its siblings' directories.
+        let reads_siblings = shared.node.new_topic_defaults(partition.topic()).is_some();
+        let scope = if reads_siblings {
+            Scope::topic(partition.topic())
+        } else {
+            Scope::partition(partition)
+        };
+        self.get_or_create_locked(&shared.changing.lock(scope), partition, new)
     }
 
     pub(super) fn get_or_create_locked(
         &self,
-        _changing: &MutexGuard<'_, ()>,
+        _changing: &ScopeGuard<'_>,
         partition: &TopicPartition,
         new: &NewLog,
     ) -> Result<Log, ManagerError> {
@@ -88,6 +108,7 @@ impl LogManager {
         match shared.hosted(partition) {
             Ok(hosted) => {
                 shared.check_topic_id(partition, &hosted.log.dir().path(), new.topic_id)?;
+                shared.cache_topic_id(partition, new.topic_id);
                 return Ok(hosted.log);
             }
             Err(ManagerError::Unknown { .. }) => {}
@@ -104,13 +125,14 @@ impl LogManager {
 
         // The new partition inherits their config.
         shared.load_deferred_topic(partition.topic())?;
-        let candidates = match &new.dir {
-            Some(path) => vec![shared.live_dir(path)?],
-            None => shared.emptiest_dirs(),
-        };
-        for dir in candidates {
-            match shared.make(&dir, partition, &name, new.topic_id, false) {
-                Ok(log) => return Ok(log),
+        let requested = new.dir.as_ref().map(|path| shared.live_dir(path)).transpose()?;
+        let placement = shared.place(partition, requested);
+        for dir in &placement.dirs {
+            match shared.make(dir, partition, &name, new.topic_id, false) {
+                Ok(log) => {
+                    shared.cache_topic_id(partition, new.topic_id);
+                    return Ok(log);
+                }
                 Err(error) if dir.is_live() => return Err(error),
                 Err(_) => shared.retire_failed_dirs(),
             }
@@ -147,6 +169,12 @@ impl Shared {
         }
     }
 
+    fn cache_topic_id(&self, partition: &TopicPartition, topic_id: Option<Uuid>) {
+        if let Some((hosted, topic_id)) = self.logs.get(partition).zip(topic_id) {
+            hosted.topic_id.get_or_init(|| topic_id);
+        }
+    }
+
     pub(super) fn live_dir(&self, path: &Path) -> Result<Arc<DataDir>, ManagerError> {
         let canonical = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
         match self.dir(&canonical) {
@@ -154,13 +182,6 @@ impl Shared {
             Some(dir) => Err(dir.offline()),
             None => Err(ManagerError::UnknownDir { path: canonical }),
         }
-    }
-
-    /// Returns the online directories, sorted by number of logs.
-    fn emptiest_dirs(&self) -> Vec<Arc<DataDir>> {
-        let mut dirs: Vec<_> = self.dirs.iter().filter(|dir| dir.is_live()).cloned().collect();
-        dirs.sort_by_key(|dir| dir.log_count());
-        dirs
     }
 
     pub(super) fn make(
@@ -172,6 +193,7 @@ impl Shared {
         is_future: bool,
     ) -> Result<Log, ManagerError> {
         let path = dir.path().join(name.to_string());
+        let pending = dir.disk.track();
         // These failures indicate a bad disk, unless they are shortages.
         dir.finish_removal(self.pool.io()).map_err(|source| dir.file_failed(source))?;
         self.forget(dir, partition, is_future).map_err(|source| dir.file_failed(source))?;
@@ -185,6 +207,7 @@ impl Shared {
         };
         let exists = !is_made && std::fs::metadata(&path).map_err(failed)?.is_dir();
         let created = if exists { Ok(()) } else { ownership::create_dir(&path).map_err(failed) };
+        drop(pending);
         let opened = created.and_then(|()| self.open_new(dir, partition, &path, topic_id, is_made));
         let log = opened.inspect_err(|error| {
             // Even a failed `create_dir` can leave the directory.
@@ -212,6 +235,7 @@ impl Shared {
         topic_id: Option<Uuid>,
         is_made: bool,
     ) -> Result<Log, ManagerError> {
+        let pending = dir.disk.track();
         let sync_name = || self.sync_name(dir).map_err(|source| dir.file_failed(source));
         // The journal can only recreate a directory that holds nothing but the caller's config.
         let is_whole = |it: &LogConfig| it.is_complete() && !it.remote_storage();
@@ -244,6 +268,7 @@ impl Shared {
                 journaled.and_then(|is_durable| if is_durable { Ok(()) } else { sync_name() });
             named.inspect_err(|_| log.abandon())?;
         }
+        drop(pending);
         // Before the log can accept records, to which a restart could apply another retention.
         self.configure_opened(partition, &log).inspect_err(|_| log.abandon())?;
         Ok(log)
@@ -291,7 +316,7 @@ impl Shared {
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
             .clock(Arc::clone(&self.clock))
-            .background(self.background.clone())
+            .background(self.executors.of(dir))
             .disk(dir.disk.clone())
             .producers(self.producers)
             .recovery_budget_bytes(self.config.recovery_budget_bytes())

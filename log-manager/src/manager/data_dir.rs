@@ -1,6 +1,6 @@
 //! A log directory's lock, failure state and checkpoints.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -19,12 +19,16 @@ use parking_lot::Mutex;
 use super::ManagerError;
 use super::cached_checkpoint::CachedCheckpoint;
 use super::options::StartJournal;
+use super::stall::Stall;
 
 /// One log directory.
 #[derive(Debug)]
 pub(super) struct DataDir {
     health: DirHealth,
+    /// Its position in `log.dirs`.
+    pub(super) index: usize,
     pub(super) disk: Disk,
+    pub(super) stall: Stall,
     /// `None` once released.
     lock: Mutex<Option<DirLock>>,
     /// Whether it had a clean-shutdown marker at startup.
@@ -40,9 +44,12 @@ pub(super) struct DataDir {
     /// The number of logs, including future replicas.
     pub(super) log_count: AtomicUsize,
     pub(super) defers_checkpoints: AtomicBool,
+    pub(super) has_unstored_configs: AtomicBool,
     retired: AtomicBool,
-    /// Serializes the calls to [`removal`].
-    pub(super) removing: Mutex<()>,
+    /// Serializes the calls to [`removal`], and the writes of the stored defaults.
+    pub(super) shared_files: Mutex<()>,
+    /// The directories of a store's deleted logs, which stay until the checkpoints omit them.
+    pub(super) emptied: Mutex<Vec<PathBuf>>,
     /// Directories renamed to `-stray` during startup.
     strays: Mutex<Vec<String>>,
     /// Lowered before a truncation.
@@ -58,9 +65,11 @@ impl DataDir {
     /// Creates the directory that follows `earlier` in `log.dirs`.
     pub(super) fn new(health: DirHealth, lock: Option<DirLock>, earlier: &[Arc<Self>]) -> Self {
         let device = lock.as_ref().map_or(0, DirLock::device);
-        let index = earlier.iter().filter(|it| it.disk.id().0 == device).count();
+        let on_device = earlier.iter().filter(|it| it.disk.id().0 == device).count();
         Self {
-            disk: Disk::nth(device, index),
+            index: earlier.len(),
+            disk: Disk::nth(device, on_device),
+            stall: Stall::default(),
             had_recovery_points: CheckpointKind::RecoveryPoint.path(health.dir()).exists(),
             health,
             lock: Mutex::new(lock),
@@ -70,8 +79,10 @@ impl DataDir {
             journal: OnceLock::new(),
             log_count: AtomicUsize::new(0),
             defers_checkpoints: AtomicBool::new(false),
+            has_unstored_configs: AtomicBool::new(false),
             retired: AtomicBool::new(false),
-            removing: Mutex::default(),
+            shared_files: Mutex::default(),
+            emptied: Mutex::default(),
             strays: Mutex::default(),
             recovery_points: CachedCheckpoint::new(CheckpointKind::RecoveryPoint),
             log_starts: CachedCheckpoint::new(CheckpointKind::LogStart),
@@ -104,7 +115,7 @@ impl DataDir {
 
     /// Deletes the directory of a deleted log that could not be renamed.
     pub(super) fn finish_removal(&self, io: &Io) -> Result<(), FileError> {
-        let _removing = self.removing.lock();
+        let _files = self.shared_files.lock();
         removal::finish(io, self.path())
     }
 

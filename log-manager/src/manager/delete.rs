@@ -8,10 +8,11 @@ use std::sync::{Arc, Weak};
 
 use alluvium_log::hosting::{self, backoff_ms};
 use alluvium_log::{LogError, TaskKind};
-use alluvium_recovery::{FileAction, FileError, TopicPartition, sync_directory};
+use alluvium_recovery::{FileAction, FileError, TopicPartition, removal, sync_directory};
 use alluvium_segment::{PartitionDirName, Segment, files};
 
 use super::data_dir::DataDir;
+use super::scope::{Scope, ScopeGuard};
 use super::tasks::after;
 use super::{Hosted, LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
@@ -66,7 +67,7 @@ impl LogManager {
     /// Returns the first failure. After a shortage, a later tick tries again.
     pub fn remove_deleted_logs(&self) -> Result<(), ManagerError> {
         self.shared.check_running()?;
-        self.shared.delete_due()
+        self.shared.delete_due(&self.shared.dirs)
     }
 
     /// Runs `remove` on each log, then rewrites the checkpoints of the returned directories.
@@ -75,24 +76,29 @@ impl LogManager {
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
         remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
     ) -> Result<(), ManagerError> {
-        self.remove_locked(&self.shared.changing.lock(), partitions, remove)
+        let partitions: Vec<_> = partitions.into_iter().collect();
+        let scope = Scope::Partitions(partitions.iter().copied().cloned().collect());
+        self.remove_locked(&self.shared.changing.lock(scope), &partitions, remove)
     }
 
-    pub(super) fn remove_locked<'a>(
+    pub(super) fn remove_locked(
         &self,
-        _changing: &parking_lot::MutexGuard<'_, ()>,
-        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+        _changing: &ScopeGuard<'_>,
+        partitions: &[&TopicPartition],
         remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
     ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         shared.check_running()?;
-        let opened = shared.dirs.iter().map(|dir| open_for_sync(dir));
+        let is_affected =
+            |dir: &&Arc<DataDir>| partitions.iter().any(|it| shared.is_in_dir(it, dir));
+        let dirs: Vec<_> = shared.dirs.iter().filter(is_affected).collect();
+        let opened = dirs.iter().map(|dir| open_for_sync(dir));
         let opened = opened.collect::<Result<Vec<_>, _>>()?;
         let (mut result, mut changed) = (Ok(()), Vec::new());
         for partition in partitions {
             result = result.and(remove(shared, partition).map(|dir| changed.push(dir)));
         }
-        for (dir, opened) in shared.dirs.iter().zip(opened) {
+        for (dir, opened) in dirs.into_iter().zip(opened) {
             if changed.iter().any(|it| Arc::ptr_eq(it, dir)) {
                 result = result.and(shared.commit_removal(dir, opened.as_ref()));
             }
@@ -129,7 +135,7 @@ impl Shared {
         let pause = CleanerPause::new(&self.gate, partition);
         self.drop_future_first(partition)?;
         // A config change must not write into the directory while it is renamed.
-        let no_config_change = self.topics.read();
+        let no_config_change = self.configuring.lock(Scope::partition(partition));
         self.retire(partition, &hosted)?;
         self.logs.remove(partition);
         drop(no_config_change);
@@ -160,7 +166,7 @@ impl Shared {
 
     /// Removes the emptied directories of deleted logs, and their checkpoint entries first.
     pub(super) fn remove_emptied(&self, dir: &Arc<DataDir>) -> Result<(), ManagerError> {
-        let emptied = std::mem::take(&mut *self.emptied.lock());
+        let emptied = std::mem::take(&mut *dir.emptied.lock());
         if emptied.is_empty() {
             return Ok(());
         }
@@ -171,7 +177,7 @@ impl Shared {
         let remains =
             |it: &PathBuf| written.is_err() || (fs::remove_dir_all(it).is_err() && it.exists());
         let remaining: Vec<_> = emptied.into_iter().filter(remains).collect();
-        self.emptied.lock().extend(remaining);
+        dir.emptied.lock().extend(remaining);
         written
     }
 
@@ -183,11 +189,13 @@ impl Shared {
         hosted: &Hosted,
     ) -> Result<(), ManagerError> {
         let name = PartitionDirName::new(partition.topic(), partition.partition());
-        let removing = hosted.dir.removing.lock();
+        let _pending = hosted.dir.disk.track();
+        let files = hosted.dir.shared_files.lock();
         let segments = (hosted.log.abandon_as(&name.to_delete(self.unique()).to_string()))
             .map_err(|source| hosted.dir.log_failed(partition, source))?;
-        drop(removing);
-        if let Err(source) = hosted.dir.finish_removal(self.pool.io()) {
+        let finished = removal::finish(self.pool.io(), hosted.dir.path());
+        drop(files);
+        if let Err(source) = finished {
             // The log is deleted regardless. After a shortage, the scheduled removal tries again.
             drop(hosted.dir.file_failed(source));
         }
@@ -210,10 +218,12 @@ impl Shared {
         self.deletions.lock().push(Deletion { dir, path, segments, due, failures: 0 });
     }
 
-    /// Removes the directories that are due.
-    pub(super) fn delete_due(&self) -> Result<(), ManagerError> {
+    /// Removes the deleted logs in `dirs` that are due.
+    pub(super) fn delete_due(&self, dirs: &[Arc<DataDir>]) -> Result<(), ManagerError> {
         let now = self.clock.monotonic_ms();
-        let due: Vec<_> = self.deletions.lock().extract_if(.., |it| it.due <= now).collect();
+        let is_due =
+            |it: &mut Deletion| it.due <= now && dirs.iter().any(|dir| Arc::ptr_eq(dir, &it.dir));
+        let due: Vec<_> = self.deletions.lock().extract_if(.., is_due).collect();
         let mut result = Ok(());
         for mut deletion in due.into_iter().filter(|it| it.dir.is_live()) {
             // Hold the lock during removal, and skip directories that were already unlocked.
@@ -262,7 +272,7 @@ impl Shared {
             // first, because writing the checkpoint may need their space.
             removed(files::remove_all_in(path))?;
             if dir.defers_checkpoints() && dir.lists(&partition) {
-                self.emptied.lock().push(path.clone());
+                dir.emptied.lock().push(path.clone());
                 return Ok(());
             }
             dir.recovery_points.forget(self.pool.io(), dir.path(), &partition)?;

@@ -329,7 +329,8 @@ impl Shared {
             partitions_of: Arc::clone(&self.partitions_of),
             stores_configs,
         }));
-        let hosted = Hosted { log, dir: Arc::clone(dir), _cleaner_pause: cleaner_pause };
+        let topic_id = Arc::default();
+        let hosted = Hosted { log, dir: Arc::clone(dir), topic_id, _cleaner_pause: cleaner_pause };
         self.count_log(partition, dir);
         let other = map.insert(partition.clone(), hosted);
         self.activity.activate(partition);

@@ -12,6 +12,7 @@ use alluvium_segment::{Io, PartitionDirName};
 
 use super::create::check_name;
 use super::delete::open_for_sync;
+use super::scope::Scope;
 use super::{Hosted, LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
 
@@ -35,7 +36,7 @@ impl LogManager {
         dir: impl AsRef<Path>,
     ) -> Result<Log, ManagerError> {
         let shared = &*self.shared;
-        let _guard = shared.changing.lock();
+        let _guard = shared.changing.lock(Scope::partition(partition));
         shared.check_running()?;
         let hosted = shared.hosted(partition)?;
         let topic_id = shared.topic_id(&hosted)?;
@@ -71,7 +72,7 @@ impl LogManager {
     /// replica fails, and `Directory` if renaming it fails.
     pub fn promote_future(&self, partition: &TopicPartition) -> Result<Log, ManagerError> {
         let shared = &*self.shared;
-        let _guard = shared.changing.lock();
+        let _guard = shared.changing.lock(Scope::partition(partition));
         shared.check_running()?;
         let old = match shared.hosted(partition) {
             Ok(old) => Some(old),
@@ -99,8 +100,7 @@ impl LogManager {
         caught_up()?;
         shared.settle(partition, &future, old.as_ref())?;
         let log = future.log.clone();
-        let hosted =
-            Hosted { log: log.clone(), dir: Arc::clone(&future.dir), _cleaner_pause: None };
+        let hosted = Hosted { _cleaner_pause: None, ..future.clone() };
         shared.logs.insert(partition.clone(), hosted);
         shared.futures.remove(partition);
         // The old disk may have failed meanwhile.
@@ -131,7 +131,7 @@ impl LogManager {
     /// Returns `Offline` if renaming its directory fails, which takes that disk offline.
     pub fn delete_future(&self, partition: &TopicPartition) -> Result<bool, ManagerError> {
         let shared = &*self.shared;
-        let _guard = shared.changing.lock();
+        let _guard = shared.changing.lock(Scope::partition(partition));
         shared.check_running()?;
         shared.drop_future(partition)
     }

@@ -201,7 +201,10 @@ impl ManagerOptions {
         self
     }
 
-    /// Sets the executor for background tasks. Defaults to one thread shared by the process.
+    /// Sets the executor for background tasks. Defaults to one thread per log directory.
+    ///
+    /// Each of several directories runs one task at a time. Give the executor more threads than
+    /// there are directories, so that stalled ones delay neither the others nor the gauges.
     pub fn background(mut self, background: Arc<dyn Background>) -> Self {
         self.background = Some(background);
         self

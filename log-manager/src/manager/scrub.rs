@@ -186,7 +186,7 @@ impl Scrubber {
                 scrubber.tick_in_background(every_ms);
             }
         };
-        self.logs.shared.background.after(every_ms, Task::new("scrub", work));
+        self.logs.shared.executors.any_dir.after(every_ms, Task::new("scrub", work));
     }
 
     fn read_on(&self, state: &mut State) -> ScrubTick {

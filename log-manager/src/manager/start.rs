@@ -20,7 +20,9 @@ use parking_lot::{Mutex, RwLock};
 
 use super::configs::Topics;
 use super::data_dir::DataDir;
-use super::tasks::Schedule;
+use super::executors::Executors;
+use super::scope::ScopeLock;
+use super::tasks::{Schedule, TickGuard};
 use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
 
 /// The result of startup.
@@ -146,24 +148,23 @@ impl ManagerOptions {
             self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
         }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
-        let device = dirs.iter().find_map(|dir| dir.lock()).map_or(0, |lock| lock.device());
-        let background = Arc::new(hosting::Lease::on_device(self.background, device));
+        let executors = Executors::new(self.background, &dirs);
         if let (Some(start), [dir]) = (self.journal, dirs.as_slice()) {
-            dir.start_journal(io, background.clone(), &*start);
+            dir.start_journal(io, executors.of(dir), &*start);
         }
         let producers = producer_config(&self.config);
         let now = self.clock.monotonic_ms();
         let manager = LogManager {
-            ticks: Arc::default(),
+            ticks: Arc::new(TickGuard::new(dirs.len())),
             shared: Arc::new_cyclic(|this| Shared {
                 this: this.clone(),
                 gate: Arc::new(crate::gate::Gates::new(self.gate)),
                 is_stray: self.is_stray,
                 all_offline: Mutex::default(),
-                schedule: Mutex::new(Schedule::new(&self.config, now)),
+                schedules: dirs.iter().map(|_| Schedule::new(&self.config, now).into()).collect(),
                 config: self.config,
                 clock: self.clock,
-                background,
+                executors,
                 pool,
                 tasks,
                 producers,
@@ -176,7 +177,6 @@ impl ManagerOptions {
                 deferred: DashMap::new(),
                 activity: Arc::default(),
                 known_ends: self.known_ends,
-                emptied: Mutex::default(),
                 topics: RwLock::new(Topics::declared(self.topics)),
                 node,
                 unknown_configs: DashMap::new(),
@@ -184,11 +184,11 @@ impl ManagerOptions {
                 caller_owns_cleanup: self.caller_owns_cleanup,
                 detects_tiering: self.detects_tiering,
                 records_copies: self.records_copies,
-                has_unstored_configs: AtomicBool::new(false),
                 offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),
                 unmade: Mutex::default(),
-                changing: Mutex::default(),
+                changing: ScopeLock::default(),
+                configuring: ScopeLock::default(),
                 stopped: AtomicBool::new(false),
             }),
         };

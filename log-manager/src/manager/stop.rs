@@ -50,12 +50,12 @@ impl LogManager {
     /// Returns `Stopped` if the manager is already stopped.
     pub fn stop(&self, broker_epoch: Option<i64>) -> Result<StopReport, ManagerError> {
         let shared = &*self.shared;
-        let changing = shared.changing.lock();
+        let changing = shared.changing.lock_all();
         if shared.stopped.swap(true, Ordering::AcqRel) {
             return Err(ManagerError::Stopped);
         }
-        shared.retry_unmade();
-        shared.retry_unstored_configs();
+        shared.unmake_again(|_| true);
+        shared.dirs.iter().for_each(|dir| shared.retry_unstored_configs(dir));
         let stop = |dir| shared.stop_dir(dir, broker_epoch);
         let dirs = parallel_map(&shared.dirs, shared.dirs.len(), stop);
         // Seal before clearing the maps, or a concurrent checkpoint would lose the log start
@@ -66,9 +66,9 @@ impl LogManager {
         shared.futures.clear();
         shared.dirs.iter().for_each(|dir| dir.unlock());
         drop(changing);
-        self.ticks.wait();
+        self.ticks.close();
         shared.wait_for_offline_tasks();
-        shared.background.release();
+        shared.executors.release();
         Ok(StopReport { dirs })
     }
 }

@@ -9,6 +9,7 @@ use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition};
 use alluvium_segment::PartitionDirName;
 
 use super::data_dir::DataDir;
+use super::scope::Scope;
 use super::{LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
 
@@ -24,7 +25,7 @@ impl LogManager {
     /// See [`log`](Self::log). Also returns `Offline` if closing or renaming fails.
     pub fn set_aside(&self, partition: &TopicPartition) -> Result<String, ManagerError> {
         let shared = &*self.shared;
-        let _guard = shared.changing.lock();
+        let _guard = shared.changing.lock(Scope::partition(partition));
         shared.check_running()?;
         let (name, dir) = shared.unregister_stray(partition)?;
         shared.commit_removal(&dir, None)?;

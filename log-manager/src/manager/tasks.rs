@@ -1,16 +1,18 @@
 //! Periodic maintenance tasks.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_log::hosting::backoff_ms;
 use alluvium_log::{Background, Log, LogError, Task};
 use alluvium_node::BrokerConfig;
 use alluvium_recovery::CheckpointKind;
-use parking_lot::ReentrantMutex;
+use parking_lot::{MutexGuard, ReentrantMutex};
 
+use super::data_dir::DataDir;
 use super::{LogManager, Shared};
 
-/// The timers of the periodic tasks.
+/// The timers of one log directory's periodic tasks.
 #[derive(Debug)]
 pub(super) struct Schedule {
     timers: [Timer; 6],
@@ -51,13 +53,14 @@ impl Schedule {
         }
     }
 
-    /// Returns the due tasks and reschedules them. A task with a period of 0 runs once.
+    /// Returns the due tasks with their ranks, and reschedules them. A task with a period of 0
+    /// runs once.
     ///
     /// Source: `KafkaScheduler.schedule` in Kafka.
-    fn take_due(&mut self, now: i64) -> Vec<Periodic> {
+    fn take_due(&mut self, now: i64) -> Vec<(usize, Periodic)> {
         let mut due = Vec::new();
-        for timer in self.timers.iter_mut().filter(|timer| timer.due <= now) {
-            due.push(timer.task);
+        for (rank, timer) in self.timers.iter_mut().enumerate().filter(|it| it.1.due <= now) {
+            due.push((rank, timer.task));
             timer.due = if timer.period_ms == 0 { i64::MAX } else { after(now, timer.period_ms) };
         }
         due
@@ -84,7 +87,9 @@ impl LogManager {
     /// shortage. Changes nothing after shutdown, even if the tick began earlier.
     #[expect(clippy::must_use_candidate, reason = "most callers do not need the count")]
     pub fn tick(&self) -> usize {
-        self.shared.tick()
+        let count = self.shared.tick(&self.shared.dirs);
+        self.shared.gauge();
+        count
     }
 
     /// Returns whether [the caller owns cleanup](super::ManagerOptions::caller_owns_cleanup).
@@ -93,103 +98,147 @@ impl LogManager {
         self.shared.caller_owns_cleanup
     }
 
-    /// Calls [`tick`](Self::tick) every `every_ms` milliseconds on the background executor, until
-    /// the manager is stopped or dropped.
+    /// Does the work of [`tick`](Self::tick) every `every_ms` milliseconds on the background
+    /// executor, until the manager is stopped or dropped.
+    ///
+    /// Each log directory has its own task, so a stalled one delays no other. A further task
+    /// updates the gauges. It warns, at most once a minute, of a directory with an operation that
+    /// has been pending for two seconds.
     pub fn tick_in_background(&self, every_ms: u64) {
-        schedule_tick(&self.shared, &self.ticks.0, every_ms);
+        for index in 0..self.ticks.0.running.len() {
+            schedule_tick(&self.shared, &self.ticks.0, index, every_ms);
+        }
     }
 }
 
-/// A lock held during each background tick. A tick holds logs and therefore directory locks, so
-/// stopping or dropping the manager waits for it. Reentrant, because a tick runs callbacks.
-#[derive(Debug, Default)]
-pub(super) struct TickGuard(Arc<ReentrantMutex<()>>);
+/// Ends the background ticks. A tick holds logs and therefore directory locks, so stopping or
+/// dropping the manager waits for it.
+#[derive(Debug)]
+pub(super) struct TickGuard(Arc<Ticks>);
+
+#[derive(Debug)]
+struct Ticks {
+    /// Held during the tick of each directory, and last, of the monitor. Reentrant, because a tick
+    /// runs callbacks.
+    running: Vec<ReentrantMutex<()>>,
+    is_closed: AtomicBool,
+}
 
 impl TickGuard {
-    pub(super) fn wait(&self) {
-        drop(self.0.lock());
+    pub(super) fn new(dirs: usize) -> Self {
+        let running = (0..=dirs).map(|_| ReentrantMutex::default()).collect();
+        Self(Arc::new(Ticks { running, is_closed: AtomicBool::new(false) }))
+    }
+
+    pub(super) fn close(&self) {
+        self.0.is_closed.store(true, Ordering::Release);
+        self.0.running.iter().for_each(|it| drop(it.lock()));
     }
 }
 
 impl Drop for TickGuard {
     fn drop(&mut self) {
-        self.wait();
+        self.close();
     }
 }
 
-fn schedule_tick(shared: &Arc<Shared>, running: &Arc<ReentrantMutex<()>>, every_ms: u64) {
-    let weak: Weak<Shared> = Arc::downgrade(shared);
-    let running = Arc::clone(running);
-    let work = move || {
-        let _running = running.lock();
-        let Some(shared) = weak.upgrade() else { return };
-        shared.tick();
-        if shared.check_running().is_ok() {
-            schedule_tick(&shared, &running, every_ms);
+fn schedule_tick(shared: &Arc<Shared>, ticks: &Arc<Ticks>, index: usize, every_ms: u64) {
+    let (weak, ticks) = (Arc::downgrade(shared), Arc::clone(ticks));
+    let task = Task::new("tick", move || {
+        let _running = ticks.running[index].lock();
+        if !ticks.is_closed.load(Ordering::Acquire)
+            && let Some(shared) = weak.upgrade()
+        {
+            if let Some(dir) = shared.dirs.get(index..=index) {
+                shared.tick(dir);
+            } else {
+                shared.monitor();
+            }
+            if shared.check_running().is_ok() {
+                schedule_tick(&shared, &ticks, index, every_ms);
+            }
         }
-    };
-    shared.background.after(every_ms, Task::new("tick", work));
+    });
+    match shared.dirs.get(index) {
+        Some(dir) => shared.executors.of(dir).after(every_ms, task),
+        None => shared.executors.monitor.after(every_ms, task),
+    }
 }
 
 impl Shared {
-    fn tick(&self) -> usize {
+    /// Runs the maintenance that is due in `dirs`. Returns the number of distinct periodic tasks.
+    fn tick(&self, dirs: &[Arc<DataDir>]) -> usize {
         if self.check_running().is_err() {
             return 0;
         }
         // First, because it frees the space that the other tasks may need.
         // A failure is recorded on the task board.
-        drop(self.delete_due());
-        if let Some(_changing) = self.changing.try_lock()
-            && self.check_running().is_ok()
-        {
-            self.retry_unmade();
+        drop(self.delete_due(dirs));
+        let (now, mut due) = (self.clock.monotonic_ms(), Vec::new());
+        for dir in dirs {
+            self.retry_unmade(dir);
+            let tasks = self.schedule(dir).take_due(now);
+            due.extend(tasks.into_iter().map(|(rank, task)| (rank, task, dir)));
         }
-        let due = self.schedule.lock().take_due(self.clock.monotonic_ms());
-        for &task in &due {
-            if self.run(task) {
-                self.schedule.lock().reset_backoff(task);
+        due.sort_by_key(|it| it.0);
+        for &(_, task, dir) in &due {
+            if !dir.is_live() || self.run(dir, task) {
+                self.schedule(dir).reset_backoff(task);
             }
         }
-        self.retry_unstored_configs();
-        self.retire_failed_dirs();
-        self.gauge();
+        for dir in dirs {
+            self.retry_unstored_configs(dir);
+        }
+        if dirs.iter().any(|dir| !dir.is_live()) {
+            self.retire_failed_dirs();
+        }
+        due.dedup_by_key(|it| it.0);
         due.len()
     }
 
+    fn schedule(&self, dir: &DataDir) -> MutexGuard<'_, Schedule> {
+        self.schedules[dir.index].lock()
+    }
+
     /// Writes a checkpoint again after a backoff.
-    pub(super) fn retry_checkpoint(&self, kind: CheckpointKind) {
-        self.schedule.lock().retry(Periodic::Checkpoint(kind), self.clock.monotonic_ms());
+    pub(super) fn retry_checkpoint(&self, dir: &DataDir, kind: CheckpointKind) {
+        self.schedule(dir).retry(Periodic::Checkpoint(kind), self.clock.monotonic_ms());
     }
 
     /// Runs a task. Returns `false` if it scheduled a retry.
-    fn run(&self, task: Periodic) -> bool {
+    fn run(&self, dir: &Arc<DataDir>, task: Periodic) -> bool {
         match task {
             Periodic::Retention if self.caller_owns_cleanup => true,
-            Periodic::Retention => self.for_each_log(task, |log| {
+            Periodic::Retention => self.for_each_log(dir, task, |log| {
                 if log.config().cleanup_policy().compacts() && self.gate.runs_retention() {
                     return Ok(());
                 }
                 log.delete_old_segments().map(drop)
             }),
-            Periodic::Flush => self.for_each_log(task, |log| log.flush_if_due().map(drop)),
-            Periodic::Producers => self.for_each_log(task, Log::remove_expired_producers),
+            Periodic::Flush => self.for_each_log(dir, task, |log| log.flush_if_due().map(drop)),
+            Periodic::Producers => self.for_each_log(dir, task, Log::remove_expired_producers),
             Periodic::Checkpoint(kind) => {
                 // An idle store then needs no replay.
-                let journal = self.journal().filter(|_| kind == CheckpointKind::RecoveryPoint);
+                let journal = dir.journal.get().filter(|_| kind == CheckpointKind::RecoveryPoint);
                 let is_released = journal.is_none_or(|journal| journal.checkpoint().is_ok());
-                let live = self.dirs.iter().filter(|dir| dir.is_live());
-                let write =
-                    |dir| self.write_checkpoint(dir, kind).and_then(|()| self.remove_emptied(dir));
-                live.filter(|dir| write(dir).is_err()).count() == 0 && is_released
+                let written =
+                    self.write_checkpoint(dir, kind).and_then(|()| self.remove_emptied(dir));
+                written.is_ok() && is_released
             }
         }
     }
 
-    /// Runs `work` on every active log without holding a map lock. After a shortage, schedules a
-    /// retry of `task` and returns `false`.
-    fn for_each_log(&self, task: Periodic, work: impl Fn(&Log) -> Result<(), LogError>) -> bool {
+    /// Runs `work` on every active log in `dir` without holding a map lock. After a shortage,
+    /// schedules a retry of `task` and returns `false`.
+    fn for_each_log(
+        &self,
+        dir: &Arc<DataDir>,
+        task: Periodic,
+        work: impl Fn(&Log) -> Result<(), LogError>,
+    ) -> bool {
         let mut logs = self.active_logs();
         logs.extend(self.futures.iter().map(|entry| entry.value().clone()));
+        logs.retain(|hosted| Arc::ptr_eq(&hosted.dir, dir));
         let mut is_complete = true;
         for hosted in logs.iter().filter(|hosted| hosted.dir.is_live()) {
             if let Err(error) = work(&hosted.log) {
@@ -202,12 +251,26 @@ impl Shared {
             }
         }
         if !is_complete {
-            self.schedule.lock().retry(task, self.clock.monotonic_ms());
+            self.schedule(dir).retry(task, self.clock.monotonic_ms());
         }
         is_complete
     }
 
+    /// Detects stalls and updates the gauges, without waiting for any disk.
+    fn monitor(&self) {
+        for dir in &self.dirs {
+            dir.stall.observe(dir.path(), dir.disk.oldest_pending().unwrap_or_default());
+        }
+        self.gauge();
+    }
+
     fn gauge(&self) {
+        if self.check_running().is_err() {
+            return;
+        }
+        for dir in &self.dirs {
+            crate::metrics::pending(dir.path(), dir.disk.oldest_pending().unwrap_or_default());
+        }
         let (mut segments, mut size_bytes) = self.activity.idle_totals();
         let mut recovery_bytes = 0;
         for entry in self.active_logs() {

@@ -8,6 +8,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_segment::PartitionDirName;
 
 use super::create::check_name;
+use super::scope::Scope;
 use super::{LogManager, ManagerError, NewLog, Shared};
 
 /// The most partitions of a new topic.
@@ -55,7 +56,7 @@ impl LogManager {
         let partition = |number| TopicPartition::new(topic, number);
         check_name(&partition(partitions - 1), &PartitionDirName::new(topic, partitions - 1))?;
         let overrides: Vec<_> = overrides.into_iter().map(|it| (it.0, Some(it.1))).collect();
-        let changing = self.shared.changing.lock();
+        let changing = self.shared.changing.lock(Scope::topic(topic));
         let mut changes = Vec::new();
         for existing in self.partitions_of(topic) {
             let log = (1..partitions).contains(&existing.partition()).then(|| self.log(&existing));
@@ -72,19 +73,23 @@ impl LogManager {
         let create = |number| self.get_or_create_locked(&changing, &partition(number), new);
         let logs: Result<Vec<_>, _> = (0..partitions).rev().map(create).collect();
         if logs.is_err() && self.partitions_of(topic).is_empty() {
+            let _configuring = self.shared.configuring.lock(Scope::topic(topic));
             self.shared.topics.write().set_named(topic, before);
         }
         Ok(logs?.into_iter().rev().collect())
     }
 
-    /// Returns all logs of a topic in partition order. Waits for any creation or deletion.
+    /// Returns all logs of a topic in partition order.
+    ///
+    /// Waits for a [`create_topic`](Self::create_topic) or [`delete_topic`](Self::delete_topic) of
+    /// this topic, so that it never returns a part of one.
     ///
     /// # Errors
     ///
     /// Fails like [`log`](Self::log) for any partition from 0 to the topic's highest. Also returns
     /// `Offline` if the partitions of an offline log directory are unknown.
     pub fn topic(&self, topic: &str) -> Result<Vec<Log>, ManagerError> {
-        let _changing = self.shared.changing.lock();
+        let _changing = self.shared.changing.lock(Scope::Lookup(topic.to_owned()));
         self.check_all_listed()?;
         let last = self.partitions_of(topic).last().map_or(0, TopicPartition::partition);
         (0..=last).map(|number| self.log(&TopicPartition::new(topic, number))).collect()
@@ -128,7 +133,7 @@ impl LogManager {
     /// ```
     pub fn delete_topic(&self, topic: &str) -> Result<(), ManagerError> {
         let shared = &*self.shared;
-        let changing = shared.changing.lock();
+        let changing = shared.changing.lock(Scope::topic(topic));
         shared.check_running()?;
         let partitions = self.partitions_of(topic);
         if partitions.is_empty() {
@@ -138,9 +143,12 @@ impl LogManager {
         }
         partitions.iter().try_for_each(|it| shared.hosted(it).map(drop))?;
         // Highest first, so that the remaining partitions stay numbered from 0.
-        self.remove_locked(&changing, partitions.iter().rev(), Shared::unregister)?;
-        shared.topics.write().remove(topic);
-        shared.forget_topic(topic);
+        let partitions: Vec<_> = partitions.iter().rev().collect();
+        self.remove_locked(&changing, &partitions, Shared::unregister)?;
+        let _configuring = shared.configuring.lock(Scope::topic(topic));
+        let mut topics = shared.topics.write();
+        topics.remove(topic);
+        shared.forget_topic(&mut topics, topic);
         Ok(())
     }
 

@@ -59,6 +59,7 @@ impl Shared {
         let pause = CleanerPause::new(&self.gate, partition);
         // The log may have moved while this thread waited for the cleaner.
         let hosted = self.hosted(partition)?;
+        let _pending = hosted.dir.disk.track();
         self.lower_cleaned(partition, &hosted.dir, to)?;
         // Otherwise a promotion would bring the records back. A failed disk drops the replica.
         if let Some(future) = self.future(partition)

@@ -10,6 +10,7 @@ use alluvium_segment::PartitionDirName;
 
 use super::Shared;
 use super::data_dir::DataDir;
+use super::scope::Scope;
 
 /// A partition directory that this manager created and that never accepted a record.
 #[derive(Debug)]
@@ -48,9 +49,23 @@ impl Shared {
         }
     }
 
-    /// Repeats the removals that failed. The caller holds the `changing` lock.
-    pub(super) fn retry_unmade(&self) {
-        let waiting = std::mem::take(&mut *self.unmade.lock());
+    /// Repeats the failed removals in `dir`, except for partitions that are being changed.
+    pub(super) fn retry_unmade(&self, dir: &Arc<DataDir>) {
+        let is_in_dir = |it: &Unmade| Arc::ptr_eq(&it.dir, dir);
+        let name = |it: &Unmade| is_in_dir(it).then(|| it.partition.clone());
+        let partitions: Vec<_> = self.unmade.lock().iter().filter_map(name).collect();
+        for partition in partitions {
+            if let Some(_changing) = self.changing.try_lock(Scope::partition(&partition))
+                && self.check_running().is_ok()
+            {
+                self.unmake_again(|it| is_in_dir(it) && it.partition == partition);
+            }
+        }
+    }
+
+    /// Repeats the failed removals for which the caller holds the `changing` lock.
+    pub(super) fn unmake_again(&self, is_locked: impl Fn(&Unmade) -> bool) {
+        let waiting: Vec<_> = self.unmade.lock().extract_if(.., |it| is_locked(it)).collect();
         waiting.into_iter().filter(|it| it.dir.is_live()).for_each(|it| self.unmake(it));
     }
 }

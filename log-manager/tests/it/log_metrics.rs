@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use alluvium_log_manager::metrics::{
     BYTES_IN, BYTES_OUT, DAMAGES_FOUND, DISK_READ_BYTES, FLUSH_SECONDS, LOGS, LOGS_TO_LOAD,
-    OFFLINE_DIRS, OFFLINE_LOGS, ROLLS, SCRUBBED_BYTES, SEGMENTS, SEGMENTS_DELETED, SIZE_BYTES,
-    describe_metrics,
+    OFFLINE_DIRS, OFFLINE_LOGS, OLDEST_PENDING_SECONDS, ROLLS, SCRUBBED_BYTES, SEGMENTS,
+    SEGMENTS_DELETED, SIZE_BYTES, describe_metrics,
 };
 use alluvium_log_manager::{
     LogManager, ManagerError, ManualClock, NewLog, StartProgress, TaskQueue,
@@ -129,6 +129,36 @@ fn a_tick_updates_the_gauges() {
         assert_eq!(values.all([OFFLINE_DIRS, OFFLINE_LOGS]), [1, 1]);
         assert_eq!(values.all([LOGS, SEGMENTS, SIZE_BYTES]), [2, 3, bytes(2)]);
     });
+}
+
+/// The managers of a process share their disks, so the test runs in a child process.
+#[test]
+fn a_stalled_directory_is_reported_and_avoided_but_stays_online() {
+    let test = "log_metrics::a_stalled_directory_is_reported_and_avoided_but_stays_online";
+    if testkit::child::delegate(test) {
+        return;
+    }
+    let (values, (cluster, manager)) = (Values::default(), Cluster::started(2));
+    let (stalled, disk) = manager.disks().remove(0);
+    manager.tick_in_background(1);
+    let tick = || {
+        cluster.clock.advance_ms(1);
+        metrics::with_local_recorder(&values, || cluster.tasks.run_due());
+        values.exact(&format!("{OLDEST_PENDING_SECONDS}{{dir={}}}", stalled.display()))
+    };
+    let place = |number| {
+        manager.get_or_create(&t(number), &NewLog::new()).unwrap();
+        manager.dir_of(&t(number)).unwrap()
+    };
+    let pending = disk.track();
+    let mut lines = testkit::traced(|| testkit::within::<60>(|| tick() >= 2.0));
+    lines.extend(testkit::traced(|| assert!(tick() <= tick())));
+    lines.retain(|it| it.contains("stalled"));
+    assert!(matches!(&lines[..], [line] if line.contains("d1")), "{lines:?}");
+    assert_eq!(place(0), cluster.path("d2"));
+    drop(pending);
+    assert!(tick() < f64::EPSILON);
+    assert_eq!(place(1), stalled);
 }
 
 /// Returns the kernel's count of bytes that this process read from storage.

@@ -22,6 +22,11 @@ impl Values {
         series.map(|(_, value)| whole(*value)).reduce(|sum, value| sum + value).unwrap_or(-1)
     }
 
+    /// Returns the value of one series, which need not be a whole number.
+    pub fn exact(&self, series: &str) -> f64 {
+        self.0.lock().unwrap()[series]
+    }
+
     /// Returns a counter's value, or 0 if it was never recorded.
     pub fn count(&self, name: &str) -> u64 {
         self.of(name).try_into().unwrap_or(0)
