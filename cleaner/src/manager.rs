@@ -10,10 +10,12 @@ mod select;
 mod stats;
 mod threads;
 mod throttle;
+mod turns;
 mod uncleanable;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_log_manager::{Clock, LogManager, SystemClock};
@@ -35,6 +37,7 @@ use leftovers::Leftovers;
 use stats::Stats;
 use threads::ThreadPool;
 use throttle::Throttle;
+use turns::Turns;
 use uncleanable::Mark;
 
 /// Compacts a broker's logs, highest dirty ratio first, and applies retention to them.
@@ -132,6 +135,9 @@ impl Round {
 
 struct Shared {
     logs: LogManager,
+    /// In `log.dirs` order.
+    dirs: Vec<PathBuf>,
+    turns: Turns,
     gate: Arc<CleanerGate>,
     clock: Arc<dyn Clock>,
     config: RwLock<LogCleanerConfig>,
@@ -181,6 +187,8 @@ impl LogCleaner {
         metrics::dead(0);
         logs.add_cleaning_gate(&(Arc::clone(&gate) as _));
         let shared = Arc::new(Shared {
+            dirs: logs.disks().into_iter().map(|it| it.0).collect(),
+            turns: Turns::default(),
             logs,
             gate,
             clock,
@@ -216,7 +224,11 @@ impl LogCleaner {
         self.pool.pause()
     }
 
-    /// Starts the configured number of background threads.
+    /// Starts the configured number of background threads for each log directory.
+    ///
+    /// The directories take turns, each with its dirtiest log, so that only the configured number
+    /// of compactions runs at a time. A compaction that makes no progress for a second does not
+    /// count, so a stalled disk delays no other. See [`LogCleanerConfig`] for the memory bound.
     ///
     /// With zero threads, the log manager remains responsible for retention of compacted logs.
     ///
@@ -250,7 +262,7 @@ impl LogCleaner {
     /// [`tick`](Self::tick) still works afterwards.
     pub fn stop(&self) {
         self.pool.stop();
-        self.shared.delete_leftovers();
+        self.shared.delete_leftovers(0);
         self.shared.gate.set_attached(false);
     }
 
@@ -298,7 +310,7 @@ impl LogCleaner {
     /// Returns a snapshot of the cleaner's statistics.
     #[must_use]
     pub fn stats(&self) -> CleanerStats {
-        self.shared.stats.snapshot(&self.shared.uncleanable_by_dir(), self.pool.dead())
+        self.shared.stats.snapshot(&self.shared.uncleanable_by_dir(0), self.pool.dead())
     }
 }
 

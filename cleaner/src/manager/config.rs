@@ -23,10 +23,13 @@ use crate::options::CleanerConfig;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 pub struct LogCleanerConfig {
-    /// Number of cleaner threads (`log.cleaner.threads`). Defaults to 1.
+    /// Number of concurrent compactions (`log.cleaner.threads`). Defaults to 1.
     pub threads: usize,
     /// Total size of all threads' offset maps (`log.cleaner.dedupe.buffer.size`). Defaults to 128
     /// MiB.
+    ///
+    /// A compaction that runs in place of a stalled one gets a thread's share divided by the number
+    /// of log directories. The total then stays below twice this size.
     pub dedupe_buffer_bytes: u64,
     /// Usable fraction of each map's slots (`log.cleaner.io.buffer.load.factor`). Defaults to 0.9.
     pub load_factor: f64,

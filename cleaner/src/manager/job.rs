@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Instant;
 
-use alluvium_log_manager::hosting::CompactionGuard;
+use alluvium_log_manager::hosting::{CompactionGuard, Tracked};
 use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
 use alluvium_platform::file::DiskSpace;
 use alluvium_record_format::Timestamp;
@@ -16,6 +16,7 @@ use alluvium_segment::replace::Replacement;
 use super::candidate::Candidate;
 use super::gate::Claim;
 use super::stats::Run;
+use super::turns::Turn;
 use super::{Outcome, Shared, metrics};
 use crate::clean::Cleaner;
 use crate::error::CleanError;
@@ -24,15 +25,17 @@ use crate::open_log::OpenLog;
 use crate::options::CleanOptions;
 use crate::report::CleanReport;
 
+/// The rights that a thread holds while it compacts a log.
+pub(super) struct Job<'a> {
+    pub(super) claim: Claim<'a>,
+    /// 0 for `tick` calls, which need no turn.
+    pub(super) thread: usize,
+    pub(super) turn: Option<Turn<'a>>,
+}
+
 impl Shared {
-    /// Compacts a claimed log and records the outcome. `thread` is 0 for `tick` calls.
-    pub(super) fn clean(
-        &self,
-        candidate: &Candidate,
-        claim: &Claim<'_>,
-        thread: usize,
-        now: Timestamp,
-    ) -> Outcome {
+    /// Compacts a claimed log and records the outcome.
+    pub(super) fn clean(&self, candidate: &Candidate, job: &Job<'_>, now: Timestamp) -> Outcome {
         let Candidate { partition, log, range, .. } = candidate;
         let span = tracing::info_span!(
             "clean",
@@ -43,15 +46,19 @@ impl Shared {
         );
         let _entered = span.enter();
         let (started, started_ms) = (Instant::now(), self.clock.monotonic_ms());
+        let mut config = self.config.read().per_thread();
+        if job.turn.as_ref().is_some_and(|it| !it.has_full_map) {
+            config.map_bytes /= self.dirs.len();
+        }
         // Each run has its own cleaner, so that an idle thread holds no buffers.
-        let mut cleaner = Cleaner::new(self.config.read().per_thread());
-        let result = catch_panic(|| self.run(candidate, claim, &mut cleaner, now));
+        let mut cleaner = Cleaner::new(config);
+        let result = catch_panic(|| self.run(candidate, job, &mut cleaner, now));
         self.leftovers.add(partition, log.dir(), cleaner.unfinished());
         match result {
             Ok(report) => {
                 let run = Run::new(&report, cleaner.map_capacity(), started.elapsed(), range, now);
                 metrics::cleaned(&report, started.elapsed());
-                self.stats.record_run(thread, run);
+                self.stats.record_run(job.thread, run);
                 self.unmark(partition);
                 log.tasks().succeeded(TaskKind::Compaction, log.name(), report.counts.bytes_read);
                 tracing::info!(
@@ -73,7 +80,7 @@ impl Shared {
     fn run(
         &self,
         candidate: &Candidate,
-        claim: &Claim<'_>,
+        job: &Job<'_>,
         cleaner: &mut Cleaner,
         now: Timestamp,
     ) -> Result<CleanReport, CleanError> {
@@ -81,7 +88,7 @@ impl Shared {
         let _only_compaction = log.lock_for_cleaning();
         self.leftovers.delete(partition, log.dir()).map_err(|error| disk_failed(log, error))?;
         let options = CleanOptions::of_log(log, view, &candidate.range, now)?;
-        let mut host = OpenLogHost { shared: self, claim, log };
+        let mut host = OpenLogHost { shared: self, job, log, pending: Some(log.disk().track()) };
         let report =
             cleaner.clean(&view.segments, &options, &mut host).map_err(|error| match error {
                 CleanError::OutOfMemory => CleanError::Shortage {
@@ -128,21 +135,28 @@ impl Shared {
 /// The [`CleanHost`] for a log that is serving reads and appends.
 struct OpenLogHost<'a> {
     shared: &'a Shared,
-    claim: &'a Claim<'a>,
+    job: &'a Job<'a>,
     log: &'a Log,
+    /// Counts the current chunk of I/O as a pending operation of the disk.
+    pending: Option<Tracked>,
 }
 
 impl CleanHost for OpenLogHost<'_> {
     fn progress(&mut self, progress: Progress) -> Result<(), CleanError> {
         metrics::moved(progress);
         OpenLog(self.log).progress(progress)?;
-        if self.claim.must_stop() {
+        if self.job.claim.must_stop() {
             return Err(CleanError::Stopped);
         }
         let wait = self.shared.throttle.after(progress.read.saturating_add(progress.written));
-        if !wait.is_zero() && self.claim.wait(wait) {
+        self.pending = None;
+        if let Some(turn) = &self.job.turn {
+            turn.progress(wait);
+        }
+        if !wait.is_zero() && self.job.claim.wait(wait) {
             return Err(CleanError::Stopped);
         }
+        self.pending = Some(self.log.disk().track());
         Ok(())
     }
 

@@ -55,15 +55,16 @@ impl Leftovers {
 }
 
 impl Shared {
-    /// Deletes the leftover files of all logs that are not in use, regardless of any backoff.
-    pub(super) fn delete_leftovers(&self) {
+    /// Deletes the leftover files of a thread's unclaimed logs, regardless of any backoff.
+    pub(super) fn delete_leftovers(&self, thread: usize) {
         let partitions: Vec<_> = {
             let mut leftovers = self.leftovers.0.lock();
             leftovers.retain(|_, (dir, _)| dir.strong_count() > 0);
             leftovers.keys().cloned().collect()
         };
         for partition in partitions {
-            if let Some(_claim) = self.gate.begin(&partition)
+            if self.serves(thread, &partition)
+                && let Some(_claim) = self.gate.begin(&partition)
                 && let Ok(log) = self.logs.log(&partition)
                 && let Err(error) = self.leftovers.delete(&partition, log.dir())
             {

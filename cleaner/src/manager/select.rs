@@ -5,8 +5,7 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 
 use super::candidate::{Candidate, DirtyRange};
-use super::gate::Claim;
-use super::job::{catch_panic, disk_failed};
+use super::job::{Job, catch_panic, disk_failed};
 use super::uncleanable::has_room;
 use super::{Outcome, Round, Shared};
 use crate::error::CleanError;
@@ -15,40 +14,58 @@ impl Shared {
     /// Compacts at most one log, then applies retention. `thread` is 0 for `tick` calls.
     pub(super) fn round(&self, thread: usize) -> Round {
         self.prune_marks();
-        self.delete_leftovers();
+        self.delete_leftovers(thread);
         let (partition, outcome) = self.clean_dirtiest(thread);
-        let segments_deleted = if self.logs.caller_owns_cleanup() { 0 } else { self.retention() };
-        self.gauge();
+        let segments_deleted =
+            if self.logs.caller_owns_cleanup() { 0 } else { self.retention(thread) };
+        self.gauge(thread);
         Round { partition, outcome, segments_deleted }
+    }
+
+    /// Returns the index of a thread's log directory, or `None` for `tick` calls, which serve all.
+    fn dir_of(&self, thread: usize) -> Option<usize> {
+        thread.checked_sub(1)?.checked_rem(self.dirs.len())
+    }
+
+    /// Returns whether a thread may wait for the disk of `partition`.
+    pub(super) fn serves(&self, thread: usize, partition: &TopicPartition) -> bool {
+        let is_in = |dir: usize| self.logs.dir_of(partition).is_ok_and(|it| it == self.dirs[dir]);
+        self.dirs.len() == 1 || self.dir_of(thread).is_none_or(is_in)
+    }
+
+    fn partitions_of(&self, thread: usize) -> impl Iterator<Item = TopicPartition> {
+        self.logs.active_partitions().into_iter().filter(move |it| self.serves(thread, it))
     }
 
     /// Source: `LogCleanerManager.grabFilthiestCompactedLog` in Kafka.
     fn clean_dirtiest(&self, thread: usize) -> (Option<TopicPartition>, Outcome) {
         let now = self.clock.now();
-        for (_, partition) in self.by_dirty_ratio(now) {
+        for (_, partition) in self.by_dirty_ratio(thread, now) {
             let Some(claim) = self.gate.begin(&partition) else { continue };
+            let limit = || (!claim.must_stop()).then(|| self.config.read().threads.max(1));
+            let turn = match self.dir_of(thread).map(|_| self.turns.wait(thread, limit)) {
+                Some(None) => return (Some(partition.clone()), Outcome::Stopped),
+                turn => turn.flatten(),
+            };
+            let job = Job { claim, thread, turn };
+            // The wait for a turn can be long.
+            let now = if job.turn.is_some() { self.clock.now() } else { now };
             // Inspect the log again: it may have been truncated before it was claimed.
             let outcome = match self.due(&partition, now) {
-                Ok(Some(candidate)) => self.clean_until_full(candidate, &claim, thread, now),
+                Ok(Some(candidate)) => self.clean_until_full(candidate, &job, now),
                 Ok(None) => continue,
                 Err(error) => self.failed(&partition, error),
             };
-            drop(claim);
+            drop(job);
             return (Some(partition), outcome);
         }
         (None, Outcome::Idle)
     }
 
     /// Compacts a claimed log. Repeats a run that lacked room if it freed enough space itself.
-    fn clean_until_full(
-        &self,
-        mut candidate: Candidate,
-        claim: &Claim<'_>,
-        thread: usize,
-        now: Timestamp,
-    ) -> Outcome {
+    fn clean_until_full(&self, mut candidate: Candidate, job: &Job<'_>, now: Timestamp) -> Outcome {
         loop {
-            let outcome = self.clean(&candidate, claim, thread, now);
+            let outcome = self.clean(&candidate, job, now);
             let Outcome::Failed(reason) = &outcome else { return outcome };
             if has_room(&candidate.log, reason) != Some(true) {
                 return outcome;
@@ -66,11 +83,11 @@ impl Shared {
     }
 
     /// Returns the logs that are due, highest dirty ratio first.
-    fn by_dirty_ratio(&self, now: Timestamp) -> Vec<(f64, TopicPartition)> {
+    fn by_dirty_ratio(&self, thread: usize, now: Timestamp) -> Vec<(f64, TopicPartition)> {
         let mut due = Vec::new();
         let failing = self.logs.tasks().status(TaskKind::Compaction).failing;
         let (mut max_ratio, mut max_overdue) = (0_f64, 0);
-        for partition in self.logs.active_partitions() {
+        for partition in self.partitions_of(thread) {
             if !self.gate.is_free(&partition) || !self.may_try(&partition) {
                 continue;
             }
@@ -89,7 +106,7 @@ impl Shared {
                 Err(error) => drop(self.failed(&partition, error)),
             }
         }
-        self.stats.record_selection(max_ratio, max_overdue);
+        self.stats.record_selection(self.dir_of(thread), max_ratio, max_overdue);
         due.sort_by(|a, b| b.0.total_cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
         due
     }
@@ -191,9 +208,9 @@ impl Shared {
     /// Applies retention to compacted logs and returns the number of deleted segments.
     ///
     /// Source: `LogCleaner.cleanableLogs` and `deleteOldSegments` in Kafka.
-    fn retention(&self) -> usize {
+    fn retention(&self, thread: usize) -> usize {
         let mut deleted = 0;
-        for partition in self.logs.active_partitions() {
+        for partition in self.partitions_of(thread) {
             let Ok(log) = self.logs.log(&partition) else { continue };
             if !log.config().cleanup_policy().compacts() || self.is_given_up(&partition) {
                 continue;

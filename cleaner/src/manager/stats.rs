@@ -80,16 +80,22 @@ pub(super) struct Stats(Mutex<Inner>);
 struct Inner {
     cleanings: u64,
     failures: u64,
-    max_dirty_ratio: f64,
-    max_overdue_ms: i64,
+    /// The highest dirty ratio and delay at the last selection in each log directory, or in all.
+    selections: BTreeMap<Option<usize>, (f64, i64)>,
     last_run: Option<Timestamp>,
     runs: BTreeMap<usize, Run>,
 }
 
 impl Stats {
-    pub(super) fn record_selection(&self, max_dirty_ratio: f64, max_overdue_ms: i64) {
+    pub(super) fn record_selection(
+        &self,
+        dir: Option<usize>,
+        max_dirty_ratio: f64,
+        max_overdue_ms: i64,
+    ) {
         let mut inner = self.0.lock();
-        (inner.max_dirty_ratio, inner.max_overdue_ms) = (max_dirty_ratio, max_overdue_ms);
+        inner.selections.retain(|other, _| other.is_some() == dir.is_some());
+        inner.selections.insert(dir, (max_dirty_ratio, max_overdue_ms));
     }
 
     pub(super) fn record_run(&self, thread: usize, run: Run) {
@@ -115,10 +121,10 @@ impl Stats {
             max_clean_time: runs().map(|run| run.took).max().unwrap_or_default(),
             max_compaction_delay_ms: runs()
                 .map(|run| run.overdue_ms)
+                .chain(inner.selections.values().map(|it| it.1))
                 .max()
-                .unwrap_or_default()
-                .max(inner.max_overdue_ms),
-            max_dirty_ratio: inner.max_dirty_ratio,
+                .unwrap_or_default(),
+            max_dirty_ratio: inner.selections.values().map(|it| it.0).fold(0.0, f64::max),
             last_run: inner.last_run,
             uncleanable: uncleanable.iter().map(|backlog| backlog.count).sum(),
             uncleanable_bytes: uncleanable.iter().map(|backlog| backlog.bytes).sum(),
@@ -129,8 +135,8 @@ impl Stats {
 
 impl Shared {
     /// Publishes the current statistics as gauges.
-    pub(super) fn gauge(&self) {
-        let uncleanable = self.uncleanable_by_dir();
+    pub(super) fn gauge(&self, thread: usize) {
+        let uncleanable = self.uncleanable_by_dir(thread);
         let stats = self.stats.snapshot(&uncleanable, 0);
         metrics::state(&stats, self.clock.now(), &uncleanable);
     }

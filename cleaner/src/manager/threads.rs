@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{Shared, metrics};
 
-/// A resizable pool of cleaner threads, numbered from 1.
+/// A resizable pool of cleaner threads, numbered from 1. Each serves one log directory.
 pub(super) struct ThreadPool {
     shared: Arc<Shared>,
     control: Arc<Control>,
@@ -79,9 +79,10 @@ impl ThreadPool {
         self.control.state.lock().wanted.is_some()
     }
 
-    /// Sets the thread count. Surplus threads exit after their current log.
+    /// Sets the thread count of each log directory. Surplus threads exit after their current log.
     pub(super) fn resize(&self, wanted: usize) -> io::Result<()> {
         check_count(wanted)?;
+        let wanted = wanted * self.shared.dirs.len();
         let mut threads = self.threads.lock();
         let missing: Vec<usize> = {
             let mut state = self.control.state.lock();
@@ -95,7 +96,7 @@ impl ThreadPool {
         for number in missing {
             let spawned = self.spawn(number);
             if spawned.is_err() {
-                self.shared.gate.set_attached(!threads.is_empty());
+                self.shared.gate.set_attached(threads.len() >= self.shared.dirs.len());
             }
             threads.push(spawned?);
         }

@@ -59,6 +59,8 @@ pub(super) struct Mark {
     failed_ms: i64,
     /// The dirty range of the run that a shortage ended.
     range: Option<Range<Offset>>,
+    /// The size of the cleanable range when it was last measured.
+    bytes: u64,
 }
 
 impl Mark {
@@ -128,6 +130,7 @@ impl Shared {
             due_ms: None,
             failed_ms: now_ms,
             range: None,
+            bytes: before.map_or(0, |mark| mark.bytes),
         };
         if let Some(delay_ms) = retry.delay_ms(failures) {
             mark.schedule(now, delay_ms);
@@ -184,14 +187,19 @@ impl Shared {
         self.uncleanable.lock().retain(|partition, _| !is_gone(partition));
     }
 
-    /// Returns the current count and dirty size of uncleanable logs per log directory.
-    pub(super) fn uncleanable_by_dir(&self) -> Vec<Backlog> {
+    /// Returns the count and dirty size of uncleanable logs per log directory. Measures only the
+    /// logs that `thread` serves, because that can read from disk.
+    pub(super) fn uncleanable_by_dir(&self, thread: usize) -> Vec<Backlog> {
         let none = |dir| Backlog { dir, count: 0, bytes: 0 };
         let mut found: Vec<Backlog> = self.logs.live_dirs().into_iter().map(none).collect();
         let marks = self.uncleanable.lock().clone();
         let now = self.clock.now();
         for (partition, mark) in marks {
-            let bytes = self.cleanable_bytes(&partition, now);
+            let mut bytes = mark.bytes;
+            if self.serves(thread, &partition) || self.logs.log(&partition).is_err() {
+                bytes = self.cleanable_bytes(&partition, now);
+                self.uncleanable.lock().entry(partition.clone()).and_modify(|it| it.bytes = bytes);
+            }
             // The log may have moved since it was marked.
             let dir = self.logs.dir_of(&partition).unwrap_or(mark.dir);
             let index = found.iter().position(|backlog| backlog.dir == dir);
