@@ -23,6 +23,7 @@ mod prop_model;
 mod recorded;
 mod shortages;
 mod stale_handles;
+mod stalled_disk;
 mod support;
 mod tombstones;
 mod transactions;
