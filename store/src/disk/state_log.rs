@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, ManagerError};
 use alluvium_record_format::{BatchSettings, Offset};
 use alluvium_recovery::TopicPartition;
-use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use super::deletion_locks::Shared;
 use super::entries::{Change, Entries};
@@ -56,17 +56,12 @@ pub(crate) struct StateLog {
     /// Holds no handle of the log, which would keep a closed store locked.
     manager: LogManager,
     partition: TopicPartition,
-    /// Also serializes the writes. Taken after every other lock.
-    table: Mutex<Table>,
+    /// Its upgradable lock also serializes the writes. Taken after every other lock.
+    table: RwLock<Entries>,
+    /// The changes that are in the table but not in the log. Locked after the table.
+    unwritten: Mutex<Vec<Change>>,
     /// Whether an application owns a log of this name, so that the table must stay empty.
     is_foreign: AtomicBool,
-}
-
-#[derive(Default)]
-struct Table {
-    entries: Entries,
-    /// The changes that are in `entries` but not in the log.
-    unwritten: Vec<Change>,
 }
 
 impl StateLog {
@@ -76,7 +71,8 @@ impl StateLog {
         let this = Self {
             manager: manager.clone(),
             partition,
-            table: Mutex::default(),
+            table: RwLock::default(),
+            unwritten: Mutex::default(),
             is_foreign: false.into(),
         };
         let Some(log) = this.log()? else { return Ok(this) };
@@ -98,7 +94,7 @@ impl StateLog {
             // The next open repeats this.
             rewrite(&log, &entries).or_else(Error::unless_shortage)?;
         }
-        this.table.lock().entries = entries;
+        *this.table.write() = entries;
         Ok(this)
     }
 
@@ -112,8 +108,13 @@ impl StateLog {
         self.is_foreign.fetch_and(name != NAME, Ordering::SeqCst);
     }
 
-    pub(crate) fn entries(&self) -> MappedMutexGuard<'_, Entries> {
-        MutexGuard::map(self.table.lock(), |it| &mut it.entries)
+    pub(crate) fn entries(&self) -> RwLockUpgradableReadGuard<'_, Entries> {
+        self.table.upgradable_read()
+    }
+
+    /// Returns a number without waiting for a running write, as async callers must.
+    pub(crate) fn peek_number(&self, key: &str) -> Option<u64> {
+        self.table.read_recursive().number(key)
     }
 
     /// Returns whether the log exists. Its creation holds the table while it waits for the manager.
@@ -129,8 +130,8 @@ impl StateLog {
     /// Writes the changes that `decide` returns to the page cache, as one batch. The caller has
     /// been admitted by the reserve, or has borrowed it.
     pub(crate) fn write(&self, decide: &dyn Fn(&Entries) -> Result<Vec<Change>>) -> Result<()> {
-        let Table { entries, unwritten } = &mut *self.table.lock();
-        let changes = decide(entries)?;
+        let (entries, mut unwritten) = (self.entries(), self.unwritten.lock());
+        let changes = decide(&entries)?;
 
         if !(changes.is_empty() && unwritten.is_empty()) {
             let log = self.log()?.map_or_else(|| self.create(), Ok)?;
@@ -139,6 +140,7 @@ impl StateLog {
             append(&log, unwritten.iter().chain(&changes).map(|(key, it)| (key, it.as_ref())))?;
             unwritten.clear();
         }
+        let mut entries = RwLockUpgradableReadGuard::upgrade(entries);
         for change in changes {
             entries.apply(change);
         }
@@ -147,13 +149,13 @@ impl StateLog {
 
     /// Changes the table at once, and the log with its next write.
     pub(crate) fn apply_unwritten(&self, changes: Vec<Change>) {
-        let Table { entries, unwritten } = &mut *self.table.lock();
+        let mut entries = RwLockUpgradableReadGuard::upgrade(self.entries());
         changes.iter().cloned().for_each(|change| entries.apply(change));
-        unwritten.extend(changes);
+        self.unwritten.lock().extend(changes);
     }
 
     pub(crate) fn has_unwritten(&self) -> bool {
-        !self.table.lock().unwritten.is_empty()
+        !self.unwritten.lock().is_empty()
     }
 
     /// Rewrites the log if it exceeds `min_bytes`, and most of it is outdated.

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -12,7 +11,7 @@ use super::consumer::Consumer;
 use super::log::Log;
 use super::read::Records;
 use super::tail::Tail;
-use super::unblocked::call::{OnDrop, unblock};
+use super::unblocked::call::{OnDrop, Target, unblock};
 use crate::log::consumers::delivery::Delivery;
 use crate::log::cursor::Cursor;
 use crate::values::error::Result;
@@ -68,9 +67,9 @@ impl Reader {
         }
     }
 
-    fn store(&self) -> PathBuf {
+    fn store(&self) -> Target {
         let (Self::Tail(Tail { store, .. }) | Self::Records(Records { store, .. })) = self;
-        store.as_ref().map(|it| it.path.clone()).unwrap_or_default()
+        store.as_deref().map(Target::of).unwrap_or_default()
     }
 
     fn read(&mut self, read_tail: fn(&mut Tail) -> Poll<Item>) -> Poll<Item> {

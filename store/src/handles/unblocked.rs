@@ -4,7 +4,7 @@ pub(crate) mod call;
 
 use std::ops::{Range, RangeBounds};
 
-use self::call::{OnDrop, unblock};
+use self::call::{OnDrop, Target, unblock};
 use super::consumer::Consumer;
 use super::log::Log;
 use super::stream::RecordStream;
@@ -121,6 +121,6 @@ impl Log {
         work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let log = self.clone();
-        unblock(self.engine.path.clone(), on_drop, move || work(&log)).await?
+        unblock(Target::of(&self.engine), on_drop, move || work(&log)).await?
     }
 }

@@ -62,7 +62,7 @@ impl Engine {
         let listed_starts =
             OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, &path).unwrap_or_default();
         // Without a thread, nothing would retry after a shortage.
-        let background = device_default(lock.device())?;
+        let (device, background) = (lock.device(), device_default(lock.device())?);
         drop(lock);
         // Tiering needs every log.
         let listed = (!options.has_bucket()).then(|| Arc::clone(&idle_list));
@@ -82,6 +82,7 @@ impl Engine {
         drop(manager.remove_deleted_logs());
         let state = StateLog::load(&manager).inspect_err(|_| drop(stop_manager(&manager)))?;
         let disk = Arc::new(Disk {
+            device,
             durability: options.durability,
             manager: manager.clone(),
             clock: Arc::clone(&options.clock.0),

@@ -37,7 +37,7 @@ enum Start {
 
 impl Subscription {
     pub(crate) fn new_ack(&self, offset: u64) -> Ack {
-        let is_acknowledged = || self.log.disk.state.entries().number(&self.key) > Some(offset);
+        let is_acknowledged = || self.log.disk.state.peek_number(&self.key) > Some(offset);
         let (mut expected, is_delivered) = self.workers.expectations(offset, is_acknowledged);
         let reads = self.callers.reads.reads_of(Caller::current());
         self.callers.note_ack();
