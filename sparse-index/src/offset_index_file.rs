@@ -7,6 +7,7 @@ use std::path::Path;
 
 use alluvium_platform::blocking;
 use alluvium_platform::cache::is_memory_resident;
+use alluvium_platform::seccomp::OptionalCall;
 use alluvium_record_format::{CorruptKind, Corruption, Offset, Position};
 
 use crate::block_keys::{BlockKeys, count_in_block};
@@ -22,7 +23,7 @@ use crate::{IndexError, MapPermit, OffsetEntry, OffsetNeighbours, Refusal};
 /// A segment's memory-mapped `.index` file: a sparse map from offsets to `.log` positions.
 ///
 /// Lookups take no lock, make no system call and run concurrently with writes. An internal mutex
-/// serializes writers.
+/// serializes writers. Under a [`blocking`] handler, a lookup first checks that its pages are cached.
 ///
 /// Entries are hints: the file has no checksum, and a crash can corrupt it. Check the batch header
 /// at [`OffsetEntry::position`]. If it does not match, [`reset`](Self::reset) the index and rebuild
@@ -233,12 +234,7 @@ impl OffsetIndexFile {
     ///
     /// Costs one `mincore` call if every page is cached.
     pub fn load_pages(&self) {
-        const ENTRIES_PER_PAGE: usize = 512;
-        let words = self.file.view().words64();
-        if !is_memory_resident(words) {
-            let pages = words.iter().step_by(ENTRIES_PER_PAGE);
-            blocking::run(|| std::hint::black_box(pages.map(load).max()));
-        }
+        load_pages(self.file.view().words64());
     }
 
     /// Returns whether a lookup of `target` searches only the last 8 KiB of entries.
@@ -370,8 +366,23 @@ fn sort_key(base: Offset, offset: Offset, position: u32) -> i64 {
 /// Most consumers read near the log end, so the warm section stays cached.
 fn likely_range(words: &[AtomicU64], is_in_front: impl Fn(&AtomicU64) -> bool) -> Range<usize> {
     let old = words.len().saturating_sub(WARM_ENTRIES);
-    let last_old = old.checked_sub(1).and_then(|last| words.get(last));
-    if last_old.is_none_or(is_in_front) { old..words.len() } else { 0..old }
+    let checks_cache = blocking::has_handler() && OptionalCall::Mincore.is_allowed();
+    let prepare = |range: Range<usize>| words.get(range).filter(|_| checks_cache).map(load_pages);
+    prepare(old.saturating_sub(1)..words.len());
+    if old.checked_sub(1).and_then(|last| words.get(last)).is_none_or(is_in_front) {
+        return old..words.len();
+    }
+    prepare(0..old);
+    0..old
+}
+
+/// Takes any page faults in `words` through [`blocking::run`].
+fn load_pages(words: &[AtomicU64]) {
+    const ENTRIES_PER_PAGE: usize = 512;
+    if !is_memory_resident(words) {
+        let pages = words.iter().step_by(ENTRIES_PER_PAGE).chain(words.last());
+        blocking::run(|| std::hint::black_box(pages.map(load).max()));
+    }
 }
 
 /// Counts the entries before the zero padding.

@@ -75,7 +75,7 @@ impl OffsetHints {
 
     /// Loads evicted pages through the blocking handler, at most once a second.
     ///
-    /// The check costs more than the rest of a read, and a thread handoff under a seccomp filter.
+    /// Under a seccomp filter, each check costs a thread handoff.
     pub(super) fn load_pages(&self) {
         static START: LazyLock<Instant> = LazyLock::new(Instant::now);
         let Some(index) = self.mapped() else { return };

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use alluvium_platform::blocking;
+use alluvium_platform::seccomp::OptionalCall;
 use alluvium_record_format::{BatchHeader, CorruptClass, Offset, Position};
 use alluvium_sparse_index::{OffsetEntry, OffsetNeighbours};
 
@@ -72,8 +73,9 @@ impl Segment {
                 hints.next_batch.set_after(&batch, generation);
                 return Ok(Some(Place::of(&batch)));
             }
-            // Appends keep the end of the active index cached, so tail reads skip the check.
+            // Without `mincore`, the index cannot check its pages. Appends keep its end cached.
             if blocking::has_handler()
+                && !OptionalCall::Mincore.is_allowed()
                 && let Some(index) = hints.owned()
                 && !(self.is_active() && index.is_near_end(target))
             {
