@@ -1,6 +1,7 @@
 //! The four offset checkpoints of a log directory: `docs/format/checkpoints.md`.
 
 mod raised;
+mod update_lock;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Offset;
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState, files};
-use parking_lot::Mutex;
 
 pub use self::raised::RaisedStarts;
 use crate::durable::{read_file, replace_file};
@@ -173,14 +173,6 @@ impl OffsetCheckpoint {
     /// [`FileError::Io`].
     pub fn write(&self, io: &Io, kind: CheckpointKind, data_dir: &Path) -> Result<(), FileError> {
         replace_file(io, &kind.path(data_dir), self.to_text().as_bytes())
-    }
-
-    /// Serializes this process's read-modify-write cycles, so that no other log's update is lost.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lock_updates() -> impl Sized {
-        static UPDATES: Mutex<()> = Mutex::new(());
-        UPDATES.lock()
     }
 
     /// Encodes the file, sorted by topic and partition.

@@ -2,11 +2,11 @@
 //!
 //! See `docs/format/segment.md#lock`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, Weak};
 use std::{fmt, io};
 
 use alluvium_platform::lock::{Holder, Lock, directory_holder, file_holder, has_directory_locks};
@@ -110,9 +110,10 @@ impl DirLock {
         let fail = |source| LockError::Io { path: path.clone(), source };
         let refuse = |holder| LockError::held(dir, LockHolder::of(holder));
         let canonical = fs::canonicalize(dir).map_err(fail)?;
+        let device = Device::of(dir).map_err(fail)?;
 
         // Held from the lookup to the insertion, so that no other thread opens the file between.
-        let mut registry = REGISTRY.lock();
+        let mut registry = device.registry.lock();
         while let Some(id) = existing_id(&path).map_err(fail)?
             && let Some((held, held_as)) = registry.get(&id)
         {
@@ -127,7 +128,7 @@ impl DirLock {
                 return Err(LockError::held(dir, LockHolder::ThisProcess));
             }
             // Another thread is dropping the last clone.
-            RELEASED.wait(&mut registry);
+            device.released.wait(&mut registry);
         }
         let is_shared = sharing == Sharing::ByPartition;
         let file = match io.open_or_create(&path) {
@@ -156,8 +157,15 @@ impl DirLock {
         };
         let directory = directory.map_err(fail)?.map_err(refuse)?;
         let locks = Some([directory, file]);
-        let held =
-            Arc::new(Held { dir: canonical, dir_id, id, sharing, locks, updates: Mutex::new(()) });
+        let held = Arc::new(Held {
+            device: Arc::clone(&device),
+            dir: canonical,
+            dir_id,
+            id,
+            sharing,
+            locks,
+            updates: Mutex::new(()),
+        });
         registry.insert(id, (Arc::downgrade(&held), sharing));
         Ok(Self { permit: map_permit(&held), held })
     }
@@ -171,9 +179,8 @@ impl DirLock {
     /// Returns [`LockError::Io`] if the lock file cannot be examined.
     pub fn holder(dir: &Path) -> Result<Option<LockHolder>, LockError> {
         let path = dir.join(LOCK_FILE);
-        // Held until the probe's descriptor is closed, so that no thread locks the file meanwhile.
-        let registry = REGISTRY.lock();
-        match probe(&path, &registry) {
+        // No thread can lock the file until the probe's descriptor is closed.
+        match Device::of(dir).and_then(|it| probe(&path, &it.registry.lock())) {
             Ok(Some(holder)) => Ok(Some(holder)),
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 Err(LockError::Io { path, source })
@@ -325,6 +332,7 @@ enum Sharing {
 
 #[derive(Debug)]
 struct Held {
+    device: Arc<Device>,
     dir: PathBuf,
     dir_id: FileId,
     id: FileId,
@@ -356,11 +364,11 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut registry = REGISTRY.lock();
+        let mut registry = self.device.registry.lock();
         // Only after the release may another thread open the file.
         drop(self.locks.take());
         registry.remove(&self.id);
-        RELEASED.notify_all();
+        self.device.released.notify_all();
     }
 }
 
@@ -408,9 +416,27 @@ fn unless_registered(file: File, registry: &Registry) -> io::Result<Option<(File
 
 type Registry = HashMap<FileId, (Weak<Held>, Sharing)>;
 
-/// The lock files that this process holds. Record locks do not exclude threads of one process from
-/// each other, so this registry does.
-static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(Mutex::default);
+/// The lock files that this process holds on one device. Its mutex is held during I/O, so a stalled
+/// disk must not share it.
+#[derive(Default)]
+struct Device {
+    /// Record locks do not exclude threads of one process from each other, so this registry does.
+    registry: Mutex<Registry>,
+    /// Signalled when an entry leaves the registry.
+    released: Condvar,
+}
 
-/// Signalled when an entry leaves [`REGISTRY`].
-static RELEASED: Condvar = Condvar::new();
+impl Device {
+    fn of(dir: &Path) -> io::Result<Arc<Self>> {
+        static DEVICES: Mutex<BTreeMap<u64, Arc<Device>>> = Mutex::new(BTreeMap::new());
+        // An empty path is the current directory.
+        let device = fs::metadata(dir.join("."))?.dev();
+        Ok(Arc::clone(DEVICES.lock().entry(device).or_default()))
+    }
+}
+
+impl fmt::Debug for Device {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Device").finish_non_exhaustive()
+    }
+}

@@ -65,7 +65,7 @@ impl CheckpointKeeper {
         if !fits_checkpoint(&self.partition) {
             return Ok(false);
         }
-        let _writing = OffsetCheckpoint::lock_updates();
+        let _writing = OffsetCheckpoint::lock_updates_in(&self.dir);
         let checkpoint = match LogDir::new(&self.dir).checkpoint(io, kind) {
             Err(error) if error.damage().is_some() => return Ok(false),
             read => read?,

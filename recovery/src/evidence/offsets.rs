@@ -77,7 +77,7 @@ impl StoredOffsets {
         let Some((key, log_dir)) = Self::checkpoint_key(dir).zip(dir.parent()) else {
             return Ok(());
         };
-        let _updating = OffsetCheckpoint::lock_updates();
+        let _updating = OffsetCheckpoint::lock_updates_in(log_dir);
         for kind in CheckpointKind::ALL {
             let mut checkpoint = read_checkpoint(io, kind, log_dir)?;
             if checkpoint.insert(key.clone(), end) > Some(end) {
