@@ -430,6 +430,8 @@ xflags::xflags! {
         cmd file-systems {
             /// One of ext4, xfs, btrfs, tmpfs, overlayfs, fuse and exfat.
             optional --only name: String
+            /// Instead freezes one of a broker's two disks under 200 producers, on ext4 and XFS.
+            optional --stall
             /// Internal: runs in the private namespaces.
             optional --in-namespace
             /// Internal: appends to this store until killed.

@@ -2,6 +2,7 @@
 
 mod mount;
 mod scenario;
+mod stall;
 mod thin_volume;
 
 use std::env;
@@ -13,15 +14,20 @@ use xtask::{flags, workspace};
 const NAMES: [&str; 7] = ["ext4", "xfs", "btrfs", "tmpfs", "overlayfs", "fuse", "exfat"];
 /// Btrfs is missing because it turns read-only when its device runs out of space.
 const ON_THIN_VOLUME: [&str; 4] = ["ext4", "xfs", "overlayfs", "fuse"];
+const FREEZABLE: [&str; 2] = ["ext4", "xfs"];
 
 pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
     if let Some(store) = &flags.append_to {
         return scenario::append_until_killed(store);
     }
     let only = flags.only.as_deref();
-    ensure!(only.is_none_or(|it| NAMES.contains(&it)), "`--only` takes one of {NAMES:?}");
+    let names = if flags.stall { &FREEZABLE[..] } else { &NAMES };
+    ensure!(only.is_none_or(|it| names.contains(&it)), "`--only` takes one of {names:?}");
     if let Some(name) = only.filter(|_| flags.in_namespace) {
         ensure!(std::process::id() == 1, "the namespace is shared; run without `--in-namespace`");
+        if flags.stall {
+            return stall::run(name);
+        }
         scenario::run(name)?;
         println!("{name}: caps, compaction, deletion, backup, a full disk and a kill pass");
         if ON_THIN_VOLUME.contains(&name) {
@@ -37,14 +43,16 @@ pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
         bail!("file-systems {reason}");
     }
     let mut failed = Vec::new();
-    for name in NAMES.into_iter().filter(|name| only.is_none_or(|it| it == *name)) {
+    for name in names.iter().copied().filter(|name| only.is_none_or(|it| it == *name)) {
         // However the child exits, the kernel ends its FUSE servers and removes its mounts.
         let mut command = workspace::command("timeout");
         command.args(["--foreground", "--signal=KILL", "600", "unshare", "--pid", "--kill-child"]);
         command.arg("--mount-proc").arg(env::current_exe().context("cannot find this program")?);
-        if let Err(error) =
-            workspace::run(command.args(["file-systems", "--in-namespace", "--only", name]))
-        {
+        if let Err(error) = workspace::run(
+            command
+                .args(["file-systems", "--in-namespace", "--only", name])
+                .args(flags.stall.then_some("--stall")),
+        ) {
             failed.push(format!("{name}: {error:#}"));
         }
     }

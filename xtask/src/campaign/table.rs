@@ -86,6 +86,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
                 "cluster --oldest --only replication,admin,configs,disks,native,quorum",
                 KAFKA,
             ),
+            stage("stall", "file-systems --stall", &[FileSystems]),
             stage("strace", "strace", &[Strace]),
         ],
         inputs: &[
@@ -100,7 +101,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Crates(&["log-manager/tasks", "log-manager/validation"]),
             Paths("broker", &["clients", "tests/it/zero_copy"]),
             Paths("", &["docs/alerts", "zerocopy-net/tests/it/strace", "xtask/testkit/src/strace"]),
-            Paths(CHECKS, &["clients", "cluster", "tiered/interop"]),
+            Paths(CHECKS, &["clients", "cluster", "file_systems/stall", "tiered/interop"]),
             Paths(RUNNER, &["alerts", "strace"]),
             RIG,
         ],
