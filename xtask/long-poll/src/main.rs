@@ -10,12 +10,12 @@
 
 use std::time::Duration;
 
-use alluvium_log::{Copies, Isolation, LeaderRequest, Log};
+use alluvium_log::{Copies, Isolation, Lane, LeaderRequest, Log};
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
 use alluvium_zerocopy_net::{Response, SocketSender};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -65,15 +65,25 @@ async fn append(log: &Log, value: &[u8]) -> Result<Response> {
     let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     batch.append(&SimpleRecord::new().timestamp(log.now()).value(value))?;
     let request = LeaderRequest::new(LeaderEpoch::new(0));
-    let offset = log.append_as_leader(batch.finish_mut()?, request)?.last_offset.ok_or("empty")?;
+    let appended = log.append_as_leader_async(batch.finish()?.to_vec(), request);
+    let offset = appended.await?.last_offset.ok_or("empty")?;
     // Concurrent callers share the sync, and consumers see only durable records.
-    log.increment_high_watermark(log.commit_through_async(offset).await?)?;
+    let durable = log.commit_through_async(offset).await?;
+    log.unblock(Lane::Append, move |log| log.increment_high_watermark(durable)).await?;
     Ok(Response::new().bytes(offset.get().to_be_bytes()))
 }
 
 async fn poll(log: &Log, offset: Offset, wait: Duration) -> Result<Response> {
-    // After a timeout the read is empty, and after an error it fails too.
-    drop(timeout(wait, log.wait_for_bytes_async(offset, 1, Isolation::HighWatermark)).await);
+    let (deadline, mut seen) = (Instant::now() + wait, log.version());
+    while (log.high_watermark()..=log.log_end_offset()).contains(&offset)
+        && timeout_at(deadline, log.changed(seen)).await.is_ok()
+    {
+        seen = log.version();
+    }
+    log.unblock(Lane::Read, move |log| read(log, offset)).await
+}
+
+fn read(log: &Log, offset: Offset) -> Result<Response> {
     let fetched = log.read(offset, MAX_BYTES, Isolation::HighWatermark, true)?;
     let Some(mut slice) = fetched.slice else { return Ok(Response::new().bytes([0; 4])) };
     slice.trim_incomplete_batch()?;

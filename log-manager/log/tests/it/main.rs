@@ -2,6 +2,7 @@
 
 mod append_checks;
 mod append_retries;
+mod async_append;
 mod batches;
 mod copies;
 mod deleted_records;

@@ -17,6 +17,9 @@ impl Log {
     /// with the runtime's timeout. For several partitions, add up `readable_bytes` and wait for
     /// [`changed`](Self::changed).
     ///
+    /// Counting looks up `start` on the polling thread, which can wait for an uncached page. To
+    /// avoid that, wait for `changed`, and count in [`unblock`](Self::unblock).
+    ///
     /// # Errors
     ///
     /// Fails like [`read`](Self::read), also if the log is closed or `start` goes out of range
