@@ -145,7 +145,7 @@ impl Log {
         let shared = &*self.shared;
         shared.lifecycle.is_closed.store(true, Ordering::Release);
         shared.lifecycle.require_recovery();
-        shared.writer.lock().discard_active();
+        shared.lock_writer().discard_active();
         shared.tasks.release_deletions();
         shared.resolve_commits();
         shared.tasks.in_flight().refuse();
