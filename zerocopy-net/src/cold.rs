@@ -9,7 +9,7 @@ mod probe;
 mod stream;
 
 pub(crate) use self::load::Load;
-pub(crate) use self::probe::{has_pages, has_pages_by_count, is_cached, looks_cold};
+pub(crate) use self::probe::{has_pages, has_pages_by_count, is_cached, looks_cold, read_checked};
 pub(crate) use self::stream::{MAX_AHEAD_BYTES, Prefetch, Stream, Streams, follows};
 
 /// The number of bytes checked, and loaded if necessary, at a time.

@@ -7,15 +7,15 @@
 use std::fs::File;
 use std::ops::Range;
 
+use alluvium_platform::blocking;
 use alluvium_platform::cache::{page_bytes, stat, try_read_cached};
 use alluvium_segment::page_cache;
 
 /// Returns whether a range can be read without waiting, or `None` if the kernel does not tell.
 pub(crate) fn is_cached(file: &File, bytes: &Range<u64>) -> Option<bool> {
     if let Some(stat) = stat(file, bytes.start, bytes.end - bytes.start) {
-        // `cachestat` also counts the pages that are still being read.
-        let is_loaded =
-            || stat.dirty >= pages(bytes) || has_byte(file, bytes.end - 1) != Some(false);
+        // `cachestat` also counts the pages that are still being read, and ignores the inode lock.
+        let is_loaded = || has_byte(file, bytes.end - 1) != Some(false);
         return Some(stat.cached >= pages(bytes) && is_loaded());
     }
     let by_ends = || Some(has_byte(file, bytes.start)? && has_byte(file, bytes.end - 1)?);
@@ -35,6 +35,14 @@ pub(crate) fn has_pages(file: &File, bytes: Range<u64>) -> bool {
 /// Like [`has_pages`], but only with the cheap `cachestat`.
 pub(crate) fn has_pages_by_count(file: &File, bytes: &Range<u64>) -> Option<bool> {
     stat(file, bytes.start, bytes.end - bytes.start).map(|it| it.cached >= pages(bytes))
+}
+
+/// Runs `read` on data that was found cached, through [`blocking::run`] if it would wait now.
+///
+/// On XFS, even a cached read takes the inode lock, which a stalled writer holds.
+pub(crate) fn read_checked<T>(file: &File, position: u64, read: impl FnOnce() -> T) -> T {
+    let waits = blocking::has_handler() && has_byte(file, position) == Some(false);
+    if waits { blocking::run(read) } else { read() }
 }
 
 fn has_byte(file: &File, position: u64) -> Option<bool> {

@@ -10,6 +10,7 @@ use alluvium_platform::cache::try_read_cached;
 use super::len_u64;
 use crate::cold::{
     Load, Prefetch, Streams, WINDOW_BYTES, has_pages, has_pages_by_count, is_cached, looks_cold,
+    read_checked,
 };
 use crate::error::SendError;
 use crate::file_slice::FileSlice;
@@ -167,8 +168,9 @@ impl Unread {
 
     fn read_ready(&self, buffer: &mut [u8]) -> Result<usize, SendError> {
         let (position, missing) = (self.slice.position(), self.slice.len());
+        let file = self.slice.file();
         loop {
-            return match self.slice.file().read_at(buffer, position) {
+            return match read_checked(file, position, || file.read_at(buffer, position)) {
                 Ok(0) => Err(SendError::Truncated { position, missing }),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 read => read.map_err(|source| SendError::file(position, source)),

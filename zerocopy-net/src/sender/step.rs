@@ -7,6 +7,7 @@ use std::sync::Arc;
 use alluvium_platform::socket::{Errno, send, send_file};
 
 use super::{Limits, SocketSender, Step};
+use crate::cold::read_checked;
 use crate::error::SendError;
 use crate::path::refusal;
 use crate::response::{MAX_PIECES, Response, len_u64};
@@ -49,11 +50,9 @@ impl SocketSender {
         // Never send past the slice, even if the file is longer.
         let count = slice.len().min(budget);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        match send_file(socket, slice.file(), slice.position(), count) {
-            Ok(0) => {
-                let (position, missing) = (slice.position(), slice.len());
-                Err(SendError::Truncated { position, missing })
-            }
+        let (file, position) = (slice.file(), slice.position());
+        match read_checked(file, position, || send_file(socket, file, position, count)) {
+            Ok(0) => Err(SendError::Truncated { position, missing: slice.len() }),
             Ok(moved) => {
                 let intact = slice.check();
                 response.advance(len_u64(moved), &self.counters);
