@@ -38,6 +38,7 @@ use kafka_protocol::protocol::{Encodable, Request};
 
 pub(crate) use self::fetch::handle as fetch;
 pub(crate) use self::fetch::session::Session;
+pub(crate) use self::produce::first_disk;
 pub(crate) use self::produce::pending::PendingProduce;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
@@ -119,8 +120,8 @@ pub(crate) async fn handle(
 ) -> Result<Reply, Disconnect> {
     observe::requested(header.key);
     match (&state.mode, header.key) {
-        (Mode::Cluster { cluster, replicas }, _) => {
-            let handle = Box::pin(clustered::handle(state, replicas, cluster, peer, header, frame));
+        (Mode::Cluster { cluster, .. }, _) => {
+            let handle = Box::pin(clustered::handle(state, cluster, peer, header, frame));
             if let Some(reply) = handle.await? {
                 return Ok(reply);
             }
@@ -128,10 +129,24 @@ pub(crate) async fn handle(
         (Mode::Standalone(own), ApiKey::Metadata) => {
             return metadata::handle(state, &own.topics, peer, header, frame).await;
         }
+        (Mode::Standalone(_), ApiKey::DeleteRecords) => {
+            let response = Box::pin(delete_records::handle(state, &decode(header, frame)?)).await;
+            return encode(header, header.version, &response);
+        }
+        (Mode::Standalone(own), ApiKey::InitProducerId) => {
+            let (request, disks) = (decode(header, frame)?, state.manager.disks());
+            let handle = init_producer_id::handle(&own.producer_ids, &disks[0].1, &request);
+            return encode(header, header.version, &Box::pin(handle).await);
+        }
         (Mode::Standalone(_), _) => {}
     }
     match header.key {
         ApiKey::ListOffsets => Box::pin(list_offsets::handle(state, peer, header, frame)).await,
+        ApiKey::OffsetForLeaderEpoch => {
+            let request = decode(header, frame)?;
+            let handle = offset_for_leader_epoch::handle(state, &peer.access, &request);
+            encode(header, header.version, &Box::pin(handle).await)
+        }
         ApiKey::ApiVersions => state.usage.busy(|| api_versions::handle(state, header)),
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => sasl::reject(header),
         ApiKey::OffsetCommit
@@ -149,10 +164,8 @@ pub(crate) async fn handle(
         | ApiKey::OffsetDelete => Box::pin(groups::handle(state, peer, header, frame)).await,
         key => {
             let permits = match key {
-                ApiKey::InitProducerId => &state.permits.disk,
                 ApiKey::CreateTopics
                 | ApiKey::DeleteTopics
-                | ApiKey::DeleteRecords
                 | ApiKey::CreatePartitions
                 | ApiKey::DescribeLogDirs
                 | ApiKey::AlterConfigs
@@ -179,7 +192,6 @@ fn handle_blocking(
         };
     }
     match (key, &state.mode) {
-        (ApiKey::OffsetForLeaderEpoch, _) => serve!(offset_for_leader_epoch, state, access),
         (ApiKey::DescribeConfigs, _) => serve!(describe_configs, state, access),
         (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, state, access),
         (ApiKey::DescribeCluster, _) => serve!(describe_cluster, state, peer),
@@ -196,10 +208,6 @@ fn handle_blocking(
         (ApiKey::CreateTopics, Mode::Standalone(own)) => serve!(create_topics, state, &own.topics),
         (ApiKey::DeleteTopics, Mode::Standalone(own)) => {
             serve!(delete_topics, state, &own.topics, version)
-        }
-        (ApiKey::DeleteRecords, Mode::Standalone(own)) => serve!(delete_records, &own.topics),
-        (ApiKey::InitProducerId, Mode::Standalone(own)) => {
-            serve!(init_producer_id, &own.producer_ids)
         }
         (ApiKey::CreatePartitions, Mode::Standalone(own)) => {
             serve!(create_partitions, state, &own.topics)

@@ -1,26 +1,22 @@
-//! Runs and measures blocking work on the runtime's threads.
+//! Runs and measures blocking work.
 
-use std::future::poll_fn;
+mod handover;
+mod inline;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use alluvium_platform::blocking;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
-/// The default of `num.io.threads` in Kafka.
-const MIN_DISK_PERMITS: usize = 8;
+pub(crate) use self::handover::by_disk;
+pub(crate) use self::inline::{await_room, charged_to, has_room, is_crowded, with_disk_handoff};
 
 /// The limits on concurrent blocking work, by class of request.
 #[derive(Debug)]
 pub(crate) struct Permits {
-    /// Limits large or compressed appends to the number of CPUs.
-    pub(crate) append: Pool,
-    /// Limits producer requests that may wait for the disk, so that they hold no other permit.
-    pub(crate) disk: Pool,
-    /// Limits admin requests that wait for the disk to the number of CPUs.
+    /// Limits admin requests that may wait for every disk to the number of CPUs.
     pub(crate) admin: Pool,
     /// Limits other requests to the number of CPUs.
     pub(crate) request: Pool,
@@ -28,17 +24,16 @@ pub(crate) struct Permits {
 
 impl Permits {
     pub(crate) fn new(usage: &Arc<Usage>) -> Self {
-        let pool = |size| Pool { permits: Semaphore::new(size), usage: Arc::clone(usage) };
-        let cpus = usage.threads as usize;
-        let disk = pool(cpus.max(MIN_DISK_PERMITS));
-        Self { append: pool(cpus), disk, admin: pool(cpus), request: pool(cpus) }
+        let permits = || Arc::new(Semaphore::new(usage.threads as usize));
+        let pool = || Pool { permits: permits(), usage: Arc::clone(usage) };
+        Self { admin: pool(), request: pool() }
     }
 }
 
 /// The permits of one class of request.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    permits: Semaphore,
+    permits: Arc<Semaphore>,
     usage: Arc<Usage>,
 }
 
@@ -49,51 +44,90 @@ impl Pool {
         let _permit = self.permits.acquire().await.ok();
         self.usage.busy(|| block_in_place(work))
     }
+
+    /// Like [`Self::run`], but releases the permit at the first disk wait.
+    pub(crate) async fn run_cached<T>(&self, work: impl FnOnce() -> T) -> T {
+        let permit = Arc::clone(&self.permits).acquire_owned().await.ok();
+        self.usage.busy(|| block_in_place(|| inline::holding(permit, work)))
+    }
 }
 
 /// Tracks the time spent handling requests.
 #[derive(Debug)]
 pub(crate) struct Usage {
-    busy_ns: AtomicU64,
     threads: u32,
-    last: Mutex<(Instant, u64)>,
+    period: Mutex<Period>,
+}
+
+/// The work since the last sample.
+#[derive(Debug)]
+struct Period {
+    began: Instant,
+    /// The time up to which `busy` includes the running work.
+    counted: Instant,
+    busy: Duration,
+    running: u32,
 }
 
 impl Usage {
     pub(crate) fn new() -> Self {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        let now = Instant::now();
         Self {
-            busy_ns: AtomicU64::new(0),
             threads: u32::try_from(threads).unwrap_or(1),
-            last: Mutex::new((Instant::now(), 0)),
+            period: Mutex::new(Period {
+                began: now,
+                counted: now,
+                busy: Duration::ZERO,
+                running: 0,
+            }),
         }
     }
 
-    /// Runs `work` and counts its duration as busy time.
+    /// Runs `work` and counts it as busy time while it runs.
     pub(crate) fn busy<T>(&self, work: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        let done = work();
-        let took = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.busy_ns.fetch_add(took, Ordering::Relaxed);
-        done
+        struct Running<'a>(&'a Usage);
+        impl Drop for Running<'_> {
+            fn drop(&mut self) {
+                self.0.until_now().running -= 1;
+            }
+        }
+        self.until_now().running += 1;
+        let _running = Running(self);
+        work()
     }
 
     /// Returns the handlers' idle fraction since the last call, from 0 to 1.
     pub(crate) fn idle_since_last(&self) -> f64 {
-        let (now, busy) = (Instant::now(), self.busy_ns.load(Ordering::Relaxed));
-        let mut last = self.last.lock();
-        let (then, before) = std::mem::replace(&mut *last, (now, busy));
-        let spent = Duration::from_nanos(busy.saturating_sub(before)).as_secs_f64();
-        let all = now.duration_since(then).as_secs_f64() * f64::from(self.threads);
+        let period = &mut *self.until_now();
+        let began = std::mem::replace(&mut period.began, period.counted);
+        let spent = std::mem::take(&mut period.busy).as_secs_f64();
+        let all = period.counted.duration_since(began).as_secs_f64() * f64::from(self.threads);
         if all > 0.0 { (1.0 - spent / all).clamp(0.0, 1.0) } else { 1.0 }
+    }
+
+    fn until_now(&self) -> MutexGuard<'_, Period> {
+        let (now, mut period) = (Instant::now(), self.period.lock());
+        let Period { counted, running, .. } = *period;
+        period.busy += now.saturating_duration_since(counted) * running;
+        period.counted = counted.max(now);
+        period
     }
 }
 
-/// Runs `task`. Before each of its disk waits, moves the thread's other tasks to another thread.
-pub(crate) fn with_disk_handoff<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
-    // An `async fn` would store the task twice: as its argument, and pinned.
-    let mut task = Box::pin(task);
-    poll_fn(move |context| {
-        blocking::with_handler(|wait| block_in_place(wait), || task.as_mut().poll(context))
-    })
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unfinished_work_counts_as_busy() {
+        let usage = Usage { threads: 1, ..Usage::new() };
+        let sample = || {
+            usage.idle_since_last();
+            std::thread::sleep(Duration::from_millis(1));
+            usage.idle_since_last()
+        };
+        assert!(usage.busy(sample) < 0.01);
+        assert!(sample() > 0.99);
+    }
 }

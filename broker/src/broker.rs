@@ -296,7 +296,7 @@ impl BrokerState {
         };
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
         let usage = Arc::new(Usage::new());
-        let budget = Budget::new(settings.max_in_flight_bytes);
+        let budget = Budget::new(settings.max_in_flight_bytes).for_disks(&manager.disks());
         Ok(Self {
             groups: Coordinator::new(settings.groups.clone()),
             permits: Permits::new(&usage),
@@ -370,6 +370,11 @@ impl Storage {
                 .start_tiering(tiering)
                 .map_err(fail("load its tiered topics", Reason::Tiering))?;
         }
+        if dirs.len() > 1 {
+            // The other disks' producers must not wait for the first. Allocation reports an error.
+            drop(producer_ids.reserve());
+        }
+        let producer_ids = Arc::new(producer_ids);
         let own = Standalone { topics, producer_ids, offsets_topic: OffsetsTopic::new(&report) };
         Ok(Self { identity, manager, tiering, mode: Mode::Standalone(Box::new(own)) })
     }

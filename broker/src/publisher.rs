@@ -1,5 +1,6 @@
 //! The task that applies each image to the local logs and reports their directories.
 
+mod leaders;
 mod local_logs;
 mod offsets;
 
@@ -46,7 +47,7 @@ pub(crate) async fn run(
         let own = cluster.registration(&current.image);
         let own = own.context("this node was unregistered, or another broker took its id")?;
         if !logs.matches(&current.image) {
-            block_in_place(|| logs.apply(&current.image));
+            block_in_place(|| logs.apply(&current));
         }
         cluster.applied_end.store(current.end, Ordering::Release);
         if let Some(reported) = reports.try_join_next() {
@@ -65,6 +66,9 @@ pub(crate) async fn run(
         if !is_recovered && logs.placements.is_empty() {
             is_recovered = true;
             broker.start_maintenance().context("cannot start the cleaner")?;
+            for (_, disk) in broker.manager.disks() {
+                replicas.spawn(leaders::run(Arc::clone(&broker), disk, Arc::clone(&logs.offsets)));
+            }
             cluster.advance(Phase::Recovered);
         }
         if !own.fenced {

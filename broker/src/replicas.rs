@@ -14,18 +14,19 @@ mod settings;
 mod throttle;
 mod transactions;
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::LogManager;
+use alluvium_log_manager::{Disk, LogManager};
 use alluvium_metadata::MetadataImage;
 use alluvium_recovery::TopicPartition;
 use alluvium_replication::{Broker, FetchPosition, ManagedLog, PartitionState, ReplicaConfig};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 pub(crate) use self::changes::Changes;
@@ -45,7 +46,7 @@ use self::throttle::{Quota, Sides};
 use self::transactions::Coordinators;
 pub(crate) use self::transactions::Transaction;
 use crate::blocking::with_disk_handoff;
-use crate::cluster::{Cluster, configs};
+use crate::cluster::{Cluster, Metadata, configs};
 
 /// The tiered storage from which a follower rebuilds a replica.
 pub(crate) trait RemoteTier: std::fmt::Debug + Send + Sync {
@@ -68,13 +69,25 @@ pub(crate) struct Replicas {
     tiering: Option<Arc<dyn RemoteTier>>,
     registry: RwLock<Registry>,
     members: Arc<Members>,
-    proposals: Arc<Proposals>,
+    /// The end offset of the metadata in `members` and `quotas`.
+    members_end: Mutex<i64>,
+    disks: Mutex<BTreeMap<(u64, usize), Arc<DiskReplicas>>>,
     coordinators: Coordinators,
     /// By leader: the queue of partitions whose role the fetcher must check again.
     fetchers: Mutex<HashMap<i32, UnboundedSender<Arc<Partition>>>>,
     tasks: Mutex<JoinSet<()>>,
-    started: Once,
     session_count: AtomicU32,
+}
+
+/// The queues of one disk's ISR tasks. A stalled disk can hold its replicas' locks, so disks
+/// share no task.
+#[derive(Debug)]
+struct DiskReplicas {
+    disk: Disk,
+    proposals: Arc<Proposals>,
+    /// Starts the next lag check early.
+    review: Notify,
+    census: Mutex<metrics::Census>,
 }
 
 impl Replicas {
@@ -99,11 +112,11 @@ impl Replicas {
             cluster,
             manager,
             tiering,
-            proposals: Arc::default(),
+            members_end: Mutex::default(),
+            disks: Mutex::default(),
             coordinators: Coordinators::default(),
             fetchers: Mutex::default(),
             tasks: Mutex::default(),
-            started: Once::new(),
             session_count: AtomicU32::new(0),
         }
     }
@@ -114,16 +127,40 @@ impl Replicas {
     }
 
     /// Applies broker registrations and the state of the changed partitions. Blocks on the disk.
-    pub(crate) fn apply(self: &Arc<Self>, image: &MetadataImage, changed: &[Hosted]) {
-        self.started.call_once(|| {
-            self.spawn(isr::review_periodically(Arc::clone(self)));
-            self.spawn(isr::send_proposals(Arc::clone(self)));
-        });
-        let brokers_changed = self.members.update(image);
+    pub(crate) fn apply(self: &Arc<Self>, metadata: &Metadata, changed: &[Hosted]) {
+        self.apply_brokers(metadata);
+        let mut changed: Vec<_> = changed.iter().map(|it| (self.get_or_create(it), it)).collect();
+        changed.sort_by_key(|it| it.0.log.disk().id());
+        for changed in changed.chunk_by(|a, b| a.0.log.disk().id() == b.0.log.disk().id()) {
+            self.apply_states(metadata, changed);
+        }
+    }
+
+    /// Applies broker registrations and throttles, unless newer ones have been applied.
+    pub(crate) fn apply_brokers(&self, Metadata { image, end, .. }: &Metadata) {
+        let mut applied_end = self.members_end.lock();
+        if *applied_end <= *end {
+            *applied_end = *end;
+            self.quotas.configure(&configs::dynamic(image, self.cluster.node_id));
+            if self.members.update(image) {
+                self.disks.lock().values().for_each(|it| it.review.notify_one());
+            }
+        }
+    }
+
+    /// Applies the state of one disk's replicas, unless they have newer metadata. Blocks on it.
+    pub(crate) fn apply_states(
+        self: &Arc<Self>,
+        Metadata { image, end, .. }: &Metadata,
+        changed: &[(Arc<Partition>, impl Borrow<Hosted>)],
+    ) {
         let (node_id, mut moved) = (self.cluster.node_id, Vec::new());
-        self.quotas.configure(&configs::dynamic(image, node_id));
-        for hosted in changed {
-            let partition = self.get_or_create(hosted);
+        for (partition, hosted) in changed {
+            let (hosted, mut applied_end) = (hosted.borrow(), partition.applied_end.lock());
+            if *applied_end > *end {
+                continue;
+            }
+            *applied_end = *end;
             let min_in_sync = usize::try_from(hosted.min_in_sync).unwrap_or(usize::MAX);
             let config = ReplicaConfig::default()
                 .min_in_sync_replicas(min_in_sync)
@@ -136,7 +173,7 @@ impl Replicas {
             let after = partition.followed();
             if before != after {
                 let leaders = before.into_iter().chain(after);
-                moved.extend(leaders.map(|(leader, _)| (leader, Arc::clone(&partition))));
+                moved.extend(leaders.map(|(leader, _)| (leader, Arc::clone(partition))));
             }
         }
         let mut fetchers = self.fetchers.lock();
@@ -148,15 +185,13 @@ impl Replicas {
             });
             fetcher.send(partition).ok();
         }
-        drop(fetchers);
-        if brokers_changed {
-            self.all().iter().for_each(Partition::review);
-        }
     }
 
     /// Stops a replica and fails its waiting requests. Nothing is appended to its log afterwards.
     pub(crate) fn remove(&self, name: &TopicPartition) {
         let Some(partition) = self.registry.write().remove(name) else { return };
+        // No later state is applied, so `followed` stays the replica's last leader.
+        *partition.applied_end.lock() = i64::MAX;
         let followed = partition.followed();
         partition.stop();
         if let Some((leader, _)) = followed
@@ -168,8 +203,11 @@ impl Replicas {
 
     /// Stops all tasks and replicas.
     pub(crate) async fn stop(&self) {
-        let mut tasks = std::mem::take(&mut *self.tasks.lock());
-        tasks.shutdown().await;
+        // A task can start another one before it ends.
+        while !self.tasks.lock().is_empty() {
+            let mut tasks = std::mem::take(&mut *self.tasks.lock());
+            tasks.shutdown().await;
+        }
         tokio::task::block_in_place(|| self.all().iter().for_each(|it| self.remove(&it.name)));
     }
 
@@ -179,7 +217,7 @@ impl Replicas {
         (count % i32::MAX.unsigned_abs()).cast_signed() + 1
     }
 
-    fn get_or_create(&self, hosted: &Hosted) -> Arc<Partition> {
+    fn get_or_create(self: &Arc<Self>, hosted: &Hosted) -> Arc<Partition> {
         match self.partition(&hosted.partition) {
             Some(known) if known.topic_id == hosted.topic_id => return known,
             Some(_) => self.remove(&hosted.partition),
@@ -188,16 +226,35 @@ impl Replicas {
         let log =
             ManagedLog::new(self.manager.clone(), hosted.partition.clone(), hosted.log.clone());
         let replica = alluvium_replication::Partition::new(log, Arc::clone(&self.members) as _);
-        let partition = Arc::new(Partition::new(hosted, replica, Arc::clone(&self.proposals)));
+        let proposals = Arc::clone(&self.of_disk(hosted.log.disk()).proposals);
+        let partition = Arc::new(Partition::new(hosted, replica, proposals));
         self.registry.write().insert(Arc::clone(&partition));
         partition
+    }
+
+    /// Returns the queues of a disk, and starts its tasks on first use.
+    fn of_disk(self: &Arc<Self>, disk: &Disk) -> Arc<DiskReplicas> {
+        let start = || {
+            let (proposals, review, census) = Default::default();
+            let own = Arc::new(DiskReplicas { disk: disk.clone(), proposals, review, census });
+            self.spawn(isr::review_periodically(Arc::clone(self), Arc::clone(&own)));
+            self.spawn(isr::send_proposals(Arc::clone(&self.cluster), Arc::clone(&own.proposals)));
+            own
+        };
+        Arc::clone(self.disks.lock().entry(disk.id()).or_insert_with(start))
+    }
+
+    /// Returns the replicas on a disk.
+    pub(crate) fn on_disk(&self, disk: &Disk) -> Vec<Arc<Partition>> {
+        self.all().into_iter().filter(|it| it.log.disk().id() == disk.id()).collect()
     }
 
     fn all(&self) -> Vec<Arc<Partition>> {
         self.registry.read().all()
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    /// Runs `task` until the replicas stop.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let cluster = Arc::clone(&self.cluster);
         self.tasks.lock().spawn(cluster.supervise(Box::pin(with_disk_handoff(task))));
     }

@@ -22,7 +22,7 @@ pub(crate) use topics::{TopicError, Topics};
 #[derive(Debug)]
 pub(crate) struct Standalone {
     pub(crate) topics: Topics,
-    pub(crate) producer_ids: ProducerIds,
+    pub(crate) producer_ids: std::sync::Arc<ProducerIds>,
     pub(crate) offsets_topic: OffsetsTopic,
 }
 

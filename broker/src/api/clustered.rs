@@ -21,7 +21,6 @@ pub(super) use self::versions::extend as extend_versions;
 use super::{SupportedApi, decode, describe_producers, encode, served, typed};
 use crate::cluster::Cluster;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::replicas::Replicas;
 use crate::state::BrokerState;
 
 /// The APIs that the broker itself serves only in cluster mode.
@@ -47,7 +46,6 @@ pub(super) fn supports(key: ApiKey, version: i16) -> bool {
 /// Handles a request, or returns `None` if its handler is shared with standalone mode.
 pub(super) async fn handle(
     state: &BrokerState,
-    replicas: &Replicas,
     cluster: &Arc<Cluster>,
     peer: &Peer<'_>,
     header: &Header,
@@ -77,9 +75,8 @@ pub(super) async fn handle(
             state.permits.request.run(work).await
         }
         ApiKey::DescribeProducers => {
-            let work =
-                || typed(header, frame, |q| describe_producers::handle(replicas, access, &q));
-            state.permits.admin.run(work).await
+            let request = decode(header, frame)?;
+            encode(header, version, &describe_producers::handle(state, access, request).await)
         }
         ApiKey::InitProducerId => {
             let request = decode(header, frame)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::Log;
+use alluvium_log_manager::{Lane, Log};
 use alluvium_record_format::Offset;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_response::{
@@ -10,23 +10,22 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
+use super::lookup::{Local, by_disk};
 use super::replicated::deadline_after;
 use super::{codes, decode, encode};
-use crate::access::Access;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::replicas::{Partition, Replicas, TopicRef};
 use crate::state::BrokerState;
-use crate::store::Topics;
 use crate::topic::is_internal;
 
-pub(super) fn handle(topics: &Topics, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let results = targets(request).map(|(name, index, offset)| {
-        let topic = topics.by_name(name);
-        let log = topic.as_ref().and_then(|topic| topic.log(index));
-        delete(name, log.ok_or(ResponseError::UnknownTopicOrPartition)?, offset)
-    });
-    respond(request, results)
+pub(super) async fn handle(
+    state: &BrokerState,
+    request: &DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    let targets = targets(state, request, |_| Ok(()));
+    let work = |local: Local, offset| delete(local.topic().0, local.log(), offset);
+    respond(request, by_disk(state, targets, |_| Lane::Admin, work).await.into_iter())
 }
 
 /// Deletes on the leader, and responds when every live follower has done the same.
@@ -41,10 +40,8 @@ pub(super) async fn replicated(
     let share = replicas.limits.admit_wait(frame.bytes.len() / 12);
     let request: DeleteRecordsRequest = decode(header, &mut frame.bytes)?;
     let deadline = deadline_after(if share.is_some() { request.timeout_ms } else { 0 });
-    let delete_all = || {
-        targets(&request).map(|target| delete_on_leader(replicas, &peer.access, target)).collect()
-    };
-    let started: Vec<_> = state.permits.admin.run(delete_all).await;
+    let targets = targets(state, &request, |topic| peer.access.topic(topic));
+    let started = by_disk(state, targets, |_| Lane::Admin, delete_on_leader).await;
     drop(frame);
     let mut results = Vec::new();
     for deletion in started {
@@ -60,23 +57,26 @@ pub(super) async fn replicated(
 }
 
 /// Returns the partition and the offset that its low watermark must reach.
-fn delete_on_leader(
-    replicas: &Replicas,
-    access: &Access<'_>,
-    (topic, index, offset): (&str, i32, i64),
-) -> Result<(Arc<Partition>, Offset), ApiError> {
-    access.topic(topic)?;
-    let partition = replicas.find(TopicRef::Name(topic), index)?;
-    let start = delete(topic, partition.leader(-1)?.log(), offset)?;
+fn delete_on_leader(local: Local, offset: i64) -> Result<(Arc<Partition>, Offset), ApiError> {
+    let partition = local.into_replica()?;
+    let start = delete(partition.name.topic(), partition.leader(-1)?.log(), offset)?;
     partition.publish();
     Ok((partition, if offset == -1 { start } else { Offset::new(offset) }))
 }
 
-/// Iterates over the topic, index and offset of each requested partition.
-fn targets(request: &DeleteRecordsRequest) -> impl Iterator<Item = (&str, i32, i64)> {
-    request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|it| (topic.name.as_str(), it.partition_index, it.offset))
-    })
+/// Returns each requested partition with its offset.
+fn targets(
+    state: &BrokerState,
+    request: &DeleteRecordsRequest,
+    authorize: impl Fn(&str) -> Result<(), ResponseError>,
+) -> Vec<Result<(Local, i64), ApiError>> {
+    let all = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|it| {
+            authorize(&topic.name)?;
+            Ok((Local::find(state, TopicRef::Name(&topic.name), it.partition_index)?, it.offset))
+        })
+    });
+    all.collect()
 }
 
 fn respond(

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use alluvium_log_manager::Lane;
 use alluvium_record_format::Offset;
 use alluvium_recovery::ProducerEntry;
 use alluvium_segment::validate_topic;
@@ -11,38 +12,47 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
+use super::lookup::{Local, by_disk};
 use crate::access::Access;
 use crate::error::ApiError;
-use crate::replicas::{Replicas, TopicRef};
+use crate::replicas::TopicRef;
+use crate::state::BrokerState;
 
-pub(super) fn handle(
-    replicas: &Replicas,
+pub(super) async fn handle(
+    state: &BrokerState,
     access: &Access<'_>,
-    request: &DescribeProducersRequest,
+    mut request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     // Each partition is described once, which bounds the response by the broker's own state.
-    let mut seen = HashSet::new();
-    let topics = request.topics.iter().map(|topic| {
+    let (mut seen, mut wanted) = (HashSet::new(), Vec::new());
+    for topic in &mut request.topics {
         let checked = match validate_topic(&topic.name) {
             Ok(()) => access.topic(&topic.name),
             Err(_) => Err(ResponseError::InvalidTopicException),
         };
-        let partitions = topic.partition_indexes.iter().filter_map(|&index| {
-            let producers = match checked
-                .and_then(|()| replicas.find(TopicRef::Name(&topic.name), index))
-            {
-                Ok(found) if !seen.insert((found.topic_id, index)) => return None,
-                Ok(found) => found.log.active_producers().map_err(|error| ApiError::from(&error)),
-                Err(error) => Err(error.into()),
-            };
-            let response = PartitionResponse::default().with_partition_index(index);
-            Some(match producers {
-                Ok(entries) => {
-                    response.with_active_producers(entries.iter().map(describe).collect())
-                }
-                Err(error) => response.with_error_code(error.code).with_error_message(error.text()),
-            })
+        topic.partition_indexes.retain(|&index| {
+            let find = |()| Local::find(state, TopicRef::Name(&topic.name), index);
+            let found = checked.map_err(ApiError::from).and_then(find);
+            let is_new = found.as_ref().ok().is_none_or(|it| seen.insert((it.topic().1, index)));
+            wanted.extend(is_new.then(|| found.map(|it| (it, ()))));
+            is_new
         });
+    }
+    let list = |local: Local, ()| local.log().active_producers().map_err(|it| ApiError::from(&it));
+    let mut results = by_disk(state, wanted, |_| Lane::Admin, list).await.into_iter();
+    let topics = request.topics.iter().map(|topic| {
+        let partitions =
+            topic.partition_indexes.iter().zip(&mut results).map(|(&index, producers)| {
+                let response = PartitionResponse::default().with_partition_index(index);
+                match producers {
+                    Ok(entries) => {
+                        response.with_active_producers(entries.iter().map(describe).collect())
+                    }
+                    Err(error) => {
+                        response.with_error_code(error.code).with_error_message(error.text())
+                    }
+                }
+            });
         TopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
     });
     DescribeProducersResponse::default().with_topics(topics.collect())

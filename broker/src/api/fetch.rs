@@ -1,6 +1,7 @@
 //! Fetch: returns log slices, long-polling until enough data is available.
 
 mod job;
+mod progress;
 mod request;
 mod response;
 pub(super) mod session;
@@ -16,6 +17,7 @@ use self::request::{FetchTopic, Request, TopicKey, WIDE};
 use self::session::Session;
 use super::lookup::admit_wait;
 use super::replicated::deadline_after;
+use crate::blocking::{has_room, is_crowded};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply, Reservation};
 use crate::replicas::Replicas;
 use crate::state::BrokerState;
@@ -52,13 +54,13 @@ pub(crate) async fn handle(
     let deadline = deadline_after(if share.is_some() { request.max_wait_ms } else { 0 });
     let mut job =
         Job { state, peer, header, request: &request, deadline, is_arrival: true, is_posing };
+    let is_replica = replicas.is_some() && request.client().is_follower() && !is_posing;
     loop {
         session.collect_changes();
-        let reply = if session.queue.len() > WIDE {
-            state.permits.request.run(|| job.attempt(&mut session)).await
-        } else {
-            state.usage.busy(|| job.attempt(&mut session))
-        };
+        if is_replica && job.is_arrival {
+            progress::record(state, &request, &mut session).await;
+        }
+        let reply = attempt(&mut job, &mut session, is_replica).await?;
         if let Some(reply) = reply {
             if session.id != 0 {
                 *cached = Some(session);
@@ -72,6 +74,36 @@ pub(crate) async fn handle(
             () = peer.remote.finished.notified(), if state.tiering.is_some() => {}
             () = sleep_until(job.deadline) => {}
             reason = peer.gone() => return Err(reason),
+        }
+    }
+}
+
+/// Reads the queued slots on this thread. Followers are few, so they need no room to wait.
+async fn attempt(
+    job: &mut Job<'_>,
+    session: &mut Session,
+    is_replica: bool,
+) -> Result<Option<Reply>, Disconnect> {
+    let Job { state, peer, .. } = *job;
+    loop {
+        let is_gated = || !is_replica && is_crowded();
+        if is_gated() {
+            tokio::select! {
+                biased;
+                () = Box::pin(session.await_room(state)) => {}
+                reason = peer.gone() => return Err(reason),
+            }
+        }
+        if session.queue.len() <= WIDE {
+            return Ok(state.usage.busy(|| job.attempt(session)));
+        }
+        // The room can run out during the wait for a permit.
+        let read = || {
+            let may_read = !is_gated() || session.queued_disks(state).iter().all(has_room);
+            may_read.then(|| job.attempt(session))
+        };
+        if let Some(reply) = state.permits.request.run_cached(read).await {
+            return Ok(reply);
         }
     }
 }

@@ -1,12 +1,19 @@
 //! `InitProducerId`: allocates IDs for idempotent producers.
 
+use std::sync::Arc;
+
+use alluvium_log_manager::Disk;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 use super::codes;
 use crate::store::ProducerIds;
 
-pub(super) fn handle(ids: &ProducerIds, request: &InitProducerIdRequest) -> InitProducerIdResponse {
+pub(super) async fn handle(
+    ids: &Arc<ProducerIds>,
+    disk: &Disk,
+    request: &InitProducerIdRequest,
+) -> InitProducerIdResponse {
     let refused = |error: ResponseError| {
         InitProducerIdResponse::default()
             .with_error_code(error.code())
@@ -16,7 +23,7 @@ pub(super) fn handle(ids: &ProducerIds, request: &InitProducerIdRequest) -> Init
     if request.transactional_id.is_some() {
         return refused(ResponseError::UnsupportedVersion);
     }
-    match ids.allocate() {
+    match ids.allocate(disk).await {
         Ok(id) => InitProducerIdResponse::default()
             .with_error_code(codes::NONE)
             .with_producer_id(ProducerId(id))

@@ -5,7 +5,7 @@ use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{FoundOffset, Isolation, OffsetQuery};
+use alluvium_log_manager::{FoundOffset, Isolation, Lane, OffsetQuery};
 use alluvium_record_format::Timestamp;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::epoch::{self, Served};
 use super::fetch::{MAX_WAIT, isolation};
+use super::lookup::{Local, by_disk};
 use super::{codes, decode, encode, schema_version};
 use crate::access::Access;
 use crate::error::ApiError;
@@ -51,14 +52,8 @@ pub(super) async fn handle(
             reason = peer.gone() => return Err(reason),
         }
     }
-    let respond = || {
-        encode(
-            header,
-            schema_version(header),
-            &respond((state, &peer.access), header.version, &request, searched),
-        )
-    };
-    state.permits.request.run(respond).await
+    let response = respond((state, &peer.access), header.version, &request, searched).await;
+    encode(header, schema_version(header), &response)
 }
 
 fn keys(topic: &ListOffsetsTopic) -> impl Iterator<Item = (TopicRef<'_>, i32)> {
@@ -77,11 +72,12 @@ async fn search_tiered(
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().zip(repeat(topic)));
     for (position, (partition, topic)) in all.enumerate() {
         let (index, timestamp) = (partition.partition_index, partition.timestamp);
-        let tiered = |it: Served<'_>| {
-            Ok(Tiering::affects(it.log, timestamp).then_some((it.topic_id, index)))
-        };
-        let found = epoch::query(context, (&topic.name, index), -1, request.replica_id.0, tiered);
-        let Ok(Some(key)) = found else { continue };
+        let Ok(local) = epoch::find(context, &topic.name, index) else { continue };
+        let follows = matches!(&local, Local::Replica(it) if it.led_since().is_none());
+        if (follows && request.replica_id.0 != -2) || !Tiering::affects(local.log(), timestamp) {
+            continue;
+        }
+        let key = (local.topic().1, index);
         if keys.insert(key) {
             let tiering = Arc::clone(tiering);
             searches.spawn(async move { (position, tiering.offset_for(key, timestamp).await) });
@@ -94,26 +90,31 @@ async fn search_tiered(
     }
 }
 
-fn respond(
+async fn respond(
     context: (&BrokerState, &Access<'_>),
     version: i16,
     request: &ListOffsetsRequest,
     mut searched: HashMap<usize, Searched>,
 ) -> ListOffsetsResponse {
-    let mut searched = (0..).map(|position| searched.remove(&position));
-    let isolation = isolation(request.replica_id.0, request.isolation_level);
+    let mut queries = Vec::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let input = (partition.clone(), searched.remove(&queries.len()));
+            let local = epoch::find(context, &topic.name, partition.partition_index);
+            queries.push(local.map(|local| (local, input)));
+        }
+    }
+    let replica_id = request.replica_id.0;
+    let isolation = isolation(replica_id, request.isolation_level);
+    let query = move |local, (partition, searched): (ListOffsetsPartition, _)| {
+        epoch::query(&local, partition.current_leader_epoch, replica_id, |served| {
+            look_up(served, version, isolation, &partition, searched)
+        })
+    };
+    let mut results = by_disk(context.0, queries, |_| Lane::Read, query).await.into_iter();
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut searched).map(|(partition, searched)| {
-            let name = (topic.name.as_str(), partition.partition_index);
-            let found = epoch::query(
-                context,
-                name,
-                partition.current_leader_epoch,
-                request.replica_id.0,
-                |served| look_up(served, version, isolation, partition, searched),
-            );
-            describe(version, partition, found)
-        });
+        let partitions = topic.partitions.iter().zip(&mut results);
+        let partitions = partitions.map(|(partition, found)| describe(version, partition, found));
         ListOffsetsTopicResponse::default()
             .with_name(topic.name.clone())
             .with_partitions(partitions.collect())
@@ -125,7 +126,7 @@ fn respond(
 type Found = Option<(i64, i64, i32)>;
 
 fn look_up(
-    Served { log, is_settled, .. }: Served<'_>,
+    Served { log, is_settled }: Served<'_>,
     version: i16,
     isolation: Isolation,
     partition: &ListOffsetsPartition,

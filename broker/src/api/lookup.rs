@@ -1,11 +1,12 @@
-//! Finds the partitions that Produce and Fetch requests name, in either mode.
+//! Finds the partitions that requests name, in either mode.
 
 use std::sync::Arc;
 
-use alluvium_log_manager::Log;
+use alluvium_log_manager::{Lane, Log};
 use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 
+use crate::blocking;
 use crate::error::ApiError;
 use crate::replicas::{Partition, Share, TopicRef};
 use crate::state::{BrokerState, Mode};
@@ -13,7 +14,7 @@ use crate::store::Topics;
 use crate::topic::Topic;
 
 /// A partition on this broker.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Local {
     /// The only replica, on a standalone broker.
     Sole(Arc<Topic>, Log),
@@ -60,6 +61,14 @@ impl Local {
         }
     }
 
+    /// Returns the replica, which only a cluster member has.
+    pub(super) fn into_replica(self) -> Result<Arc<Partition>, ApiError> {
+        match self {
+            Self::Sole(..) => Err(ResponseError::NotLeaderOrFollower.into()),
+            Self::Replica(partition) => Ok(partition),
+        }
+    }
+
     /// Returns the topic's name and ID.
     pub(super) fn topic(&self) -> (&str, Uuid) {
         match self {
@@ -90,6 +99,18 @@ pub(super) fn find(topics: &Topics, topic: TopicRef<'_>) -> Result<Arc<Topic>, R
         TopicRef::Id(id) => topics.by_id(id),
     };
     found.ok_or_else(|| topic.unknown())
+}
+
+/// Runs `work` on each partition that is not an error; see [`blocking::by_disk`].
+pub(super) async fn by_disk<I: Send + 'static, T: Send + 'static, E: Send + 'static>(
+    state: &BrokerState,
+    partitions: Vec<Result<(Local, I), E>>,
+    lane: fn(&Log) -> Lane,
+    work: impl Fn(Local, I) -> Result<T, E> + Copy + Send + 'static,
+) -> Vec<Result<T, E>> {
+    let place = |it: (Local, I)| (it.0.log().disk().clone(), lane(it.0.log()), it);
+    let inputs = partitions.into_iter().map(|it| it.map(place).map_err(Err)).collect();
+    blocking::by_disk(inputs, Some(&state.usage), move |(local, input)| work(local, input)).await
 }
 
 /// Allows a request to wait. A standalone broker needs no quota, because the request keeps its

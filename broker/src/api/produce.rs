@@ -1,24 +1,27 @@
 //! Produce: appends records directly from the request buffer, without copying.
 
+mod append;
 pub(super) mod pending;
 mod verify;
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{AppendError, Appended, LeaderRequest, Log, ValidationError};
+use alluvium_log_manager::{AppendError, Appended, Disk, LeaderRequest, Log, ValidationError};
 use alluvium_record_format::{BatchHeader, Codec, Offset, Position, Timestamp, Uuid};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
+use kafka_protocol::messages::{ApiKey, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 
+use super::lookup::Local;
 use crate::error::{ApiError, chain};
 use crate::net::Header;
 use crate::replicas::TopicRef;
+use crate::state::BrokerState;
 use crate::topic::{is_internal, leader_epoch};
 use crate::wire::{Malformed, Reader};
 
@@ -45,6 +48,23 @@ struct TopicData {
 struct PartitionData {
     index: i32,
     records: Option<Range<usize>>,
+}
+
+/// Returns the disk of the first partition, if `prefix` is the start of a Produce request.
+pub(crate) fn first_disk(state: &BrokerState, prefix: &[u8]) -> Option<Disk> {
+    let header =
+        Header::parse(prefix, super::supports).ok().filter(|it| it.key == ApiKey::Produce)?;
+    let mut reader = Reader::new(prefix, header.version >= 9);
+    reader.skip(header.len).ok()?;
+    reader.string().ok()?; // transactional ID
+    reader.skip(6).ok()?; // acks and timeout
+    reader.count().ok()?;
+    let topic = match header.version {
+        13.. => TopicRef::Id(reader.uuid().ok()?),
+        _ => TopicRef::Name(reader.string().ok()??),
+    };
+    reader.count().ok()?;
+    Some(Local::find(state, topic, reader.i32().ok()?).ok()?.log().disk().clone())
 }
 
 impl Request {
@@ -237,7 +257,5 @@ fn record_errors(error: &AppendError) -> Vec<BatchIndexAndErrorMessage> {
     records.iter().map(of).collect()
 }
 
-/// Frame size above which a thread handoff is cheap compared with the append.
-const LARGE: usize = 1 << 20;
 /// Position of the magic byte in every message format.
 const MAGIC_AT: usize = 16;

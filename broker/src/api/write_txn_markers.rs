@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log_manager::{Clock, LeaderRequest, SystemClock};
+use alluvium_log_manager::{Clock, LeaderRequest, Log, SystemClock};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, TxnOutcome,
 };
@@ -11,6 +11,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::codes;
+use super::lookup::{Local, by_disk};
 use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply, ReplyBuilder};
 use crate::replicas::{Commit, Replicas, TopicRef};
@@ -28,22 +29,28 @@ pub(super) async fn handle(
     header: &Header,
     frame: Frame,
 ) -> Result<Reply, Disconnect> {
-    let (mut appends, mut count) = (Appends::new(), 0);
     let checked = peer.access.cluster().map_err(ApiError::from);
-    for marker in read(header, &frame.bytes)? {
-        let topics = appends.entry(marker.producer_id).or_default();
-        for (topic, indexes) in &marker.topics {
-            let results = topics.entry((*topic).to_owned()).or_default();
-            for &index in indexes {
-                let append = |()| state.usage.busy(|| marker.append(replicas, topic, index));
-                let appended = checked.clone().and_then(append);
-                if appended.is_ok() && *topic == crate::topic::OFFSETS_TOPIC {
+    let (markers, mut writes) = (read(header, &frame.bytes)?, Vec::new());
+    for (marker, topics) in &markers {
+        for (topic, indexes) in topics {
+            writes.extend(indexes.iter().map(|&index| {
+                checked.clone()?;
+                Ok((Local::find(state, TopicRef::Name(topic), index)?, *marker))
+            }));
+        }
+    }
+    let (mut appends, count) = (Appends::new(), writes.len());
+    let mut results = by_disk(state, writes, Log::append_lane, append).await.into_iter();
+    for (marker, topics) in markers {
+        let by_topic = appends.entry(marker.producer_id).or_default();
+        for (topic, indexes) in topics {
+            let partitions = by_topic.entry(topic.to_owned()).or_default();
+            for (index, appended) in indexes.into_iter().zip(&mut results) {
+                if appended.is_ok() && topic == crate::topic::OFFSETS_TOPIC {
                     state.groups.reload(index);
                 }
-                results.push((index, appended));
-                tokio::task::consume_budget().await;
+                partitions.push((index, appended));
             }
-            count += indexes.len();
         }
     }
     let share = replicas.limits.admit_wait(count.max(frame.bytes.len() / 64));
@@ -79,16 +86,19 @@ async fn respond(header: &Header, appends: Appends, deadline: Instant) -> Reply 
     reply.finish()
 }
 
-struct Marker<'a> {
+/// The partitions that get a marker, by topic.
+type Targets<'a> = Vec<(&'a str, Vec<i32>)>;
+
+#[derive(Clone, Copy)]
+struct Marker {
     producer_id: i64,
     producer_epoch: ProducerEpoch,
     end: EndTxnMarker,
     transaction_version: i16,
-    topics: Vec<(&'a str, Vec<i32>)>,
 }
 
 /// Decodes the request. `kafka-protocol` lacks version 2.
-fn read<'a>(header: &Header, frame: &'a [u8]) -> Result<Vec<Marker<'a>>, Malformed> {
+fn read<'a>(header: &Header, frame: &'a [u8]) -> Result<Vec<(Marker, Targets<'a>)>, Malformed> {
     let mut reader = Reader::new(frame, true);
     reader.skip(header.len)?;
     reader.list(|reader| {
@@ -102,22 +112,20 @@ fn read<'a>(header: &Header, frame: &'a [u8]) -> Result<Vec<Marker<'a>>, Malform
         let end = EndTxnMarker::new(outcome, reader.i32()?);
         let transaction_version = if header.version >= 2 { reader.i8()?.into() } else { 0 };
         reader.tagged_fields()?;
-        Ok(Marker { producer_id, producer_epoch, end, transaction_version, topics })
+        Ok((Marker { producer_id, producer_epoch, end, transaction_version }, topics))
     })
 }
 
-impl Marker<'_> {
-    fn append(&self, replicas: &Replicas, topic: &str, index: i32) -> Result<Commit, ApiError> {
-        let partition = replicas.find(TopicRef::Name(topic), index)?;
-        let invalid = |error| ApiError::new(ResponseError::InvalidRequest, chain(&error));
-        let producer_id = ProducerId::new(self.producer_id);
-        let mut builder = BatchBuilder::new(BatchSettings::end_txn(
-            Offset::new(0),
-            producer_id,
-            self.producer_epoch,
-        ));
-        builder.append_control(Some(SystemClock.now()), &self.end.into()).map_err(invalid)?;
-        let request = |epoch| LeaderRequest::new(epoch).coordinator(self.transaction_version);
-        Ok(partition.append(builder.finish_mut().map_err(invalid)?, Acks::All, request)?.1)
-    }
+fn append(local: Local, marker: Marker) -> Result<Commit, ApiError> {
+    let partition = local.into_replica()?;
+    let invalid = |error| ApiError::new(ResponseError::InvalidRequest, chain(&error));
+    let producer_id = ProducerId::new(marker.producer_id);
+    let mut builder = BatchBuilder::new(BatchSettings::end_txn(
+        Offset::new(0),
+        producer_id,
+        marker.producer_epoch,
+    ));
+    builder.append_control(Some(SystemClock.now()), &marker.end.into()).map_err(invalid)?;
+    let request = |epoch| LeaderRequest::new(epoch).coordinator(marker.transaction_version);
+    Ok(partition.append(builder.finish_mut().map_err(invalid)?, Acks::All, request)?.1)
 }

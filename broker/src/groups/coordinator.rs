@@ -1,16 +1,18 @@
 //! Loads and unloads offsets partitions, and routes each group to its shard.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Instant;
 
+use alluvium_log_manager::{Lane, Log};
 use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use parking_lot::RwLock;
-use tokio::sync::{Notify, Semaphore};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 use tokio::time::timeout_at;
 
 use super::limits::Limits;
@@ -20,8 +22,6 @@ use super::records::partition_for;
 use super::{Deferred, MAX_STRING_BYTES, Now, OffsetsLog, Outcome, Shard};
 use crate::settings::GroupSettings;
 
-const CONCURRENT_LOADS: usize = 4;
-
 /// The coordinator for the groups in the loaded partitions of `__consumer_offsets`.
 #[doc(alias = "GroupCoordinatorService")]
 #[derive(Debug)]
@@ -30,7 +30,6 @@ pub(crate) struct Coordinator {
     /// Zero until the first partition is loaded.
     partition_count: AtomicI32,
     partitions: RwLock<BTreeMap<i32, Running>>,
-    load_permits: Arc<Semaphore>,
 }
 
 /// A partition and its task. Dropping it fails the waiting requests with `NOT_COORDINATOR`.
@@ -54,7 +53,6 @@ impl Coordinator {
             limits: Limits::new(settings),
             partition_count: AtomicI32::new(0),
             partitions: RwLock::default(),
-            load_permits: Arc::new(Semaphore::new(CONCURRENT_LOADS)),
         }
     }
 
@@ -66,24 +64,26 @@ impl Coordinator {
     pub(crate) fn load(&self, index: i32, count: i32, log: impl OffsetsLog) {
         self.unload(index);
         self.partition_count.store(count, Ordering::Relaxed);
-        let (limits, local) = (Arc::clone(&self.limits), log.log().clone());
-        let replay = move || {
+        let limits = Arc::clone(&self.limits);
+        let replay = move |log: &Log| {
             let belongs = |group: &str| partition_for(group, count) == Some(index);
-            tracing::info_span!("offsets", partition = index)
-                .in_scope(|| Replay::read(&local)?.into_shard(&limits, belongs, now()))
+            let _span = tracing::info_span!("offsets", partition = index).entered();
+            let read = AssertUnwindSafe(|| Replay::read(log)?.into_shard(&limits, belongs, now()));
+            catch_unwind(read).unwrap_or_else(|_panic| Err(anyhow::anyhow!("the replay panicked")))
         };
         let partition = Arc::new(Partition::loading());
-        let (driven, permits) = (Arc::clone(&partition), Arc::clone(&self.load_permits));
+        let driven = Arc::clone(&partition);
         let codec = self.limits.settings.codec;
         let reload = Arc::new(Notify::new());
         let is_outdated = Arc::clone(&reload);
         let task = tokio::spawn(async move {
             loop {
+                // The previous shard's last append may still be running.
+                for lane in [Lane::Append, Lane::Commit] {
+                    log.log().unblock(lane, |_| ()).await;
+                }
                 replicated(log.log(), index).await;
-                let permit = permits.acquire().await;
-                let shard =
-                    spawn_blocking(replay.clone()).await.unwrap_or_else(|panic| Err(panic.into()));
-                drop(permit);
+                let shard = log.log().unblock(Lane::Admin, replay.clone()).await;
                 driven.set(shard.map_err(|error| {
                     tracing::error!(
                         "cannot load the groups in __consumer_offsets-{index}: {error:#}"

@@ -27,7 +27,8 @@ pub(crate) trait OffsetsLog: Send + Sync + 'static {
     ///
     /// Calls never overlap, and need no timeout because requests have their own. The error is sent
     /// to clients, and the coordinator discards the changes. If a failed batch could still be
-    /// committed, the owner must unload or reload the partition.
+    /// committed, the owner must unload or reload the partition. The append must use
+    /// [`Log::unblock`], so that a reload can wait for a cancelled one.
     fn append(&self, batch: Vec<u8>) -> impl Future<Output = Outcome> + Send;
 }
 

@@ -1,23 +1,47 @@
 //! Memory accounting and buffer pooling for in-flight requests.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log_manager::Disk;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::backlog::{Backlog, DiskShare};
 
 /// Limits the total size of all large in-flight frames.
 #[derive(Debug)]
 pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
+    max_bytes: usize,
+    backlogs: Vec<Backlog>,
     pool: Mutex<Vec<BytesMut>>,
 }
 
 impl Budget {
     pub(crate) fn new(max_bytes: u32) -> Self {
-        let permits = usize::try_from(max_bytes).unwrap_or(usize::MAX);
-        let bytes = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
-        Self { bytes, pool: Mutex::default() }
+        let max_bytes =
+            usize::try_from(max_bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+        let bytes = Arc::new(Semaphore::new(max_bytes));
+        Self { bytes, max_bytes, backlogs: Vec::new(), pool: Mutex::default() }
+    }
+
+    /// Divides three quarters of the budget among the backlogs of the disks.
+    pub(crate) fn for_disks(self, disks: &[(PathBuf, Disk)]) -> Self {
+        let backlog =
+            |disk: &Disk| Backlog::new(disk.clone(), self.max_bytes / 4 * 3 / disks.len());
+        Self { backlogs: disks.iter().map(|it| backlog(&it.1)).collect(), ..self }
+    }
+
+    /// Waits until the backlog of `disk` has room for a request.
+    pub(super) async fn admit(&self, disk: &Disk, bytes: u32) -> Option<DiskShare> {
+        self.backlogs.iter().find(|it| it.disk.id() == disk.id())?.admit(bytes).await
+    }
+
+    /// Returns whether `share` holds memory while less than an eighth of the budget is free.
+    pub(crate) fn is_short_for(&self, share: &Reservation) -> bool {
+        share.len() > 0 && self.bytes.available_permits() < self.max_bytes / 8
     }
 
     /// Returns an empty reservation.

@@ -3,13 +3,14 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use alluvium_log_manager::Disk;
 use bytes::BytesMut;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
 use super::budget::{Budget, Reservation};
-use super::{Disconnect, budget};
+use super::{Disconnect, DiskShare, budget};
 use crate::wire::Reader;
 
 /// A request frame without its length prefix.
@@ -18,6 +19,8 @@ pub(crate) struct Frame {
     pub(crate) bytes: BytesMut,
     /// The frame's reservation in the memory budget.
     pub(crate) share: Reservation,
+    /// Set for a large Produce request.
+    pub(crate) disk_share: Option<DiskShare>,
 }
 
 impl Frame {
@@ -69,6 +72,19 @@ impl FrameReader {
         max_bytes: u32,
         timeouts: &Timeouts,
     ) -> Result<Option<Frame>, Disconnect> {
+        self.read_for_disk(stream, budget, max_bytes, timeouts, |_| None).await
+    }
+
+    /// Like [`Self::read`], but a large frame first waits for room in the backlog of the disk that
+    /// `disk_of` finds in its first bytes.
+    pub(crate) async fn read_for_disk<S: AsyncRead + Unpin>(
+        &mut self,
+        stream: &mut S,
+        budget: &Budget,
+        max_bytes: u32,
+        timeouts: &Timeouts,
+        disk_of: impl FnOnce(&[u8]) -> Option<Disk>,
+    ) -> Result<Option<Frame>, Disconnect> {
         let stall = timeouts.stall;
         let Some(size) = self.read_length(stream, timeouts).await? else { return Ok(None) };
         let size = match u32::try_from(size) {
@@ -78,8 +94,17 @@ impl FrameReader {
             _ => return Err(Disconnect::FrameSize { size: i64::from(size), max: max_bytes }),
         };
         let wanted = usize::try_from(size).unwrap_or(usize::MAX);
+        let (mut prefix, mut disk_share) = (BytesMut::new(), None);
+        if wanted > budget::SMALL {
+            prefix.reserve(PREFIX_BYTES);
+            read_between(stream, &mut prefix, PREFIX_BYTES..=PREFIX_BYTES, stall).await?;
+            if let Some(disk) = disk_of(&prefix) {
+                disk_share = budget.admit(&disk, size).await;
+            }
+        }
         let mut share = budget.share();
         let mut bytes = budget.buffer(wanted, &mut share);
+        bytes.extend_from_slice(&prefix);
         let mut granted = wanted.min(budget::SMALL);
         while granted < wanted {
             bytes.reserve(granted - bytes.len());
@@ -92,7 +117,7 @@ impl FrameReader {
         bytes.reserve(with_next - bytes.len());
         read_between(stream, &mut bytes, wanted..=with_next, stall).await?;
         self.take_ahead(&mut bytes, wanted);
-        Ok(Some(Frame { bytes, share }))
+        Ok(Some(Frame { bytes, share, disk_share }))
     }
 
     /// Waits until the next frame begins. This method is cancel safe.
@@ -174,6 +199,8 @@ async fn read_between<S: AsyncRead + Unpin>(
 }
 
 const LENGTH_LEN: usize = 4;
+/// The start of a frame that is searched for its first partition.
+const PREFIX_BYTES: usize = 4 << 10;
 /// Bytes that must arrive within one stall timeout.
 const CHUNK_BYTES: usize = 1 << 20;
 

@@ -9,6 +9,7 @@ use alluvium_metadata::{MetadataImage, PartitionImage};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{PartitionMetadata, TopicPartition};
 use alluvium_segment::Io;
+use parking_lot::Mutex;
 
 use super::offsets::Offsets;
 use crate::cluster::configs::{self, Effective};
@@ -46,7 +47,7 @@ pub(super) struct LocalLogs {
     deferred: BTreeSet<TopicPartition>,
     retry_at: Instant,
     offline_dirs: usize,
-    offsets: Offsets,
+    pub(super) offsets: Arc<Mutex<Offsets>>,
     pub(super) placements: Placements,
 }
 
@@ -79,7 +80,7 @@ impl LocalLogs {
             retry_at: Instant::now(),
             configs: HashMap::new(),
             offline_dirs: 0,
-            offsets: Offsets::default(),
+            offsets: Arc::default(),
             placements: Placements::new(),
             broker,
             replicas,
@@ -99,7 +100,8 @@ impl LocalLogs {
     }
 
     /// Applies all state changes, and as much disk work as fits in one pass.
-    pub(super) fn apply(&mut self, image: &Arc<MetadataImage>) {
+    pub(super) fn apply(&mut self, metadata: &Metadata) {
+        let image = &metadata.image;
         self.advance(image);
         let (mut kept, mut obsolete, mut slow) = (Vec::new(), Vec::new(), Vec::new());
         if Instant::now() >= self.retry_at {
@@ -118,7 +120,7 @@ impl LocalLogs {
         for name in &obsolete {
             self.stop_replica(name);
         }
-        self.update_replicas(image, &kept);
+        self.update_replicas(metadata, &kept);
 
         let with = |fate| slow.iter().filter(move |it| it.1 == Some(fate)).map(|it| &it.0);
         self.remove(Fate::Delete, &with(Fate::Delete).take(DELETIONS_PER_PASS).collect::<Vec<_>>());
@@ -137,9 +139,9 @@ impl LocalLogs {
             created.extend(self.host(image, name));
         }
         if !created.is_empty() {
-            self.update_replicas(image, &created);
+            self.update_replicas(metadata, &created);
         }
-        self.offsets.apply(&self.broker, &self.replicas, image);
+        self.offsets.lock().apply(&self.broker, &self.replicas, metadata);
     }
 
     /// Drops the placements that the controller has received, unless they have changed since.
@@ -147,11 +149,11 @@ impl LocalLogs {
         self.placements.retain(|key, dir| reported.get(key) != Some(dir));
     }
 
-    fn update_replicas(&self, image: &MetadataImage, changed: &[Hosted]) {
-        self.replicas.apply(image, changed);
+    fn update_replicas(&self, metadata: &Metadata, changed: &[Hosted]) {
+        self.replicas.apply(metadata, changed);
         if let Some(tiering) = &self.broker.tiering {
             let replicas = changed.iter().filter_map(|it| self.replicas.partition(&it.partition));
-            replicas.for_each(|replica| tiering.update(image, replica));
+            replicas.for_each(|replica| tiering.update(&metadata.image, replica));
         }
     }
 

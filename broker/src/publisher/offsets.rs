@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_log_manager::Log;
-use alluvium_metadata::MetadataImage;
 use alluvium_record_format::{LeaderEpoch, Uuid};
 use alluvium_recovery::TopicPartition;
 use kafka_protocol::ResponseError;
-use tokio::task::block_in_place;
 use tokio::time::Instant;
 
-use crate::cluster::java_brokers;
+use crate::cluster::{Metadata, java_brokers};
 use crate::groups::{OffsetsLog, Outcome};
 use crate::replicas::{Partition, Replicas};
 use crate::state::BrokerState;
@@ -27,17 +25,15 @@ const COMMIT_WAIT: Duration = Duration::from_mins(1);
 pub(super) struct Offsets {
     /// The topic id, partition count and first leader epoch with which each partition was loaded.
     loaded: BTreeMap<i32, (Uuid, i32, LeaderEpoch)>,
-    image: Option<Arc<MetadataImage>>,
+    latest: Option<Metadata>,
 }
 
 impl Offsets {
-    /// Loads and unloads partitions. The data plane must already have received `image`.
-    pub(super) fn apply(
-        &mut self,
-        broker: &BrokerState,
-        replicas: &Replicas,
-        image: &Arc<MetadataImage>,
-    ) {
+    /// Loads and unloads partitions by the newest metadata so far. Call this after role changes.
+    pub(super) fn apply(&mut self, broker: &BrokerState, replicas: &Replicas, metadata: &Metadata) {
+        let old = self.latest.take();
+        let latest = old.as_ref().filter(|it| it.end > metadata.end).unwrap_or(metadata);
+        let image = &self.latest.insert(latest.clone()).image;
         let mut previous = std::mem::take(&mut self.loaded);
         if let (Some(topic), None) = (image.topic(OFFSETS_TOPIC), java_brokers(image).next()) {
             let count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
@@ -55,7 +51,7 @@ impl Offsets {
             broker.groups.unload(index);
         }
         // After loading, because a reload discards queued deletions.
-        let Some(old) = self.image.replace(Arc::clone(image)) else { return };
+        let Some(old) = old.map(|it| it.image) else { return };
         for id in image.changed_topics(&old) {
             if let (Some(deleted), None) = (old.topic_by_id(id), image.topic_by_id(id)) {
                 broker.groups.topic_deleted(deleted.name(), id);
@@ -74,7 +70,7 @@ impl ReplicatedLog {
     fn find(broker: &BrokerState, replicas: &Replicas, index: i32) -> Option<Self> {
         let name = TopicPartition::new(OFFSETS_TOPIC, index);
         let partition = replicas.partition(&name)?;
-        let epoch = partition.leader(-1).ok()?.first_epoch();
+        let epoch = partition.led_since()?;
         Some(Self { partition, log: broker.manager.log(&name).ok()?, epoch })
     }
 }
@@ -85,7 +81,9 @@ impl OffsetsLog for ReplicatedLog {
     }
 
     async fn append(&self, mut batch: Vec<u8>) -> Outcome {
-        let appended = block_in_place(|| self.partition.append_internal(&mut batch, self.epoch));
+        let (partition, epoch) = (Arc::clone(&self.partition), self.epoch);
+        let append = move |_: &Log| partition.append_internal(&mut batch, epoch);
+        let appended = self.log.unblock(self.log.append_lane(), append).await;
         let commit = appended.map_err(|error| match ResponseError::try_from_code(error.code) {
             Some(ResponseError::NotEnoughReplicas) => ResponseError::CoordinatorNotAvailable,
             _ => ResponseError::NotCoordinator,

@@ -10,6 +10,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
 use super::Partition;
+use crate::blocking::{await_room, charged_to};
 use crate::error::ApiError;
 
 /// An append that the ISR may not have replicated yet.
@@ -100,7 +101,9 @@ impl Partition {
         loop {
             // Created first, so that it receives a notification sent during the check.
             let progress = self.progress.notified();
-            if let Some(done) = check()? {
+            // A thread that waits for the disk can hold the replica's locks.
+            await_room(self.log.disk()).await;
+            if let Some(done) = charged_to(self.log.disk(), &check)? {
                 return Ok(done);
             }
             timeout_at(deadline, progress)

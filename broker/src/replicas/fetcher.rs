@@ -1,28 +1,33 @@
-//! The follower's fetch loop: one task and one connection per leader.
+//! The follower's fetch loop, which has one connection to a leader.
 
 mod offsets;
 mod response;
+mod router;
 mod session;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_replication::{FetchOutcome, FetchResponse};
+use alluvium_log_manager::Lane;
+use alluvium_replication::{FetchOutcome, FetchPosition, FetchResponse, ReplicationError};
 use anyhow::Context;
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::ReplicaState;
 use kafka_protocol::messages::{ApiKey, BrokerId};
 use kafka_protocol::protocol::Encodable;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::{block_in_place, yield_now};
+use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::response::Response;
+use self::response::{Owned, Response};
+use self::router::Activity;
+pub(super) use self::router::run;
 use self::session::Session;
 use super::partition::Key;
 use super::throttle::Quota;
 use super::{Partition, RemoteTier, ReplicaSettings, Replicas, metrics};
+use crate::blocking::by_disk;
 use crate::cluster::{Cluster, Connection, check};
 use crate::error::code_name;
 
@@ -30,13 +35,14 @@ use crate::error::code_name;
 const VERSION: i16 = 15;
 /// How long a new partition waits for an idle long poll before the fetcher abandons the poll.
 const NEW_PARTITION_WAIT: Duration = Duration::from_millis(50);
-/// Appended bytes after which the fetcher yields its runtime thread.
-const MAX_TURN_BYTES: usize = 1 << 20;
 
-/// Replicates from `leader`. `updates` delivers the partitions that it gained or lost.
-pub(super) async fn run(
+type Applied = Result<FetchOutcome, ReplicationError>;
+
+/// Fetches the partitions that `updates` delivers, until that channel closes.
+async fn replicate(
     replicas: Arc<Replicas>,
     leader: i32,
+    activity: Activity,
     updates: UnboundedReceiver<Arc<Partition>>,
 ) {
     let Replicas { cluster, manager, tiering, quotas, .. } = &*replicas;
@@ -47,6 +53,7 @@ pub(super) async fn run(
         quota: &quotas.follower,
         tiering: tiering.as_deref(),
         leader,
+        activity: &activity,
         settings,
         updates,
         session,
@@ -55,7 +62,7 @@ pub(super) async fn run(
         is_idle: true,
     };
     let (mut connection, mut failures, mut offline_dirs) = (None, 0_u32, 0);
-    loop {
+    while !fetcher.updates.is_closed() {
         fetcher.take_updates();
         // One more fetch for a replica on a failed disk could return it to the ISR.
         let offline_now = manager.offline_dirs().len();
@@ -65,7 +72,7 @@ pub(super) async fn run(
         if !fetcher.session.has_work(fetcher.quota) {
             let retry = fetcher.session.next_retry();
             connection = connection.filter(|_| retry.is_some());
-            fetcher.pause(retry).await;
+            activity.idle(fetcher.pause(retry)).await;
             continue;
         }
         match fetcher.fetch(connection.take()).await {
@@ -76,7 +83,8 @@ pub(super) async fn run(
                 if failures.is_power_of_two() {
                     tracing::warn!(leader, failures, "cannot fetch from the leader: {error:#}");
                 }
-                fetcher.pause(Some(Instant::now() + settings.backoff(failures))).await;
+                let retry = Instant::now() + settings.backoff(failures);
+                activity.idle(fetcher.pause(Some(retry))).await;
             }
         }
     }
@@ -87,6 +95,7 @@ struct Fetcher<'a> {
     quota: &'a Quota,
     tiering: Option<&'a dyn RemoteTier>,
     leader: i32,
+    activity: &'a Activity,
     settings: ReplicaSettings,
     updates: UnboundedReceiver<Arc<Partition>>,
     /// Updates to apply before the next request.
@@ -109,7 +118,7 @@ impl Fetcher<'_> {
         tokio::select! {
             Some(partition) = self.updates.recv() => self.received.push(partition),
             () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {}
-            else => std::future::pending().await,
+            else => {}
         }
     }
 
@@ -120,36 +129,33 @@ impl Fetcher<'_> {
     ) -> anyhow::Result<Option<Connection>> {
         let mut connection = match connection {
             Some(connection) => connection,
-            None => self.connect().await?,
+            None => self.activity.idle(self.connect()).await?,
         };
         let Some(body) = self.exchange(&mut connection).await? else { return Ok(None) };
         let response = Response::read(&body).context("malformed response")?;
         check(response.error_code)?;
-        let (mut out_of_range, mut turn_bytes) = (Vec::new(), 0);
+        let mut out_of_range = Vec::new();
+        let outcomes = self.apply(&body, &response.partitions).await;
         self.is_idle = true;
-        for (key, result) in response.partitions {
-            if self.apply(key, result) == Some(FetchOutcome::OutOfRange) {
+        for ((key, result), outcome) in response.partitions.into_iter().zip(outcomes) {
+            if self.schedule(key, result, outcome) == Some(FetchOutcome::OutOfRange) {
                 out_of_range.extend(self.session.sent(key));
             }
             if let FetchResponse::Records { batches, high_watermark, .. } = result {
                 self.session.count(key, (batches.len(), high_watermark), self.quota);
             }
-            if let FetchResponse::Records { batches: batches @ [_, ..], .. } = result {
+            if let FetchResponse::Records { batches: [_, ..], .. } = result {
                 self.is_idle = false;
                 self.session.note_served(key);
-                turn_bytes += batches.len();
-            }
-            if turn_bytes > MAX_TURN_BYTES {
-                turn_bytes = 0;
-                yield_now().await;
             }
         }
         if !out_of_range.is_empty() {
             let (node_id, limit) = (self.cluster.node_id, self.settings.socket_timeout);
-            for (key, range) in
-                offsets::list(&mut connection, node_id, &out_of_range, limit).await?
-            {
-                self.apply(key, range);
+            let ranges = offsets::list(&mut connection, node_id, &out_of_range, limit);
+            let ranges = self.activity.idle(ranges).await?;
+            let outcomes = self.apply(&body, &ranges).await;
+            for ((key, range), outcome) in ranges.into_iter().zip(outcomes) {
+                self.schedule(key, range, outcome);
             }
         }
         self.session.advance(response.session_id);
@@ -166,7 +172,7 @@ impl Fetcher<'_> {
         Ok(self.cluster.connect(&address, &client_id).await?)
     }
 
-    /// Returns the response body, or `None` if the request was abandoned for a new partition.
+    /// Returns the response body, or `None` if the request was abandoned.
     async fn exchange(&mut self, connection: &mut Connection) -> anyhow::Result<Option<Bytes>> {
         let replica = ReplicaState::default()
             .with_replica_id(BrokerId(self.cluster.node_id))
@@ -176,6 +182,14 @@ impl Fetcher<'_> {
             .next_request()
             .with_replica_state(replica)
             .encode(&mut self.request, VERSION)?;
+        // The positions are outdated if other fetchers have taken over.
+        if self.updates.is_closed() {
+            return Ok(None);
+        }
+        self.activity.idle(self.send(connection)).await
+    }
+
+    async fn send(&mut self, connection: &mut Connection) -> anyhow::Result<Option<Bytes>> {
         let limit = self.settings.socket_timeout + self.settings.fetch_wait;
         let mut response = pin!(connection.exchange(ApiKey::Fetch, VERSION, &self.request, limit));
         loop {
@@ -193,22 +207,29 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Applies one partition's result and schedules its next fetch.
-    fn apply(&mut self, key: Key, result: FetchResponse<'_>) -> Option<FetchOutcome> {
+    /// Applies the results on the threads of their disks. Any records must be a part of `body`.
+    async fn apply(&self, body: &Bytes, results: &[(Key, FetchResponse<'_>)]) -> Vec<Applied> {
+        let items = results.iter().map(|&(key, result)| {
+            let (partition, sent) = self.session.sent(key).ok_or(Ok(FetchOutcome::Stale))?;
+            // A truncation syncs.
+            let is_append = matches!(result, FetchResponse::Records { .. });
+            let lane = if is_append { partition.log.append_lane() } else { Lane::Commit };
+            Ok((partition.log.disk().clone(), lane, (partition, sent, Owned::new(body, result))))
+        });
+        let calls = by_disk(items.collect(), None, |(partition, sent, result)| {
+            apply(&partition, &sent, &result)
+        });
+        calls.await
+    }
+
+    /// Schedules a partition's next fetch, after its result was applied.
+    fn schedule(
+        &mut self,
+        key: Key,
+        result: FetchResponse<'_>,
+        outcome: Applied,
+    ) -> Option<FetchOutcome> {
         let (partition, sent) = self.session.sent(key)?;
-        let handle = || partition.replica.handle_fetch_response(&sent, result);
-        // Truncating or moving the log start offset may wait for the disk or the cleaner.
-        let outcome = match result {
-            FetchResponse::Records { log_start_offset, .. }
-                if log_start_offset <= sent.log_start_offset =>
-            {
-                handle()
-            }
-            FetchResponse::Error(_) => handle(),
-            _ => block_in_place(handle),
-        };
-        let outcome = outcome.map_err(|error| partition.fail_over(error));
-        partition.publish();
         if let (Ok(FetchOutcome::MovedToTieredStorage), Some(tiering)) = (&outcome, self.tiering) {
             tiering.offset_moved(&partition, sent);
         }
@@ -238,4 +259,12 @@ impl Fetcher<'_> {
         }
         outcome.ok()
     }
+}
+
+/// Applies one partition's result. Blocks on the disk.
+fn apply(partition: &Partition, sent: &FetchPosition, result: &Owned) -> Applied {
+    let outcome = partition.replica.handle_fetch_response(sent, result.get());
+    let outcome = outcome.map_err(|error| partition.fail_over(error));
+    partition.publish();
+    outcome
 }

@@ -10,10 +10,10 @@ use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionDa
 use kafka_protocol::messages::{AlterPartitionRequest, BrokerId, alter_partition_response};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::partition::Key;
-use super::{Partition, Replicas, metrics};
+use super::{DiskReplicas, Partition, Replicas, metrics};
 use crate::cluster::{Cluster, wire_id};
 use crate::error::{chain, code_name};
 
@@ -55,29 +55,30 @@ impl Proposals {
     }
 }
 
-/// Checks every partition for lagging followers and refreshes the gauges.
-pub(super) async fn review_periodically(replicas: Arc<Replicas>) {
+/// Checks one disk's partitions for lagging followers and refreshes the gauges.
+pub(super) async fn review_periodically(replicas: Arc<Replicas>, own: Arc<DiskReplicas>) {
     loop {
-        let mut census = metrics::Census::default();
-        for partition in replicas.all() {
+        let (mut census, mut total) = <(metrics::Census, metrics::Census)>::default();
+        for partition in replicas.on_disk(&own.disk) {
             partition.review();
             census.count(&partition);
         }
-        census.publish();
-        sleep(replicas.settings.review_interval()).await;
+        *own.census.lock() = census;
+        replicas.disks.lock().values().for_each(|it| total.include(&it.census.lock()));
+        total.publish();
+        timeout(replicas.settings.review_interval(), own.review.notified()).await.ok();
     }
 }
 
 /// Sends the queued proposals, one request at a time. Later proposals form the next batch.
-pub(super) async fn send_proposals(replicas: Arc<Replicas>) {
-    let Replicas { cluster, proposals, .. } = &*replicas;
+pub(super) async fn send_proposals(cluster: Arc<Cluster>, proposals: Arc<Proposals>) {
     loop {
         let batch = proposals.take();
         if batch.is_empty() {
             proposals.notify.notified().await;
             continue;
         }
-        let committed = send(cluster, &batch).await.unwrap_or_else(|error| {
+        let committed = send(&cluster, &batch).await.unwrap_or_else(|error| {
             tracing::warn!(error, partitions = batch.len(), "cannot change the ISR; retrying");
             0
         });

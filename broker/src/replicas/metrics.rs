@@ -76,6 +76,14 @@ impl Census {
         }
     }
 
+    pub(super) fn include(&mut self, other: &Self) {
+        self.partitions += other.partitions;
+        self.leaders += other.leaders;
+        self.under_replicated += other.under_replicated;
+        self.under_min_isr += other.under_min_isr;
+        self.max_lag = self.max_lag.max(other.max_lag);
+    }
+
     #[expect(clippy::cast_precision_loss, reason = "a gauge needs no exact value")]
     pub(super) fn publish(&self) {
         gauge!(PARTITIONS).set(self.partitions);

@@ -1,7 +1,7 @@
 //! A local replica: its state machine, and the requests that wait for it to change.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::{Duration, Instant};
 
 use alluvium_log_manager::Log;
@@ -48,6 +48,12 @@ pub(crate) struct Partition {
     pub(super) progress: Notify,
     /// The leader epoch and high watermark before the last state change as the leader.
     pub(super) last_led: Mutex<Option<(LeaderEpoch, Offset)>>,
+    /// The end offset of the applied metadata. Held during a role change, and so during I/O.
+    pub(super) applied_end: Mutex<i64>,
+    /// The applied partition epoch.
+    partition_epoch: AtomicI32,
+    /// A copy of the leader's first epoch, because a stalled disk can hold the role lock.
+    led_since: Mutex<Option<LeaderEpoch>>,
     /// The sides on which this replica counts towards a throttle.
     pub(super) throttled: Sides<AtomicBool>,
     /// Whether the metadata has this replica in the ISR.
@@ -90,6 +96,9 @@ impl Partition {
             replica,
             progress: Notify::new(),
             last_led: Mutex::default(),
+            applied_end: Mutex::default(),
+            partition_epoch: AtomicI32::new(-1),
+            led_since: Mutex::default(),
             throttled: Sides::default(),
             is_in_sync: AtomicBool::new(false),
             awaiting: Mutex::default(),
@@ -108,6 +117,16 @@ impl Partition {
         known_epoch: i32,
     ) -> Result<Leader<'_, ManagedLog>, ReplicationError> {
         self.replica.leader(epoch_of(known_epoch))
+    }
+
+    /// Returns the epoch since which this replica leads, as of the last completed role change.
+    pub(crate) fn led_since(&self) -> Option<LeaderEpoch> {
+        *self.led_since.lock()
+    }
+
+    /// Returns whether `state` is newer than the last completed role change.
+    pub(crate) fn is_behind(&self, state: &PartitionImage) -> bool {
+        self.partition_epoch.load(Ordering::Relaxed) < state.partition_epoch
     }
 
     /// Returns the leader and its epoch if this replica is a follower.
@@ -133,6 +152,9 @@ impl Partition {
             Ok(role) => tracing::debug!(partition = %self.name, ?role, ?state, "applied state"),
             Err(error) => self.report("change the replica's role", &error),
         }
+        let led_since = self.replica.leader(None).ok().map(|it| it.first_epoch());
+        *self.led_since.lock() = led_since;
+        self.partition_epoch.fetch_max(state.partition_epoch, Ordering::Relaxed);
         self.wake(true);
         self.propose();
     }
@@ -150,6 +172,7 @@ impl Partition {
 
     pub(super) fn stop(&self) {
         self.replica.stop();
+        *self.led_since.lock() = None;
         self.wake(true);
     }
 

@@ -87,6 +87,18 @@ pub(crate) struct Found {
 }
 
 impl Partition {
+    /// Records a follower's progress and locates its next batch, so that the read does not wait.
+    pub(crate) fn prepare_fetch(
+        self: &Arc<Self>,
+        at: &FetchPartition,
+        client: Client,
+    ) -> Result<(), ApiError> {
+        let quota = (&Quota::default(), 0);
+        let read =
+            Read { client, max_bytes: 1, is_first: true, is_arrival: true, quota, is_near: None };
+        self.fetch(at, read).map(drop)
+    }
+
     /// Reads for a consumer or follower.
     pub(crate) fn fetch(
         self: &Arc<Self>,

@@ -57,7 +57,9 @@ impl Replicas {
             let Some(topic) = topic.in_image(&image) else { return false };
             // By ID, because the replica of a deleted topic can still have the name.
             topic.partition(index).is_some_and(|it| it.leader == Some(self.cluster.node_id))
-                && !self.find(TopicRef::Id(topic.id()), index).is_ok_and(|it| it.leader(-1).is_ok())
+                && !self
+                    .find(TopicRef::Id(topic.id()), index)
+                    .is_ok_and(|it| it.led_since().is_some())
         };
         if partitions.any(is_coming) {
             let mut created = self.created_end.subscribe();

@@ -20,10 +20,6 @@ use crate::state::{BrokerState, Mode};
 use crate::tiered::RemoteReads;
 use crate::{api, observe};
 
-/// Request bytes after which a connection yields its runtime thread. tokio's own budget counts
-/// socket operations, which lets a pipelining producer append many megabytes in one turn.
-const MAX_TURN_BYTES: usize = 512 << 10;
-
 /// How long closing waits for room in the send buffer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -63,7 +59,6 @@ async fn serve_requests(
     let [idle, stall] =
         [state.settings.max_idle_ms, state.settings.stall_ms].map(Duration::from_millis);
     let (timeouts, max_bytes) = (Timeouts { idle, stall }, state.settings.max_request_bytes);
-    let mut turn_bytes = 0_usize;
     let (mut pipeline, mut session) = (Pipeline::default(), None);
     let mut stop = stopping.clone();
     loop {
@@ -79,12 +74,12 @@ async fn serve_requests(
             }
             send(stream, &mut sender, pipeline.take_settled(&state, local).await?, stall).await?;
         }
+        let disk = |prefix: &[u8]| api::first_disk(&state, prefix);
         let next = tokio::select! {
-            next = reader.read(stream, &state.budget, max_bytes, &timeouts) => next?,
+            next = reader.read_for_disk(stream, &state.budget, max_bytes, &timeouts, disk) => next?,
             _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
         };
         let Some(frame) = next else { break };
-        turn_bytes = turn_bytes.saturating_add(frame.bytes.len());
         let header = Header::parse(&frame.bytes, api::supports)?;
         while let Mode::Cluster { replicas, .. } = &state.mode
             && header.key != ApiKey::Produce
@@ -113,10 +108,6 @@ async fn serve_requests(
         }
         // Release only after sending, to apply backpressure to clients that do not read responses.
         drop(share);
-        if turn_bytes >= MAX_TURN_BYTES {
-            turn_bytes = 0;
-            tokio::task::yield_now().await;
-        }
     }
     Ok(())
 }
@@ -134,8 +125,7 @@ async fn dispatch(
         Mode::Cluster { cluster, .. } if cluster.has_failed() => Err(Disconnect::Stopping),
         mode if header.key == ApiKey::Produce => {
             observe::requested(header.key);
-            let pending =
-                PendingProduce::start(state, &peer.access, header, &mut frame.bytes).await?;
+            let pending = PendingProduce::start(state, &peer.access, header, &mut frame).await?;
             state.budget.recycle(frame.bytes);
             if let Mode::Standalone(_) = mode {
                 let response = pending.map(|it| it.respond(state, peer.local)).transpose()?;

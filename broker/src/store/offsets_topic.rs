@@ -3,7 +3,6 @@
 use alluvium_log_manager::{LeaderRequest, Log, ReadOptions, StartReport};
 use kafka_protocol::ResponseError;
 use tokio::sync::OnceCell;
-use tokio::task::spawn_blocking;
 
 use super::{Standalone, Topics};
 use crate::blocking::Pool;
@@ -125,13 +124,12 @@ impl OffsetsLog for LocalLog {
     }
 
     async fn append(&self, mut batch: Vec<u8>) -> Outcome {
-        let log = self.0.clone();
-        let appended = spawn_blocking(move || {
-            log.append_as_leader(&mut batch, LeaderRequest::new(leader_epoch(&log)))?;
+        let appended = self.0.unblock(self.0.append_lane(), move |log| {
+            log.append_as_leader(&mut batch, LeaderRequest::new(leader_epoch(log)))?;
             log.increment_high_watermark(log.log_end_offset())?;
             anyhow::Ok(())
         });
-        appended.await.unwrap_or_else(|panic| Err(panic.into())).map_err(|error| {
+        appended.await.map_err(|error| {
             tracing::error!("cannot append to {OFFSETS_TOPIC}: {error:#}");
             ResponseError::CoordinatorNotAvailable
         })

@@ -1,16 +1,20 @@
 //! Allocation of unique producer IDs.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
-use alluvium_log_manager::Clock;
+use alluvium_log_manager::{Clock, Disk, Lane};
 use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
 /// Allocates IDs in blocks. A block's end is persisted before any of its IDs is used.
 #[derive(Debug)]
 pub(crate) struct ProducerIds {
     path: PathBuf,
+    /// Never held during I/O.
     state: Mutex<State>,
 }
 
@@ -31,22 +35,49 @@ impl ProducerIds {
         Ok(Self { path, state: Mutex::new(State { next, block_end: next }) })
     }
 
-    /// Allocates the next ID.
-    pub(crate) fn allocate(&self) -> Result<i64, FileError> {
+    /// Allocates the next ID. Reserves the next block early, so that it outlasts a stall of `disk`.
+    pub(crate) async fn allocate(self: &Arc<Self>, disk: &Disk) -> Result<i64, FileError> {
+        let reserve = || {
+            let ids = Arc::clone(self);
+            disk.run_in_order(Lane::Commit, Arc::as_ptr(self).addr(), move || ids.reserve())
+        };
+        loop {
+            let Some((id, left)) = self.take() else {
+                reserve().await?;
+                continue;
+            };
+            if left == BLOCK / 2 {
+                // A lasting error is reported at the end of the block.
+                drop(timeout(EARLY_WAIT, reserve().uncancellable()).await);
+            }
+            return Ok(id);
+        }
+    }
+
+    /// Returns a reserved ID, and the number that are left.
+    fn take(&self) -> Option<(i64, i64)> {
         let mut state = self.state.lock();
-        if state.next >= state.block_end {
-            let end = state.next.saturating_add(BLOCK);
+        let id = Some(state.next).filter(|it| *it < state.block_end || *it == i64::MAX)?;
+        state.next = id.saturating_add(1);
+        Some((id, state.block_end - state.next))
+    }
+
+    /// Persists another block, unless most of one is left. Calls must not overlap.
+    pub(crate) fn reserve(&self) -> Result<(), FileError> {
+        let State { next, block_end } = *self.state.lock();
+        if block_end - next <= BLOCK / 2 {
+            let end = block_end.saturating_add(BLOCK);
             let mut properties = Properties::new();
             properties.set(KEY, end.to_string());
             replace_file(&Io::new(), &self.path, properties.to_text().as_bytes())?;
-            state.block_end = end;
+            self.state.lock().block_end = end;
         }
-        let id = state.next;
-        state.next = id.saturating_add(1);
-        Ok(id)
+        Ok(())
     }
 }
 
+/// How long a request that already has its ID waits for the next block.
+const EARLY_WAIT: Duration = Duration::from_millis(100);
 const KEY: &str = "next";
 const BLOCK: i64 = 1000;
 
@@ -57,15 +88,17 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn ids_are_not_reused_after_a_crash() {
-        let disk = tempfile::tempdir().unwrap();
+    #[tokio::test]
+    async fn ids_are_not_reused_after_a_crash() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), Disk::of(0));
         let clock = ManualClock::new(Timestamp::new(5_000));
-        let first = ProducerIds::open(disk.path(), &clock).unwrap();
-        assert_eq!((first.allocate().unwrap(), first.allocate().unwrap()), (5_000, 5_001));
-        drop(first);
-        clock.set(Timestamp::new(0));
-        let second = ProducerIds::open(disk.path(), &clock).unwrap();
-        assert_eq!(second.allocate().unwrap(), 6_000);
+        let open = || Arc::new(ProducerIds::open(dir.path(), &clock).unwrap());
+        for expected in [5_000..5_002, 6_000..7_002, 8_000..8_001] {
+            let ids = open();
+            for id in expected {
+                assert_eq!(ids.allocate(&disk).await.unwrap(), id);
+            }
+            clock.set(Timestamp::new(0));
+        }
     }
 }

@@ -26,6 +26,7 @@ mod replication;
 mod restart;
 mod secured;
 mod slow_disk;
+mod stalls;
 mod state_files;
 mod tiered;
 mod tls;

@@ -4,6 +4,7 @@ mod fixture;
 mod follower;
 mod leader;
 mod sessions;
+mod stalls;
 mod throttles;
 mod transactions;
 mod trouble;

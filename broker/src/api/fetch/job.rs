@@ -9,12 +9,14 @@ use alluvium_record_format::Offset;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
+use super::progress::Progress;
 use super::request::{Request, TopicKey};
 use super::session::{Session, Slot};
 use super::{at_least_0, isolation, response};
 use crate::api::epoch;
 use crate::api::leader_hints::LeaderHints;
 use crate::api::lookup::Local;
+use crate::blocking::charged_to;
 use crate::error::ApiError;
 use crate::net::{Header, Peer, Reply};
 use crate::replicas::{Changes, Client, FetchPartition, Found, Read, Throttled, diverging};
@@ -63,6 +65,11 @@ impl Job<'_> {
         pass.outcomes.reserve_exact(session.queue.len());
         session.queue.retain(|&at| {
             let Some(slot) = &mut session.slots[at] else { return false };
+            if session.disks.is_late(slot) {
+                let error = || (at, Err(ResponseError::ReplicaNotAvailable.into()));
+                pass.outcomes.extend(self.request.is_full().then(error));
+                return true;
+            }
             let outcome = self.read(slot, (&session.changes, at), &mut pass);
             let is_news = outcome.as_ref().map_or(true, |found| {
                 found.slice().is_some()
@@ -76,7 +83,8 @@ impl Job<'_> {
                 pass.outcomes.push((at, outcome));
             }
             // A slot that changed during the wait stays queued for the next request to report.
-            slot.is_queued = is_news || is_behind || !self.is_arrival;
+            let is_reported = self.is_arrival && slot.progress != Progress::Deferred;
+            slot.is_queued = is_news || is_behind || !is_reported;
             slot.is_queued
         });
         let now = Instant::now();
@@ -134,26 +142,27 @@ impl Job<'_> {
         let limit = at_least_0(self.request.max_bytes).min(self.state.settings.max_fetch_bytes);
         let max_bytes = at_least_0(slot.position.max_bytes).min(limit.saturating_sub(pass.bytes));
         let (log, is_first) = (local.log(), pass.bytes == 0);
-        let found =
-            if let (Local::Replica(partition), Some(replicas)) = (local, self.state.replicas()) {
-                slot.watch.get_or_insert_with(|| Arc::clone(partition).watch(changes, at, client));
-                let image = pass.racks.as_ref();
-                let is_near = |id| image.is_some_and(|image| self.is_in_rack(image, id));
-                let is_leader_near = is_near(self.state.identity.node_id);
-                let read = Read {
-                    client,
-                    quota: (&replicas.quotas.leader, pass.throttled_bytes),
-                    is_near: (image.is_some() && !is_leader_near).then_some(&is_near),
-                    max_bytes,
-                    is_first,
-                    is_arrival: self.is_arrival,
-                };
-                partition.fetch(&slot.position, read)
-            } else {
-                slot.changed = Some(log.changed(log.version()));
-                let visible = isolation(self.request.replica_id, self.request.isolation_level);
-                read_sole(log, &slot.position, visible, max_bytes, is_first)
+        let found = if let (Local::Replica(partition), Some(replicas)) =
+            (local, self.state.replicas())
+        {
+            slot.watch.get_or_insert_with(|| Arc::clone(partition).watch(changes, at, client));
+            let image = pass.racks.as_ref();
+            let is_near = |id| image.is_some_and(|image| self.is_in_rack(image, id));
+            let is_leader_near = is_near(self.state.identity.node_id);
+            let read = Read {
+                client,
+                quota: (&replicas.quotas.leader, pass.throttled_bytes),
+                is_near: (image.is_some() && !is_leader_near).then_some(&is_near),
+                max_bytes,
+                is_first,
+                is_arrival: self.is_arrival && slot.progress == Progress::Due,
             };
+            charged_to(log.disk(), || partition.fetch(&slot.position, read))
+        } else {
+            slot.changed = Some(log.changed(log.version()));
+            let visible = isolation(self.request.replica_id, self.request.isolation_level);
+            charged_to(log.disk(), || read_sole(log, &slot.position, visible, max_bytes, is_first))
+        };
         let found = found.or_else(|error| {
             let (at, response) = (&slot.position, (pass.bytes, limit));
             let wanted = Wanted { topic_id: local.topic().1, log, at, client, response };
@@ -198,7 +207,9 @@ impl Job<'_> {
             let found = outcome.as_ref().ok().filter(|found| found.diverging.is_none());
             slot.sent = found.map(offsets);
             if let Some((local, slice)) = slot.local.as_ref().zip(found.and_then(Found::slice)) {
-                self.peer.readers.note(local.topic().1, slot.position.partition, slice);
+                let note =
+                    || self.peer.readers.note(local.topic().1, slot.position.partition, slice);
+                charged_to(local.log().disk(), note);
             }
             let Some(found) = found.filter(|found| found.size() > 0) else { continue };
             served.extend((session.id != 0).then_some(*at));

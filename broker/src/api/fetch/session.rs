@@ -4,21 +4,24 @@
 //! client that reconnects gets `FETCH_SESSION_ID_NOT_FOUND` and sends a full fetch. On a
 //! standalone broker, every session lasts for one request.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use alluvium_log_manager::Changed;
+use alluvium_log_manager::{Changed, Disk};
 use alluvium_metadata::Acls;
 use kafka_protocol::ResponseError;
 
+use super::progress::{Disks, Progress};
 use super::request::{Request, TopicKey};
 use crate::api::lookup::Local;
+use crate::blocking::await_room;
 use crate::replicas::{
     Changes, Client, FetchPartition, Replicas, Share, Watch, next_session_epoch,
 };
+use crate::state::BrokerState;
 
 /// The partitions that a client fetches.
 #[derive(Debug)]
@@ -36,6 +39,7 @@ pub(crate) struct Session {
     /// The slots to read next, in order.
     pub(super) queue: Vec<usize>,
     pub(super) changes: Arc<Changes>,
+    pub(super) disks: Disks,
     /// Shares of the session quota and the partition quota.
     shares: (Share, Share),
 }
@@ -54,6 +58,16 @@ pub(super) struct Slot {
     /// The high watermark and log start offset that the client knows.
     pub(super) sent: Option<(i64, i64)>,
     pub(super) is_queued: bool,
+    pub(super) progress: Progress,
+}
+
+impl Slot {
+    /// Finds the local replica ahead of the read, which reports any error.
+    pub(super) fn resolve(&mut self, state: &BrokerState) {
+        if self.local.is_none() {
+            self.local = Local::find(state, self.topic.as_ref(), self.position.partition).ok();
+        }
+    }
 }
 
 impl Session {
@@ -71,6 +85,7 @@ impl Session {
             by_key: HashMap::new(),
             queue: Vec::with_capacity(count),
             changes: Arc::default(),
+            disks: Disks::default(),
             shares: Default::default(),
         };
         session.update(request, replicas.is_some());
@@ -115,10 +130,32 @@ impl Session {
         self.changes.drain(|at| enqueue(&mut self.slots, &mut self.queue, at));
     }
 
+    /// Waits until another thread may wait for the disk of each queued slot.
+    pub(super) async fn await_room(&mut self, state: &BrokerState) {
+        for disk in self.queued_disks(state) {
+            await_room(&disk).await;
+        }
+    }
+
+    pub(super) fn queued_disks(&mut self, state: &BrokerState) -> Vec<Disk> {
+        let mut disks = BTreeMap::new();
+        for &at in &self.queue {
+            let Some(slot) = &mut self.slots[at] else { continue };
+            slot.resolve(state);
+            disks.extend(
+                slot.local.iter().map(|it| it.log().disk()).map(|it| (it.id(), it.clone())),
+            );
+        }
+        disks.into_values().collect()
+    }
+
     /// Waits until a partition changes.
     pub(super) async fn changed(&mut self, is_standalone: bool) {
         if !is_standalone {
-            return self.changes.any().await;
+            return tokio::select! {
+                () = self.changes.any() => {}
+                () = self.disks.caught_up() => {}
+            };
         }
         poll_fn(|context| {
             let mut waits = self.slots.iter_mut().flatten().filter_map(|it| it.changed.as_mut());
@@ -153,6 +190,7 @@ impl Session {
                     changed: None,
                     sent: None,
                     is_queued: false,
+                    progress: Progress::Due,
                 };
                 let slot = self.slots[at].get_or_insert_with(new);
                 // The client may have discarded the previous epoch's last response.

@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
+use alluvium_log_manager::Lane;
 use alluvium_record_format::{BatchHeader, Position, Sequence};
 use alluvium_recovery::{VerificationGuard, VerificationRequest};
 use kafka_protocol::ResponseError;
 
 use super::Request;
 use super::pending::Write;
-use crate::api::lookup::Local;
+use crate::api::lookup::{Local, by_disk};
 use crate::error::ApiError;
 use crate::net::Header;
 use crate::replicas::{Partition, Replicas, Transaction};
@@ -27,10 +28,10 @@ pub(super) async fn transaction(
     writes: &mut [Write],
 ) {
     let mut transaction = None;
-    let mut unconfirmed = Vec::new();
+    let (mut positions, mut requests) = (Vec::new(), Vec::new());
     for (at, write) in writes.iter_mut().enumerate() {
         let batch = BatchHeader::parse(&frame[write.records.clone()], Position::new(0));
-        let (Ok(Local::Replica(partition)), Ok(batch)) = (&write.target, batch) else { continue };
+        let (Ok(local), Ok(batch)) = (&write.target, batch) else { continue };
         let Some(producer_id) =
             batch.producer_id().filter(|_| batch.attributes().is_transactional())
         else {
@@ -48,10 +49,17 @@ pub(super) async fn transaction(
             producer,
             produce_version: header.version,
         });
-        match start(state, transaction, partition, batch) {
-            Ok(None) => {}
-            Ok(Some(guard)) => unconfirmed.push((at, Arc::clone(partition), guard)),
-            Err(error) => write.target = Err(error),
+        if let Some(request) = verification(state, transaction, batch).transpose() {
+            positions.push(at);
+            requests.push(request.map(|it| (local.clone(), it)));
+        }
+    }
+    let started = by_disk(state, requests, |_| Lane::Append, |local, it| start(local, &it)).await;
+    let mut unconfirmed = Vec::new();
+    for (at, started) in positions.into_iter().zip(started) {
+        match started {
+            Ok((partition, guard)) => unconfirmed.extend(guard.map(|it| (at, partition, it))),
+            Err(error) => writes[at].target = Err(error),
         }
     }
     let Some(transaction) = transaction.filter(|_| !unconfirmed.is_empty()) else { return };
@@ -68,13 +76,12 @@ pub(super) async fn transaction(
     }
 }
 
-/// Returns a guard if the coordinator must confirm the batch.
-fn start(
+/// Returns the request that verifies a batch, unless verification is disabled.
+fn verification(
     state: &BrokerState,
     transaction: &Transaction<'_>,
-    partition: &Partition,
     batch: &BatchHeader,
-) -> Result<Option<VerificationGuard>, ApiError> {
+) -> Result<Option<VerificationRequest>, ApiError> {
     let (id, epoch) = transaction.producer;
     if (batch.producer_id(), batch.producer_epoch()) != (Some(id), epoch) {
         let message = "a request must not contain the transactions of several producers";
@@ -87,5 +94,15 @@ fn start(
     } else if !state.settings.logs.transaction_verification() {
         return Ok(None);
     }
-    partition.leader(-1)?.log().start_verification(&request).map_err(|error| ApiError::from(&error))
+    Ok(Some(request))
+}
+
+/// Returns the replica, and a guard if the coordinator must confirm the batch. Blocks on the disk.
+fn start(
+    local: Local,
+    request: &VerificationRequest,
+) -> Result<(Arc<Partition>, Option<VerificationGuard>), ApiError> {
+    let partition = local.into_replica()?;
+    let guard = partition.leader(-1)?.log().start_verification(request);
+    Ok((partition, guard.map_err(|error| ApiError::from(&error))?))
 }

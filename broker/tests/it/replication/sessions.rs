@@ -8,13 +8,13 @@ use super::fixture::{FOREVER_MS, Fixture, WIRE_ID, at, change, consume, replicat
 use crate::client::batch;
 
 /// Returns each partition's index and whether it has records.
-fn listed(response: &FetchResponse) -> Vec<(i32, bool)> {
+pub(super) fn listed(response: &FetchResponse) -> Vec<(i32, bool)> {
     assert_eq!(response.error_code, 0);
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|it| (it.partition_index, size(it) > 0)).collect()
 }
 
-fn next(request: FetchRequest, opened: &FetchResponse, epoch: i32) -> FetchRequest {
+pub(super) fn next(request: FetchRequest, opened: &FetchResponse, epoch: i32) -> FetchRequest {
     request.with_session_id(opened.session_id).with_session_epoch(epoch)
 }
 

@@ -1,0 +1,66 @@
+//! Partition 1 replicates while the disk of partition 0 is stalled.
+
+use testkit::child::delegate;
+use testkit::eventually;
+
+use super::fixture::{FOREVER_MS, Fixture, at, replicate, write};
+use super::follower::{positions, record, respond};
+use super::sessions::{listed, next};
+use crate::client::batch;
+use crate::stalls::Dirs;
+
+fn start(replicas: &[i32]) -> (Dirs, Fixture) {
+    let dirs = Dirs::new();
+    let list = format!("log.dirs={}", dirs.list());
+    let extra = [&list, "replica.socket.timeout.ms=600000", "replica.lag.time.max.ms=600000"];
+    (dirs, Fixture::start(2, replicas, &extra))
+}
+
+#[test]
+fn a_follower_keeps_fetching_for_its_other_disk() {
+    if delegate("replication::stalls::a_follower_keeps_fetching_for_its_other_disk") {
+        return;
+    }
+    let (dirs, cluster) = start(&[2, 1]);
+    let mut shared = cluster.accept();
+    while positions(&mut shared).1.len() < 2 {
+        shared = cluster.accept();
+    }
+    let stall = dirs.stall("t-0");
+    respond(&mut shared, vec![record(0)]);
+    let mut leaders = [cluster.accept(), cluster.accept()].map(|mut it| (positions(&mut it), it));
+    leaders.sort_by(|a, b| a.0.cmp(&b.0));
+    let [(_, stalled), (_, healthy)] = &mut leaders;
+    respond(stalled, vec![record(0)]);
+    for offset in 0..3 {
+        respond(healthy, vec![record(offset).with_partition_index(1)]);
+        assert_eq!(positions(healthy).1, [(1, offset + 1)]);
+    }
+    drop(stall);
+    assert_eq!(positions(stalled).1, [(0, 1)]);
+}
+
+#[test]
+fn a_leader_keeps_serving_its_other_disk() {
+    if delegate("replication::stalls::a_leader_keeps_serving_its_other_disk") {
+        return;
+    }
+    let (dirs, cluster) = start(&[1, 2]);
+    let (mut follower, mut client) = (cluster.broker.client(), cluster.broker.client());
+    write(&mut client, 0, batch(&["a"]));
+    let opened = follower.call(18, &replicate([at(0, 0), at(1, 0)]).with_session_epoch(0));
+    let poll = |epoch, at| next(replicate(at), &opened, epoch).with_max_wait_ms(FOREVER_MS);
+    let stall = dirs.stall("t-0");
+    for (epoch, offset) in (1..).zip(0..3) {
+        write(&mut client, 1, batch(&["b"]));
+        let response = follower.call(18, &poll(epoch, [at(0, 1), at(1, offset)]));
+        assert_eq!(listed(&response), [(1, true)]);
+    }
+    drop(stall);
+    let mut epochs = 4..;
+    eventually(|| {
+        let request = poll(epochs.next().unwrap(), [at(0, 1), at(1, 2)]);
+        listed(&follower.call(18, &request)).contains(&(0, false))
+    });
+    assert_eq!(client.fetch("t", 0).high_watermark, 1);
+}

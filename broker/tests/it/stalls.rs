@@ -1,0 +1,136 @@
+//! A standalone broker serves its second log directory while every thread of the first is busy.
+//!
+//! A process shares its disks, so each test runs in its own.
+
+use std::os::unix::fs::MetadataExt;
+use std::sync::mpsc::{Sender, channel};
+
+use alluvium_log_manager::{Disk, Lane};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{
+    FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest, ProduceRequest,
+};
+use tempfile::TempDir;
+use testkit::child::delegate;
+use testkit::eventually;
+
+use crate::client::{Client, TestBroker, batch, delete_records, name, produce};
+use crate::groups::join;
+
+/// Two log directories.
+pub(crate) struct Dirs([TempDir; 2]);
+
+impl Dirs {
+    pub(crate) fn new() -> Self {
+        Self([(); 2].map(|()| tempfile::tempdir().unwrap()))
+    }
+
+    pub(crate) fn list(&self) -> String {
+        format!("{},{}", self.0[0].path().display(), self.0[1].path().display())
+    }
+
+    /// Occupies the threads of the first directory, which has `log`, until the result is dropped.
+    pub(crate) fn stall(&self, log: &str) -> Vec<Sender<()>> {
+        let disk = Disk::of(self.0[0].path().join(log).metadata().unwrap().dev());
+        let occupy = |lane| {
+            let (release, held) = channel();
+            disk.spawn(lane, move || _ = held.recv());
+            release
+        };
+        [Lane::Append, Lane::Read, Lane::Commit, Lane::Admin]
+            .repeat(64)
+            .into_iter()
+            .map(occupy)
+            .collect()
+    }
+}
+
+fn start() -> (Dirs, TestBroker, Client) {
+    let dirs = Dirs::new();
+    let broker =
+        TestBroker::start_with(dirs.list().as_ref(), |it| it.max_in_flight_bytes = 1 << 20);
+    let mut client = broker.client();
+    client.create("t", 1);
+    client.create("good", 1);
+    (dirs, broker, client)
+}
+
+fn by_time(topic: &str) -> ListOffsetsRequest {
+    let partitions = vec![ListOffsetsPartition::default().with_timestamp(1)];
+    let topic = ListOffsetsTopic::default().with_name(name(topic)).with_partitions(partitions);
+    ListOffsetsRequest::default().with_topics(vec![topic])
+}
+
+fn to_both(topics: [&str; 2], value: &str) -> ProduceRequest {
+    let [mut first, second] = topics.map(|it| produce(it, 1, batch(&[value])));
+    first.topic_data.extend(second.topic_data);
+    first
+}
+
+#[test]
+fn requests_for_a_stalled_disk_delay_no_others() {
+    if delegate("stalls::requests_for_a_stalled_disk_delay_no_others") {
+        return;
+    }
+    let (dirs, broker, mut client) = start();
+    client.call(0, &FindCoordinatorRequest::default());
+    let heartbeat = join(&mut client, 0);
+    let stall = dirs.stall("t-0");
+    let mut waiting = [(); 20].map(|()| [broker.client(), broker.client()]);
+    for [lookup, deletion] in &mut waiting {
+        lookup.send(1, &by_time("t"));
+        deletion.send(0, &delete_records("t", 0));
+    }
+    let mut both = broker.client();
+    both.send(9, &to_both(["t", "good"], "a"));
+
+    assert_eq!(client.call(0, &heartbeat).error_code, 0);
+    eventually(|| client.fetch("good", 0).high_watermark == 1);
+    assert_eq!(client.append("good", &["b"]), 1);
+    assert_eq!(client.metadata("t").error_code, 0);
+    assert_eq!(client.call(1, &by_time("good")).topics[0].partitions[0].offset, 0);
+    assert_eq!(client.call(0, &delete_records("good", 1)).topics[0].partitions[0].low_watermark, 1);
+    let init = InitProducerIdRequest::default().with_transactional_id(None);
+    assert_eq!(client.call(0, &init).error_code, 0);
+    assert_eq!(client.fetch("t", 0).high_watermark, 0);
+
+    drop(stall);
+    for topic in both.receive::<ProduceRequest>(9).responses {
+        assert_eq!(topic.partition_responses[0].base_offset, 0);
+    }
+}
+
+#[test]
+fn a_backlog_leaves_request_memory_for_other_disks() {
+    if delegate("stalls::a_backlog_leaves_request_memory_for_other_disks") {
+        return;
+    }
+    let (dirs, broker, mut client) = start();
+    let (stall, value) = (dirs.stall("t-0"), "v".repeat(30_000));
+    let mut producers = [(); 200].map(|()| broker.client());
+    for producer in &mut producers {
+        producer.send(9, &produce("t", 1, batch(&[&value])));
+    }
+    for offset in 0..50 {
+        assert_eq!(client.append("good", &[&value]), offset);
+    }
+    drop(stall);
+    for mut producer in producers {
+        let response = producer.receive::<ProduceRequest>(9);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+    assert_eq!(client.fetch("t", 200).high_watermark, 200);
+}
+
+#[test]
+fn a_request_for_both_disks_cannot_keep_the_last_memory() {
+    if delegate("stalls::a_request_for_both_disks_cannot_keep_the_last_memory") {
+        return;
+    }
+    let (dirs, broker, mut client) = start();
+    let (_stall, value) = (dirs.stall("t-0"), "v".repeat(500_000));
+    let mut both = broker.client();
+    both.send(9, &to_both(["good", "t"], &value));
+    assert!(both.is_closed());
+    assert_eq!(client.append("good", &[&value]), 0);
+}
