@@ -14,6 +14,10 @@ use crate::error::SendError;
 use crate::path::CopyReason;
 use crate::response::{MAX_PIECES, OnCold, Response};
 
+/// The longest turn of a sender that replays uncached files. Such a sender always has data, so
+/// every other request on its thread waits for one of its turns.
+const REPLAY_TURN_BYTES: u64 = 128 << 10;
+
 /// A tokio socket: [`TcpStream`] or [`UnixStream`].
 ///
 /// For a split stream, pass `as_ref()` of the write half.
@@ -49,8 +53,8 @@ tokio_socket!(TcpStream, UnixStream);
 impl SocketSender {
     /// Sends the whole response to a tokio socket, yielding after every [`Self::turn_bytes`].
     ///
-    /// Uncached pages are loaded on another thread. This method is cancel safe: sending the same
-    /// response again resumes at the next unsent byte.
+    /// Uncached pages are loaded on another thread, and their reader yields at least every 128 KiB.
+    /// This method is cancel safe: sending the same response again resumes at the next unsent byte.
     ///
     /// # Errors
     ///
@@ -80,7 +84,8 @@ impl SocketSender {
         loop {
             let ready = socket.writable().await;
             ready.map_err(|error| SendError::socket(response.sent(), error))?;
-            let limits = Limits { budget: self.turn_bytes, on_cold: OnCold::Wait };
+            let longest = if self.streams.is_active() { REPLAY_TURN_BYTES } else { u64::MAX };
+            let limits = Limits { budget: self.turn_bytes.min(longest), on_cold: OnCold::Wait };
             let tried = socket.try_write_io(|| match self.turn(socket.as_fd(), response, limits) {
                 Ok(Turn::Blocked) => Err(io::ErrorKind::WouldBlock.into()),
                 turn => Ok(turn),
