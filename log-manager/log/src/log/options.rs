@@ -176,7 +176,7 @@ impl LogOptions {
     /// Sets the keys that `config` names. The others keep the values that the
     /// [`Node`](alluvium_node::Node) resolves. A choice about deletion is stored.
     ///
-    /// Outside a manager's directory, an empty config lifts the retention limits of an earlier open.
+    /// Outside a manager's directory, an empty config lifts the retention limits set earlier.
     pub fn config(mut self, config: LogConfig) -> Self {
         self.config = Some(config);
         self
