@@ -63,10 +63,14 @@ fn execute(program: &Program, first: &str, split: usize, second: &str) -> Result
 
 fn first_loss(program: &Program, ours: &[Logs], theirs: &[Logs]) -> Option<String> {
     let mut corrected = BTreeSet::new();
-    for (index, (ours, theirs)) in ours.iter().zip(theirs).enumerate() {
-        for (partition, theirs) in theirs {
+    for (index, (ours, logs)) in ours.iter().zip(theirs).enumerate() {
+        let earlier = &theirs[..index];
+        for (partition, theirs) in logs {
             let (ours, topic) = (&ours[partition], partition.split('-').next());
-            if is_corrected(program, index, ours, theirs) {
+            // Compaction of a sibling has made the release doubt the policy of a new partition.
+            let is_doubted = (&*ours.policy, &*theirs.policy) == ("compact", "")
+                && joins_compacted_topic(partition, earlier);
+            if is_doubted || is_corrected(program, index, ours, theirs) {
                 corrected.insert(topic);
             }
             if !corrected.contains(&topic) && !ours.offsets.is_superset(&theirs.offsets) {
@@ -75,6 +79,14 @@ fn first_loss(program: &Program, ours: &[Logs], theirs: &[Logs]) -> Option<Strin
         }
     }
     None
+}
+
+/// Returns whether a partition is new, and the release last ran its topic with `compact`.
+fn joins_compacted_topic(partition: &str, earlier: &[Logs]) -> bool {
+    let topic = partition.split('-').next();
+    let last = earlier.iter().flatten().rfind(|it| it.0.split('-').next() == topic);
+    last.is_some_and(|it| it.1.policy == "compact")
+        && !earlier.iter().any(|it| it.contains_key(partition))
 }
 
 /// Returns whether the release's cleanup policy after a run is a known wrong result.

@@ -74,7 +74,7 @@ impl Log {
 
 impl Shared {
     /// Takes the writer lock. A long wait means that the holder is waiting for the disk.
-    pub(super) fn lock_writer(&self) -> crate::sync::MutexGuard<'_, Writer> {
+    pub(in crate::log) fn lock_writer(&self) -> crate::sync::MutexGuard<'_, Writer> {
         if !blocking::has_handler() {
             return self.writer.lock();
         }
