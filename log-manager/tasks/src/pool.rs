@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -61,6 +61,19 @@ impl Pool {
         drop(state);
         self.has_work.notify_one();
         ticket
+    }
+
+    /// Runs `work` on the calling thread as the pool's job, unless the pool has another.
+    pub(crate) fn run_if_idle<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        let mut state = self.state.lock();
+        if !(state.running.is_empty() && state.ready.is_empty()) {
+            return None;
+        }
+        let ticket = state.ticket(None);
+        state.running.push(ticket);
+        let result = MutexGuard::unlocked(&mut state, || catch_unwind(AssertUnwindSafe(work)));
+        state.running.retain(|it| it.number != ticket.number);
+        Some(result.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Removes a job that has not started.

@@ -70,3 +70,12 @@ fn the_timers_of_a_disk_fire_while_many_others_are_stalled() {
     executors[0].after(1, Task::new("reply", move || sender.send("done").unwrap()));
     assert_eq!(receiver.recv_timeout(Duration::from_secs(60)), Ok("done"));
 }
+
+#[test]
+fn only_one_caller_runs_in_place_and_it_counts_as_pending() {
+    let disk = Disk::of(120);
+    let seen = disk.run_if_idle(Lane::Append, || {
+        (disk.oldest_pending().is_some(), disk.run_if_idle(Lane::Append, || ()))
+    });
+    assert_eq!((seen, disk.oldest_pending()), (Some((true, None)), None));
+}
