@@ -51,7 +51,7 @@ pub(crate) struct Partition {
     /// The end offset of the applied metadata. Held during a role change, and so during I/O.
     pub(super) applied_end: Mutex<i64>,
     /// The applied partition epoch.
-    partition_epoch: AtomicI32,
+    applied_epoch: AtomicI32,
     /// A copy of the leader's first epoch, because a stalled disk can hold the role lock.
     led_since: Mutex<Option<LeaderEpoch>>,
     /// The sides on which this replica counts towards a throttle.
@@ -97,7 +97,7 @@ impl Partition {
             progress: Notify::new(),
             last_led: Mutex::default(),
             applied_end: Mutex::default(),
-            partition_epoch: AtomicI32::new(-1),
+            applied_epoch: AtomicI32::new(-1),
             led_since: Mutex::default(),
             throttled: Sides::default(),
             is_in_sync: AtomicBool::new(false),
@@ -126,7 +126,7 @@ impl Partition {
 
     /// Returns whether `state` is newer than the last completed role change.
     pub(crate) fn is_behind(&self, state: &PartitionImage) -> bool {
-        self.partition_epoch.load(Ordering::Relaxed) < state.partition_epoch
+        self.applied_epoch.load(Ordering::Relaxed) < state.partition_epoch
     }
 
     /// Returns the leader and its epoch if this replica is a follower.
@@ -154,7 +154,7 @@ impl Partition {
         }
         let led_since = self.replica.leader(None).ok().map(|it| it.first_epoch());
         *self.led_since.lock() = led_since;
-        self.partition_epoch.fetch_max(state.partition_epoch, Ordering::Relaxed);
+        self.applied_epoch.fetch_max(state.partition_epoch, Ordering::Relaxed);
         self.wake(true);
         self.propose();
     }

@@ -162,6 +162,7 @@ impl Shared {
     }
 
     /// Validates a change. Returns all of the topic's named keys, and the config of each log.
+    #[expect(clippy::needless_pass_by_value, reason = "the public calls take it by value")]
     fn plan_change(
         &self,
         topic: &str,

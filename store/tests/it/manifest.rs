@@ -143,7 +143,9 @@ fn accepting_the_missing_offsets_of_a_table_restores_its_health() {
     for case @ (bases, is_listed) in losses.into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let dir = tempfile::tempdir().unwrap();
         testkit::copy_dir(source.path(), dir.path(), |_| true);
-        bases.iter().for_each(|base| fs::remove_file(segment(&dir, *base)).unwrap());
+        for base in bases {
+            fs::remove_file(segment(&dir, *base)).unwrap();
+        }
         let (io, path) = (Io::new(), dir.path().join("log-0"));
         let mut ledger = Ledger::read(&io, &path).unwrap();
         ledger.manifest.retain(|_| is_listed);
@@ -184,10 +186,12 @@ fn a_lost_tail_is_missing_until_it_is_accepted_and_never_afterwards() {
     };
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(&dir).unwrap();
-    fill(&store, &Vec::from_iter(0..10));
+    fill(&store, &(0..10).collect::<Vec<_>>());
     store.close().unwrap();
     crate::tables::allow_untracked_compaction(dir.path(), 10);
-    [4, 8].into_iter().for_each(|base| fs::remove_file(segment(&dir, base)).unwrap());
+    for base in [4, 8] {
+        fs::remove_file(segment(&dir, base)).unwrap();
+    }
     let (store, log) = reopen(&dir);
     assert_eq!(log.missing_offsets().unwrap(), [4..8, 8..10]);
     log.accept_missing(4..10).unwrap();

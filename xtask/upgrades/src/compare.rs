@@ -30,16 +30,14 @@ impl Builds<'_> {
             let run = |second| execute(program, self.releases[first], split, second);
             let ours = run(self.subject)?;
             for release in &self.releases[first..] {
-                if let Some(loss) = first_loss(program, &ours, &run(release)?) {
-                    let (name, age_ms, first) =
-                        (&program.name, program.age_ms, self.releases[first]);
-                    let mut text = format!("{name}: {loss} under {release}");
-                    write!(text, "\n    age {age_ms} ms; the first {split} runs use {first}")?;
-                    for run in &program.runs {
-                        write!(text, "\n    {}", serde_json::to_string(run)?)?;
-                    }
-                    return Ok(Some(text));
+                let Some(loss) = first_loss(program, &ours, &run(release)?) else { continue };
+                let (name, age_ms, first) = (&program.name, program.age_ms, self.releases[first]);
+                let mut text = format!("{name}: {loss} under {release}");
+                write!(text, "\n    age {age_ms} ms; the first {split} runs use {first}")?;
+                for run in &program.runs {
+                    write!(text, "\n    {}", serde_json::to_string(run)?)?;
                 }
+                return Ok(Some(text));
             }
         }
         Ok(None)
