@@ -23,7 +23,7 @@ use crate::{IndexError, MapPermit, OffsetEntry, OffsetNeighbours, Refusal};
 /// A segment's memory-mapped `.index` file: a sparse map from offsets to `.log` positions.
 ///
 /// Lookups take no lock, make no system call and run concurrently with writes. An internal mutex
-/// serializes writers. Under a [`blocking`] handler, a lookup first checks that its pages are cached.
+/// serializes writers. Under a [`blocking`] handler, a lookup checks that its pages are cached.
 ///
 /// Entries are hints: the file has no checksum, and a crash can corrupt it. Check the batch header
 /// at [`OffsetEntry::position`]. If it does not match, [`reset`](Self::reset) the index and rebuild

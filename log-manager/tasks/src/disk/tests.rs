@@ -1,3 +1,5 @@
+//! Tests of a disk's lanes, calls and timers.
+
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 

@@ -118,7 +118,8 @@ pub(crate) fn await_cancelled_calls(path: &Path) {
 
 #[test]
 fn a_stalled_disk_leaves_the_runtime_and_most_of_its_blocking_pool_free() {
-    use crate::{Record, Store};
+    use crate::handles::store::Store;
+    use crate::values::record::Record;
 
     let dir = tempfile::tempdir().unwrap();
     let log = Store::open(&dir).unwrap().log("jobs").unwrap();

@@ -29,8 +29,8 @@ impl Log {
     ///
     /// ```
     /// # use alluvium_log::{AppendError, Lane, LeaderRequest, Log};
-    /// async fn produce(log: &Log, batch: Vec<u8>, from: LeaderRequest) -> Result<(), AppendError> {
-    ///     if let Some(last) = log.append_as_leader_async(batch, from).await?.last_offset {
+    /// async fn produce(log: &Log, batch: Vec<u8>, by: LeaderRequest) -> Result<(), AppendError> {
+    ///     if let Some(last) = log.append_as_leader_async(batch, by).await?.last_offset {
     ///         let durable = log.commit_through_async(last).await?;
     ///         log.unblock(Lane::Append, move |log| log.increment_high_watermark(durable)).await?;
     ///     }
@@ -66,8 +66,8 @@ impl Log {
     /// Queues a blocking call on the threads of the log's [`Disk`], and returns its future.
     ///
     /// Async code needs this for reads, lookups and changes of the high watermark, which can all
-    /// wait for a stalled disk. Calls on [`Lane::Read`] run concurrently. On any other lane, a log's
-    /// calls run in order.
+    /// wait for a stalled disk. Calls on [`Lane::Read`] run concurrently. On any other lane, a
+    /// log's calls run in order.
     ///
     /// # Cancel safety
     ///

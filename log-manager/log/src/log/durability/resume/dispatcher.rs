@@ -1,8 +1,8 @@
 //! Runs the pacers of all log directories on a few threads.
 //!
 //! One thread checks the pacers while any log has a backlog, and hands their I/O to their disks.
-//! The log's `Background` is not used: it may run inline in an append, and writeback would delay its
-//! `flush.ms` timers.
+//! The log's `Background` is not used: it may run inline in an append, and writeback would delay
+//! its `flush.ms` timers.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
