@@ -15,12 +15,14 @@ use super::Disconnect;
 
 /// The wait after which a request checks whether the disk is the cause.
 const PATIENCE: Duration = Duration::from_millis(200);
+/// The age of an unfinished append from which its disk is behind.
+pub(super) const BEHIND: Duration = Duration::from_millis(20);
 
 /// The limit on the request bytes for one disk.
 #[derive(Debug)]
 pub(super) struct Backlog {
     pub(super) disk: Disk,
-    max_bytes: u32,
+    pub(super) max_bytes: u32,
     bytes: Arc<Semaphore>,
 }
 
@@ -45,15 +47,15 @@ impl Backlog {
         loop {
             match timeout(PATIENCE, &mut room).await {
                 Ok(room) => return Some(DiskShare { disk: self.disk.clone(), _bytes: room.ok()? }),
-                Err(_elapsed) if self.append_delay() < PATIENCE / 10 => return None,
+                Err(_elapsed) if !self.is_behind() => return None,
                 Err(_elapsed) => {}
             }
         }
     }
 
-    fn append_delay(&self) -> Duration {
+    pub(super) fn is_behind(&self) -> bool {
         let age = |lane| self.disk.oldest_pending_in(lane).unwrap_or_default();
-        age(Lane::Append).max(age(Lane::Commit))
+        age(Lane::Append).max(age(Lane::Commit)) >= BEHIND
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::backlog::{Backlog, DiskShare};
+use super::backlog::{BEHIND, Backlog, DiskShare};
 
 /// Limits the total size of all large in-flight frames.
 #[derive(Debug)]
@@ -36,7 +36,14 @@ impl Budget {
 
     /// Waits until the backlog of `disk` has room for a request.
     pub(super) async fn admit(&self, disk: &Disk, bytes: u32) -> Option<DiskShare> {
-        self.backlogs.iter().find(|it| it.disk.id() == disk.id())?.admit(bytes).await
+        let backlog = self.backlogs.iter().find(|it| it.disk.id() == disk.id())?;
+        let share = backlog.admit(bytes).await;
+        // Oversized buffers, and requests that start on another disk, hold memory without a share.
+        let needed = backlog.max_bytes as usize + self.max_bytes / 8;
+        while self.bytes.available_permits() < needed && backlog.is_behind() {
+            tokio::time::sleep(BEHIND).await;
+        }
+        share
     }
 
     /// Returns whether `share` holds memory while less than an eighth of the budget is free.
@@ -151,6 +158,22 @@ mod tests {
         assert!(is_pending(&mut waiting).await);
         drop(first);
         assert!(!is_pending(&mut waiting).await);
+    }
+
+    #[tokio::test]
+    async fn only_a_stalled_disk_waits_for_memory_that_no_backlog_counts() {
+        let disks = [0, 1].map(|it| (PathBuf::new(), Disk::nth(u64::MAX, it)));
+        let budget = Budget::new(1 << 20).for_disks(&disks);
+        let (release, held) = std::sync::mpsc::channel::<()>();
+        disks[0].1.spawn(alluvium_log_manager::Lane::Append, move || _ = held.recv());
+        tokio::time::sleep(BEHIND).await;
+        let mut uncounted = budget.share();
+        uncounted.grow_to(700_000).await;
+        let mut waiting = Box::pin(budget.admit(&disks[0].1, 30_000));
+        assert!(is_pending(&mut waiting).await);
+        assert!(budget.admit(&disks[1].1, 30_000).await.is_some());
+        drop(release);
+        assert!(waiting.await.is_some());
     }
 
     #[test]
