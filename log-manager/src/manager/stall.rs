@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use alluvium_log::Disk;
 use parking_lot::Mutex;
 
 /// The age of a pending operation from which a directory counts as stalled.
@@ -28,7 +29,8 @@ impl Stall {
         }
     }
 
-    pub(super) fn is_stalled(&self) -> bool {
-        self.is_stalled.load(Ordering::Acquire)
+    /// Returns whether the last observed stall of `disk` continues.
+    pub(super) fn is_stalled(&self, disk: &Disk) -> bool {
+        self.is_stalled.load(Ordering::Acquire) && disk.oldest_pending() >= Some(STALLED_AFTER)
     }
 }

@@ -15,6 +15,9 @@ impl Log {
     /// the calls, whichever future is polled first. Under `flush.messages` or group commit, the
     /// future also waits for the sync, during which later appends continue.
     ///
+    /// The queue holds one batch for each live future, so limit the futures to limit the memory.
+    /// A queued append has a clone of the log. Dropping the last clone can wait for the disk.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future withdraws an append that has not started. One that has started is
