@@ -153,10 +153,10 @@ log.dirs={}
         self.process.iter_mut().try_for_each(|process| process.kill().map(drop))
     }
 
-    /// Sends SIGSTOP.
+    /// Stops all threads with SIGSTOP.
     pub fn pause(&mut self) -> Result<()> {
         self.is_paused = true;
-        self.process()?.signal(Signal::STOP)
+        self.process()?.pause()
     }
 
     /// Sends SIGCONT.
