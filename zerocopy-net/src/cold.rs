@@ -7,6 +7,7 @@ mod disk;
 mod load;
 mod probe;
 mod stream;
+mod traffic;
 
 pub(crate) use self::load::Load;
 pub(crate) use self::probe::{has_pages, has_pages_by_count, is_cached, looks_cold, read_checked};

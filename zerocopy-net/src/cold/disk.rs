@@ -3,20 +3,29 @@
 //! Devices share no thread, so a stalled disk delays no other disk.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::fs::File;
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use alluvium_platform::cache::Loader;
+use alluvium_platform::cache::{Advice, Loader, advise};
 
-use super::Load;
+use super::traffic::Traffic;
+use super::{Load, MAX_AHEAD_BYTES, WINDOW_BYTES, has_pages_by_count};
 use crate::lock;
 
-/// The number of threads per device, and so of windows in flight. Kafka has as many I/O threads.
+/// The number of threads per device, and so of runs in flight. Kafka has as many I/O threads.
 const MAX_THREADS: usize = 8;
 
 /// The time after which a thread without work exits.
 const MAX_IDLE: Duration = Duration::from_secs(2);
+
+/// The longest run on a slow device. It holds a usual slice with its whole prefetch.
+const MAX_RUN_BYTES: u64 = MAX_AHEAD_BYTES + WINDOW_BYTES;
+
+const DEFAULT_READ_AHEAD_BYTES: usize = 128 << 10;
 
 static DISKS: Mutex<BTreeMap<u64, Weak<Disk>>> = Mutex::new(BTreeMap::new());
 
@@ -33,6 +42,7 @@ struct Queue {
     tickets: u64,
     threads: usize,
     idle_threads: usize,
+    traffic: Traffic,
 }
 
 /// A place in the queue. Lower tickets are served first.
@@ -69,11 +79,8 @@ impl Disk {
                 Err(_) => {}
             }
         }
-        let (ticket, has_sleeper) = (queue.push(load), queue.idle_threads > 0);
-        drop(queue);
-        if has_sleeper {
-            self.has_work.notify_one();
-        }
+        let ticket = queue.push(load);
+        self.pass_on(queue);
         Ok(ticket)
     }
 
@@ -97,27 +104,106 @@ impl Disk {
 
     fn work(&self) {
         let mut loader = Loader::new();
-        while let Some(load) = self.next() {
+        while let Some((load, turn)) = self.next() {
             if let Some(load) = load.upgrade() {
-                load.take_turn(&mut loader);
+                load.take_turn(&mut loader, turn);
             }
         }
     }
 
-    /// Waits for a load. Returns `None` if the calling thread must exit.
-    fn next(&self) -> Option<Weak<Load>> {
+    /// Waits for a load and for room on the device. Returns `None` if the calling thread must exit.
+    fn next(&self) -> Option<(Weak<Load>, Turn<'_>)> {
         let mut queue = lock(&self.queue);
         queue.idle_threads += 1;
-        let waited = self.has_work.wait_timeout_while(queue, MAX_IDLE, |it| it.loads.is_empty());
+        let waited = self.has_work.wait_timeout_while(queue, MAX_IDLE, |it| !it.can_start());
         let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
         queue.idle_threads -= 1;
-        let next = queue.loads.pop_first();
+        // Without room, another thread has a turn, and serves the queue afterwards.
+        let next = queue.can_start().then(|| queue.loads.pop_first()).flatten();
         queue.threads -= usize::from(next.is_none());
-        next.map(|(_, load)| load)
+        let (_, load) = next?;
+        let is_submitting = queue.traffic.begin_turn();
+        self.pass_on(queue);
+        Some((load, Turn { disk: self, is_submitting, bytes: 0 }))
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Traffic)) {
+        let mut queue = lock(&self.queue);
+        change(&mut queue.traffic);
+        self.pass_on(queue);
+    }
+
+    /// Wakes a thread if another turn can start.
+    fn pass_on(&self, queue: MutexGuard<'_, Queue>) {
+        let wakes = queue.can_start() && queue.idle_threads > 0;
+        drop(queue);
+        if wakes {
+            self.has_work.notify_one();
+        }
+    }
+}
+
+/// The right to read one run of a file.
+pub(super) struct Turn<'a> {
+    disk: &'a Disk,
+    /// Whether the other turns wait until this one has queued its reads.
+    is_submitting: bool,
+    /// The bytes of the run that the device has yet to read.
+    bytes: u64,
+}
+
+impl Turn<'_> {
+    /// Starts a run at the start of `wanted`, and returns its end.
+    pub(super) fn start(&mut self, file: &File, wanted: Range<u64>) -> u64 {
+        let most = if self.is_submitting { MAX_RUN_BYTES } else { WINDOW_BYTES };
+        let run = wanted.start..wanted.end.min(wanted.start.saturating_add(most));
+        if !run.is_empty() && has_pages_by_count(file, &run) != Some(true) {
+            self.bytes = run.end - run.start;
+            self.disk.update(|it| it.add(self.bytes, Instant::now()));
+            if self.is_submitting {
+                submit_reads(file, &run);
+            }
+        }
+        self.end_submission();
+        run.end
+    }
+
+    pub(super) fn note_loaded(&mut self, bytes: u64) {
+        if let bytes @ 1.. = bytes.min(self.bytes) {
+            self.bytes -= bytes;
+            self.disk.update(|it| it.remove(bytes, Instant::now()));
+        }
+    }
+
+    fn end_submission(&mut self) {
+        if std::mem::take(&mut self.is_submitting) {
+            self.disk.update(Traffic::end_submission);
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.end_submission();
+        self.note_loaded(u64::MAX);
+    }
+}
+
+/// Queues the reads of a whole run on the device, without waiting for them.
+fn submit_reads(file: &File, run: &Range<u64>) {
+    // Linux reads at most the device's largest request or read-ahead per call. Each later call for
+    // a window finds its pages present, unless that limit is lower.
+    for start in run.clone().step_by(DEFAULT_READ_AHEAD_BYTES) {
+        let len = (WINDOW_BYTES - (start - run.start) % WINDOW_BYTES).min(run.end - start);
+        let _only_a_hint = advise(file, start, NonZeroU64::new(len), Advice::WillNeed);
     }
 }
 
 impl Queue {
+    fn can_start(&self) -> bool {
+        !self.loads.is_empty() && self.traffic.has_room()
+    }
+
     fn push(&mut self, load: &Arc<Load>) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(Priority::Ahead, self.tickets);

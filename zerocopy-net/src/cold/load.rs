@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use alluvium_platform::cache::Loader;
 
-use super::disk::{Disk, Ticket};
+use super::disk::{Disk, Ticket, Turn};
 use super::{MAX_AHEAD_BYTES, WINDOW_BYTES, has_pages};
 use crate::lock;
 
-/// Reads a growing range in order, one window per turn, so that the kernel reads ahead.
+/// Reads a growing range in order, one run per turn.
 ///
 /// Dropping it cancels the rest. It does not keep the file open. A failed read counts as done,
 /// because the send meets the error again and reports it.
@@ -107,14 +107,31 @@ impl Load {
         Poll::Pending
     }
 
-    /// Loads the next window, blocking on the disk.
-    pub(super) fn take_turn(self: &Arc<Self>, loader: &mut Loader) {
-        let State { next, end, .. } = *lock(&self.state);
-        let until = end.min(next.saturating_add(WINDOW_BYTES));
-        let is_loaded = self.file.upgrade().is_some_and(|it| loader.load(&it, next..until).is_ok());
+    /// Loads the next run, blocking on the disk. Wakes the senders after each window.
+    pub(super) fn take_turn(self: &Arc<Self>, loader: &mut Loader, mut turn: Turn<'_>) {
+        let State { mut next, end, .. } = *lock(&self.state);
+        let file = self.file.upgrade();
+        let run_end = file.as_ref().map_or(end, |it| turn.start(it, next..end));
+        loop {
+            let until = run_end.min(next.saturating_add(WINDOW_BYTES));
+            let is_loaded = file.as_ref().is_some_and(|it| loader.load(it, next..until).is_ok());
+            turn.note_loaded(until.saturating_sub(next));
+            next = if is_loaded { until } else { end };
+            if next >= run_end {
+                break;
+            }
+            self.publish(next, false);
+        }
+        drop((file, turn));
+        self.publish(next, true);
+    }
+
+    fn publish(self: &Arc<Self>, loaded_until: u64, ends_turn: bool) {
         let mut state = lock(&self.state);
-        state.next = state.next.max(if is_loaded { until } else { end });
-        state.ticket = (state.next < state.end).then(|| self.disk.requeue(self));
+        state.next = state.next.max(loaded_until);
+        if ends_turn {
+            state.ticket = (state.next < state.end).then(|| self.disk.requeue(self));
+        }
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
         wakers.into_iter().for_each(Waker::wake);

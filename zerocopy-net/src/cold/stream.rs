@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use alluvium_segment::page_cache;
 
-use super::Load;
+use super::{Load, WINDOW_BYTES};
 use crate::file_slice::FileSlice;
 
 /// The largest read-ahead distance in one file.
 pub(crate) const MAX_AHEAD_BYTES: u64 = 8 << 20;
+
+/// A reader that has consumed less than this may only be sampling the file.
+const SAMPLE_BYTES: u64 = 3 << 20;
 
 /// The limit on the sum of one sender's read-ahead distances.
 const SENDER_AHEAD_BYTES: u64 = 128 << 20;
@@ -22,6 +25,13 @@ const MAX_STREAMS: usize = 4096;
 /// fetch often ends inside a batch that the consumer then requests again.
 pub(crate) const fn follows(last: &Range<u64>, position: u64) -> bool {
     last.start < position && position <= last.end
+}
+
+/// Returns the read-ahead distance of a reader that has consumed this many bytes.
+fn distance(consumed: u64) -> u64 {
+    // A wasted window costs a hard disk about as much as a seek.
+    let most = if consumed < SAMPLE_BYTES { WINDOW_BYTES } else { MAX_AHEAD_BYTES };
+    consumed.saturating_mul(4).min(most)
 }
 
 /// The load that covers a slice, and the position to which it should be extended.
@@ -37,12 +47,14 @@ pub(crate) struct Stream {
     load: Arc<Load>,
     start: u64,
     last: Range<u64>,
+    /// The end of the last prefetch.
+    until: u64,
 }
 
 impl Stream {
     pub(crate) fn at(slice: &FileSlice) -> Self {
         let start = slice.position();
-        Self { load: Load::at(slice.file(), start), start, last: slice.bytes() }
+        Self { load: Load::at(slice.file(), start), start, last: slice.bytes(), until: start }
     }
 
     /// Records the next slice, and returns a prefetch that ends at most `max_ahead` after it.
@@ -52,12 +64,12 @@ impl Stream {
             let _only_a_hint = page_cache::is_sequential(slice.file());
         }
         self.last = slice.bytes();
-        let consumed = self.last.end.saturating_sub(self.start);
-        let ahead = consumed.saturating_mul(2).min(max_ahead);
-        // The load grows in steps, so that most slices wake no thread.
-        let step = ahead.next_power_of_two().div_ceil(4);
-        let until = self.last.end.saturating_add(ahead) / step * step;
-        Prefetch { load: Arc::clone(&self.load), until }
+        let ahead = distance(self.last.start.saturating_sub(self.start)).min(max_ahead);
+        // The load grows late and by much, because each extension can cost a seek.
+        if self.until <= self.last.end.saturating_add(ahead / 4) {
+            self.until = self.last.end.saturating_add(ahead);
+        }
+        Prefetch { load: Arc::clone(&self.load), until: self.until }
     }
 
     /// Returns whether nothing is left to load after the last slice.
