@@ -18,7 +18,7 @@ use crate::controller::{Quorum, partition_change};
 use crate::disk::{logged, stderr_lines};
 
 /// A broker under `strace`. Both are killed on drop.
-struct Traced {
+pub(crate) struct Traced {
     strace: Child,
     pid: String,
     trace: PathBuf,
@@ -27,12 +27,22 @@ struct Traced {
 impl Traced {
     /// Starts a broker whose `calls` on `path` are held.
     fn start(calls: &str, path: &Path, trace: PathBuf, args: &[&str]) -> (Self, SocketAddr) {
+        Self::inject((calls, "delay_enter=600s"), path, trace, args)
+    }
+
+    /// Starts a broker whose `calls` on `path` get an `injection` of `strace`.
+    pub(crate) fn inject(
+        (calls, injection): (&str, &str),
+        path: &Path,
+        trace: PathBuf,
+        args: &[&str],
+    ) -> (Self, SocketAddr) {
         let is_read = calls == "pread64";
         let mut strace = Command::new("strace")
             .args([
                 "-f",
                 &format!("-etrace={calls},preadv2"),
-                &format!("-einject={calls}:delay_enter=600s"),
+                &format!("-einject={calls}:{injection}"),
             ])
             .args(is_read.then_some("-einject=preadv2:error=EAGAIN"))
             // The portable fallbacks call neither `preadv2` nor `fallocate`.
@@ -56,7 +66,7 @@ impl Traced {
         (traced, addr)
     }
 
-    fn await_call(&self) {
+    pub(crate) fn await_call(&self) {
         let is_held = (0..6000).any(|_| {
             thread::sleep(Duration::from_millis(10));
             fs::read_to_string(&self.trace)
@@ -157,7 +167,10 @@ fn held_preallocation_does_not_delay_other_requests() {
     for extension in ["index"].into_iter().chain(is_ext4.then_some("log")) {
         assert_responsive("fallocate", (0, extension), |client| {
             let value = "v".repeat(600_000);
-            client.append("slow", &[&value]);
+            // The next batch passes 16 MiB.
+            for _ in 0..if extension == "log" { 27 } else { 1 } {
+                client.append("slow", &[&value]);
+            }
             client.send(9, &produce("slow", 1, batch(&[&value])));
         });
     }

@@ -4,8 +4,8 @@
 //! write. `fallocate` with `FALLOC_FL_KEEP_SIZE` avoids that. It changes neither the file's length
 //! nor its content, even after a crash.
 //!
-//! Each step can become its own extent, so the steps are aligned. ext4 reads a large folio that
-//! spans two extents block by block, which doubles the CPU time of a cold fetch.
+//! Each step can become its own extent, so the steps are long enough to repay a seek. They are also
+//! aligned: ext4 reads a large folio that spans two extents block by block, at twice the CPU time.
 
 use std::fs::{File, Metadata};
 use std::ops::Range;
@@ -97,13 +97,13 @@ pub(crate) fn has_blocks_ahead(file: &Metadata) -> bool {
 
 /// The minimum file size for preallocation, so that many small logs waste no space. It is also the
 /// smallest step.
-const MIN_FILE_BYTES: u32 = 1 << 20;
+const MIN_FILE_BYTES: u32 = 16 << 20;
 
 /// A larger step is at most the file's length divided by this.
-const STEP_DIVISOR: u32 = 4;
+const STEP_DIVISOR: u32 = 2;
 
 /// The maximum size of one step.
-const MAX_STEP_BYTES: u32 = 4 << 20;
+const MAX_STEP_BYTES: u32 = 64 << 20;
 
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -114,16 +114,16 @@ mod tests {
 
     #[test]
     fn steps_are_adjacent_and_aligned() {
-        let mut ends = vec![1];
-        while let Some(&mib @ ..24) = ends.last() {
+        let mut ends = vec![16];
+        while let Some(&mib @ ..256) = ends.last() {
             let position = u32::try_from(mib << 20).unwrap();
             let step = step_for(position - 5000, position + 11_000);
             assert_eq!((step.start, step.end % (1 << 20)), (position.into(), 0));
             ends.push(step.end >> 20);
         }
-        assert_eq!(ends, [1, 2, 3, 4, 5, 6, 7, 8, 10, 12, 14, 16, 20, 24]);
+        assert_eq!(ends, [16, 32, 48, 64, 96, 128, 192, 256]);
         // The first write after a reopen starts anywhere.
-        assert_eq!(step_for(1_500_000, 1_500_100), 1 << 20..2 << 20);
+        assert_eq!(step_for(20_000_000, 20_000_100), 16 << 20..32 << 20);
     }
 
     #[test]

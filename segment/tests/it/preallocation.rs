@@ -9,16 +9,16 @@ use alluvium_segment::{ActiveSegment, FilePool, Io, IoCall, SegmentConfig};
 
 use crate::support::{Counter, Fixture, LOG, batch_at, birth, recover};
 
-/// Appends 4 MB, in 40 batches.
+/// Appends 28 MB, in 40 batches.
 fn append(active: &mut ActiveSegment, bytes: &mut Vec<u8>) {
     for _ in 0..40 {
-        let batch = batch_at(active.next_offset().get(), &[1000], 100_000);
+        let batch = batch_at(active.next_offset().get(), &[1000], 700_000);
         active.append(&batch).unwrap();
         bytes.extend_from_slice(&batch);
     }
 }
 
-/// Returns the writer, path and content of a 4 MB log.
+/// Returns the writer, path and content of a 28 MB log.
 fn grown(fixture: &Fixture) -> (PathBuf, Vec<u8>, ActiveSegment) {
     let mut bytes = Vec::new();
     let mut active = fixture.create(0, SegmentConfig::new());
@@ -57,8 +57,8 @@ fn assert_none_ahead(path: &Path) {
 /// An allowance for the last block and the extent tree.
 const FEW: u64 = 64 << 10;
 
-/// The maximum preallocation plus that allowance.
-const MOST: u64 = (4 << 20) + FEW;
+/// The preallocation step at these sizes, plus that allowance.
+const MOST: u64 = (16 << 20) + FEW;
 
 #[test]
 fn a_log_that_grows_has_preallocated_blocks_and_a_sealed_one_has_none() {
@@ -157,7 +157,7 @@ fn a_short_log_has_no_preallocated_blocks() {
     let fixture = Fixture::on_disk();
     let mut active = fixture.create(0, SegmentConfig::new());
     for base in 0..9 {
-        active.append(&batch_at(base, &[1000], 100_000)).unwrap();
+        active.append(&batch_at(base, &[1000], 1_800_000)).unwrap();
     }
     assert_none_ahead(&fixture.path(LOG));
 }

@@ -4,6 +4,22 @@
 
 use xtask::patch::Patch;
 
-pub(super) const fn all() -> Vec<Patch> {
-    Vec::new()
+pub(super) fn all() -> Vec<Patch> {
+    // Preallocation starts at 16 MiB.
+    vec![
+        Patch {
+            file: "segment/tests/it/preallocation.rs",
+            old: "active.next_offset().get(), &[1000], 100_000",
+            new: "active.next_offset().get(), &[1000], 800_000".into(),
+        },
+        Patch {
+            file: "broker/tests/it/slow_disk.rs",
+            old: r#"assert_responsive("fallocate", (0, extension), |client| {"#,
+            new: r#"assert_responsive("fallocate", (0, extension), |client| {
+                for _ in (0..26).filter(|_| extension == "log") {
+                    client.append("slow", &[&"v".repeat(600_000)]);
+                }"#
+            .into(),
+        },
+    ]
 }

@@ -67,7 +67,7 @@ fn a_failed_rollback_takes_the_directory_offline() {
 fn an_abandoned_log_is_left_as_it_is() {
     let (disk, log) = Disk::with_log();
     let key = vec![b'k'; 700_000];
-    for _ in 0..3 {
+    for _ in 0..25 {
         append(&log, &batch(&[(Some(&key), NOW.get())]));
     }
     // The block count includes any space preallocated past the end of the file.
@@ -87,7 +87,7 @@ fn an_abandoned_log_is_left_as_it_is() {
     disk.faults.clear();
     assert_eq!(room().0, len);
     assert!(room().1 >= blocks, "{} of {blocks} blocks are left", room().1);
-    assert_eq!(disk.open_unclean().log_end_offset(), Offset::new(3));
+    assert_eq!(disk.open_unclean().log_end_offset(), Offset::new(25));
 }
 
 /// The file system was remounted read-only.
