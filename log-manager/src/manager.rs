@@ -6,6 +6,7 @@ mod checkpoints;
 mod cleaned;
 mod configs;
 mod create;
+mod create_all;
 mod data_dir;
 mod deferred;
 mod delete;

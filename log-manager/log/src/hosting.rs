@@ -11,7 +11,7 @@
 //! | Promotes a future replica | [`Log::freeze`], [`Log::take_name`] |
 //! | Deletes a log | [`Log::abandon_as`] |
 //! | Loses a disk | [`DirHealth::fail`], [`Log::detach_tasks`], [`Log::abandon_at_once`] |
-//! | Syncs or closes many logs | [`SharedSync`] |
+//! | Syncs or closes many logs | [`SharedSync`], [`sync_threads`] |
 //! | Commits many logs with one write | [`CommitJournal`], [`GroupCommit`] |
 //! | Inspects a log that is not open | [`DirGaps`], [`last_match`] |
 
@@ -27,7 +27,7 @@ use crate::LogError;
 pub use crate::gaps::DirGaps;
 pub use crate::log::{
     CommitJournal, CompactionGuard, GroupCommit, InFlight, JournalMember, LogHost, Running,
-    SharedSync, WeakLog, check_truncation,
+    SharedSync, WeakLog, check_truncation, sync_threads,
 };
 pub use crate::reader::last_match;
 #[cfg(doc)]

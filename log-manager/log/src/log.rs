@@ -27,7 +27,7 @@ pub use durability::async_commit::Committed;
 pub use durability::commit::Durability;
 pub use durability::group_commit::GroupCommit;
 pub use durability::journal_hook::{CommitJournal, JournalMember};
-pub use durability::shared_sync::{SharedSync, WeakLog};
+pub use durability::shared_sync::{SharedSync, WeakLog, sync_threads};
 pub use error::{AppendError, LogError};
 pub use host::LogHost;
 pub use layout::compaction_guard::CompactionGuard;
@@ -153,6 +153,8 @@ pub struct Log {
     _guard: Arc<DropGuard>,
     /// Whether calls bypass the [`LogHost`].
     is_unhosted: bool,
+    /// Whether this handle came from [`Self::deferring_syncs`].
+    defers_syncs: bool,
 }
 
 /// A log's identity, and then its parts. The fields of a part are private to its module, which

@@ -23,6 +23,8 @@ pub(super) struct CachedCheckpoint {
     /// A copy of the cleaner checkpoint's `offsets` and `is_in_doubt`. Operations on other
     /// directories consult it, and must not wait for a write.
     published: Mutex<(OffsetCheckpoint, bool)>,
+    /// The entries for which a call of [`Self::raise_together`] is waiting.
+    raising: Mutex<OffsetCheckpoint>,
 }
 
 /// The content last read or written.
@@ -37,7 +39,12 @@ struct Written {
 
 impl CachedCheckpoint {
     pub(super) fn new(kind: CheckpointKind) -> Self {
-        Self { kind, written: Mutex::new(Some(Written::default())), published: Mutex::default() }
+        Self {
+            kind,
+            written: Mutex::new(Some(Written::default())),
+            published: Mutex::default(),
+            raising: Mutex::default(),
+        }
     }
 
     /// Reads and caches the checkpoint. An unreadable file is cached as empty.
@@ -175,6 +182,34 @@ impl CachedCheckpoint {
             }
         }
         self.change(io, dir.path(), partition, |stored| stored.max(wanted()))
+    }
+
+    /// Raises a partition's entry to `offset`, if `is_needed` accepts the current one or 0. That
+    /// write also raises the entries of the calls that are waiting.
+    pub(super) fn raise_together(
+        &self,
+        io: &Io,
+        dir: &Path,
+        (partition, offset): (&TopicPartition, Offset),
+        is_needed: impl FnOnce(Offset) -> bool,
+    ) -> Result<(), FileError> {
+        self.raising.lock().insert(partition.clone(), offset);
+        let mut kept = self.written.lock();
+        let mut raising = self.raising.lock();
+        let raised = raising.clone();
+        raising.remove(partition);
+        drop(raising);
+        let Some(written) = &mut *kept else { return Err(self.closed(dir)) };
+        if !is_needed(written.offsets.offset(partition).unwrap_or_default()) {
+            return Ok(());
+        }
+        let mut changed = written.offsets.clone();
+        for (partition, offset) in raised.iter() {
+            if changed.offset(partition) < Some(offset) {
+                changed.insert(partition.clone(), offset);
+            }
+        }
+        self.store(written, io, dir, changed)
     }
 
     /// Waits for a write in progress, and rejects later ones.

@@ -25,6 +25,8 @@ pub struct NewLog {
     topic_id: Option<Uuid>,
     is_new: bool,
     dir: Option<PathBuf>,
+    /// The position in `log.dirs` of the directory to try first.
+    pub(super) preferred_dir: Option<usize>,
 }
 
 impl NewLog {
@@ -87,9 +89,7 @@ impl LogManager {
         {
             return Ok(hosted.log);
         }
-        // After a change of the default policy, a new partition reads its siblings' directories.
-        let reads_siblings = shared.node.new_topic_defaults(partition.topic()).is_some();
-        let scope = if reads_siblings {
+        let scope = if shared.reads_siblings(partition.topic()) {
             Scope::topic(partition.topic())
         } else {
             Scope::partition(partition)
@@ -126,7 +126,7 @@ impl LogManager {
         // The new partition inherits their config.
         shared.load_deferred_topic(partition.topic())?;
         let requested = new.dir.as_ref().map(|path| shared.live_dir(path)).transpose()?;
-        let placement = shared.place(partition, requested);
+        let placement = shared.place(partition, requested, new.preferred_dir);
         for dir in &placement.dirs {
             match shared.make(dir, partition, &name, new.topic_id, false) {
                 Ok(log) => {
@@ -142,6 +142,12 @@ impl LogManager {
 }
 
 impl Shared {
+    /// Returns whether a new partition reads its siblings' directories, as it does after a change
+    /// of the default policy.
+    pub(super) fn reads_siblings(&self, topic: &str) -> bool {
+        self.node.new_topic_defaults(topic).is_some()
+    }
+
     pub(super) fn check_running(&self) -> Result<(), ManagerError> {
         if self.stopped.load(Ordering::Acquire) { Err(ManagerError::Stopped) } else { Ok(()) }
     }

@@ -41,6 +41,8 @@ pub(super) struct DataDir {
     pub(super) copies: OnceLock<Copies>,
     /// The commit journal, if the directory is a store's.
     pub(super) journal: OnceLock<Arc<dyn CommitJournal>>,
+    /// Closes the logs if there is no journal. Its descriptor is released with the lock.
+    shared_sync: Mutex<Option<SharedSync>>,
     /// The number of logs, including future replicas.
     pub(super) log_count: AtomicUsize,
     pub(super) defers_checkpoints: AtomicBool,
@@ -77,6 +79,7 @@ impl DataDir {
             id: OnceLock::new(),
             copies: OnceLock::new(),
             journal: OnceLock::new(),
+            shared_sync: Mutex::default(),
             log_count: AtomicUsize::new(0),
             defers_checkpoints: AtomicBool::new(false),
             has_unstored_configs: AtomicBool::new(false),
@@ -99,18 +102,24 @@ impl DataDir {
         &self.health
     }
 
-    /// Gives an online directory a commit journal. A failure takes it offline.
-    pub(super) fn start_journal(
+    /// Lets the logs of an online directory sync together, through a journal if `start` is given.
+    /// A failure takes the directory offline.
+    pub(super) fn share_syncs(
         &self,
         io: Io,
         background: Arc<dyn Background>,
-        start: &StartJournal,
+        start: Option<&StartJournal>,
     ) {
-        match self.is_live().then(|| SharedSync::new(io, self.health.clone())) {
-            Some(Ok(disk)) => drop(self.journal.set(start(disk, background))),
-            Some(Err(source)) => self.fail(source.into()),
-            None => {}
+        match (self.is_live().then(|| SharedSync::new(io, self.health.clone())), start) {
+            (Some(Ok(disk)), Some(start)) => drop(self.journal.set(start(disk, background))),
+            (Some(Ok(disk)), None) => *self.shared_sync.lock() = Some(disk),
+            (Some(Err(source)), _) => self.fail(source.into()),
+            (None, _) => {}
         }
+    }
+
+    pub(super) fn take_shared_sync(&self) -> Option<SharedSync> {
+        self.shared_sync.lock().take()
     }
 
     /// Deletes the directory of a deleted log that could not be renamed.
@@ -179,6 +188,7 @@ impl DataDir {
 
     /// Drops the manager's clone of the lock. Logs may still hold theirs.
     pub(super) fn unlock(&self) {
+        drop(self.take_shared_sync());
         drop(self.lock.lock().take());
     }
 
@@ -230,15 +240,6 @@ impl DataDir {
     pub(super) fn forces_scan(&self, partition: &TopicPartition, path: &Path) -> bool {
         // The scan of another log can have created the file.
         let copies = self.copies.get().copied().filter(|_| self.had_recovery_points);
-        self.lacks_recovery_point(partition, path, copies)
-    }
-
-    fn lacks_recovery_point(
-        &self,
-        partition: &TopicPartition,
-        path: &Path,
-        copies: Option<Copies>,
-    ) -> bool {
         let listed = self.recovery_points.offset(partition).unwrap_or_default();
         StoredOffsets::forces_scan(path, copies.unwrap_or_default(), listed)
     }
@@ -334,10 +335,9 @@ impl OffsetKeeper for ManagedKeeper {
     fn allow_resume(&self, offset: Offset) -> Result<(), FileError> {
         let Self { dir, partition, .. } = self;
         let path = dir.path().join(partition.to_string());
-        if dir.lacks_recovery_point(partition, &path, dir.copies.get().copied()) {
-            self.change(&dir.recovery_points, |kept| kept.max(Some(offset)))?;
-        }
-        Ok(())
+        let copies = dir.copies.get().copied().unwrap_or_default();
+        let is_needed = |listed| StoredOffsets::forces_scan(&path, copies, listed);
+        dir.recovery_points.raise_together(&self.io, dir.path(), (partition, offset), is_needed)
     }
 
     fn save_high_watermark(&self, offset: Offset) -> Result<(), FileError> {

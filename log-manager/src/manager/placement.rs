@@ -24,11 +24,14 @@ impl Shared {
         &'a self,
         partition: &'a TopicPartition,
         requested: Option<Arc<DataDir>>,
+        preferred: Option<usize>,
     ) -> Placement<'a> {
         let _topics = self.topics.write();
         let live = || self.dirs.iter().filter(|dir| dir.is_live()).cloned().collect();
         let mut dirs = requested.map_or_else(live, |dir| vec![dir]);
-        dirs.sort_by_cached_key(|dir| (dir.stall.is_stalled(&dir.disk), dir.log_count()));
+        dirs.sort_by_cached_key(|dir| {
+            (dir.stall.is_stalled(&dir.disk), Some(dir.index) != preferred, dir.log_count())
+        });
         let topic = partition.topic();
         let exists = |number: &i32| self.logs.contains_key(&TopicPartition::new(topic, *number));
         let had_siblings = self.partitions_of.get(topic).is_some_and(|it| it.iter().any(exists));

@@ -149,8 +149,9 @@ impl ManagerOptions {
         }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
         let executors = Executors::new(self.background, &dirs);
-        if let (Some(start), [dir]) = (self.journal, dirs.as_slice()) {
-            dir.start_journal(io, executors.of(dir), &*start);
+        let journal = self.journal.as_deref().filter(|_| dirs.len() == 1);
+        for dir in &dirs {
+            dir.share_syncs(io.clone(), executors.of(dir), journal);
         }
         let producers = producer_config(&self.config);
         let now = self.clock.monotonic_ms();

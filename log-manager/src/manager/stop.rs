@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_log::hosting::parallel_map;
+use alluvium_log::hosting::{parallel_map, sync_threads};
 use alluvium_log::{Log, LogError};
 use alluvium_recovery::{CleanShutdown, TopicPartition};
 use dashmap::DashMap;
@@ -83,18 +83,20 @@ impl Shared {
             .map(|entry| (entry.key().clone(), entry.log.clone()))
             .collect();
         let (mut failed, mut all_clean) = (Vec::new(), is_settled && !self.has_unloaded(dir));
-        let close = |(partition, log): (_, Log)| (partition, log.close());
-        let threads = self.config.recovery_threads() as usize;
+        let threads = sync_threads(logs.len(), &self.pool);
+        let threads = threads.max(self.config.recovery_threads() as usize);
+        let (partitions, logs): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
         let closed = if let Some(journal) = dir.journal.get() {
-            let (partitions, logs): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
             journal.stop_tasks();
             let closed = journal.disk().close_logs(&logs, threads);
             all_clean &= journal.close().is_ok();
-            partitions.into_iter().zip(closed).collect()
+            closed
+        } else if let Some(shared) = dir.take_shared_sync().filter(|_| dir.is_live()) {
+            shared.close_logs(&logs, threads)
         } else {
-            parallel_map(logs, threads, close)
+            parallel_map(&logs, threads, Log::close)
         };
-        for (partition, closed) in closed {
+        for (partition, closed) in partitions.into_iter().zip(closed) {
             match closed {
                 Ok(closed) => all_clean &= closed.clean,
                 Err(error) => failed.push((partition, error)),

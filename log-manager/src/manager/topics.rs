@@ -70,8 +70,12 @@ impl LogManager {
         changes.retain(|it| !self.shared.topics.read().declares(topic, it.0));
         let before = self.shared.topics.read().named(topic).cloned();
         self.alter_topic_config(topic, changes.into_iter().chain(overrides))?;
-        let create = |number| self.get_or_create_locked(&changing, &partition(number), new);
-        let logs: Result<Vec<_>, _> = (0..partitions).rev().map(create).collect();
+        let create = |it: &_, new: &_| self.get_or_create_locked(&changing, it, new);
+        let others = (1..partitions).rev().map(|it| (partition(it), new.clone())).collect();
+        let logs = self.shared.create_all(others, create).and_then(|mut logs| {
+            logs.push(create(&partition(0), new)?);
+            Ok(logs)
+        });
         if logs.is_err() && self.partitions_of(topic).is_empty() {
             let _configuring = self.shared.configuring.lock(Scope::topic(topic));
             self.shared.topics.write().set_named(topic, before);

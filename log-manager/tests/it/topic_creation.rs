@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::thread;
 
-use alluvium_log_manager::{ErrorCode, Log, LogConfig, LogManager, NewLog};
+use alluvium_log_manager::{ErrorCode, Log, LogConfig, LogManager, NewLog, TopicPartition};
 
 use crate::cluster::{Cluster, t};
 use crate::disk::append_records;
@@ -97,4 +97,19 @@ fn a_default_that_existing_topics_keep_does_not_conflict_with_a_new_topic() {
     let logs = create(&manager, 3, "max.compaction.lag.ms").unwrap();
     assert_eq!(logs.iter().map(lag_of).collect::<Vec<_>>(), [0; 3]);
     assert_eq!(lag_of(&manager.topic("old").unwrap()[0]), 1000);
+}
+
+#[test]
+fn a_wide_topic_alternates_between_directories_and_can_be_completed() {
+    let (cluster, manager) = Cluster::started(2);
+    let new = (0..40).map(|it| (TopicPartition::new("wide", it), NewLog::new()));
+    let logs = manager.get_or_create_all(new).unwrap();
+    assert!(logs.windows(2).all(|it| it[0].disk().id() != it[1].disk().id()));
+    assert_eq!(logs[39].name(), "wide-39");
+
+    cluster.faults.fail_all(ErrorKind::OutOfMemory, |it| format!("{it:?}").contains("/t-20/"));
+    create(&manager, 40, "segment.ms").unwrap_err();
+    manager.log(&t(0)).unwrap_err();
+    cluster.faults.clear();
+    check_whole(&create(&manager, 40, "segment.ms").unwrap());
 }

@@ -22,12 +22,30 @@ pub fn patches() -> Vec<Patch> {
         let on = format!("std::env::var_os({VARIABLE:?}).is_some_and(|name| name == {name:?})");
         Patch { file, old, new: new.replace("$old", old).replace("$on", &on) }
     };
-    [WRITE_FAULTS, RECOVERY_FAULTS, JOURNAL_FAULTS, STORE_FAULTS, ATOMIC_FAULTS]
+    [WRITE_FAULTS, SHARED_FAULTS, RECOVERY_FAULTS, JOURNAL_FAULTS, STORE_FAULTS, ATOMIC_FAULTS]
         .into_iter()
         .flatten()
         .map(patch)
         .collect()
 }
+
+/// Faults in the syncs that appends or logs share.
+pub const SHARED_FAULTS: &[Fault] = &[
+    Fault {
+        name: "early-response",
+        description: "a synced append is acknowledged before its sync",
+        file: "log-manager/log/src/log/durability/deferred.rs",
+        old: "self.owed.store(end.get(), Ordering::Release);",
+        new: "if $on { return is_due; } $old",
+    },
+    Fault {
+        name: "unsynced-shutdown",
+        description: "a shutdown does not sync the file system",
+        file: "log-manager/log/src/log/durability/shared_sync.rs",
+        old: "let _one_at_a_time = self.syncing.lock();",
+        new: "if $on { return true; } $old",
+    },
+];
 
 /// Faults in the write path.
 pub const WRITE_FAULTS: &[Fault] = &[
@@ -57,7 +75,7 @@ pub const WRITE_FAULTS: &[Fault] = &[
         name: "early-marker",
         description: "the clean-shutdown marker is written before the logs are closed",
         file: "log-manager/src/manager/stop.rs",
-        old: "let close = |(partition, log): (_, Log)|",
+        old: "let threads = sync_threads(logs.len(), &self.pool);",
         new: "if $on { self.mark_clean(dir, broker_epoch); } $old",
     },
     Fault {

@@ -2,6 +2,7 @@
 
 pub(super) mod async_commit;
 pub(super) mod commit;
+mod deferred;
 mod durable_offset;
 pub(super) mod flush;
 pub(super) mod group_commit;
@@ -37,6 +38,8 @@ pub(super) struct Flusher {
     /// recovery point only while a transaction index entry is missing.
     flushed: AtomicI64,
     recovery_point: AtomicI64,
+    /// The end of the last append that has left its sync to the caller.
+    owed: AtomicI64,
     backlog: Arc<Backlog>,
     /// On the monotonic clock.
     last_flush_ms: AtomicI64,
@@ -55,6 +58,7 @@ impl Flusher {
             journal: None,
             flushed: AtomicI64::new(point.get()),
             recovery_point: AtomicI64::new(point.get()),
+            owed: AtomicI64::new(i64::MIN),
             backlog: Backlog::new(options.recovery_budget_bytes, backlog),
             last_flush_ms: AtomicI64::new(options.clock.monotonic_ms()),
             is_flush_scheduled: AtomicBool::new(false),
@@ -104,6 +108,7 @@ impl Flusher {
     pub(super) fn lower_flushed(&self, offset: Offset) {
         self.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);
         self.flushed.fetch_min(offset.get(), Ordering::AcqRel);
+        self.owed.fetch_min(offset.get(), Ordering::AcqRel);
         if let Some(member) = &self.journal {
             member.hook.truncated(offset);
         }

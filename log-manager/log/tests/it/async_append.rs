@@ -1,5 +1,6 @@
 //! An async append waits for the disk only on the disk's threads.
 
+use std::io::ErrorKind;
 use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
@@ -7,7 +8,7 @@ use alluvium_log::{AppendError, Appended, Durability, LeaderRequest, Log};
 use alluvium_segment::IoCall;
 use testkit::{block_on, eventually};
 
-use crate::batches::{NOW, batch};
+use crate::batches::{NOW, batch, sequenced};
 use crate::disk::Disk;
 
 fn append(log: &Log) -> impl Future<Output = Result<Appended, AppendError>> + use<> {
@@ -58,4 +59,56 @@ fn a_synced_append_resolves_after_its_sync_and_delays_no_later_write() {
             assert!(Some(appended.durable_offset) > appended.last_offset, "{appended:?}");
         }
     }
+}
+
+#[test]
+fn appends_during_a_sync_share_the_next_one() {
+    for is_async in [true, false] {
+        let disk = Disk::with(|config| config.flush_messages(1));
+        let log = disk.open_clean();
+        let is_sync = |it: &IoCall<'_>| matches!(it, IoCall::Sync { path, .. } if path.extension() == Some("log".as_ref()));
+        let (release, syncs) = stall(&disk, is_sync);
+        let write = || {
+            let (mut batch, request) = (batch(&[(None, NOW.get())]), LeaderRequest::new(0.into()));
+            let appended = if is_async {
+                block_on(append(&log))
+            } else {
+                log.append_as_leader(&mut batch, request)
+            };
+            assert!(appended.unwrap().last_offset < Some(log.durable_offset()));
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(write);
+            syncs.recv().unwrap();
+            let _writers = [(); 16].map(|()| scope.spawn(write));
+            eventually(|| log.log_end_offset().get() == 17);
+            drop(release);
+        });
+        assert_eq!(syncs.try_iter().count(), 1);
+    }
+}
+
+#[test]
+fn a_failed_sync_fails_every_append_that_waited_for_it() {
+    let disk = Disk::with(|config| config.flush_messages(1));
+    let log = disk.open_clean();
+    disk.faults.fail_once(ErrorKind::Other, |it| matches!(it, IoCall::Sync { .. }));
+    for appended in [(); 20].map(|()| append(&log)) {
+        block_on(appended).unwrap_err();
+    }
+    assert_eq!(log.acknowledgeable_offset().get(), 0);
+}
+
+#[test]
+fn a_retry_waits_for_the_sync_of_its_original() {
+    let disk = Disk::with(|config| config.flush_messages(1));
+    let log = disk.open_clean();
+    let send = |log: &Log| {
+        let mut batch = sequenced(7, 0, &[NOW.get()]);
+        log.append_as_leader(&mut batch, LeaderRequest::new(0.into())).unwrap()
+    };
+    send(&log.deferring_syncs());
+    assert_eq!((log.owes_sync(), log.acknowledgeable_offset().get()), (true, 0));
+    let retry = send(&log);
+    assert_eq!((retry.is_duplicate, retry.durable_offset.get(), log.owes_sync()), (true, 1, false));
 }

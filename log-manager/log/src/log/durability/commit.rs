@@ -34,7 +34,7 @@ pub(crate) struct Commits {
     durable: AtomicI64,
     /// The offset below which all batches are durable in their segments, and need no journal.
     synced: AtomicI64,
-    group: GroupCommit,
+    pub(super) group: GroupCommit,
     pub(super) waiters: Arc<Mutex<Waiters>>,
     /// Whether [`Log::prepare_commit`] has succeeded.
     is_prepared: AtomicBool,
@@ -272,6 +272,9 @@ impl Shared {
             }
         }
         self.finish_sync(mark);
+        if self.flusher.owed.load(Ordering::Acquire) > from.get() {
+            crate::metrics::flushed(started.elapsed());
+        }
         Ok(started.elapsed())
     }
 }

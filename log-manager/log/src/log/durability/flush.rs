@@ -80,11 +80,21 @@ impl Shared {
         Err(error)
     }
 
-    /// Flushes for `flush.messages`. Succeeds once the batches are durable.
+    /// Flushes for `flush.messages`, once for all waiting writers. Succeeds once the batches are
+    /// durable.
     pub(crate) fn flush_after_append(self: &Arc<Self>) -> Result<(), LogError> {
         self.check_open()?;
         let end = self.log_end();
-        self.defer(TaskKind::Flush, self.flush(end, end))?;
+        // A truncation may have removed the awaited records.
+        let is_over = || self.flusher.flushed() >= end || end > self.log_end();
+        let flushed = self.flusher.commits.group.join(
+            || if is_over() { Ok(true) } else { self.health.check().map(|()| false) },
+            || {
+                let started = Instant::now();
+                self.flush_all().map(|()| started.elapsed())
+            },
+        );
+        self.defer(TaskKind::Flush, flushed)?;
         self.commit(end)?;
         self.defer(TaskKind::Checkpoint, self.save_state_if_due())
     }

@@ -13,7 +13,10 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{ResumePoint, SnapshotDir, SnapshotStore, replace_file};
 use alluvium_segment::FileKind;
 
-use crate::log::{Log, LogError, SegmentList, Shared, Writer, bytes_of, offset_after, task_of};
+use self::pacer::Work;
+use crate::log::{
+    Log, LogError, SegmentList, Shared, Writer, bytes_of, offset_after, sync_threads, task_of,
+};
 use crate::trace;
 
 /// Recovery scans fewer bytes faster than a point can be synced.
@@ -113,8 +116,12 @@ impl Shared {
             && !backlog.is_queued.load(Ordering::SeqCst)
             && !backlog.is_queued.swap(true, Ordering::SeqCst)
         {
-            let task = task_of(self, "advance the resume point", Self::advance_queued);
-            if !dispatcher::add(self.tasks.disk(), self.health.dir(), backlog, task, delay) {
+            let work = Work {
+                write_back: task_of(self, "write back", |it| it.write_back_in_steps()),
+                advance: task_of(self, "advance the resume point", Self::advance_queued),
+                max_threads: sync_threads(usize::MAX, self.dir.pool()),
+            };
+            if !dispatcher::add(self.tasks.disk(), self.health.dir(), backlog, work, delay) {
                 backlog.is_queued.store(false, Ordering::SeqCst);
             }
         }
@@ -123,7 +130,6 @@ impl Shared {
     fn advance_queued(self: &Arc<Self>) {
         let mut stored = Ok(true);
         if self.flusher.backlog.exceeds(MIN_BYTES) {
-            self.write_back_in_steps();
             stored = self.advance_resume_point();
         }
         self.flusher.backlog.is_queued.store(false, Ordering::SeqCst);
@@ -169,15 +175,14 @@ impl Shared {
         else {
             return;
         };
-        let size = || u64::from(segment.size_bytes());
-        let mut step = size().saturating_sub(self.flusher.backlog.bytes()) / WRITEBACK_STEP_BYTES;
-        // Following a writer that outruns the disk would starve the other logs.
-        let limit = size() + self.flusher.backlog.bytes();
-        while (step + 1) * WRITEBACK_STEP_BYTES <= size().min(limit)
+        let size = u64::from(segment.size_bytes());
+        let mut position = size.saturating_sub(self.flusher.backlog.bytes());
+        // The flush seeks to the end anyway, and writes a short rest.
+        while position + WRITEBACK_STEP_BYTES / 2 <= size
             && self.check_open().is_ok()
-            && write_back(&file, step * WRITEBACK_STEP_BYTES, WRITEBACK_STEP_BYTES).is_ok()
+            && write_back(&file, position, WRITEBACK_STEP_BYTES).is_ok()
         {
-            step += 1;
+            position += WRITEBACK_STEP_BYTES;
         }
     }
 

@@ -9,13 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use alluvium_platform::file::{can_sync_file_system, start_writeback};
 use alluvium_recovery::journal::SHARED_SYNC_LOGS;
 use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::Io;
+use alluvium_segment::{FilePool, Io};
 use alluvium_tasks::parallel_map;
 use parking_lot::Mutex;
 
 use crate::log::{Closed, DirHealth, Log, LogError, Shared};
 
-/// Concurrent syncs share the file system's commits and the disk's cache flushes.
 const MAX_SYNC_THREADS: usize = 16;
 const LOGS_PER_THREAD: usize = 4;
 /// Each thread holds a descriptor outside the pool's budget, so a small budget gets few.
@@ -25,7 +24,7 @@ const FILES_PER_THREAD: usize = 32;
 #[derive(Clone, Debug)]
 pub struct WeakLog(pub(super) Weak<Shared>);
 
-/// Syncs and closes the logs of a [`CommitJournal`](crate::hosting::CommitJournal) together.
+/// Syncs and closes the logs of a log directory together.
 #[derive(Debug)]
 pub struct SharedSync {
     io: Io,
@@ -143,7 +142,7 @@ impl SharedSync {
         is_synced && self.health.failure().is_none()
     }
 
-    /// Closes logs like [`Log::close`], and returns the results in the same order. Stop the
+    /// Closes logs like [`Log::close`], and returns the results in the same order. Stop any
     /// journal's tasks before this call, and close the journal after it.
     #[must_use]
     pub fn close_logs(&self, logs: &[Log], threads: usize) -> Vec<Result<Closed, LogError>> {
@@ -154,7 +153,11 @@ impl SharedSync {
         let is_shared = changed >= SHARED_SYNC_LOGS && self.sync_file_system();
         if is_shared {
             states = parallel_map(logs.iter().zip(states), threads, |(log, state)| match state {
-                Closing::Sealed(Ok(())) if log.shared.stage_final_state() => Closing::Staged,
+                Closing::Sealed(Ok(()))
+                    if self.contains(&log.dir().path()) && log.shared.stage_final_state() =>
+                {
+                    Closing::Staged
+                }
                 other => other,
             });
         }
@@ -167,14 +170,20 @@ impl SharedSync {
     }
 }
 
+/// Returns the number of threads on which this many logs should sync, so that they share the file
+/// system's commits and the disk's cache flushes.
+#[must_use]
+pub fn sync_threads(logs: usize, pool: &FilePool) -> usize {
+    let affordable = pool.max_open_files() / FILES_PER_THREAD;
+    logs.div_ceil(LOGS_PER_THREAD).min(affordable).clamp(1, MAX_SYNC_THREADS)
+}
+
 fn unsynced<'a>(logs: impl Iterator<Item = &'a Shared>) -> Vec<&'a Shared> {
     logs.filter(|log| log.has_unsynced_batches()).collect()
 }
 
 fn sync_each(logs: &[&Shared]) -> Result<(), LogError> {
-    let budget = logs.first().map_or(0, |log| log.dir.pool().max_open_files());
-    let threads =
-        logs.len().div_ceil(LOGS_PER_THREAD).min(budget / FILES_PER_THREAD).min(MAX_SYNC_THREADS);
+    let threads = logs.first().map_or(0, |log| sync_threads(logs.len(), log.dir.pool()));
     // With all blocks allocated first, one commit of the file system covers every log.
     for log in logs.iter().filter(|_| threads > 1) {
         // The sync reports any failure.
@@ -184,7 +193,7 @@ fn sync_each(logs: &[&Shared]) -> Result<(), LogError> {
 }
 
 impl Shared {
-    pub(crate) fn is_on_journal_disk(&self) -> bool {
+    fn is_on_journal_disk(&self) -> bool {
         self.flusher.journal.as_ref().is_some_and(|member| member.is_local)
     }
 }

@@ -170,7 +170,10 @@ impl Shared {
 
     /// Returns whether a close has anything to flush.
     pub(crate) fn has_unflushed(&self) -> bool {
-        self.flusher.flushed() < self.log_end() || self.has_unsynced_batches()
+        // Only a store's log can stay as the last close left it.
+        !self.has_journal()
+            || self.flusher.flushed() < self.log_end()
+            || self.has_unsynced_batches()
     }
 
     /// Writes the final files of a sealed log whose batches are durable, and syncs none. Returns
@@ -180,8 +183,7 @@ impl Shared {
         self.save_gaps();
         let writer = &mut *self.writer.lock();
         // Only a flush completes what a shortage has left.
-        let is_plain = self.is_on_journal_disk()
-            && !self.lifecycle.has_final_state()
+        let is_plain = !self.lifecycle.has_final_state()
             && self.load_report.warnings.is_empty()
             && !self.layout.is_interrupted();
         is_plain && writer.stage_final_files(self, &mut unsynced)

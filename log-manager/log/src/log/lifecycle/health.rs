@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use alluvium_platform::Shortage;
+use parking_lot::Mutex;
 
 use crate::log::{Log, LogError, Shared};
-use crate::{TaskBoard, trace};
+use crate::{Task, TaskBoard, trace};
 
 /// Controls whether a full disk takes a log directory offline.
 ///
@@ -40,6 +41,8 @@ struct Inner {
     failure: OnceLock<Arc<LogError>>,
     policy: ShortagePolicy,
     tasks: TaskBoard,
+    /// The queued writes of leader epoch checkpoints.
+    epoch_writes: Mutex<Vec<Task>>,
 }
 
 impl DirHealth {
@@ -58,7 +61,13 @@ impl DirHealth {
     /// Creates the state of a directory whose background work is recorded on `tasks`.
     #[must_use]
     pub fn sharing(dir: PathBuf, policy: ShortagePolicy, tasks: TaskBoard) -> Self {
-        Self(Arc::new(Inner { dir, failure: OnceLock::new(), policy, tasks }))
+        Self(Arc::new(Inner {
+            dir,
+            failure: OnceLock::new(),
+            policy,
+            tasks,
+            epoch_writes: Mutex::default(),
+        }))
     }
 
     /// Returns whether a full disk takes the directory offline.
@@ -79,6 +88,10 @@ impl DirHealth {
     pub fn tolerates(&self, error: &(dyn Error + 'static)) -> bool {
         let is_retried = |it: Shortage| self.0.policy == ShortagePolicy::Retry || !it.is_storage();
         self.failure().is_none() && Shortage::of(error).is_some_and(is_retried)
+    }
+
+    pub(crate) fn epoch_writes(&self) -> &Mutex<Vec<Task>> {
+        &self.0.epoch_writes
     }
 
     /// Returns the log directory's path.

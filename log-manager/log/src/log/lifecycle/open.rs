@@ -52,7 +52,12 @@ impl Log {
         }
         drop(writer);
         effects.run(&shared);
-        Self { _guard: Arc::new(DropGuard(Arc::clone(&shared))), shared, is_unhosted: false }
+        Self {
+            _guard: Arc::new(DropGuard(Arc::clone(&shared))),
+            shared,
+            is_unhosted: false,
+            defers_syncs: false,
+        }
     }
 
     /// Syncs and stores what the first append and the first read rely on.

@@ -5,9 +5,10 @@ use std::sync::{Arc, Weak};
 
 use alluvium_record_format::Offset;
 use alluvium_segment::Segment;
+use alluvium_tasks::parallel_map;
 
 use super::pending_deletions::DeletedFiles;
-use crate::log::Shared;
+use crate::log::{Shared, sync_threads};
 use crate::{Background, Task, TaskKind};
 
 /// Work that must not run under the writer lock.
@@ -98,11 +99,7 @@ impl Effect {
             }
             // The next flush writes the file. Until then, recovery finds the epoch in the batches.
             Self::WriteEpochs if shared.has_journal() && !shared.has_epoch_file() => return,
-            Self::WriteEpochs => {
-                let work =
-                    |shared: &Arc<Shared>| shared.report(TaskKind::Flush, shared.write_epochs());
-                (0, task_of(shared, "write leader epochs", work))
-            }
+            Self::WriteEpochs => (0, epoch_task(shared)),
             Self::NotifyJournal => return shared.notify_journal(),
             Self::QueueResumePoint => return shared.queue_resume_point(),
             Self::Retry => return shared.schedule_retry(),
@@ -118,6 +115,23 @@ impl Effect {
         };
         shared.tasks.background().after(delay_ms, task);
     }
+}
+
+/// Creates a task that writes the leader epoch checkpoint. A new topic or a failover changes those
+/// of many logs, so the first of their tasks writes all concurrently.
+fn epoch_task(shared: &Arc<Shared>) -> Task {
+    const NAME: &str = "write leader epochs";
+    let work = |shared: &Arc<Shared>| shared.report(TaskKind::Flush, shared.write_epochs());
+    let [queued, own] = [(); 2].map(|()| task_of(shared, NAME, work));
+    let (health, pool) = (shared.health.clone(), Arc::clone(shared.dir.pool()));
+    health.epoch_writes().lock().push(queued);
+    Task::new(NAME, move || {
+        let all = std::mem::take(&mut *health.epoch_writes().lock());
+        if let threads @ 2.. = sync_threads(all.len(), &pool) {
+            parallel_map(all, threads, Task::run);
+        }
+        own.run();
+    })
 }
 
 /// Creates a task that runs only if the log is still open.

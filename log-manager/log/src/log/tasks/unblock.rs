@@ -13,7 +13,7 @@ impl Log {
     ///
     /// The call queues the append at once. A log's async appends get their offsets in the order of
     /// the calls, whichever future is polled first. Under `flush.messages` or group commit, the
-    /// future also waits for the sync, during which later appends continue.
+    /// future also waits for a commit. Later appends continue meanwhile, and share the next one.
     ///
     /// The queue holds one batch for each live future, so limit the futures to limit the memory.
     /// A queued append has a clone of the log. Dropping the last clone can wait for the disk.
@@ -47,18 +47,13 @@ impl Log {
         request: LeaderRequest,
     ) -> impl Future<Output = Result<Appended, AppendError>> + Send + use<> {
         let written = self.unblock(Lane::Append, move |log| {
-            let (appended, is_flush_due) =
-                log.append_then(&mut batches, request, |appended, is_due| Ok((appended, is_due)))?;
-            let flush = |log: &Self| log.shared.flush_after_append().map(|()| log.durable_offset());
-            let flushed = is_flush_due.then(|| log.unblock(Lane::Commit, flush).uncancellable());
-            let last = appended.last_offset.filter(|_| log.shared.flusher.commits_appends());
-            Ok::<_, AppendError>((appended, flushed, last.map(|it| log.commit_through_async(it))))
+            let appended = log.deferring_syncs().append_as_leader(&mut batches, request)?;
+            let unsynced = appended.last_offset.filter(|it| *it >= log.acknowledgeable_offset());
+            let appended = Appended { durable_offset: log.durable_offset(), ..appended };
+            Ok::<_, AppendError>((appended, unsynced.map(|it| log.commit_through_async(it))))
         });
         async move {
-            let (mut appended, flushed, committed) = written.await?;
-            if let Some(flushed) = flushed {
-                appended.durable_offset = flushed.await?;
-            }
+            let (mut appended, committed) = written.await?;
             if let Some(committed) = committed {
                 appended.durable_offset = committed.await?;
             }

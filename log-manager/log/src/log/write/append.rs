@@ -145,16 +145,6 @@ impl Log {
         batches: &mut [u8],
         request: LeaderRequest,
     ) -> Result<Appended, AppendError> {
-        self.append_then(batches, request, |appended, is_due| self.sync_append(appended, is_due))
-    }
-
-    /// Writes a leader's batch, and passes `sync` the result and whether a flush is due.
-    pub(crate) fn append_then<T>(
-        &self,
-        batches: &mut [u8],
-        request: LeaderRequest,
-        sync: impl FnOnce(Appended, bool) -> Result<T, AppendError>,
-    ) -> Result<T, AppendError> {
         let shared = &*self.shared;
         shared.check_open()?;
         check_epoch(request.leader_epoch)?;
@@ -166,11 +156,11 @@ impl Log {
             require_complete(batches)?;
         }
         let Some(mut prepared) = Prepared::check(batches, &config, append)? else {
-            return sync(Appended::nothing(shared), false);
+            return Ok(Appended::nothing(shared));
         };
         let appended = self.append_prepared(&mut prepared, size_bytes, &config, now, request);
         let is_duplicate = appended.as_ref().is_ok_and(|it| it.0.is_duplicate);
-        let appended = appended.and_then(|(appended, is_due)| sync(appended, is_due));
+        let appended = appended.and_then(|(appended, is_due)| self.sync_append(appended, is_due));
         if is_duplicate || appended.is_err() {
             prepared.restore();
         }
@@ -202,6 +192,7 @@ impl Log {
             max_timestamp,
             now,
             producers: request.producers(),
+            defers_sync: self.defers_syncs,
         };
         let mut written = writer.append(shared, config, &incoming, &mut effects);
         drop(writer);
@@ -292,6 +283,7 @@ impl Log {
             max_timestamp,
             now: shared.clock.now(),
             producers: AppendRequest::new(origin),
+            defers_sync: self.defers_syncs,
         };
         let mut effects = Effects::default();
         let mut writer = self.lock_for_append(batches.len())?;
@@ -334,7 +326,12 @@ impl Log {
         let shared = &self.shared;
         effects.run(shared);
         let (bytes, flush_due) = match written {
-            Ok(Written::Duplicate(first)) => return Ok((appended.duplicate_of(&first), false)),
+            Ok(Written::Duplicate(first)) => {
+                // The original may still be waiting for its sync.
+                let (_writer, config) = (shared.lock_writer(), shared.config.load());
+                let is_due = shared.flusher.note_end(&config, shared.log_end(), self.defers_syncs);
+                return Ok((appended.duplicate_of(&first), is_due));
+            }
             Ok(Written::Bytes { bytes, flush_due }) => (bytes, flush_due),
             Err(error) => {
                 // The batches may have been written before a later step failed.
@@ -353,6 +350,9 @@ impl Log {
 
     /// Waits for any sync that `flush.messages` or group commit requires.
     fn sync_append(&self, appended: Appended, flush_due: bool) -> Result<Appended, AppendError> {
+        if self.defers_syncs {
+            return Ok(appended);
+        }
         if flush_due {
             blocking::run(|| self.shared.flush_after_append())?;
         }
@@ -379,6 +379,7 @@ pub(super) struct Incoming<'a> {
     pub(super) max_timestamp: Option<Timestamp>,
     pub(super) now: Timestamp,
     producers: AppendRequest,
+    defers_sync: bool,
 }
 
 /// The outcome of the locked part of an append.
@@ -417,6 +418,7 @@ impl Writer {
         let next_offset = offset_after(incoming.last_offset, 1);
         shared.note_append(place, (incoming.bytes, next_offset), effects);
         let old_end = shared.log_end();
+        let flush_due = shared.flusher.note_end(config, next_offset, incoming.defers_sync);
         shared.view.log_end.store(next_offset.get(), Ordering::Release);
         self.segments.publish_end();
         // The high watermark cannot exceed the previous log end offset.
@@ -424,8 +426,6 @@ impl Writer {
             self.cap_high_watermark(shared);
         }
         self.finish_producers(shared, prepared, next_offset, effects)?;
-        let unflushed = next_offset.get().saturating_sub(shared.flusher.flushed().get());
-        let flush_due = u64::try_from(unflushed).unwrap_or(0) >= config.flush_messages();
         Ok(Written::Bytes { bytes: incoming.bytes.len(), flush_due })
     }
 

@@ -15,8 +15,7 @@ use alluvium_tasks::{Disk, Lane};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::Backlog;
-use super::pacer::{PAUSE, Pacer, Turn};
-use crate::Task;
+use super::pacer::{PAUSE, Pacer, Turn, Work};
 
 /// The dispatcher thread runs exactly while this is not empty.
 static DIRS: Mutex<BTreeMap<Key, Dir>> = Mutex::new(BTreeMap::new());
@@ -38,7 +37,7 @@ pub(super) fn add(
     disk: &Disk,
     dir: &Path,
     backlog: &Arc<Backlog>,
-    advance: Task,
+    work: Work,
     delay: Duration,
 ) -> bool {
     let mut dirs = DIRS.lock();
@@ -51,7 +50,7 @@ pub(super) fn add(
         is_running: false,
         turn_at: Instant::now(),
     };
-    dirs.entry((disk.id(), dir.into())).or_insert_with(new).pacer.add(backlog, advance, delay);
+    dirs.entry((disk.id(), dir.into())).or_insert_with(new).pacer.add(backlog, work, delay);
     true
 }
 
@@ -107,7 +106,7 @@ fn stalled_devices_hold_few_threads_and_block_no_other_device() {
             &Disk::of(u64::MAX - device),
             dir.to_string().as_ref(),
             &backlog,
-            Task::new("test", work),
+            Work::of(work),
             Duration::ZERO
         ));
         backlog
