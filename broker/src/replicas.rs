@@ -223,8 +223,11 @@ impl Replicas {
             Some(_) => self.remove(&hosted.partition),
             None => {}
         }
-        let log =
-            ManagedLog::new(self.manager.clone(), hosted.partition.clone(), hosted.log.clone());
+        let log = ManagedLog::new(
+            self.manager.clone(),
+            hosted.partition.clone(),
+            hosted.log.deferring_syncs(),
+        );
         let replica = alluvium_replication::Partition::new(log, Arc::clone(&self.members) as _);
         let proposals = Arc::clone(&self.of_disk(hosted.log.disk()).proposals);
         let partition = Arc::new(Partition::new(hosted, replica, proposals));

@@ -2,6 +2,7 @@
 
 mod append;
 pub(super) mod pending;
+mod sync;
 mod verify;
 
 use std::ops::Range;
@@ -221,13 +222,13 @@ impl From<ApiError> for Failure {
     }
 }
 
-/// Appends the records and advances the high watermark, since this is the only replica.
+/// Appends the records. This is the only replica, so only a sync holds back the high watermark.
 fn append_sole(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
-    let appended =
-        log.append_as_leader(records, LeaderRequest::new(leader_epoch(log)).ignore_partial_batch());
+    let request = LeaderRequest::new(leader_epoch(log)).ignore_partial_batch();
+    let appended = log.deferring_syncs().append_as_leader(records, request);
     let appended = appended.map_err(|error| Failure::of_append(&error, log))?;
-    if let Some(last) = appended.last_offset.filter(|_| !appended.is_duplicate) {
-        let end = last.checked_add(1).unwrap_or(last);
+    let end = log.acknowledgeable_offset();
+    if end > log.high_watermark() {
         log.increment_high_watermark(end).map_err(|error| ApiError::from(&error))?;
     }
     Ok(appended)

@@ -6,7 +6,6 @@ use alluvium_log_manager::{Clock, LeaderRequest, Log, SystemClock};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, TxnOutcome,
 };
-use alluvium_replication::Acks;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
@@ -127,5 +126,5 @@ fn append(local: Local, marker: Marker) -> Result<Commit, ApiError> {
     ));
     builder.append_control(Some(SystemClock.now()), &marker.end.into()).map_err(invalid)?;
     let request = |epoch| LeaderRequest::new(epoch).coordinator(marker.transaction_version);
-    Ok(partition.append(builder.finish_mut().map_err(invalid)?, Acks::All, request)?.1)
+    partition.append_synced(None, builder.finish_mut().map_err(invalid)?, request)
 }

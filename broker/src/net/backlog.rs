@@ -74,7 +74,7 @@ pub(crate) async fn check_disks(mut logs: Vec<&Log>) -> Result<(), Disconnect> {
     logs.sort_by_key(|it| it.disk().id());
     logs.dedup_by_key(|it| it.disk().id());
     for log in logs {
-        let (disk, lane) = (log.disk(), log.append_lane());
+        let (disk, lane) = (log.disk(), Lane::Append);
         let is_stalled = disk.oldest_pending_in(lane) > Some(PATIENCE);
         if is_stalled || timeout(PATIENCE, disk.run(lane, || ())).await.is_err() {
             return Err(Disconnect::Backlog { partition: log.name().to_owned() });

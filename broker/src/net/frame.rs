@@ -134,6 +134,15 @@ impl FrameReader {
         if self.ahead_len == 0 { Err(Disconnect::Gone) } else { Ok(()) }
     }
 
+    /// Returns whether the next frame has begun, without waiting. The next read reports an error.
+    pub(crate) async fn has_begun<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> bool {
+        tokio::select! {
+            biased;
+            begun = self.begins(stream) => begun.is_ok(),
+            () = std::future::ready(()) => false,
+        }
+    }
+
     /// Reads the rest of the next length prefix.
     async fn read_length<S: AsyncRead + Unpin>(
         &mut self,

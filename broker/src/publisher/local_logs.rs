@@ -22,6 +22,8 @@ use crate::state::BrokerState;
 /// The time after which a pass stops creating logs, so that the leader changes in
 /// newer metadata do not wait for a large topic.
 const DISK_TIME_PER_PASS: Duration = Duration::from_millis(200);
+/// The new logs that share their syncs.
+const CREATIONS_PER_STEP: usize = 64;
 /// The deletions that share one rewrite of the checkpoints.
 const DELETIONS_PER_PASS: usize = 200;
 /// The pause before the work that hit a shortage is repeated.
@@ -126,17 +128,19 @@ impl LocalLogs {
         self.remove(Fate::Delete, &with(Fate::Delete).take(DELETIONS_PER_PASS).collect::<Vec<_>>());
         // Strays are found at startup, so no leader change waits for them.
         self.remove(Fate::SetAside, &with(Fate::SetAside).collect::<Vec<_>>());
+        slow.retain(|it| !self.deferred.contains(&it.0));
+        let awaits_deletion =
+            |it: &mut (_, _)| it.1 == Some(Fate::Delete) && self.logs.contains_key(&it.0);
+        self.pending.extend(slow.extract_if(.., awaits_deletion).map(|it| it.0));
+        let names: Vec<_> = slow.into_iter().map(|it| it.0).collect();
         let (started, mut created) = (Instant::now(), Vec::new());
-        for (name, fate) in slow {
-            if self.deferred.contains(&name) {
+        for names in names.chunks(CREATIONS_PER_STEP) {
+            if started.elapsed() > DISK_TIME_PER_PASS {
+                self.pending.extend(names.iter().cloned());
                 continue;
             }
-            let awaits_deletion = fate == Some(Fate::Delete) && self.logs.contains_key(&name);
-            if awaits_deletion || started.elapsed() > DISK_TIME_PER_PASS {
-                self.pending.insert(name);
-                continue;
-            }
-            created.extend(self.host(image, name));
+            self.create(image, names);
+            created.extend(names.iter().filter_map(|it| self.host(image, it.clone())));
         }
         if !created.is_empty() {
             self.update_replicas(metadata, &created);
@@ -281,6 +285,28 @@ impl LocalLogs {
         config.clone()
     }
 
+    /// Creates the missing logs together. [`Self::host`] tries again and reports any failure.
+    fn create(&mut self, image: &MetadataImage, names: &[TopicPartition]) {
+        let missing = names.iter().filter_map(|name| {
+            let (topic_id, state) = plan::assigned(image, self.node_id, name)?;
+            let exists = self.logs.contains_key(name) || self.unidentified.contains_key(name);
+            let is_wanted = !exists && self.configure(topic_id, name.topic()).refusal.is_none();
+            is_wanted.then(|| (name.clone(), self.new_log(topic_id, state)))
+        });
+        let missing: Vec<_> = missing.collect();
+        drop(self.broker.manager.get_or_create_all(missing));
+    }
+
+    fn new_log(&self, topic_id: Uuid, state: &PartitionImage) -> NewLog {
+        let (new, dir) = (NewLog::new().topic_id(topic_id), plan::directory(state, self.node_id));
+        match live_dirs(&self.broker.manager).remove(&dir) {
+            Some(path) => new.is_new().dir(path),
+            None if dir == plan::UNASSIGNED => new.is_new(),
+            // Fails while a directory that may hold the log is offline.
+            None => new,
+        }
+    }
+
     /// Returns the log and its directory id, creating the log if necessary.
     fn open(
         &mut self,
@@ -290,15 +316,7 @@ impl LocalLogs {
     ) -> Result<(Log, Option<Uuid>), ManagerError> {
         let manager = &self.broker.manager;
         if !self.logs.contains_key(name) {
-            let (new, dir) =
-                (NewLog::new().topic_id(topic_id), plan::directory(state, self.node_id));
-            let new = match live_dirs(manager).remove(&dir) {
-                Some(path) => new.is_new().dir(path),
-                None if dir == plan::UNASSIGNED => new.is_new(),
-                // Fails while a directory that may hold the log is offline.
-                None => new,
-            };
-            manager.get_or_create(name, &new)?;
+            manager.get_or_create(name, &self.new_log(topic_id, state))?;
             self.logs.insert(name.clone(), Local { topic_id: Some(topic_id), was_known: true });
         }
         Ok((manager.log(name)?, manager.directory_id(&manager.dir_of(name)?)))

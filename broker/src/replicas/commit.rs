@@ -22,7 +22,9 @@ pub(crate) struct Commit {
 
 impl Partition {
     /// Appends a batch as the leader. The commit of a duplicate covers the original batch.
-    pub(crate) fn append(
+    ///
+    /// The caller runs any sync that the log then owes, and passes it to [`Self::finish_sync`].
+    pub(crate) fn append_unsynced(
         self: &Arc<Self>,
         batch: &mut [u8],
         acks: Acks,
@@ -39,7 +41,28 @@ impl Partition {
         epoch: LeaderEpoch,
     ) -> Result<Commit, ApiError> {
         let request = |epoch| LeaderRequest::new(epoch).coordinator(0);
-        Ok(self.append_in(Some(epoch), batch, Acks::All, request)?.1)
+        self.append_synced(Some(epoch), batch, request)
+    }
+
+    /// Appends a batch with `acks=all`, and blocks for any sync that `flush.messages` requires.
+    pub(crate) fn append_synced(
+        self: &Arc<Self>,
+        since: Option<LeaderEpoch>,
+        batch: &mut [u8],
+        request: impl FnOnce(LeaderEpoch) -> LeaderRequest,
+    ) -> Result<Commit, ApiError> {
+        let (_, commit) = self.append_in(since, batch, Acks::All, request)?;
+        let synced = if self.log.owes_sync() { self.log.commit_all().map(drop) } else { Ok(()) };
+        Ok(self.finish_sync(synced).map(|()| commit)?)
+    }
+
+    /// Lets a leader's high watermark pass the synced records, or handles the failure.
+    pub(crate) fn finish_sync(&self, synced: Result<(), LogError>) -> Result<(), ReplicationError> {
+        let advance =
+            |()| self.replica.leader(None).map_or(Ok(()), |it| it.advance_high_watermark());
+        let result = synced.map_err(Into::into).and_then(advance);
+        self.publish();
+        result.map_err(|error| self.fail_over(error))
     }
 
     fn append_in(

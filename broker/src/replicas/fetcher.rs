@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::Lane;
+use alluvium_log_manager::{Committed, Lane, LogError};
 use alluvium_replication::{FetchOutcome, FetchPosition, FetchResponse, ReplicationError};
 use anyhow::Context;
 use bytes::Bytes;
@@ -178,10 +178,9 @@ impl Fetcher<'_> {
             .with_replica_id(BrokerId(self.cluster.node_id))
             .with_replica_epoch(self.cluster.broker_epoch());
         self.request.clear();
-        self.session
-            .next_request()
-            .with_replica_state(replica)
-            .encode(&mut self.request, VERSION)?;
+        let (request, unsynced) = self.session.next_request();
+        request.with_replica_state(replica).encode(&mut self.request, VERSION)?;
+        sync(unsynced).await?;
         // The positions are outdated if other fetchers have taken over.
         if self.updates.is_closed() {
             return Ok(None);
@@ -213,7 +212,7 @@ impl Fetcher<'_> {
             let (partition, sent) = self.session.sent(key).ok_or(Ok(FetchOutcome::Stale))?;
             // A truncation syncs.
             let is_append = matches!(result, FetchResponse::Records { .. });
-            let lane = if is_append { partition.log.append_lane() } else { Lane::Commit };
+            let lane = if is_append { Lane::Append } else { Lane::Commit };
             Ok((partition.log.disk().clone(), lane, (partition, sent, Owned::new(body, result))))
         });
         let calls = by_disk(items.collect(), None, |(partition, sent, result)| {
@@ -265,6 +264,27 @@ impl Fetcher<'_> {
 fn apply(partition: &Partition, sent: &FetchPosition, result: &Owned) -> Applied {
     let outcome = partition.replica.handle_fetch_response(sent, result.get());
     let outcome = outcome.map_err(|error| partition.fail_over(error));
+    if partition.log.owes_sync() {
+        // The next fetch waits for it. It starts here, because a new leader sends none.
+        drop(commit_all(partition));
+    }
     partition.publish();
     outcome
+}
+
+/// Waits for the syncs that `flush.messages` requires. A fetch acknowledges the records before it.
+async fn sync(partitions: Vec<Arc<Partition>>) -> Result<(), ReplicationError> {
+    let commits: Vec<_> = partitions.iter().map(|it| commit_all(it)).collect();
+    for (partition, commit) in partitions.iter().zip(commits) {
+        match commit.await {
+            // After a role change, the leader rejects the position.
+            Ok(_) | Err(LogError::OffsetOutOfRange { .. }) => {}
+            Err(error) => return Err(block_in_place(|| partition.fail_over(error.into()))),
+        }
+    }
+    Ok(())
+}
+
+fn commit_all(Partition { log, .. }: &Partition) -> Committed {
+    log.commit_through_async((log.log_end_offset().get() - 1).into())
 }

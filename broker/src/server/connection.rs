@@ -1,5 +1,6 @@
 //! The connection loop, which handles and answers requests in order.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use super::pipeline::Pipeline;
 use crate::access::Access;
 use crate::api::{PendingProduce, Session, replicated};
 use crate::net::{
-    Disconnect, Frame, FrameReader, Header, Offered, Peer, Readers, Reply, ReplyBuilder,
-    Reservation, Stream, Timeouts,
+    Disconnect, Frame, FrameReader, Header, Offered, Peer, Readers, Reply, Reservation, Stream,
+    Timeouts,
 };
 use crate::state::{BrokerState, Mode};
 use crate::tiered::RemoteReads;
@@ -30,7 +31,9 @@ pub(super) async fn serve(
     mut stream: Stream,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
-    let mut reader = FrameReader::default();
+    let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
+    let local = crate::net::canonical(local);
+    let (mut reader, mut pipeline) = (FrameReader::default(), Pipeline::default());
     let served = async {
         if !mechanisms.is_empty() {
             let link = (&mut stream, &mut reader);
@@ -39,75 +42,81 @@ pub(super) async fn serve(
                 _ = stopping.wait_for(|stopping| *stopping) => return Ok(()),
             }
         }
-        serve_requests(state, (login, mechanisms), (&mut stream, reader), stopping).await
+        let link = (&mut stream, reader, local);
+        serve_requests(&state, (login, mechanisms), link, &mut pipeline, stopping).await
     };
     let result = served.await;
+    // The request for which a sync was put off has failed, or the broker is stopping.
+    if pipeline.sync(&state).await
+        && let Ok(reply) = pipeline.take_settled(&state, local).await
+    {
+        send(&mut stream, &mut SocketSender::new(), reply, CLOSE_TIMEOUT).await.ok();
+    }
     // Sends the TLS `close_notify`. The client may be gone, so a failure is harmless.
     timeout(CLOSE_TIMEOUT, stream.shutdown()).await.ok();
     result
 }
 
 async fn serve_requests(
-    state: Arc<BrokerState>,
+    state: &BrokerState,
     (mut login, mechanisms): (Login, &[Offered]),
-    (stream, mut reader): (&mut Stream, FrameReader),
+    (stream, mut reader, local): (&mut Stream, FrameReader, SocketAddr),
+    pipeline: &mut Pipeline,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
-    let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
     let (readers, remote) = (&Readers::new(state.settings.read_ahead), &RemoteReads::default());
-    let (local, mut sender) = (crate::net::canonical(local), readers.sender());
     let [idle, stall] =
         [state.settings.max_idle_ms, state.settings.stall_ms].map(Duration::from_millis);
     let (timeouts, max_bytes) = (Timeouts { idle, stall }, state.settings.max_request_bytes);
-    let (mut pipeline, mut session) = (Pipeline::default(), None);
+    let (mut sender, mut session, mut held) = (readers.sender(), None, None);
     let mut stop = stopping.clone();
     loop {
-        while !pipeline.is_empty() {
+        let puts_off_sync = pipeline.may_put_off_sync(state) && reader.has_begun(stream).await;
+        while !puts_off_sync && !pipeline.is_empty() {
+            pipeline.sync(state).await;
             tokio::select! {
                 biased;
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
-                begun = reader.begins(stream), if pipeline.has_room(&state) => {
+                begun = reader.begins(stream), if pipeline.has_room(state) => {
                     begun?;
                     break;
                 }
             }
-            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, stall).await?;
+            send(stream, &mut sender, pipeline.take_settled(state, local).await?, stall).await?;
         }
-        let disk = |prefix: &[u8]| api::first_disk(&state, prefix);
+        // Release only after sending, to apply backpressure to clients that do not read responses.
+        drop(held.take());
+        let disk = |prefix: &[u8]| api::first_disk(state, prefix);
         let next = tokio::select! {
             next = reader.read_for_disk(stream, &state.budget, max_bytes, &timeouts, disk) => next?,
             _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
         };
         let Some(frame) = next else { break };
         let header = Header::parse(&frame.bytes, api::supports)?;
-        while let Mode::Cluster { replicas, .. } = &state.mode
-            && header.key != ApiKey::Produce
-            && !pipeline.is_empty()
-        {
-            let _share =
-                replicas.limits.admit_frame(frame.share.len()).ok_or(Disconnect::MemoryTimeout)?;
+        while header.key != ApiKey::Produce && !pipeline.is_empty() {
+            let quota = state.replicas().map(|it| it.limits.admit_frame(frame.share.len()));
+            let _share = quota.map(|it| it.ok_or(Disconnect::MemoryTimeout)).transpose()?;
+            pipeline.sync(state).await;
             tokio::select! {
                 biased;
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
             }
-            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, stall).await?;
+            send(stream, &mut sender, pipeline.take_settled(state, local).await?, stall).await?;
         }
         if login.is_renewed_by(header.key)? {
-            Box::pin(login.authenticate(&state, mechanisms, (stream, &mut reader), Some(frame)))
+            Box::pin(login.authenticate(state, mechanisms, (stream, &mut reader), Some(frame)))
                 .await?;
             continue;
         }
         let access = Access::new(state.cluster().map(Arc::as_ref), &login.requester, header.key);
         let peer = Peer { stream, local, access, stopping: stopping.clone(), readers, remote };
-        let (reply, share) =
-            dispatch(&state, &peer, &header, frame, &mut pipeline, &mut session).await?;
+        let (reply, share) = dispatch(state, &peer, &header, frame, pipeline, &mut session).await?;
         if let Some(reply) = reply {
             send(stream, &mut sender, reply, stall).await?;
         }
-        // Release only after sending, to apply backpressure to clients that do not read responses.
-        drop(share);
+        held = share;
     }
     Ok(())
 }
@@ -127,12 +136,9 @@ async fn dispatch(
             observe::requested(header.key);
             let pending = PendingProduce::start(state, &peer.access, header, &mut frame).await?;
             state.budget.recycle(frame.bytes);
-            if let Mode::Standalone(_) = mode {
-                let response = pending.map(|it| it.respond(state, peer.local)).transpose()?;
-                return Ok((response.map(ReplyBuilder::finish), Some(frame.share)));
-            }
             pipeline.push(pending);
-            Ok((None, None))
+            // A cluster member charges the request to its waiting quota instead.
+            Ok((None, matches!(mode, Mode::Standalone(_)).then_some(frame.share)))
         }
         _ if header.key == ApiKey::Fetch => {
             observe::requested(header.key);

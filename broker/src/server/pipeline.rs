@@ -1,11 +1,12 @@
-//! A connection's produce requests that are appended and await replication.
+//! A connection's produce requests that are appended and await a sync or replication.
 //!
-//! The connection appends the next request meanwhile, so that one follower fetch replicates
+//! The connection appends the next request meanwhile, so that one sync or follower fetch covers
 //! several. Responses keep the request order.
 
 use std::collections::VecDeque;
 use std::future::ready;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use alluvium_zerocopy_net::Response;
 
@@ -16,33 +17,60 @@ use crate::state::BrokerState;
 
 /// Waiting requests per connection. An idempotent producer sends at most five per partition.
 const MAX_DEPTH: usize = 64;
+/// How long a sync is put off for requests that have already begun to arrive.
+const MAX_SYNC_DELAY: Duration = Duration::from_millis(10);
+/// The [weight](PendingProduce::weight) of the requests from which a sync is not put off.
+const MAX_UNSYNCED_WEIGHT: usize = 2000;
 
 #[derive(Debug, Default)]
-pub(super) struct Pipeline(VecDeque<PendingProduce>);
+pub(super) struct Pipeline {
+    requests: VecDeque<PendingProduce>,
+    /// The time of the oldest append that awaits a sync.
+    unsynced_since: Option<Instant>,
+}
 
 impl Pipeline {
     pub(super) fn push(&mut self, request: Option<PendingProduce>) {
-        self.0.extend(request);
+        if request.as_ref().is_some_and(PendingProduce::awaits_sync) {
+            self.unsynced_since.get_or_insert_with(Instant::now);
+        }
+        self.requests.extend(request);
+    }
+
+    /// Returns whether a sync is due, and may first wait for the append of another request.
+    pub(super) fn may_put_off_sync(&self, state: &BrokerState) -> bool {
+        self.unsynced_since.is_some_and(|it| it.elapsed() < MAX_SYNC_DELAY)
+            && self.has_room(state)
+            && self.requests.iter().map(PendingProduce::weight).sum::<usize>() < MAX_UNSYNCED_WEIGHT
+    }
+
+    /// Runs the syncs that are due, and returns whether there were any.
+    pub(super) async fn sync(&mut self, state: &BrokerState) -> bool {
+        let is_due = self.unsynced_since.take().is_some();
+        if is_due {
+            PendingProduce::sync_all(state, self.requests.make_contiguous()).await;
+        }
+        is_due
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.requests.is_empty()
     }
 
     /// Returns whether the connection may append another request before the earlier ones commit.
     pub(super) fn has_room(&self, state: &BrokerState) -> bool {
         // A restarted Java broker deduplicates only a producer's last batch, so it must not
         // replicate several that the producer may still retry.
-        state.cluster().is_some_and(|it| java_brokers(&it.image()).next().is_none())
-            && self.0.len() < MAX_DEPTH
-            && !self.0.back().is_some_and(PendingProduce::is_over_quota)
+        state.cluster().is_none_or(|it| java_brokers(&it.image()).next().is_none())
+            && self.requests.len() < MAX_DEPTH
+            && !self.requests.back().is_some_and(PendingProduce::is_over_quota)
     }
 
     /// Waits until the oldest request can be answered. This method is cancel safe.
     pub(super) async fn settle_first(&mut self) {
-        match self.0.front_mut() {
-            Some(first) => first.settle().await,
-            None => std::future::pending().await,
+        match self.requests.front_mut() {
+            Some(first) if !first.awaits_sync() => first.settle().await,
+            _ => std::future::pending().await,
         }
     }
 
@@ -59,7 +87,7 @@ impl Pipeline {
                 () = self.settle_first() => {}
                 () = ready(()) => return Ok(Reply(responses)),
             }
-            if let Some(settled) = self.0.pop_front() {
+            if let Some(settled) = self.requests.pop_front() {
                 responses.push_bytes(settled.respond(state, local)?.into_frame());
             }
         }

@@ -287,12 +287,16 @@ impl Topics {
         self.disown(counts, &topic, Some(present))?;
         let keys = (0..count).skip(present).filter_map(|number| i32::try_from(number).ok());
         let keys: Vec<_> = keys.map(|index| TopicPartition::new(&*topic.name, index)).collect();
-        let created = keys.iter().try_for_each(|key| {
-            self.create_log(topic.id, key).map(|log| topic.logs.push(Some(log)))
-        });
+        let created = self.create_logs(topic.id, &keys);
+        // After a failure, a partition can be missing, or belong to another topic of this name.
+        let own = |key| {
+            self.manager.log(key).ok()?;
+            self.manager.get_or_create(key, &NewLog::new().topic_id(topic.id)).ok()
+        };
+        topic.logs.extend(keys.iter().map(own));
         let topic = Arc::new(topic);
         // No client may write to a partition that a restart would set aside.
-        let recorded = created.and_then(|()| self.attach(&topic)).and_then(|()| {
+        let recorded = created.and_then(|_| self.attach(&topic)).and_then(|()| {
             let key = (topic.name.to_string(), topic.id);
             let others = self.all().into_iter().filter(|it| it.name != topic.name);
             let all: Vec<_> = others.chain([Arc::clone(&topic)]).collect();
@@ -302,8 +306,9 @@ impl Topics {
         if let Err(error) = recorded {
             // An adopted directory can have records. It stays disowned, and startup sets it aside.
             let remove = |(index, log): (i32, Option<&Log>)| {
-                log.is_some_and(|it| it.log_end_offset().get() == 0)
-                    && self.delete_log(&topic, index).is_ok()
+                log.is_none_or(|it| {
+                    it.log_end_offset().get() == 0 && self.delete_log(&topic, index).is_ok()
+                })
             };
             // An offline disk can hold the partition that failed.
             let is_removed = topic.partitions().skip(present).all(remove);
@@ -328,11 +333,12 @@ impl Topics {
         Ok(())
     }
 
-    fn create_log(&self, id: Uuid, partition: &TopicPartition) -> Result<Log, TopicError> {
-        let created = self.manager.get_or_create(partition, &NewLog::new().topic_id(id).is_new());
-        let log = created.map_err(|source| TopicError::Manager { source })?;
-        become_leader(&log).map_err(|source| TopicError::Log { source })?;
-        Ok(log)
+    fn create_logs(&self, id: Uuid, partitions: &[TopicPartition]) -> Result<Vec<Log>, TopicError> {
+        let new = partitions.iter().map(|it| (it.clone(), NewLog::new().topic_id(id).is_new()));
+        let logs =
+            self.manager.get_or_create_all(new).map_err(|source| TopicError::Manager { source })?;
+        logs.iter().try_for_each(become_leader).map_err(|source| TopicError::Log { source })?;
+        Ok(logs)
     }
 }
 

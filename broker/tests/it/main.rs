@@ -28,6 +28,7 @@ mod secured;
 mod slow_disk;
 mod stalls;
 mod state_files;
+mod synced;
 mod tiered;
 mod tls;
 mod zero_copy;

@@ -31,17 +31,17 @@ impl Dirs {
 
     /// Occupies the threads of the first directory, which has `log`, until the result is dropped.
     pub(crate) fn stall(&self, log: &str) -> Vec<Sender<()>> {
+        self.stall_lanes(log, &[Lane::Append, Lane::Read, Lane::Commit, Lane::Admin])
+    }
+
+    pub(crate) fn stall_lanes(&self, log: &str, lanes: &[Lane]) -> Vec<Sender<()>> {
         let disk = Disk::of(self.0[0].path().join(log).metadata().unwrap().dev());
         let occupy = |lane| {
             let (release, held) = channel();
             disk.spawn(lane, move || _ = held.recv());
             release
         };
-        [Lane::Append, Lane::Read, Lane::Commit, Lane::Admin]
-            .repeat(64)
-            .into_iter()
-            .map(occupy)
-            .collect()
+        lanes.repeat(64).into_iter().map(occupy).collect()
     }
 }
 

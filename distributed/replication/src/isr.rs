@@ -221,6 +221,7 @@ impl IsrTracker {
                     && follower.is_eligible(&*self.cluster))
         });
         let replicated = awaited.map(|follower| follower.log_end).fold(log_end, Offset::min);
+        let replicated = replicated.min(log.acknowledgeable_offset());
         if replicated > log.high_watermark() {
             log.set_high_watermark(replicated)?;
         }

@@ -132,6 +132,16 @@ impl<S: Storage> Leader<'_, S> {
         Ok((written, PendingCommit { leader_epoch: self.epoch(), end_offset }))
     }
 
+    /// Advances the high watermark after a sync that an append has
+    /// [deferred](Log::deferring_syncs).
+    ///
+    /// # Errors
+    ///
+    /// Returns a storage error.
+    pub fn advance_high_watermark(&self) -> Result<()> {
+        self.leadership.isr.lock().advance_high_watermark(self.storage)
+    }
+
     /// Returns whether an `acks=all` append can be acknowledged.
     ///
     /// Check again when the log [changes](Log::changed) and after a role change.

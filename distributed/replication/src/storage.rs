@@ -22,6 +22,10 @@ pub trait Storage {
     }
     /// Returns the offset of the next record.
     fn log_end_offset(&self) -> Offset;
+    /// Returns the offset below which no record awaits a sync. It limits a leader's high watermark.
+    fn acknowledgeable_offset(&self) -> Offset {
+        self.log_end_offset()
+    }
     /// Returns the offset below which records are committed.
     fn high_watermark(&self) -> Offset;
     /// Returns the latest leader epoch.
@@ -87,6 +91,10 @@ macro_rules! delegate_to_log {
 
         fn log_end_offset(&self) -> Offset {
             Log::log_end_offset(self.borrow())
+        }
+
+        fn acknowledgeable_offset(&self) -> Offset {
+            Log::acknowledgeable_offset(self.borrow())
         }
 
         fn high_watermark(&self) -> Offset {

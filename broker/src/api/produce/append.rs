@@ -1,6 +1,6 @@
 //! Appends the records of a Produce request on the threads of their disks.
 
-use alluvium_log_manager::{LeaderRequest, Log};
+use alluvium_log_manager::{Lane, LeaderRequest};
 use alluvium_record_format::{BatchHeader, Position};
 use alluvium_recovery::VerificationGuard;
 use alluvium_replication::{Acks, ReplicationError};
@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 
 use super::pending::Write;
+use super::sync::Unsynced;
 use super::{Failure, Request, accepted, append_sole};
 use crate::api::lookup::{Local, by_disk};
 use crate::error::ApiError;
@@ -16,8 +17,8 @@ use crate::net::{DiskShare, Frame};
 use crate::replicas::{Commit, TopicRef};
 use crate::state::BrokerState;
 
-/// A partition's response, and the commit that it must wait for.
-type Outcome = Result<(PartitionProduceResponse, Option<Commit>), Failure>;
+/// A partition's response, and the replication and the sync that it must wait for.
+type Outcome = Result<(PartitionProduceResponse, Option<Commit>, Option<Unsynced>), Failure>;
 
 /// The part of a [`Write`] that moves to a disk's thread.
 struct Append {
@@ -62,7 +63,7 @@ pub(super) async fn all(
     {
         last.1.share = Some(share);
     }
-    let mut outcomes = by_disk(state, appends, Log::append_lane, one).await;
+    let mut outcomes = by_disk(state, appends, |_| Lane::Append, one).await;
     // Every part has been dropped, so this regains the buffer without allocating.
     frame.bytes.clear();
     frame.bytes.reserve(capacity);
@@ -88,9 +89,11 @@ fn key<'a>(request: &'a Request, write: &Write) -> (TopicRef<'a>, i32) {
 
 fn one(local: Local, mut append: Append) -> Outcome {
     let Append { index, acks, guard, .. } = append;
-    let partition = match local {
+    let partition = match &local {
         Local::Sole(_, log) => {
-            return Ok((accepted(index, &append_sole(&log, &mut append.records)?, &log), None));
+            let appended = append_sole(log, &mut append.records)?;
+            let response = accepted(index, &appended, log);
+            return Ok((response, None, Unsynced::of(local, appended.last_offset)));
         }
         Local::Replica(partition) => partition,
     };
@@ -103,9 +106,11 @@ fn one(local: Local, mut append: Append) -> Outcome {
         let request = LeaderRequest::new(epoch).ignore_partial_batch();
         guard.map_or(request, |guard| request.verification_guard(guard))
     };
-    match partition.append(&mut append.records, acks, request) {
+    match partition.append_unsynced(&mut append.records, acks, request) {
         Ok((appended, commit)) => {
-            Ok((accepted(index, &appended, &partition.log), (acks == Acks::All).then_some(commit)))
+            let response = accepted(index, &appended, &partition.log);
+            let commit = (acks == Acks::All).then_some(commit);
+            Ok((response, commit, Unsynced::of(local, appended.last_offset)))
         }
         Err(ReplicationError::Append(error)) => Err(Failure::of_append(&error, &partition.log)),
         Err(other) => Err(ApiError::from(other).into()),

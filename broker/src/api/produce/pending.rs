@@ -1,4 +1,4 @@
-//! Appends the records of a Produce request at once, and responds when the ISR has the records.
+//! Appends the records of a Produce request, and responds once they are synced and replicated.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -14,6 +14,7 @@ use kafka_protocol::messages::{BrokerId, ProduceResponse};
 use kafka_protocol::protocol::Encodable;
 use tokio::time::Instant;
 
+use super::sync::{self, Unsynced};
 use super::{Failure, Request, TopicData, append, check_records, check_topic, verify};
 use crate::access::Access;
 use crate::api::codes;
@@ -35,7 +36,10 @@ pub(crate) struct PendingProduce {
     results: Vec<PartitionProduceResponse>,
     /// The unfinished commits, with their positions in `results`.
     commits: Vec<(usize, Commit)>,
+    /// The appends that await a sync, with their positions in `results` and `topics`.
+    unsynced: Vec<(usize, usize, Unsynced)>,
     deadline: Instant,
+    weight: usize,
     share: Option<Share>,
 }
 
@@ -78,31 +82,63 @@ impl PendingProduce {
         let outcomes = append::all(state, &request, &writes, frame).await;
         // Unknown topic names are kept for the response, so long ones count too.
         let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
-        let share = admit_wait(state, writes.len() + names / 256);
+        let weight = writes.len() + names / 256;
+        let share = admit_wait(state, weight);
         let mut pending = Self {
             header: *header,
             topics: request.topics,
             results: Vec::with_capacity(writes.len()),
             commits: Vec::new(),
+            unsynced: Vec::new(),
             deadline: deadline_after(if share.is_some() { request.timeout_ms } else { 0 }),
+            weight,
             share,
         };
         for (Write { topic, index, .. }, outcome) in writes.into_iter().zip(outcomes) {
-            let (result, commit) = outcome.unwrap_or_else(|failure| {
+            let (result, commit, unsynced) = outcome.unwrap_or_else(|failure| {
                 let topic = &pending.topics[topic].name;
                 tracing::debug!(topic, index, error = ?failure.api_error, "append rejected");
-                (failure.response(index), None)
+                (failure.response(index), None, None)
             });
             pending.commits.extend(commit.map(|it| (pending.results.len(), it)));
+            pending.unsynced.extend(unsynced.map(|it| (pending.results.len(), topic, it)));
             pending.results.push(result);
         }
         if request.acks != 0 {
             return Ok(Some(pending));
         }
+        Self::sync_all(state, std::slice::from_mut(&mut pending)).await;
         match pending.results.iter().find(|result| result.error_code != codes::NONE) {
             Some(failed) => Err(Disconnect::Unacknowledged { code: failed.error_code }),
             None => Ok(None),
         }
+    }
+
+    /// Runs the syncs that must precede the responses. A failure reaches each append to that log.
+    pub(crate) async fn sync_all(state: &BrokerState, requests: &mut [Self]) {
+        let appends: Vec<_> = requests.iter().flat_map(|it| &it.unsynced).map(|it| &it.2).collect();
+        if appends.is_empty() {
+            return;
+        }
+        let errors = Box::pin(sync::all(state, appends)).await;
+        for Self { topics, results, commits, unsynced, .. } in requests {
+            for (at, topic, append) in unsynced.drain(..) {
+                let Some(error) = errors.get(&append.key()).cloned() else { continue };
+                let error = append.local.unless_deleted(state, topics[topic].as_ref(), error);
+                results[at] = Failure::from(error).response(results[at].index);
+                commits.retain(|it| it.0 != at);
+            }
+        }
+    }
+
+    /// Returns whether the response must follow [`Self::sync_all`].
+    pub(crate) const fn awaits_sync(&self) -> bool {
+        !self.unsynced.is_empty()
+    }
+
+    /// Returns the memory that the request holds, in units of one partition.
+    pub(crate) const fn weight(&self) -> usize {
+        self.weight
     }
 
     /// Returns whether the request exceeds the waiting quota, so that none may queue after it.

@@ -151,7 +151,8 @@ impl Session {
         self.epoch = if id == 0 { 0 } else { next_session_epoch(self.epoch) };
     }
 
-    pub(super) fn next_request(&mut self) -> FetchRequest {
+    /// Returns the next request, and the partitions that must be synced before it is sent.
+    pub(super) fn next_request(&mut self) -> (FetchRequest, Vec<Arc<Partition>>) {
         if self.epoch == 0 {
             self.forgotten.clear();
             self.entries.values_mut().for_each(|entry| entry.sent = None);
@@ -159,9 +160,11 @@ impl Session {
             // Without a session, this order keeps the byte limit from starving a partition.
             self.changed.sort_by_cached_key(|key| (self.entries[key].last_served, *key));
         }
-        let mut topics: Vec<FetchTopic> = Vec::new();
+        let (mut topics, mut unsynced) = (Vec::<FetchTopic>::new(), Vec::new());
         for key in take(&mut self.changed) {
             let Some(partition) = self.position_to_send(key) else { continue };
+            let local = Some(&self.entries[&key].partition);
+            unsynced.extend(local.filter(|it| it.log.owes_sync()).cloned());
             match topics.last_mut() {
                 Some(topic) if topic.topic_id == wire_id(key.0) => topic.partitions.push(partition),
                 _ => topics.push(
@@ -176,14 +179,15 @@ impl Session {
         });
         let longest = self.settings.fetch_wait;
         let wait = self.next_retry().map_or(longest, |at| longest.min(at - Instant::now()));
-        FetchRequest::default()
+        let request = FetchRequest::default()
             .with_max_wait_ms(i32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX))
             .with_min_bytes(self.settings.fetch_min_bytes)
             .with_max_bytes(self.settings.response_max_bytes)
             .with_session_id(self.id)
             .with_session_epoch(self.epoch)
             .with_topics(topics)
-            .with_forgotten_topics_data(forgotten.collect())
+            .with_forgotten_topics_data(forgotten.collect());
+        (request, unsynced)
     }
 
     fn position_to_send(&mut self, key: Key) -> Option<FetchPartition> {

@@ -70,7 +70,7 @@ impl Topics {
                     (false, _) => "bring every log directory online, or remove it from `log.dirs`",
                     (true, true) => "restore it from its bucket, or delete the topic",
                     (true, false) if recreate => {
-                        *slot = Some(self.create_log(topic.id, &partition)?);
+                        *slot = self.create_logs(topic.id, std::slice::from_ref(&partition))?.pop();
                         tracing::warn!(%partition, "recreated a lost partition without records");
                         continue;
                     }

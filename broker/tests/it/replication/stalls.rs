@@ -1,18 +1,24 @@
 //! Partition 1 replicates while the disk of partition 0 is stalled.
 
+use alluvium_log_manager::Lane;
+use kafka_protocol::messages::ProduceRequest;
 use testkit::child::delegate;
 use testkit::eventually;
 
 use super::fixture::{FOREVER_MS, Fixture, at, replicate, write};
 use super::follower::{positions, record, respond};
 use super::sessions::{listed, next};
-use crate::client::batch;
+use crate::client::{batch, produce};
 use crate::stalls::Dirs;
 
 fn start(replicas: &[i32]) -> (Dirs, Fixture) {
+    start_with(replicas, "replica.lag.time.max.ms=600000")
+}
+
+fn start_with(replicas: &[i32], setting: &str) -> (Dirs, Fixture) {
     let dirs = Dirs::new();
     let list = format!("log.dirs={}", dirs.list());
-    let extra = [&list, "replica.socket.timeout.ms=600000", "replica.lag.time.max.ms=600000"];
+    let extra = [&list, "replica.socket.timeout.ms=600000", setting];
     (dirs, Fixture::start(2, replicas, &extra))
 }
 
@@ -63,4 +69,41 @@ fn a_leader_keeps_serving_its_other_disk() {
         listed(&follower.call(18, &request)).contains(&(0, false))
     });
     assert_eq!(client.fetch("t", 0).high_watermark, 1);
+}
+
+#[test]
+fn a_follower_reports_no_position_before_its_sync() {
+    if delegate("replication::stalls::a_follower_reports_no_position_before_its_sync") {
+        return;
+    }
+    let (dirs, cluster) = start_with(&[2, 1], "log.flush.interval.messages=1");
+    let mut shared = cluster.accept();
+    while positions(&mut shared).1.len() < 2 {
+        shared = cluster.accept();
+    }
+    let stall = dirs.stall_lanes("t-0", &[Lane::Commit]);
+    respond(&mut shared, vec![record(0)]);
+    // Only a fetch that waits for the disk makes the follower open a connection for each.
+    let leaders = [cluster.accept(), cluster.accept()];
+    drop(stall);
+    let sent = leaders.map(|mut it| positions(&mut it).1).concat();
+    assert!(sent.contains(&(1, 0)), "{sent:?}");
+}
+
+#[test]
+fn a_leaders_high_watermark_waits_for_its_own_sync() {
+    if delegate("replication::stalls::a_leaders_high_watermark_waits_for_its_own_sync") {
+        return;
+    }
+    let (dirs, cluster) = start_with(&[1, 2], "log.flush.interval.messages=1");
+    let [mut follower, mut producer, mut consumer] = [(); 3].map(|()| cluster.broker.client());
+    let stall = dirs.stall_lanes("t-0", &[Lane::Commit]);
+    producer.send(9, &produce("t", -1, batch(&["a"])));
+    eventually(|| listed(&follower.call(18, &replicate([at(0, 0)]))) == [(0, true)]);
+    follower.call(18, &replicate([at(0, 1)]));
+    assert_eq!(consumer.fetch("t", 0).high_watermark, 0);
+    drop(stall);
+    let response = producer.receive::<ProduceRequest>(9);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(consumer.fetch("t", 0).high_watermark, 1);
 }
