@@ -8,4 +8,5 @@ mod client;
 pub(super) mod crates;
 mod protocol;
 pub(super) mod slices;
+pub(super) mod slow_disk;
 mod workload;

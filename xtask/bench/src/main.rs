@@ -131,6 +131,11 @@ fn run(flags: &flags::Bench) -> Result<()> {
         results.heading("fetches, compared with a Kafka broker");
         fetch::brokers::run(&bench, &mut results)?;
     }
+    #[cfg(target_os = "linux")]
+    if is_named("slow-disk") {
+        results.heading("a simulated hard disk, compared with a Kafka broker");
+        fetch::slow_disk::run(&bench, &mut results)?;
+    }
     if flags.published {
         results.heading("compared with a Kafka cluster");
         cluster::compare(&bench, &mut results)?;

@@ -62,7 +62,12 @@ impl Harness {
 
     /// Starts a broker and also returns the milliseconds until its first response.
     pub(crate) fn start(&self, side: Side<'_>) -> Result<(Running, f64)> {
-        let dir = self.scratch.join(side.name());
+        self.start_in(&self.scratch, side)
+    }
+
+    /// Like [`start`](Self::start), in a new directory below `parent`.
+    pub(crate) fn start_in(&self, parent: &Path, side: Side<'_>) -> Result<(Running, f64)> {
+        let dir = parent.join(side.name());
         workspace::empty_dir(&dir)?;
         let (data, log) = (dir.join("data"), dir.join("log"));
         let now = Instant::now();
