@@ -361,6 +361,8 @@ xflags::xflags! {
             optional --mutants
             /// Explores a store and its commit journal instead of Kafka's log directories.
             optional --store
+            /// Explores many logs that share their syncs. With `--mutants`: only their mutants.
+            optional --shared
             /// With `--store`: explores only the table workload, whose configs are generated.
             optional --tables
             /// Also compares this many states with Kafka's loader.

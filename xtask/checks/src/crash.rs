@@ -19,6 +19,7 @@ mod producers;
 pub(crate) mod resumed;
 mod sample;
 mod schedule;
+mod shared;
 mod store;
 mod trace;
 mod workload;
@@ -57,7 +58,7 @@ const NESTED: u64 = 100;
 ///
 /// A failing state is saved in a directory that the error names.
 pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
-    let seed = flags.seed.unwrap_or(1);
+    let seed = flags.seed.unwrap_or(1) | if flags.shared { shared::FIRST_SEED } else { 0 };
     ensure!(flags.store || !flags.tables, "`--tables` requires `--store`");
     if let Some(dir) = &flags.workload {
         let run = match (flags.store, flags.goes_on) {

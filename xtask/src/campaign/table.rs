@@ -24,6 +24,11 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
         stages: &[
             stage("shortages", "shortages --seed {n}", &[]),
             stage("crash", "crash --budget 30 --kafka 80 --seed {n}", &[Strace, Java, Maven]),
+            stage(
+                "crash",
+                "crash --shared --budget 40 --kafka 20 --seed {n}",
+                &[Strace, Java, Maven],
+            ),
             stage("crash", "crash --store --budget 25 --seed {n}", &[Strace]),
             // These seeds start with concurrent transfers, synced and buffered.
             stage("crash", "crash --store --budget 10 --seed 3", &[Strace]),

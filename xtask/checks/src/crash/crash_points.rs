@@ -58,6 +58,7 @@ impl CrashPoints {
                 };
                 // The most changes are pending just before an fsync.
                 let before_sync = if matches!(next, Some(Event::Sync { .. })) { 3 } else { 0 };
+                let before_sync = if next == Some(&Event::SyncAll) { 40 } else { before_sync };
                 let names_are_open = if unsynced.is_empty() { 0 } else { 2 };
                 (1 + own + before_sync + names_are_open) * factor
             })

@@ -22,7 +22,7 @@ const STANDALONE_SEED: u64 = 2;
 
 /// Returns whether the workload with this seed uses standalone logs. One in three does.
 pub(super) const fn is_standalone(seed: u64) -> bool {
-    seed % 3 == STANDALONE_SEED
+    seed % 3 == STANDALONE_SEED && seed < super::shared::FIRST_SEED
 }
 
 /// Durably selects standalone logs for `root`.

@@ -9,12 +9,13 @@ use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use xtask::patch::durability::{
-    ATOMIC_FAULTS, Fault, JOURNAL_FAULTS, RECOVERY_FAULTS, STORE_FAULTS, VARIABLE, WRITE_FAULTS,
-    patches,
+    ATOMIC_FAULTS, Fault, JOURNAL_FAULTS, RECOVERY_FAULTS, SHARED_FAULTS, STORE_FAULTS, VARIABLE,
+    WRITE_FAULTS, patches,
 };
 use xtask::{patch, workspace};
 
 use super::logs::is_standalone;
+use super::shared::FIRST_SEED;
 use super::{Explorer, Schedule, recorded_by, store};
 
 /// A name that enables no fault.
@@ -32,7 +33,8 @@ type Explore = fn(&Path, u64, &str) -> Result<Result<()>>;
 /// Some faults, the seeds whose workloads reach them, and their explorer.
 type Group = (&'static [Fault], fn(&u64) -> bool, Explore);
 
-const GROUPS: [Group; 5] = [
+const GROUPS: [Group; 6] = [
+    (SHARED_FAULTS, |_| true, |program, seed, it| explore_writes(program, seed | FIRST_SEED, it)),
     // Several mutants are in the manager, which a standalone workload does not use.
     (WRITE_FAULTS, |seed| !is_standalone(*seed), explore_writes),
     (RECOVERY_FAULTS, |_| true, explore_in_mutant),
@@ -49,7 +51,8 @@ const GROUPS: [Group; 5] = [
 pub(super) fn explore(seed: u64) -> Result<()> {
     let program = &build()?;
     let (mut missed, mut count) = (Vec::new(), 0);
-    for (faults, is_suitable, explore) in GROUPS {
+    let groups = if seed >= FIRST_SEED { &GROUPS[..1] } else { &GROUPS };
+    for &(faults, is_suitable, explore) in groups {
         let search = |Fault { name, .. }: &Fault| {
             let seeds = (seed..).filter(is_suitable).take(TRACES);
             catch(name, seeds, |seed, fault| explore(program, seed, fault))

@@ -261,9 +261,10 @@ fn place_mapped(events: Vec<Event>) -> Vec<Event> {
         match event {
             Event::Mapped { path, bytes } => {
                 let earlier = names_before(&placed[since..], &path);
-                let sync = placed[since..].iter().enumerate().position(
-                    |(at, other)| matches!(other, Event::Sync { path } if *path == earlier[at]),
-                );
+                let sync = placed[since..].iter().enumerate().position(|(at, other)| {
+                    matches!(other, Event::Sync { path } if *path == earlier[at])
+                        || *other == Event::SyncAll
+                });
                 let at = sync.map_or(placed.len(), |sync| since + sync);
                 let path = sync.map_or(path, |sync| earlier[sync].clone());
                 placed.insert(at, Event::Mapped { path, bytes });

@@ -60,7 +60,11 @@ enum Action {
 
 /// Runs the workload in `root`.
 pub(super) fn run(root: &Path, seed: u64) -> Result<()> {
-    run_all(&mut Workload::new(root, seed)?, root)
+    let mut workload = Workload::new(root, seed)?;
+    if seed >= super::shared::FIRST_SEED {
+        return workload.share_syncs(&mut Logs::start(root, &workload.clock)?);
+    }
+    run_all(&mut workload, root)
 }
 
 /// Runs the workload under fault injection. After an error, checks which operations still work.
@@ -107,7 +111,7 @@ pub(super) struct Workload {
     marks: Marks,
     /// The model built from the marks so far.
     pub(super) history: History,
-    root: PathBuf,
+    pub(super) root: PathBuf,
     pub(super) stamp: u64,
     pub(super) epoch: i32,
     /// Whether the run is under fault injection and not traced.
@@ -139,7 +143,7 @@ impl Workload {
         self.history.take(text)
     }
 
-    fn report_indexes(&mut self) -> Result<()> {
+    pub(super) fn report_indexes(&mut self) -> Result<()> {
         if self.goes_on { Ok(()) } else { self.marks.report_indexes() }
     }
 
@@ -262,7 +266,7 @@ impl Workload {
     }
 
     /// Appends more than one index interval.
-    fn burst(&mut self, log: &Log) -> Result<()> {
+    pub(super) fn burst(&mut self, log: &Log) -> Result<()> {
         iter::repeat_n((), 4).try_for_each(|()| self.append(log))
     }
 
@@ -435,7 +439,7 @@ impl Workload {
         self.roll(&log)
     }
 
-    fn stop(&mut self, logs: &mut Logs) -> Result<()> {
+    pub(super) fn stop(&mut self, logs: &mut Logs) -> Result<()> {
         let log = logs.get_or_create(TOPICS[self.rng.index(TOPICS.len())])?;
         self.burst(&log)?;
         let ends: Vec<_> = TOPICS
