@@ -102,6 +102,10 @@ impl Disk {
         lock(&self.queue).loads.remove(&ticket);
     }
 
+    pub(super) fn is_fast(&self) -> bool {
+        lock(&self.queue).traffic.is_fast
+    }
+
     fn work(&self) {
         let mut loader = Loader::new();
         while let Some((load, turn)) = self.next() {

@@ -52,6 +52,10 @@ impl Load {
         position < self.file_len && self.file.strong_count() > 0
     }
 
+    pub(super) fn is_fast(&self) -> bool {
+        self.disk.is_fast()
+    }
+
     /// Extends the range to `end`.
     pub(crate) fn extend(self: &Arc<Self>, end: u64) {
         let mut state = lock(&self.state);

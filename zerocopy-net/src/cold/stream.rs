@@ -65,8 +65,10 @@ impl Stream {
         }
         self.last = slice.bytes();
         let ahead = distance(self.last.start.saturating_sub(self.start)).min(max_ahead);
-        // The load grows late and by much, because each extension can cost a seek.
-        if self.until <= self.last.end.saturating_add(ahead / 4) {
+        // The load grows in steps, so that most slices wake no thread. Where each step can cost a
+        // seek, it grows late and by much.
+        let margin = if self.load.is_fast() { ahead / 4 * 3 } else { ahead / 4 };
+        if self.until <= self.last.end.saturating_add(margin) {
             self.until = self.last.end.saturating_add(ahead);
         }
         Prefetch { load: Arc::clone(&self.load), until: self.until }

@@ -18,7 +18,8 @@ const MIN_QUEUED_BYTES: u64 = 2 << 20;
 /// The reads in flight on one device, which counts as slow until it is measured.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
-    is_fast: bool,
+    pub(super) is_fast: bool,
+    was_last_fast: bool,
     is_submitting: bool,
     queued_bytes: u64,
     /// The time up to which `busy` is counted, while the device has reads.
@@ -52,10 +53,11 @@ impl Traffic {
         self.read_bytes += bytes;
         self.busy += self.counted.map_or(Duration::ZERO, |it| now - it);
         self.counted = (self.queued_bytes > 0).then_some(now);
-        // A sample ends as soon as it can no longer be fast.
+        // A sample ends as soon as it can no longer be fast. A device is slow after two such.
         let is_slow = self.busy.as_micros() * FAST_BYTES_PER_MICROSECOND > SAMPLE_BYTES.into();
         if is_slow || self.read_bytes >= SAMPLE_BYTES {
-            (self.is_fast, self.busy, self.read_bytes) = (!is_slow, Duration::ZERO, 0);
+            self.is_fast = !is_slow || self.was_last_fast;
+            (self.was_last_fast, self.busy, self.read_bytes) = (!is_slow, Duration::ZERO, 0);
         }
     }
 }
@@ -63,7 +65,7 @@ impl Traffic {
 #[test]
 fn runs_overlap_only_while_the_device_is_fast_and_idle_time_does_not_count() {
     let (mut traffic, mut now) = (Traffic::default(), Instant::now());
-    for (ms, was_fast) in [(160, false), (16, false), (16, true), (160, true), (160, false)] {
+    for (ms, was_fast) in [(160, false), (16, false), (160, true), (160, true), (160, false)] {
         now += Duration::from_secs(10);
         assert_eq!((traffic.begin_turn(), traffic.has_room()), (!was_fast, was_fast));
         traffic.add(SAMPLE_BYTES, now);
