@@ -94,12 +94,6 @@ impl Streams {
         self.is_disabled = true;
     }
 
-    /// Returns whether the sender follows any file that it found cold.
-    #[cfg(feature = "tokio")]
-    pub(crate) fn is_active(&self) -> bool {
-        !self.by_file.is_empty()
-    }
-
     /// Returns the prefetch for a cold slice, and starts a stream with it.
     pub(crate) fn start(&mut self, slice: &FileSlice) -> Prefetch {
         let stream = Stream::at(slice);

@@ -4,7 +4,6 @@ use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
 
 use tokio::io::{AsyncWrite, Interest};
 use tokio::net::{TcpStream, UnixStream};
@@ -13,14 +12,7 @@ use tokio::task;
 use super::{Limits, SocketSender, Turn, note_failure};
 use crate::error::SendError;
 use crate::path::CopyReason;
-use crate::response::{MAX_PIECES, OnCold, Response, len_u64};
-
-/// The shortest turn of a sender that replays uncached files.
-const MIN_REPLAY_TURN_BYTES: u64 = 128 << 10;
-
-/// Has one more reference for each such send in progress. They always have data, so every other
-/// request waits for a round of their turns. They therefore share one turn.
-static REPLAYS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+use crate::response::{MAX_PIECES, OnCold, Response};
 
 /// A tokio socket: [`TcpStream`] or [`UnixStream`].
 ///
@@ -57,8 +49,8 @@ tokio_socket!(TcpStream, UnixStream);
 impl SocketSender {
     /// Sends the whole response to a tokio socket, yielding after every [`Self::turn_bytes`].
     ///
-    /// Uncached pages are loaded on another thread, and their concurrent readers share one turn.
-    /// This method is cancel safe: sending the same response again resumes at the next unsent byte.
+    /// Uncached pages are loaded on another thread. This method is cancel safe: sending the same
+    /// response again resumes at the next unsent byte.
     ///
     /// # Errors
     ///
@@ -85,13 +77,10 @@ impl SocketSender {
         response: &mut Response,
     ) -> Result<(), SendError> {
         response.check()?;
-        let replay = self.streams.is_active().then(|| Arc::clone(&REPLAYS));
         loop {
             let ready = socket.writable().await;
             ready.map_err(|error| SendError::socket(response.sent(), error))?;
-            let sharers = replay.as_ref().map_or(1, |it| len_u64(Arc::strong_count(it) - 1));
-            let longest = (self.turn_bytes / sharers).max(MIN_REPLAY_TURN_BYTES);
-            let limits = Limits { budget: self.turn_bytes.min(longest), on_cold: OnCold::Wait };
+            let limits = Limits { budget: self.turn_bytes, on_cold: OnCold::Wait };
             let tried = socket.try_write_io(|| match self.turn(socket.as_fd(), response, limits) {
                 Ok(Turn::Blocked) => Err(io::ErrorKind::WouldBlock.into()),
                 turn => Ok(turn),
