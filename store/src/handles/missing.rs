@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{MissingOffsets, TaskKind};
+use alluvium_log_manager::{CleaningGate, MissingOffsets, TaskKind};
 
 use super::log::Log;
 use crate::values::error::Result;
@@ -44,6 +44,15 @@ impl Log {
     /// # Ok::<(), alluvium_store::Error>(())
     /// ```
     pub fn accept_missing(&self, offsets: Range<u64>) -> Result<()> {
+        // A running compaction could otherwise report the loss after it is accepted.
+        let (gate, partition) = (&self.engine.gate, self.open.partition());
+        gate.abort_and_pause(&partition);
+        let accepted = self.accept_while_paused(offsets);
+        gate.resume(&partition);
+        accepted
+    }
+
+    fn accept_while_paused(&self, offsets: Range<u64>) -> Result<()> {
         let offsets = to_offset(offsets.start)..to_offset(offsets.end);
         let (raw, compaction) = (&self.open.raw, TaskKind::Compaction);
         let overlaps =
