@@ -69,7 +69,14 @@ impl Preallocation {
         let Range { start, end: until } = step_for(size, end);
         self.enough_until = u32::MAX;
         // XFS preallocates speculatively by itself, and other file systems gain nothing.
-        if is_on_ext4(file) {
+        if !is_on_ext4(file) {
+            return;
+        }
+        let free =
+            rustix::fs::fstatvfs(file).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize));
+        if free / MIN_FREE_STEPS < until - start {
+            self.enough_until = until.try_into().unwrap_or(u32::MAX);
+        } else {
             // A call that fails on a full disk may still have allocated some blocks.
             self.has_allocated = true;
             if allocate(file, start, until - start).unwrap_or(false) {
@@ -104,6 +111,9 @@ const STEP_DIVISOR: u32 = 2;
 
 /// The maximum size of one step.
 const MAX_STEP_BYTES: u32 = 64 << 20;
+
+/// A disk with room for fewer steps gets none, because another log cannot use their blocks.
+const MIN_FREE_STEPS: u64 = 128;
 
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
