@@ -287,6 +287,13 @@ impl Topics {
         self.disown(counts, &topic, Some(present))?;
         let keys = (0..count).skip(present).filter_map(|number| i32::try_from(number).ok());
         let keys: Vec<_> = keys.map(|index| TopicPartition::new(&*topic.name, index)).collect();
+        // A full disk can have kept a failed creation from removing its partitions.
+        if counts.disowned.keys().any(|(name, id)| **name == *topic.name && *id != topic.id) {
+            let is_unused =
+                |key: &&_| self.manager.log(key).is_ok_and(|it| it.log_end_offset().get() == 0);
+            // A partition that remains fails the creation.
+            drop(self.manager.delete_all(keys.iter().filter(is_unused).collect::<Vec<_>>()));
+        }
         let created = self.create_logs(topic.id, &keys);
         // After a failure, a partition can be missing, or belong to another topic of this name.
         let own = |key| {
