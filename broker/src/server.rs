@@ -5,6 +5,7 @@ mod connection;
 mod login;
 mod pipeline;
 mod reload;
+mod shared_stream;
 
 use std::io;
 use std::net::SocketAddr;

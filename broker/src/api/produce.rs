@@ -222,16 +222,11 @@ impl From<ApiError> for Failure {
     }
 }
 
-/// Appends the records. This is the only replica, so only a sync holds back the high watermark.
+/// Appends the records to a standalone broker's log, without a sync.
 fn append_sole(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
     let request = LeaderRequest::new(leader_epoch(log)).ignore_partial_batch();
     let appended = log.deferring_syncs().append_as_leader(records, request);
-    let appended = appended.map_err(|error| Failure::of_append(&error, log))?;
-    let end = log.acknowledgeable_offset();
-    if end > log.high_watermark() {
-        log.increment_high_watermark(end).map_err(|error| ApiError::from(&error))?;
-    }
-    Ok(appended)
+    appended.map_err(|error| Failure::of_append(&error, log))
 }
 
 /// Logs an append that the disk failed, at most once per [`REPORT_INTERVAL`] in the process.

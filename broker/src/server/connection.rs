@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use alluvium_zerocopy_net::SocketSender;
 use kafka_protocol::messages::ApiKey;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::login::Login;
 use super::pipeline::Pipeline;
+use super::shared_stream::SharedStream;
 use crate::access::Access;
 use crate::api::{PendingProduce, Session, replicated};
 use crate::net::{
@@ -88,10 +89,23 @@ async fn serve_requests(
         // Release only after sending, to apply backpressure to clients that do not read responses.
         drop(held.take());
         let disk = |prefix: &[u8]| api::first_disk(state, prefix);
-        let next = tokio::select! {
-            next = reader.read_for_disk(stream, &state.budget, max_bytes, &timeouts, disk) => next?,
-            _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
+        let shared = SharedStream(Mutex::new(&mut *stream));
+        let read = async {
+            let (stream, budget) = (&mut &shared, &state.budget);
+            tokio::select! {
+                next = reader.read_for_disk(stream, budget, max_bytes, &timeouts, disk) => next,
+                _ = stop.wait_for(|stopping| *stopping) => Ok(None),
+            }
         };
+        // A sync is put off only for a request that has arrived whole.
+        let respond = async {
+            if pipeline.sync(state).await {
+                let reply = pipeline.take_settled(state, local).await?;
+                send(*shared.0.lock().await, &mut sender, reply, stall).await?;
+            }
+            Ok(())
+        };
+        let next = before_waiting(read, respond).await?;
         let Some(frame) = next else { break };
         let header = Header::parse(&frame.bytes, api::supports)?;
         while header.key != ApiKey::Produce && !pipeline.is_empty() {
@@ -119,6 +133,20 @@ async fn serve_requests(
         held = share;
     }
     Ok(())
+}
+
+/// Returns the result of `read`. If that is not ready at once, first runs `work` to its end.
+async fn before_waiting<T>(
+    read: impl Future<Output = Result<T, Disconnect>>,
+    work: impl Future<Output = Result<(), Disconnect>>,
+) -> Result<T, Disconnect> {
+    tokio::pin!(read);
+    tokio::select! {
+        biased;
+        result = &mut read => return result,
+        () = std::future::ready(()) => work.await?,
+    }
+    read.await
 }
 
 /// Handles a request. Returns the response to send now, and any reservation that it still holds.

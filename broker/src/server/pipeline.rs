@@ -17,7 +17,7 @@ use crate::state::BrokerState;
 
 /// Waiting requests per connection. An idempotent producer sends at most five per partition.
 const MAX_DEPTH: usize = 64;
-/// How long a sync is put off for requests that have already begun to arrive.
+/// How long a sync is put off for requests that have already arrived.
 const MAX_SYNC_DELAY: Duration = Duration::from_millis(10);
 /// The [weight](PendingProduce::weight) of the requests from which a sync is not put off.
 const MAX_UNSYNCED_WEIGHT: usize = 2000;

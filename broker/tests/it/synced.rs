@@ -7,7 +7,7 @@ use kafka_protocol::messages::ProduceRequest;
 use crate::client::{Client, batch, produce};
 use crate::slow_disk::Traced;
 
-/// Sends five requests at once to a broker whose syncs of the segment get `injection`.
+/// Sends five and a half requests at once to a broker whose syncs of the segment get `injection`.
 fn pipeline(injection: &str, check: impl FnOnce(&Traced, &mut Client, &mut Client)) {
     if !testkit::strace::is_available() {
         return;
@@ -23,7 +23,7 @@ fn pipeline(injection: &str, check: impl FnOnce(&Traced, &mut Client, &mut Clien
     other.create("t", 1);
     assert_eq!(other.set_config("t", "flush.messages", "1"), 0);
     let frame = producer.frame(9, &produce("t", 1, batch(&["a"])));
-    producer.socket.write_all(&frame.repeat(5)).unwrap();
+    producer.socket.write_all(&frame.repeat(6)[..frame.len() * 11 / 2]).unwrap();
     check(&traced, &mut producer, &mut other);
 }
 
@@ -41,6 +41,17 @@ fn pipelined_requests_are_answered_in_order_after_a_half_close() {
         producer.socket.shutdown(std::net::Shutdown::Write).unwrap();
         assert_eq!(responses(producer), [0, 1, 2, 3, 4].map(|it| (0, it)));
         assert_eq!(other.fetch("t", 0).high_watermark, 5);
+    });
+}
+
+#[test]
+fn an_incomplete_request_delays_no_earlier_response() {
+    pipeline("delay_enter=1", |_, producer, _| {
+        assert_eq!(responses(producer), [0, 1, 2, 3, 4].map(|it| (0, it)));
+        // The broker has not given up on the request.
+        let frame = producer.frame(9, &produce("t", 1, batch(&["a"])));
+        producer.socket.write_all(&frame[frame.len() / 2..]).unwrap();
+        assert!(!producer.receive_frame().is_empty());
     });
 }
 

@@ -93,7 +93,7 @@ fn one(local: Local, mut append: Append) -> Outcome {
         Local::Sole(_, log) => {
             let appended = append_sole(log, &mut append.records)?;
             let response = accepted(index, &appended, log);
-            return Ok((response, None, Unsynced::of(local, appended.last_offset)));
+            return Ok((response, None, Unsynced::of(local, appended.last_offset)?));
         }
         Local::Replica(partition) => partition,
     };
@@ -110,7 +110,7 @@ fn one(local: Local, mut append: Append) -> Outcome {
         Ok((appended, commit)) => {
             let response = accepted(index, &appended, &partition.log);
             let commit = (acks == Acks::All).then_some(commit);
-            Ok((response, commit, Unsynced::of(local, appended.last_offset)))
+            Ok((response, commit, Unsynced::of(local, appended.last_offset)?))
         }
         Err(ReplicationError::Append(error)) => Err(Failure::of_append(&error, &partition.log)),
         Err(other) => Err(ApiError::from(other).into()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Lane, LogError};
+use alluvium_log_manager::{Lane, LogError, Shortage};
 use alluvium_record_format::Offset;
 use kafka_protocol::ResponseError;
 
@@ -20,13 +20,23 @@ pub(super) struct Unsynced {
 }
 
 impl Unsynced {
-    /// Returns `None` if the record at `last` needs no sync, and none has held it back.
-    pub(super) fn of(local: Local, last: Option<Offset>) -> Option<Self> {
-        let (log, last) = (local.log(), last?);
-        // Another producer's sync can have ended since the append.
-        let is_held = last >= log.acknowledgeable_offset()
-            || (log.high_watermark()..log.durable_offset()).contains(&last);
-        is_held.then_some(Self { local, last })
+    /// Returns `None`, and advances the high watermark, if the record at `last` needs no sync.
+    ///
+    /// In that order, only a later append can still hold the record back, and its sync covers both.
+    pub(super) fn of(local: Local, last: Option<Offset>) -> Result<Option<Self>, ApiError> {
+        let log = local.log();
+        if let Some(last) = last.filter(|it| *it >= log.acknowledgeable_offset()) {
+            return Ok(Some(Self { local, last }));
+        }
+        // A replica's append has advanced it, unless a sync was pending then.
+        let is_advanced = matches!(local, Local::Replica(_)) && log.append_lane() == Lane::Append;
+        if is_advanced { Ok(None) } else { finish(local, Ok(())).map(|()| None) }
+    }
+
+    /// Blocks for the sync, which concurrent callers share, and advances the high watermark.
+    fn run(local: Local, last: Offset) -> Result<(), ApiError> {
+        let synced = local.log().commit_through(last);
+        finish(local, synced.map(drop))
     }
 
     /// Identifies the log.
@@ -43,30 +53,38 @@ pub(super) async fn all(state: &BrokerState, appends: Vec<&Unsynced>) -> BTreeMa
         let known = latest.entry(append.key()).or_insert(append);
         *known = std::cmp::max_by_key(*known, append, |it| it.last);
     }
-    let commits: Vec<_> =
-        latest.values().map(|it| it.local.log().commit_through_async(it.last)).collect();
-    let (mut keys, mut results) = (Vec::new(), Vec::new());
-    for ((key, Unsynced { local, last }), commit) in latest.into_iter().zip(commits) {
-        let synced = commit.await;
-        // Another producer of the same sync may have advanced it.
-        if synced.is_err() || local.log().high_watermark() <= *last {
-            keys.push(key);
-            results.push(Ok((local.clone(), synced)));
+    let mut errors = BTreeMap::new();
+    if latest.len() > 1 {
+        let start = |it: &Unsynced| {
+            let (disk, local, last) = (it.local.log().disk(), it.local.clone(), it.last);
+            disk.run(Lane::Commit, move || match local.log().commit_through(last) {
+                // Concurrent syncs need more descriptors, so this one runs again below.
+                Err(error) if Shortage::of(&error).is_some() => None,
+                synced => Some(finish(local, synced.map(drop))),
+            })
+        };
+        let calls: Vec<_> = latest.iter().map(|(key, it)| (*key, start(it))).collect();
+        for (key, call) in calls {
+            let Some(result) = call.await else { continue };
+            latest.remove(&key);
+            errors.extend(result.err().map(|it| (key, it)));
         }
     }
-    let results = by_disk(state, results, |_| Lane::Append, finish).await;
-    keys.into_iter().zip(results).filter_map(|(key, it)| Some((key, it.err()?))).collect()
+    let rest = latest.values().map(|it| Ok((it.local.clone(), it.last))).collect();
+    let results = by_disk(state, rest, |_| Lane::Commit, Unsynced::run).await;
+    errors.extend(latest.into_keys().zip(results).filter_map(|(key, it)| Some((key, it.err()?))));
+    errors
 }
 
-fn finish(local: Local, synced: Result<Offset, LogError>) -> Result<(), ApiError> {
+fn finish(local: Local, synced: Result<(), LogError>) -> Result<(), ApiError> {
     match (local, synced) {
         // The replica has become a follower, and truncated the records.
         (_, Err(LogError::OffsetOutOfRange { .. })) => {
             Err(ResponseError::NotLeaderOrFollower.into())
         }
-        (Local::Replica(partition), synced) => Ok(partition.finish_sync(synced.map(drop))?),
+        (Local::Replica(partition), synced) => Ok(partition.finish_sync(synced)?),
         (Local::Sole(_, log), synced) => synced
-            .and_then(|durable| log.increment_high_watermark(durable).map(drop))
+            .and_then(|()| log.increment_high_watermark(log.acknowledgeable_offset()).map(drop))
             .map_err(|error| Failure::of_append(&error.into(), &log).api_error),
     }
 }
