@@ -135,7 +135,10 @@ fn contents(logs: &Logs, history: &History, check_records: bool) -> Result<Conte
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         // The config must be durable before the first record, or default retention could delete it.
         let is_set = |bytes: &u64| model.is_some_and(|it| it.limits.contains(bytes));
-        let expected = topic_config(log.config().retention_bytes().filter(is_set))?;
+        let mut expected = topic_config(log.config().retention_bytes().filter(is_set))?;
+        if model.is_some_and(|it| it.is_synced) {
+            expected = expected.to_builder().flush_messages(1).build()?;
+        }
         let has_config = log.config().to_properties() == expected.to_properties();
         ensure!(end == 0 || has_config, "{partition} lost its config: {:?}", log.config());
         let mut producers = BTreeMap::new();

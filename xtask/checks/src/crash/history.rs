@@ -49,6 +49,8 @@ pub(crate) struct LogHistory {
     compacted: i64,
     /// The values of `retention.bytes` that were set and are not durably reset.
     pub(super) limits: BTreeSet<u64>,
+    /// Whether `flush.messages=1` was stored before the first record.
+    pub(super) is_synced: bool,
     /// A truncation is in progress.
     is_truncating: bool,
     /// The log is being moved between log directories and may be in both.
@@ -118,6 +120,7 @@ impl History {
             ("end", &[end]) => log.open(end)?,
             ("limit", &[bytes]) => _ = log.limits.insert(bytes.unsigned_abs()),
             ("unlimited", []) => log.limits.clear(),
+            ("synced", []) => log.is_synced = true,
             ("moving", []) => log.is_moving = true,
             ("moved", []) => log.is_moving = false,
             ("compact", &[to]) => log.compacted = log.compacted.max(to),

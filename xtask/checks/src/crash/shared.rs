@@ -23,6 +23,7 @@ impl Workload {
         let written: Vec<_> = logs.all().iter().map(Log::deferring_syncs).collect();
         for log in &written {
             log.alter_config([("flush.messages", Some("1"))])?;
+            self.mark(&format!("synced {}", log.name()))?;
         }
         for _ in 0..2 {
             self.append_to_each(&written)?;
