@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
 
 use alluvium_store::log_manager::StoredConfig;
-use alluvium_store::{Config, ErrorKind, Log, Record, Store};
+use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Store};
 
 use crate::support::{eventually, open, open_busy, values};
 
@@ -71,7 +71,9 @@ fn retention_runs_in_the_background() {
 #[test]
 fn buffered_appends_are_flushed_on_request_and_by_interval() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open_busy(&dir);
+    // Frequent maintenance would sync the log as idle, if this thread were delayed.
+    let options = Store::options().maintenance_interval(Duration::from_secs(3600));
+    let store = options.durability(Durability::Buffered).open(&dir).unwrap();
     let log = store.log_with("log", Config::new().flush_interval(Duration::MAX)).unwrap();
     let durable = || log.raw().durable_offset().get();
     log.append([Record::unkeyed("a")]).unwrap();

@@ -5,8 +5,17 @@
 use xtask::patch::Patch;
 
 pub(super) fn all() -> Vec<Patch> {
-    // Preallocation starts at 16 MiB.
     vec![
+        // Frequent maintenance syncs the log as idle, if the test's thread is delayed.
+        Patch {
+            file: "store/tests/it/configs.rs",
+            old: "open_busy(&dir);\n    let log = store.log_with(\"log\", Config::new().flush_i",
+            new: r#"Store::options().durability(alluvium_store::Durability::Buffered).open(&dir);
+                let store = store.unwrap();
+                let log = store.log_with("log", Config::new().flush_i"#
+                .into(),
+        },
+        // Preallocation starts at 16 MiB.
         Patch {
             file: "segment/tests/it/preallocation.rs",
             old: "active.next_offset().get(), &[1000], 100_000",
