@@ -98,9 +98,10 @@ fn assemble(
     for patch in patches::all() {
         patch.apply(draft)?;
     }
-    // A test checks that the tests which this page cites exist.
-    let facts = "docs/internals/kafka-facts.md";
-    fs::copy(release.join(facts), draft.join(facts))?;
+    // Tests compare these pages with the release's tests and examples.
+    for page in ["docs/internals/kafka-facts.md", "docs/guides/composition.md"] {
+        fs::copy(release.join(page), draft.join(page))?;
+    }
     for current in workspace::packages()? {
         let path = draft.join(current.dir.strip_prefix(workspace::root())?).join("Cargo.toml");
         let mut manifest = without_programs(&fs::read_to_string(&path)?);

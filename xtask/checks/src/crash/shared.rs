@@ -1,6 +1,7 @@
 //! The workload in which many logs share the syncs of their creation, appends, resume points and
 //! shutdown.
 
+use alluvium_log_manager::hosting::parallel_map;
 use alluvium_log_manager::{Log, NewLog};
 use alluvium_recovery::TopicPartition;
 use alluvium_recovery::journal::SHARED_SYNC_LOGS;
@@ -30,11 +31,9 @@ impl Workload {
             self.acknowledge(&written)?;
             logs.tasks.run_due();
             self.append_to_each(&written)?;
-            std::thread::scope(|scope| {
-                let advance = |log| scope.spawn(move || Log::advance_resume_point(log));
-                let threads: Vec<_> = written.iter().map(advance).collect();
-                threads.into_iter().try_for_each(|it| it.join().expect("no panic").map(drop))
-            })?;
+            for advanced in parallel_map(&written, written.len(), Log::advance_resume_point) {
+                advanced?;
+            }
         }
         self.append_to_each(&written)?;
         self.stop(logs)?;
