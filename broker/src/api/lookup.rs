@@ -16,8 +16,9 @@ use crate::topic::Topic;
 /// A partition on this broker.
 #[derive(Clone, Debug)]
 pub(super) enum Local {
-    /// The only replica, on a standalone broker.
-    Sole(Arc<Topic>, Log),
+    /// The only replica, on a standalone broker: a topic and a partition that it has. A clone of
+    /// each log would move its reference counts between the cores with every handover.
+    Sole(Arc<Topic>, i32),
     Replica(Arc<Partition>),
 }
 
@@ -50,13 +51,13 @@ impl Local {
                 None => last.insert(find(&own.topics, topic)?),
             },
         };
-        let log = found.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?.clone();
-        Ok(Self::Sole(Arc::clone(found), log))
+        found.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
+        Ok(Self::Sole(Arc::clone(found), index))
     }
 
     pub(super) fn log(&self) -> &Log {
         match self {
-            Self::Sole(_, log) => log,
+            Self::Sole(topic, index) => topic.log(*index).expect("a topic is immutable"),
             Self::Replica(partition) => &partition.log,
         }
     }

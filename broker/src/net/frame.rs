@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use alluvium_log_manager::Disk;
 use bytes::BytesMut;
+use futures_util::future::poll_immediate;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
@@ -136,11 +137,7 @@ impl FrameReader {
 
     /// Returns whether the next frame has begun, without waiting. The next read reports an error.
     pub(crate) async fn has_begun<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> bool {
-        tokio::select! {
-            biased;
-            begun = self.begins(stream) => begun.is_ok(),
-            () = std::future::ready(()) => false,
-        }
+        poll_immediate(self.begins(stream)).await.is_some_and(|begun| begun.is_ok())
     }
 
     /// Reads the rest of the next length prefix.

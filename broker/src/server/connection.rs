@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_zerocopy_net::SocketSender;
+use futures_util::future::poll_immediate;
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -141,11 +142,10 @@ async fn before_waiting<T>(
     work: impl Future<Output = Result<(), Disconnect>>,
 ) -> Result<T, Disconnect> {
     tokio::pin!(read);
-    tokio::select! {
-        biased;
-        result = &mut read => return result,
-        () = std::future::ready(()) => work.await?,
+    if let Some(result) = poll_immediate(&mut read).await {
+        return result;
     }
+    work.await?;
     read.await
 }
 

@@ -4,11 +4,11 @@
 //! several. Responses keep the request order.
 
 use std::collections::VecDeque;
-use std::future::ready;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use alluvium_zerocopy_net::Response;
+use futures_util::future::poll_immediate;
 
 use crate::api::PendingProduce;
 use crate::cluster::java_brokers;
@@ -81,15 +81,11 @@ impl Pipeline {
         local: SocketAddr,
     ) -> Result<Reply, Disconnect> {
         let mut responses = Response::new();
-        loop {
-            tokio::select! {
-                biased;
-                () = self.settle_first() => {}
-                () = ready(()) => return Ok(Reply(responses)),
-            }
-            if let Some(settled) = self.requests.pop_front() {
-                responses.push_bytes(settled.respond(state, local)?.into_frame());
-            }
+        while poll_immediate(self.settle_first()).await.is_some()
+            && let Some(settled) = self.requests.pop_front()
+        {
+            responses.push_bytes(settled.respond(state, local)?.into_frame());
         }
+        Ok(Reply(responses))
     }
 }

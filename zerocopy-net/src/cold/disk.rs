@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use alluvium_platform::cache::{Advice, Loader, advise};
+use alluvium_platform::cache::Loader;
+use alluvium_segment::page_cache;
 
 use super::traffic::Traffic;
 use super::{Load, MAX_AHEAD_BYTES, WINDOW_BYTES, has_pages_by_count};
@@ -199,7 +199,7 @@ fn submit_reads(file: &File, run: &Range<u64>) {
     // a window finds its pages present, unless that limit is lower.
     for start in run.clone().step_by(DEFAULT_READ_AHEAD_BYTES) {
         let len = (WINDOW_BYTES - (start - run.start) % WINDOW_BYTES).min(run.end - start);
-        let _only_a_hint = advise(file, start, NonZeroU64::new(len), Advice::WillNeed);
+        let _only_a_hint = page_cache::will_need(file, &(start..start + len));
     }
 }
 

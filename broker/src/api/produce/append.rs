@@ -90,7 +90,8 @@ fn key<'a>(request: &'a Request, write: &Write) -> (TopicRef<'a>, i32) {
 fn one(local: Local, mut append: Append) -> Outcome {
     let Append { index, acks, guard, .. } = append;
     let partition = match &local {
-        Local::Sole(_, log) => {
+        Local::Sole(..) => {
+            let log = local.log();
             let appended = append_sole(log, &mut append.records)?;
             let response = accepted(index, &appended, log);
             return Ok((response, None, Unsynced::of(local, appended.last_offset)?));

@@ -208,19 +208,21 @@ fn plan(
     // Transactional records without an ID are rejected during verification.
     let id = request.transactional_id.as_ref().filter(|_| is_transactional(request, frame));
     let transaction = id.map_or(Ok(()), |id| access.transaction(id));
-    let check = |topic: &TopicData, allowed: Result<(), ResponseError>, index, records: &[u8]| {
-        allowed?;
-        request.check_acks()?;
-        let partition = Local::find(state, topic.as_ref(), index)?;
-        if request.transactional_id.is_some() && matches!(partition, Local::Sole(..)) {
-            return Err(ApiError::new(
-                ResponseError::InvalidTxnState,
-                "transactions are not supported",
-            ));
-        }
-        check_topic(partition.topic().0)?;
-        check_records(header.version, records).map(|()| partition)
-    };
+    let mut last = None;
+    let mut check =
+        |topic: &TopicData, allowed: Result<(), ResponseError>, index, records: &[u8]| {
+            allowed?;
+            request.check_acks()?;
+            let partition = Local::find_after(&mut last, state, topic.as_ref(), index)?;
+            if request.transactional_id.is_some() && matches!(partition, Local::Sole(..)) {
+                return Err(ApiError::new(
+                    ResponseError::InvalidTxnState,
+                    "transactions are not supported",
+                ));
+            }
+            check_topic(partition.topic().0)?;
+            check_records(header.version, records).map(|()| partition)
+        };
     let mut writes = Vec::with_capacity(request.topics.iter().map(|it| it.partitions.len()).sum());
     for (position, topic) in request.topics.iter().enumerate() {
         let allowed = transaction.and_then(|()| access.topic_ref(topic.as_ref()));

@@ -30,13 +30,7 @@ impl Unsynced {
         }
         // A replica's append has advanced it, unless a sync was pending then.
         let is_advanced = matches!(local, Local::Replica(_)) && log.append_lane() == Lane::Append;
-        if is_advanced { Ok(None) } else { finish(local, Ok(())).map(|()| None) }
-    }
-
-    /// Blocks for the sync, which concurrent callers share, and advances the high watermark.
-    fn run(local: Local, last: Offset) -> Result<(), ApiError> {
-        let synced = local.log().commit_through(last);
-        finish(local, synced.map(drop))
+        if is_advanced { Ok(None) } else { finish(&local, Ok(())).map(|()| None) }
     }
 
     /// Identifies the log.
@@ -57,11 +51,13 @@ pub(super) async fn all(state: &BrokerState, appends: Vec<&Unsynced>) -> BTreeMa
     if latest.len() > 1 {
         let start = |it: &Unsynced| {
             let (disk, local, last) = (it.local.log().disk(), it.local.clone(), it.last);
-            disk.run(Lane::Commit, move || match local.log().commit_through(last) {
+            let sync = move || match local.log().commit_through(last) {
                 // Concurrent syncs need more descriptors, so this one runs again below.
                 Err(error) if Shortage::of(&error).is_some() => None,
-                synced => Some(finish(local, synced.map(drop))),
-            })
+                synced => Some(finish(&local, synced.map(drop))),
+            };
+            let usage = Arc::clone(&state.usage);
+            disk.run(Lane::Commit, move || usage.busy(sync))
         };
         let calls: Vec<_> = latest.iter().map(|(key, it)| (*key, start(it))).collect();
         for (key, call) in calls {
@@ -71,20 +67,22 @@ pub(super) async fn all(state: &BrokerState, appends: Vec<&Unsynced>) -> BTreeMa
         }
     }
     let rest = latest.values().map(|it| Ok((it.local.clone(), it.last))).collect();
-    let results = by_disk(state, rest, |_| Lane::Commit, Unsynced::run).await;
+    let sync = |local: Local, last| finish(&local, local.log().commit_through(last).map(drop));
+    let results = by_disk(state, rest, |_| Lane::Commit, sync).await;
     errors.extend(latest.into_keys().zip(results).filter_map(|(key, it)| Some((key, it.err()?))));
     errors
 }
 
-fn finish(local: Local, synced: Result<(), LogError>) -> Result<(), ApiError> {
+fn finish(local: &Local, synced: Result<(), LogError>) -> Result<(), ApiError> {
+    let log = local.log();
     match (local, synced) {
         // The replica has become a follower, and truncated the records.
         (_, Err(LogError::OffsetOutOfRange { .. })) => {
             Err(ResponseError::NotLeaderOrFollower.into())
         }
         (Local::Replica(partition), synced) => Ok(partition.finish_sync(synced)?),
-        (Local::Sole(_, log), synced) => synced
+        (Local::Sole(..), synced) => synced
             .and_then(|()| log.increment_high_watermark(log.acknowledgeable_offset()).map(drop))
-            .map_err(|error| Failure::of_append(&error.into(), &log).api_error),
+            .map_err(|error| Failure::of_append(&error.into(), log).api_error),
     }
 }

@@ -159,9 +159,7 @@ impl Log {
             return Ok(Appended::nothing(shared));
         };
         let appended = self.append_prepared(&mut prepared, size_bytes, &config, now, request);
-        let is_duplicate = appended.as_ref().is_ok_and(|it| it.0.is_duplicate);
-        let appended = appended.and_then(|(appended, is_due)| self.sync_append(appended, is_due));
-        if is_duplicate || appended.is_err() {
+        if !appended.as_ref().is_ok_and(|it| !it.is_duplicate) {
             prepared.restore();
         }
         appended
@@ -175,7 +173,7 @@ impl Log {
         config: &LogConfig,
         now: Timestamp,
         request: LeaderRequest,
-    ) -> Result<(Appended, bool), AppendError> {
+    ) -> Result<Appended, AppendError> {
         let shared = &*self.shared;
         let (max_timestamp, log_append_time) = (prepared.max_timestamp(), prepared.append_time());
         let mut effects = Effects::default();
@@ -303,8 +301,7 @@ impl Log {
         let (first_offset, last_offset) = (Some(first_offset), Some(analysis.last_offset));
         let appended =
             Appended { first_offset, last_offset, max_timestamp, ..Appended::nothing(shared) };
-        let (appended, is_due) = self.after_append(written, effects, appended)?;
-        self.sync_append(appended, is_due)
+        self.after_append(written, effects, appended)
     }
 
     /// Takes the writer lock, after any step whose failure must precede the write.
@@ -322,15 +319,16 @@ impl Log {
         written: Result<Written, AppendError>,
         effects: Effects,
         appended: Appended,
-    ) -> Result<(Appended, bool), AppendError> {
+    ) -> Result<Appended, AppendError> {
         let shared = &self.shared;
         effects.run(shared);
         let (bytes, flush_due) = match written {
             Ok(Written::Duplicate(first)) => {
                 // The original may still be waiting for its sync.
-                let (_writer, config) = (shared.lock_writer(), shared.config.load());
+                let (writer, config) = (shared.lock_writer(), shared.config.load());
                 let is_due = shared.flusher.note_end(&config, shared.log_end(), self.defers_syncs);
-                return Ok((appended.duplicate_of(&first), is_due));
+                drop(writer);
+                return self.sync_append(appended.duplicate_of(&first), is_due);
             }
             Ok(Written::Bytes { bytes, flush_due }) => (bytes, flush_due),
             Err(error) => {
@@ -345,7 +343,7 @@ impl Log {
         if !flush_due {
             schedule_flush(shared);
         }
-        Ok((appended, flush_due))
+        self.sync_append(appended, flush_due)
     }
 
     /// Waits for any sync that `flush.messages` or group commit requires.
