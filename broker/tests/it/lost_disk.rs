@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use crate::client::TestBroker;
+use crate::client::{Client, TestBroker};
 use crate::disk::Disk;
+use crate::slow_disk::Traced;
 
 const RECREATE: &[&str] = &["--recreate-lost-partitions"];
 const STORAGE_ERROR: i16 = 56;
@@ -160,4 +161,25 @@ fn only_an_empty_duplicate_partition_is_set_aside() {
     assert!(broker.stop());
     disk.partition("d2", "t");
     assert!(crate::cluster::refusal(disk.settings("d1,d2", &[])).contains("exists in both"));
+}
+
+#[test]
+fn a_creation_that_a_full_disk_left_half_done_can_be_repeated() {
+    if !testkit::strace::is_available() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path().canonicalize().unwrap();
+    let [data, first, second] = ["data", "data/t-0", "data/t-1"].map(|it| root.join(it));
+    let args = ["--listen", "127.0.0.1:0", "--data", data.to_str().unwrap()];
+    let full = ("/^(mkdir|rename)", "error=ENOSPC");
+    let (mut traced, addr) = Traced::inject(full, &[&first, &second], root.join("trace"), &args);
+    // The broker can then create this partition, but not remove it.
+    fs::create_dir(&first).unwrap();
+    let mut client = Client::connect(addr);
+    assert_ne!(client.try_create("t", 2), 0);
+    assert!(first.join("partition.metadata").exists());
+    traced.detach();
+    client.create("t", 2);
+    assert_eq!(client.append("t", &["a"]), 0);
 }

@@ -27,13 +27,13 @@ pub(crate) struct Traced {
 impl Traced {
     /// Starts a broker whose `calls` on `path` are held.
     fn start(calls: &str, path: &Path, trace: PathBuf, args: &[&str]) -> (Self, SocketAddr) {
-        Self::inject((calls, "delay_enter=600s"), path, trace, args)
+        Self::inject((calls, "delay_enter=600s"), &[path], trace, args)
     }
 
-    /// Starts a broker whose `calls` on `path` get an `injection` of `strace`.
+    /// Starts a broker whose `calls` on `paths` get an `injection` of `strace`.
     pub(crate) fn inject(
         (calls, injection): (&str, &str),
-        path: &Path,
+        paths: &[&Path],
         trace: PathBuf,
         args: &[&str],
     ) -> (Self, SocketAddr) {
@@ -47,8 +47,7 @@ impl Traced {
             .args(is_read.then_some("-einject=preadv2:error=EAGAIN"))
             // The portable fallbacks call neither `preadv2` nor `fallocate`.
             .args((is_read || calls == "fallocate").then_some("-EALLUVIUM_PORTABLE"))
-            .arg("-P")
-            .arg(path)
+            .args(paths.iter().flat_map(|path| [Path::new("-P"), path]))
             .arg("-o")
             .arg(&trace)
             .args(["sh", "-c", r#"echo pid=$$ >&2; exec "$@""#, "sh"])
@@ -64,6 +63,12 @@ impl Traced {
         let addr = logged(&mut lines, "listening=");
         thread::spawn(move || lines.for_each(drop));
         (traced, addr)
+    }
+
+    /// Ends the injection. The broker keeps running.
+    pub(crate) fn detach(&mut self) {
+        self.strace.kill().unwrap();
+        self.strace.wait().unwrap();
     }
 
     pub(crate) fn await_call(&self) {

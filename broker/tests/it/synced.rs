@@ -1,10 +1,13 @@
 //! Under `flush.messages=1`, appends share their syncs, and no response or fetch precedes one.
 
+use std::fs::File;
 use std::io::Write;
 
 use kafka_protocol::messages::ProduceRequest;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use testkit::child::delegate;
 
-use crate::client::{Client, batch, produce};
+use crate::client::{Client, TestBroker, batch, produce};
 use crate::slow_disk::Traced;
 
 /// Sends five and a half requests at once to a broker whose syncs of the segment get `injection`.
@@ -18,7 +21,8 @@ fn pipeline(injection: &str, check: impl FnOnce(&Traced, &mut Client, &mut Clien
     let dirs = format!("log.dirs={0}/a,{0}/b", root.display());
     let args = ["--listen", "127.0.0.1:0", "--set", "log.retention.ms=-1", "--set", &dirs];
     let file = root.join(format!("a/t-0/{:020}.log", 0));
-    let (traced, addr) = Traced::inject(("fdatasync", injection), &file, root.join("trace"), &args);
+    let (traced, addr) =
+        Traced::inject(("fdatasync", injection), &[&file], root.join("trace"), &args);
     let (mut producer, mut other) = (Client::connect(addr), Client::connect(addr));
     other.create("t", 1);
     assert_eq!(other.set_config("t", "flush.messages", "1"), 0);
@@ -68,4 +72,40 @@ fn neither_the_producer_nor_a_consumer_sees_a_record_before_its_sync() {
 #[test]
 fn a_failed_sync_fails_every_request_that_waited_for_it() {
     pipeline("error=EIO:when=1", |_, producer, _| assert_eq!(responses(producer), [(56, -1); 5]));
+}
+
+#[test]
+fn every_acknowledged_record_is_visible_where_only_some_appends_sync() {
+    let (_dir, broker, mut consumer) = TestBroker::with_topic(1);
+    assert_eq!(consumer.set_config("t", "flush.messages", "3"), 0);
+    let mut producers = [(); 8].map(|()| broker.client());
+    for round in 1..=200 {
+        for producer in &mut producers {
+            producer.send(9, &produce("t", 1, batch(&["a"])));
+        }
+        for producer in &mut producers {
+            producer.receive::<ProduceRequest>(9);
+        }
+        assert_eq!(consumer.fetch("t", 0).high_watermark, round * 8);
+    }
+}
+
+#[test]
+fn a_wide_request_is_synced_with_few_free_descriptors() {
+    if delegate("synced::a_wide_request_is_synced_with_few_free_descriptors") {
+        return;
+    }
+    let limit = Rlimit { current: Some(1024), ..getrlimit(Resource::Nofile) };
+    setrlimit(Resource::Nofile, limit).unwrap();
+    let (_dir, _broker, mut client) = TestBroker::with_topic(48);
+    let mut request = produce("t", 1, batch(&["a"]));
+    let partitions = &mut request.topic_data[0].partition_data;
+    *partitions = (0..48).map(|it| partitions[0].clone().with_index(it)).collect();
+    client.call(9, &request);
+    assert_eq!(client.set_config("t", "flush.messages", "1"), 0);
+    let mut taken: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+    taken.truncate(taken.len() - 4);
+    for response in &client.call(9, &request).responses[0].partition_responses {
+        assert_eq!((response.error_code, response.base_offset), (0, 1));
+    }
 }

@@ -109,6 +109,10 @@ pub(super) struct Peer {
 }
 
 impl Peer {
+    pub(super) fn has_request(&self) -> bool {
+        rustix::io::ioctl_fionread(&self.connection.socket).unwrap() > 0
+    }
+
     pub(super) fn receive<Q: Request>(&mut self) -> Q {
         let mut frame = self.connection.receive_frame();
         self.header = RequestHeader::decode(&mut frame, 2).unwrap();

@@ -84,10 +84,26 @@ fn a_follower_reports_no_position_before_its_sync() {
     let stall = dirs.stall_lanes("t-0", &[Lane::Commit]);
     respond(&mut shared, vec![record(0)]);
     // Only a fetch that waits for the disk makes the follower open a connection for each.
-    let leaders = [cluster.accept(), cluster.accept()];
+    let mut leaders = [cluster.accept(), cluster.accept()];
+    // Returns the requested positions, and answers those at offset 0.
+    let mut serve = || {
+        let ready = leaders.iter_mut().filter(|it| it.has_request());
+        let answer = |leader: &mut _| {
+            let sent = positions(leader).1;
+            if let [(partition, 0)] = sent[..] {
+                respond(leader, vec![record(0).with_partition_index(partition)]);
+            }
+            sent
+        };
+        ready.flat_map(answer).collect::<Vec<_>>()
+    };
+    eventually(|| {
+        let sent = serve();
+        assert!(!sent.contains(&(0, 1)));
+        sent.contains(&(1, 1))
+    });
     drop(stall);
-    let sent = leaders.map(|mut it| positions(&mut it).1).concat();
-    assert!(sent.contains(&(1, 0)), "{sent:?}");
+    eventually(|| serve() == [(0, 1)]);
 }
 
 #[test]
