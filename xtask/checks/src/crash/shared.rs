@@ -36,6 +36,8 @@ impl Workload {
             }
         }
         self.append_to_each(&written)?;
+        // A log with unwritten leader epochs would sync by itself.
+        logs.tasks.run_due();
         self.stop(logs)?;
         self.report_indexes()
     }
