@@ -4,6 +4,7 @@
 use std::process::ExitCode;
 
 use alluvium_broker::{Args, Broker, Settings};
+use alluvium_platform::seccomp::{self, OptionalCall};
 use clap::Parser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
@@ -29,7 +30,10 @@ fn main() -> ExitCode {
 
 /// Runs the broker, then returns without waiting for requests stuck in blocking code.
 fn start(args: &Args) -> anyhow::Result<()> {
-    alluvium_platform::seccomp::probe();
+    seccomp::probe();
+    // The broker installs no filter later, so an index lookup need not ask for one.
+    let queries = [OptionalCall::Mincore, OptionalCall::Cachestat];
+    queries.into_iter().filter(|it| it.is_allowed()).for_each(OptionalCall::allow);
     raise_descriptor_limit();
     let runtime = tokio::runtime::Runtime::new()?;
     let ended = runtime.block_on(run(args));
