@@ -1,4 +1,4 @@
-//! The `parking_lot` and `arc_swap` APIs, implemented on the model checker's primitives.
+//! The `parking_lot`, `arc_swap` and `AtomicCell` APIs, on the model checker's primitives.
 //!
 //! `ArcSwap` never blocks, so its wrapper uses the real type and adds a scheduling point before
 //! each operation.
@@ -28,6 +28,9 @@ pub(crate) struct ArcSwap<T>(arc_swap::ArcSwap<T>, Step);
 
 #[derive(Debug)]
 pub(crate) struct ArcSwapOption<T>(arc_swap::ArcSwapOption<T>, Step);
+
+#[derive(Debug)]
+pub(crate) struct AtomicCell<T: Copy>(crossbeam_utils::atomic::AtomicCell<T>, Step);
 
 /// A scheduling point.
 #[derive(Debug, Default)]
@@ -111,10 +114,28 @@ impl<T> ArcSwap<T> {
         self.1.take();
         self.0.store(value);
     }
+}
 
-    pub(crate) fn compare_and_swap(&self, current: impl AsRaw<T>, new: Arc<T>) -> Guard<Arc<T>> {
+impl<T: Copy> From<T> for AtomicCell<T> {
+    fn from(value: T) -> Self {
+        Self(value.into(), Step::default())
+    }
+}
+
+impl<T: Copy + Eq> AtomicCell<T> {
+    pub(crate) fn load(&self) -> T {
         self.1.take();
-        self.0.compare_and_swap(current, new)
+        self.0.load()
+    }
+
+    pub(crate) fn store(&self, value: T) {
+        self.1.take();
+        self.0.store(value);
+    }
+
+    pub(crate) fn compare_exchange(&self, current: T, new: T) -> Result<T, T> {
+        self.1.take();
+        self.0.compare_exchange(current, new)
     }
 }
 

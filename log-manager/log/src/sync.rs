@@ -8,6 +8,7 @@ mod model;
 #[cfg(not(all(test, shuttle)))]
 pub(crate) use {
     arc_swap::{ArcSwap, ArcSwapOption},
+    crossbeam_utils::atomic::AtomicCell,
     parking_lot::{Condvar, Mutex, MutexGuard},
     std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize},
 };
@@ -22,6 +23,6 @@ pub(crate) mod broadcast {
 
 #[cfg(all(test, shuttle))]
 pub(crate) use {
-    model::{ArcSwap, ArcSwapOption, Condvar, Mutex, MutexGuard},
+    model::{ArcSwap, ArcSwapOption, AtomicCell, Condvar, Mutex, MutexGuard},
     shuttle::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize},
 };

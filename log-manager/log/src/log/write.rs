@@ -5,6 +5,7 @@ pub(super) mod append;
 mod duplicates;
 mod epochs;
 mod idle;
+mod position_cell;
 mod producers;
 pub(super) mod removal;
 mod roll;

@@ -88,10 +88,9 @@ impl Writer {
             let base = position.place.map(|place| place.segment_base);
             old.iter().any(|segment| Some(segment.base_offset()) == base)
         };
-        let high_watermark = shared.view.high_watermark.load();
+        let high_watermark = shared.view.high_watermark.load().position;
         if is_replaced(&high_watermark) {
-            let offset_only = Arc::new(LogPosition::offset_only(high_watermark.offset));
-            shared.view.high_watermark.compare_and_swap(&*high_watermark, offset_only);
+            shared.view.high_watermark.store(LogPosition::offset_only(high_watermark.offset));
         }
         let unstable = shared.view.first_unstable.load();
         if let Some(position) = unstable.as_deref()

@@ -7,6 +7,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{LeaderEpochCache, LoadedLog};
 use arc_swap::Guard;
 
+use super::position_cell::PositionCell;
 use crate::log::{LogPosition, SegmentList, Shared};
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicI64};
 
@@ -16,7 +17,7 @@ pub(crate) struct View {
     pub(super) segments: ArcSwap<SegmentList>,
     pub(super) log_start: AtomicI64,
     pub(super) log_end: AtomicI64,
-    pub(super) high_watermark: ArcSwap<LogPosition>,
+    pub(super) high_watermark: PositionCell,
     pub(super) first_unstable: ArcSwapOption<LogPosition>,
     pub(super) epochs: ArcSwap<LeaderEpochCache>,
 }
@@ -28,7 +29,7 @@ impl View {
             segments: ArcSwap::new(Arc::clone(segments)),
             log_start: AtomicI64::new(loaded.log_start_offset.get()),
             log_end: AtomicI64::new(loaded.log_end_offset.get()),
-            high_watermark: ArcSwap::from_pointee(LogPosition::offset_only(local_start)),
+            high_watermark: PositionCell::new(LogPosition::offset_only(local_start)),
             first_unstable: ArcSwapOption::empty(),
             epochs: ArcSwap::from_pointee(loaded.epochs.clone()),
         }
@@ -51,7 +52,7 @@ impl Shared {
     }
 
     pub(crate) fn high_watermark(&self) -> Offset {
-        self.view.high_watermark.load().offset
+        self.view.high_watermark.load().position.offset
     }
 
     pub(crate) fn log_start(&self) -> Offset {

@@ -122,13 +122,13 @@ impl Shared {
     ///
     /// Source: `UnifiedLog.fetchHighWatermarkMetadata` in Kafka.
     pub(crate) fn high_watermark_position(&self) -> Result<LogPosition, LogError> {
-        let current = self.view.high_watermark.load();
+        let seen = self.view.high_watermark.load();
+        let current = seen.position;
         if current.place.is_some() {
-            return Ok(**current);
+            return Ok(current);
         }
-        let Some(found) = self.locate_bound(&current)? else { return Ok(**current) };
-        // A concurrent update wins.
-        self.view.high_watermark.compare_and_swap(&*current, Arc::new(found));
+        let Some(found) = self.locate_bound(&current)? else { return Ok(current) };
+        self.view.high_watermark.fill_in(seen, found);
         // Kafka treats this as an update. Do not block: an active writer publishes the first
         // unstable offset itself. Reload the value, because a truncation may have intervened.
         if let Some(mut writer) = self.writer.try_lock() {
@@ -194,7 +194,7 @@ impl Writer {
     }
 
     fn publish_high_watermark(&mut self, shared: &Shared, position: LogPosition) {
-        shared.view.high_watermark.store(Arc::new(position));
+        shared.view.high_watermark.store(position);
         self.producers.on_high_watermark(position.offset);
         self.publish_first_unstable(shared);
     }
