@@ -5,6 +5,7 @@ mod deferred;
 mod open;
 mod preallocation;
 mod roll;
+mod time_entries;
 mod truncate;
 
 use std::sync::Arc;

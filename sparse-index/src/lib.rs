@@ -30,6 +30,7 @@ mod shared_methods;
 mod slot_reader;
 mod time_index;
 mod time_index_file;
+mod time_skip;
 mod transaction_index;
 mod transaction_index_file;
 
@@ -52,5 +53,6 @@ pub use offset_index_file::OffsetIndexFile;
 pub use rule::{BatchInfo, DueEntries, IndexRule};
 pub use time_index::{TimeEntries, TimeIndex};
 pub use time_index_file::TimeIndexFile;
+pub use time_skip::{TimeSkip, last_slot};
 pub use transaction_index::{AbortedTxns, CollectedTxns, TransactionIndex};
 pub use transaction_index_file::TransactionIndexFile;

@@ -88,10 +88,17 @@ impl<'a> TimeIndex<'a> {
     /// ```
     #[must_use]
     pub fn lookup(&self, target: Timestamp) -> Option<TimeEntry> {
+        self.lookup_pair(target).0
+    }
+
+    /// Returns the result of [`lookup`](Self::lookup) and the entry after it, for a
+    /// [`TimeSkip`](crate::TimeSkip).
+    #[must_use]
+    pub fn lookup_pair(&self, target: Timestamp) -> (Option<TimeEntry>, Option<TimeEntry>) {
         let slot = search::lower_bound(self.len(), WARM_ENTRIES, |slot| {
             self.entry(slot).map_or(target, |entry| entry.timestamp).cmp(&target)
-        })?;
-        self.entry(slot)
+        });
+        (slot.and_then(|it| self.entry(it)), self.entry(slot.map_or(0, |it| it.saturating_add(1))))
     }
 
     /// Runs Kafka's sanity check, which inspects only the length and the first and last entries.

@@ -171,17 +171,24 @@ impl TimeIndexFile {
     /// Source: `TimeIndex.lookup` in Kafka; `docs/format/time-index.md#lookup`.
     #[must_use]
     pub fn lookup(&self, target: Timestamp) -> Option<TimeEntry> {
-        let target = target.get();
+        self.lookup_pair(target).0
+    }
+
+    /// Returns the result of [`lookup`](Self::lookup) and the entry after it, for a
+    /// [`TimeSkip`](crate::TimeSkip).
+    #[must_use]
+    pub fn lookup_pair(&self, target: Timestamp) -> (Option<TimeEntry>, Option<TimeEntry>) {
         self.read(|entries| {
-            let above = count_not_above(entries, target);
-            entries.get(above.checked_sub(1)?).map(load)
+            let above = count_not_above(entries, target.get());
+            let entry = |slot| self.load(entries.get(slot));
+            (above.checked_sub(1).and_then(entry), entry(above))
         })
     }
 
     /// Returns the entry in the zero-based slot `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<TimeEntry> {
-        self.read(|entries| entries.get(index).map(load))
+        self.read(|entries| self.load(entries.get(index)))
     }
 
     /// Returns the last entry, which holds the largest indexed timestamp.
@@ -189,7 +196,7 @@ impl TimeIndexFile {
     /// Returns `None` for an empty index, where Kafka returns timestamp -1 at the base offset.
     #[must_use]
     pub fn last_entry(&self) -> Option<TimeEntry> {
-        self.read(|entries| entries.last().map(load))
+        self.read(|entries| self.load(entries.last()))
     }
 
     /// Iterates over the entries, including any appended during iteration.
@@ -234,13 +241,13 @@ impl TimeIndexFile {
     }
 
     /// Runs `find`, retrying after a concurrent truncation.
-    fn read(&self, find: impl Fn(&[Stored]) -> Option<[u32; 3]>) -> Option<TimeEntry> {
+    fn read<T>(&self, find: impl Fn(&[Stored]) -> T) -> T {
         loop {
             let view = self.file.view();
             let (entries, _) = view.words32().as_chunks();
             let found = find(entries);
             if view.is_unchanged() {
-                return found.map(|words| self.unpack(words));
+                return found;
             }
         }
     }
@@ -248,6 +255,10 @@ impl TimeIndexFile {
     fn check_last(&self) -> Result<(), Corruption> {
         let (Some(first), Some(last)) = (self.entry(0), self.last_entry()) else { return Ok(()) };
         check_ends(self.base, first, last, self.len().saturating_mul(TIME_ENTRY_LEN))
+    }
+
+    fn load(&self, words: Option<&Stored>) -> Option<TimeEntry> {
+        words.map(|it| self.unpack(load(it)))
     }
 
     fn unpack(&self, words: [u32; 3]) -> TimeEntry {

@@ -7,7 +7,7 @@ use alluvium_platform::Shortage;
 use alluvium_record_format::{
     BatchHeader, CorruptKind, Corruption, Entries, Entry, Offset, Position, Prefix, Timestamp,
 };
-use alluvium_sparse_index::{BatchInfo, IndexError, IndexRule, OffsetIndexFile, TimeIndexFile};
+use alluvium_sparse_index::{BatchInfo, IndexError, IndexRule};
 
 use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation, Trimmed};
 use crate::error::{IoOp, SegmentError};
@@ -32,7 +32,7 @@ impl ActiveSegment {
     ///
     /// If an index file was deleted or replaced, it is rebuilt when it next needs to grow, or when
     /// the segment is sealed. The first append that raises a reopened segment's largest timestamp
-    /// reads the batch headers after the last time index entry.
+    /// [confirms](crate::Segment::confirm_max_timestamp) it.
     ///
     /// Source: `LogSegment.append` in Kafka; `docs/format/segment.md#append`.
     ///
@@ -126,7 +126,7 @@ impl ActiveSegment {
         let is_higher =
             largest.map(|it| it.timestamp) > self.rule.max_timestamp().map(|it| it.timestamp);
         if is_higher {
-            self.rule.restart(largest);
+            self.restart_rule(largest);
         }
         Ok(is_higher)
     }
@@ -272,9 +272,7 @@ impl ActiveSegment {
 
     /// Adds the collected entries. A full index skips them, because entries are only hints.
     fn add_entries(&mut self, indexes: &Indexes) {
-        let offsets = indexes.offset.mapped().map_or(Ok(()), |index| self.add_offsets(index));
-        let times = indexes.time.mapped().map_or(Ok(()), |index| self.add_times(index));
-        if let Err(source) = offsets.and(times) {
+        if let Err(source) = self.write_entries(indexes) {
             self.needs_reindex = true;
             // An index on a copy-on-write file system is written by path, so its loss shows here.
             drop(self.repair_lost_index(SegmentError::Index { source }));
@@ -283,14 +281,21 @@ impl ActiveSegment {
         self.indexes_have_room = false;
     }
 
-    fn add_offsets(&self, index: &OffsetIndexFile) -> Result<(), IndexError> {
-        let mut due = self.due.iter().take_while(|_| !index.is_full());
-        due.try_for_each(|due| index.append(due.offset))
-    }
-
-    fn add_times(&self, index: &TimeIndexFile) -> Result<(), IndexError> {
-        let times = self.due.iter().filter_map(|due| due.time);
-        times.take_while(|_| !index.is_full()).try_for_each(|it| index.maybe_append(it).map(drop))
+    /// Adds no offset entry without its time entry, because time lookups rely on that.
+    fn write_entries(&self, indexes: &Indexes) -> Result<(), IndexError> {
+        for due in &self.due {
+            if let Some((index, entry)) = indexes.time.mapped().zip(due.time) {
+                if !index.is_full() {
+                    index.maybe_append(entry)?;
+                } else if index.last_entry().is_none_or(|it| it.timestamp < entry.timestamp) {
+                    break;
+                }
+            }
+            if let Some(index) = indexes.offset.mapped().filter(|it| !it.is_full()) {
+                index.append(due.offset)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -142,7 +142,7 @@ impl ActiveSegment {
         let mut active = Self::over(segment, config, birth)?;
         active.reopened_at = active.segment.size_bytes();
         active.last_offset = not_empty.then_some(last_offset);
-        active.rule = IndexRule::resume(config.index_interval_bytes, largest);
+        active.restart_rule(largest);
         active.extend_log();
         Ok(active)
     }

@@ -59,7 +59,7 @@ impl ActiveSegment {
         }
         let largest = self.largest_after_truncation()?;
         self.segment.set_largest(largest);
-        self.rule.restart(largest);
+        self.restart_rule(largest);
         let next_offset = self.segment.tail()?.next_offset;
         self.last_offset = (size > 0).then(|| Offset::new(next_offset.get().saturating_sub(1)));
         if next_offset < end {

@@ -154,10 +154,10 @@ impl OffsetHints {
 }
 
 impl TimeHints {
-    pub(crate) fn lookup(&self, target: Timestamp) -> Option<TimeEntry> {
+    pub(crate) fn lookup_pair(&self, target: Timestamp) -> (Option<TimeEntry>, Option<TimeEntry>) {
         match self {
-            Self::Mapped(index) | Self::Sealed(index) => index.lookup(target),
-            Self::Foreign { base, bytes } => TimeIndex::new(*base, bytes).lookup(target),
+            Self::Mapped(index) | Self::Sealed(index) => index.lookup_pair(target),
+            Self::Foreign { base, bytes } => TimeIndex::new(*base, bytes).lookup_pair(target),
         }
     }
 

@@ -60,7 +60,7 @@ impl Segment {
     }
 
     /// Like [`max_timestamp`](Self::max_timestamp), but checks the last time index entry against
-    /// its batch and all later ones. Call this before deleting a segment because of its age.
+    /// its batch and all later ones.
     ///
     /// Scans the whole segment if the entry does not match its batch. The result is cached. It is
     /// never lower, and ignores corrupt batches, whose timestamps could stop retention permanently.
@@ -83,9 +83,24 @@ impl Segment {
         Ok(largest)
     }
 
-    /// Returns the timestamp that time-based retention uses.
+    /// Returns the [`largest_timestamp`](Self::largest_timestamp) after
+    /// [confirming](Self::confirm_max_timestamp) it. Use this to delete records by their age.
     ///
-    /// This is the largest record timestamp, or the modification time if no record has one.
+    /// # Errors
+    ///
+    /// Returns the failure to read the segment.
+    pub fn confirmed_timestamp(&self) -> Result<Timestamp, SegmentError> {
+        self.or_modified(self.confirm_max_timestamp()?)
+    }
+
+    /// Takes `entry` as confirmed, because recovery has read the batches or a checksummed record of
+    /// them. Does nothing once the segment has loaded its largest timestamp.
+    #[doc(hidden)]
+    pub fn assume_max_timestamp(&self, entry: Option<TimeEntry>) {
+        self.replace_largest(Largest::Unknown, Largest::Known(entry));
+    }
+
+    /// Returns the largest record timestamp, or the modification time if no record has one.
     ///
     /// Source: `LogSegment.largestTimestamp` in Kafka.
     ///
@@ -93,7 +108,11 @@ impl Segment {
     ///
     /// See [`Segment::max_timestamp`].
     pub fn largest_timestamp(&self) -> Result<Timestamp, SegmentError> {
-        match self.max_timestamp()? {
+        self.or_modified(self.max_timestamp()?)
+    }
+
+    fn or_modified(&self, largest: Option<TimeEntry>) -> Result<Timestamp, SegmentError> {
+        match largest {
             Some(entry) if entry.timestamp.get() >= 0 => Ok(entry.timestamp),
             _ => self.modified(),
         }

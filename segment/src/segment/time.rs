@@ -1,6 +1,7 @@
 //! Timestamp lookups.
 
 mod search;
+mod skip;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ impl Segment {
     ///
     /// Cost: two index lookups and usually one or two `pread` calls. A compressed batch is
     /// read in full. A target before the first record costs one 1 KiB `pread` and is then cached.
+    /// A long run of older batches is [skipped](alluvium_sparse_index::TimeSkip).
     ///
     /// Source: `LogSegment.findOffsetByTimestamp` in Kafka.
     ///
@@ -61,8 +63,11 @@ impl Segment {
         {
             return Ok(Some(first));
         }
-        let hint = self.time_hints()?.as_ref().and_then(|hints| hints.lookup(target));
+        let generation = self.generation();
+        let around @ (hint, _) =
+            self.time_hints()?.as_ref().map(|hints| hints.lookup_pair(target)).unwrap_or_default();
         let from = hint.map_or(start, |entry| entry.offset.max(start));
+        let from = self.skip_older((target, from), around, generation).unwrap_or(from);
         // The batch at the index entry has no timestamp above the entry's.
         let after = hint.is_some_and(|hint| hint.timestamp < target && hint.offset == from);
         Search {

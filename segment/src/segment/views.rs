@@ -59,7 +59,7 @@ impl TimeIndexView {
     /// Returns the last entry whose timestamp is at or below `target`.
     #[must_use]
     pub fn lookup(&self, target: Timestamp) -> Option<TimeEntry> {
-        self.hints.lookup(target)
+        self.hints.lookup_pair(target).0
     }
 
     /// Returns the entry at the zero-based `index`.
