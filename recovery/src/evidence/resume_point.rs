@@ -19,6 +19,9 @@ const KEYS: [&str; 6] = ["base", "offset", "position", "indexes", "timestamp", "
 /// The bytes of an offset or time index in the fingerprint; a multiple of both entry sizes.
 const INDEX_TAIL_BYTES: u32 = 4080;
 
+/// Ends the fingerprint of a point whose timestamp is confirmed. Formats 5 and 6 lack it.
+const CONFIRMED: &[u8] = b"confirmed";
+
 /// A position in a segment below which a log is durable, so that [`load`](crate::load) starts its
 /// scan there.
 ///
@@ -42,7 +45,32 @@ pub(crate) struct Prefix {
     pub(crate) last_entries: (Option<OffsetEntry>, Option<TimeEntry>),
     pub(crate) aborted: Vec<u8>,
     pub(crate) last_batch: FoundBatch,
+    /// Whether the batches have confirmed the point's largest timestamp.
+    pub(crate) is_confirmed: bool,
+    /// A position at or before the batch with that timestamp.
+    before_largest: u32,
     fingerprint: u32,
+}
+
+impl Prefix {
+    /// Returns whether no batch below the point is newer than its timestamp. Reads their headers if
+    /// an earlier release took that timestamp from the time index.
+    pub(crate) fn confirm(&self, io: &Io, dir: &Path) -> Result<bool, FileError> {
+        if self.is_confirmed {
+            return Ok(true);
+        }
+        let ResumePoint { base, position, max_timestamp, .. } = self.point;
+        let path = dir.join(SegmentFileName::new(base, FileKind::Log).to_string());
+        let file = LogFile::open(io, &path, 0, position)?;
+        let mut walk = Walk::headers(&file, self.before_largest.min(position));
+        let largest = max_timestamp.map_or(Timestamp::new(-1), |it| it.timestamp);
+        while let Step::Batch(batch) = walk.step()? {
+            if batch.index_info().max_timestamp > Some(largest) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
 impl ResumePoint {
@@ -54,7 +82,8 @@ impl ResumePoint {
     ///
     /// # Errors
     ///
-    /// Fails if an index cannot be opened.
+    /// Fails if an index cannot be opened, or the largest timestamp cannot be
+    /// [confirmed](Segment::confirm_max_timestamp).
     pub fn at_end_of(segment: &Segment, log_end_offset: Offset) -> Result<Self, SegmentError> {
         let bytes =
             |count: usize, each| u32::try_from(count.saturating_mul(each)).unwrap_or(u32::MAX);
@@ -63,7 +92,7 @@ impl ResumePoint {
             base: segment.base_offset(),
             offset: log_end_offset,
             position: segment.size_bytes(),
-            max_timestamp: segment.max_timestamp()?,
+            max_timestamp: segment.confirm_max_timestamp()?,
             index_bytes: [
                 bytes(segment.offset_index()?.len(), OffsetIndex::ENTRY_LEN),
                 bytes(segment.time_index()?.len(), TimeIndex::ENTRY_LEN),
@@ -91,7 +120,7 @@ impl ResumePoint {
             self.position.to_string(),
             self.index_bytes.map(|it| it.to_string()).join(" "),
             timestamp.unwrap_or_default(),
-            prefix.fingerprint.to_string(),
+            crc32c_append(prefix.fingerprint, CONFIRMED).to_string(),
         ];
         // A fixed size lets one sector replace the previous point.
         let text = format!("{:<255}\n", checksummed::encode(KEYS, &values, 10));
@@ -140,7 +169,10 @@ impl ResumePoint {
             return Ok(None);
         };
         let Some((point, fingerprint)) = Self::parse(&values) else { return Ok(None) };
-        Ok(point.prefix(io, dir)?.filter(|it| it.fingerprint == fingerprint))
+        let Some(prefix) = point.prefix(io, dir)? else { return Ok(None) };
+        let is_confirmed = crc32c_append(prefix.fingerprint, CONFIRMED) == fingerprint;
+        let is_valid = is_confirmed || prefix.fingerprint == fingerprint;
+        Ok(is_valid.then_some(Prefix { is_confirmed, ..prefix }))
     }
 
     fn parse(
@@ -188,6 +220,13 @@ impl ResumePoint {
         {
             return Ok(None);
         }
+        let largest = self.max_timestamp.map_or(self.base, |it| it.offset);
+        // The time index has lost entries, which only a whole scan restores.
+        if last_entries.0.is_some_and(|it| it.offset >= largest)
+            && last_entries.1.map(|it| it.timestamp) < self.max_timestamp.map(|it| it.timestamp)
+        {
+            return Ok(None);
+        }
         let parts = [&offsets, &times, &aborted];
         let mut fingerprint =
             parts.iter().fold(crc32c(&snapshot), |crc, it| crc32c_append(crc, it));
@@ -208,6 +247,8 @@ impl ResumePoint {
             last_entries,
             aborted,
             last_batch,
+            is_confirmed: false,
+            before_largest: OffsetIndex::new(self.base, &offsets).lookup(largest).position.get(),
             fingerprint,
         }))
     }

@@ -181,7 +181,7 @@ pub fn load(
         // A killed process may not have fsynced the directory.
         dir.names_changed();
     }
-    let segments = open_segments(dir, &directory.bases(), config, outcome.corrupt)?;
+    let segments = open_segments(dir, (&directory, &report), config, outcome.corrupt)?;
     for segment in &segments {
         let base = segment.base_offset();
         if let Some(bytes) = directory.deferred_aborts.get(&base) {
@@ -237,7 +237,7 @@ impl LoadPlan {
             dir.names_changed();
         }
         Ok(LoadedLog {
-            segments: open_segments(dir, &directory.bases(), &config, self.corrupt)?,
+            segments: open_segments(dir, (&directory, &self.report), &config, self.corrupt)?,
             resume_point: directory.resume_point(),
             log_start_offset: self.log_start_offset,
             recovery_point: self.recovery_point,
@@ -324,16 +324,20 @@ fn listing(directory: &mut Directory) -> Result<Stamps, LoadError> {
 
 fn open_segments(
     dir: &Arc<PartitionDir>,
-    bases: &[Offset],
+    (directory, report): (&Directory, &LoadReport),
     config: &LoadConfig,
     mut corrupt: BTreeMap<Offset, Vec<Position>>,
 ) -> Result<Vec<Arc<Segment>>, LoadError> {
+    let bases = directory.bases();
     let nexts = bases.iter().skip(1).copied().map(Some).chain([None]);
-    let open = |(base, next): (&Offset, _)| {
+    let open = |(base, next): (&Offset, Option<_>)| {
         let segment = Segment::open(dir, *base, config.segment)
             .map_err(|e| LoadError::segment(&dir.path(), e))?;
         if config.is_sole() {
             segment.skip_corruption(next, corrupt.remove(base).unwrap_or_default());
+        }
+        if next.is_none() {
+            directory.pass_on_max_timestamp(&segment, report);
         }
         Ok(segment)
     };

@@ -2,12 +2,12 @@
 
 use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
-use alluvium_segment::{FileKind, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, Segment, SegmentFileName, Suffix};
 
 use super::directory::Directory;
 use super::recover::Recovery;
 use super::state_files::contradicts;
-use super::{Change, LoadConfig, Loader, Reason};
+use super::{Change, LoadConfig, LoadReport, Loader, Reason};
 use crate::durable::read_start;
 use crate::evidence::Prefix;
 use crate::{FileError, ResumePoint};
@@ -21,7 +21,13 @@ impl Directory {
         if !self.has_resume_point || is_ignored || self.names().iter().any(is_replacement) {
             return Ok(config);
         }
-        self.prefix = match ResumePoint::read(self.dir().io(), self.path()) {
+        let (io, path) = (self.dir().io(), self.path());
+        let read = ResumePoint::read(io, path).and_then(|prefix| match prefix {
+            // A scan from the point would index a timestamp that hides the larger one.
+            Some(prefix) if !config.clean_shutdown && !prefix.confirm(io, path)? => Ok(None),
+            prefix => Ok(prefix),
+        });
+        self.prefix = match read {
             // The scan reports the failure if it concerns a file that the log needs.
             Err(error) if Shortage::of(&error).is_none() => None,
             read => {
@@ -36,6 +42,24 @@ impl Directory {
 
     pub(super) fn resume_point(&self) -> Option<ResumePoint> {
         self.prefix.as_ref().map(|it| it.point)
+    }
+
+    /// Gives the `last` segment its largest timestamp, if the resume point or a scan has confirmed
+    /// it. The next append would otherwise read every batch header after that timestamp.
+    pub(super) fn pass_on_max_timestamp(&self, last: &Segment, report: &LoadReport) {
+        let (base, size) = (last.base_offset(), last.size_bytes());
+        if let Some(scanned) = report.recovered.iter().rfind(|it| it.base_offset == base) {
+            if (scanned.damage.is_none() && size > 0)
+                && let Ok(index) = last.time_index()
+                && let Some(entry) = index.entry(index.len().saturating_sub(1))
+            {
+                last.assume_max_timestamp(Some(entry));
+            }
+        } else if let Some(Prefix { point, is_confirmed: true, .. }) = self.prefix.as_deref()
+            && (point.base_offset(), point.position().get()) == (base, size)
+        {
+            last.assume_max_timestamp(point.max_timestamp());
+        }
     }
 
     /// Deletes the resume point before a change to all of segment `base`, unless it is valid and in
