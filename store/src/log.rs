@@ -3,7 +3,6 @@
 pub(crate) mod activity;
 pub(crate) mod append;
 pub(crate) mod backup_copy;
-mod compaction_lag;
 pub(crate) mod consumers;
 pub(crate) mod cursor;
 pub(crate) mod deletion;
@@ -31,7 +30,6 @@ use alluvium_recovery::TopicPartition;
 use parking_lot::RwLock;
 
 use self::activity::Activity;
-use self::compaction_lag::LagStart;
 use self::consumers::Consumers;
 use self::deletion::Deleting;
 use self::deletion::holds::Holds;
@@ -67,7 +65,6 @@ pub(crate) struct OpenLog {
     pub(crate) activity: Activity,
     /// The end offset after recovery.
     end_at_open: u64,
-    lag_start: LagStart,
     /// The checkpointed start offset that startup could not confirm, or 0 after a trim.
     unconfirmed_start: AtomicU64,
     consumers: Consumers,
@@ -87,7 +84,6 @@ impl OpenLog {
         let log = Arc::new_cyclic(|log| Self {
             name: name.to_owned(),
             end_at_open: from_offset(raw.log_end_offset()),
-            lag_start: LagStart::at_open(&raw),
             unconfirmed_start: AtomicU64::default(),
             raw,
             disk: Arc::clone(&registry.disk),

@@ -154,6 +154,21 @@ fn every_entry_of_a_time_index_is_compared_with_the_log() {
 }
 
 #[test]
+fn a_missing_time_index_entry_is_reported_if_a_lookup_can_skip_its_batch() {
+    let (mut log, mut offsets) = (Vec::new(), Vec::new());
+    for (offset, time) in (0_u32..).zip([1, 2, 0, 0, 0, 3]) {
+        let position = u32::try_from(log.len()).unwrap();
+        offsets.extend([offset, position].map(u32::to_be_bytes).concat());
+        let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(offset.into())));
+        batch.append(&SimpleRecord::new().timestamp(time.into()).value(&[7; 16_000])).unwrap();
+        log.extend_from_slice(batch.finish().unwrap());
+    }
+    let check = |times| damaged(&[(LOG, &log), (INDEX, &offsets[8..]), (TIME_INDEX, &hex(times))]);
+    assert_eq!(check("0000000000000002 00000001 0000000000000003 00000005"), [""; 0]);
+    assert_eq!(check("0000000000000003 00000005"), [format!("time-index-entry {TIME_INDEX}:0")]);
+}
+
+#[test]
 fn the_time_index_of_a_sealed_segment_ends_with_its_largest_time() {
     let log = three_batches();
     let next = "t-0/00000000000000000009.log";

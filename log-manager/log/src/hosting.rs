@@ -13,7 +13,7 @@
 //! | Loses a disk | [`DirHealth::fail`], [`Log::detach_tasks`], [`Log::abandon_at_once`] |
 //! | Syncs or closes many logs | [`SharedSync`], [`sync_threads`] |
 //! | Commits many logs with one write | [`CommitJournal`], [`GroupCommit`] |
-//! | Inspects a log that is not open | [`DirGaps`], [`last_match`] |
+//! | Inspects a log that is not open | [`DirGaps`], [`last_match`], [`skip_older`] |
 
 use std::io;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ pub use crate::log::{
     CommitJournal, CompactionGuard, GroupCommit, InFlight, JournalMember, LogHost, Running,
     SharedSync, WeakLog, check_truncation, sync_threads,
 };
-pub use crate::reader::last_match;
+pub use crate::reader::{last_match, skip_older};
 #[cfg(doc)]
 use crate::{DirHealth, Log, LogOptions, LogState};
 

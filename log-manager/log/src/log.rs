@@ -1,5 +1,6 @@
 //! The log of one partition: a list of segments with one writer and lock-free readers.
 
+mod compaction_lag;
 mod config;
 mod durability;
 mod error;
@@ -182,6 +183,7 @@ pub(crate) struct Shared {
     writer: Mutex<Writer>,
     view: View,
     gaps: Gaps,
+    lag_start: compaction_lag::LagStart,
 }
 
 impl Log {

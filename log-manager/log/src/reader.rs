@@ -26,7 +26,7 @@ pub use abort_filter::AbortFilter;
 pub use batch::{BatchRecords, ReadBatch};
 pub use decoder::RecordDecoder;
 pub(crate) use dir::files::SegmentFile;
-pub use dir::files::last_match;
+pub use dir::index::{last_match, skip_older};
 pub use error::ReadError;
 pub use log_source::LogSource;
 pub use options::ReadOptions;

@@ -193,16 +193,12 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
     }
 
     fn age(&self, segment: &Segment, keep_ms: u64) -> Result<RetentionFinding, SegmentError> {
-        let mut of_records = segment.max_timestamp()?.map(|entry| entry.timestamp);
-        let age = of_records.map(|largest| self.state.now.get().saturating_sub(largest.get()));
-        if age.is_some_and(|age| u64::try_from(age).is_ok_and(|age| age > keep_ms)) {
-            of_records = segment.confirm_max_timestamp()?.map(|entry| entry.timestamp);
+        let mut largest = segment.largest_timestamp()?;
+        let age = self.state.now.get().saturating_sub(largest.get());
+        if u64::try_from(age).is_ok_and(|age| age > keep_ms) {
+            largest = segment.confirmed_timestamp()?;
         }
-        let is_of_file = of_records.is_none_or(|timestamp| timestamp.get() < 0);
-        let largest = match of_records {
-            Some(timestamp) if !is_of_file => timestamp,
-            _ => segment.largest_timestamp()?,
-        };
+        let is_of_file = segment.max_timestamp()?.is_none_or(|it| it.timestamp.get() < 0);
         Ok(RetentionFinding::Ages { largest, is_of_file, keep_ms, now: self.state.now })
     }
 }

@@ -82,6 +82,23 @@ impl OpenLog {
         };
         DUTIES.iter().map(|it| it.deadline(self)).fold(compaction, i64::min)
     }
+
+    fn roll_deadline(&self) -> i64 {
+        match self.raw.compaction_roll_deadline() {
+            Ok(deadline) => deadline.map_or(NEVER, Timestamp::get),
+            // The next pass reads the segment again.
+            Err(_) => self.raw.now().get().saturating_add(1000),
+        }
+    }
+
+    fn roll_if_overdue(&self) -> Result<()> {
+        if self.roll_deadline() < self.raw.now().get()
+            && let Some(_no_truncation) = self.try_keep_segments()
+        {
+            self.disk.reserve.retry_if_full(|| Ok(self.raw.roll_for_compaction()?))?;
+        }
+        Ok(())
+    }
 }
 
 impl Duty {

@@ -113,7 +113,11 @@ impl Finder {
             let file = LogFile::open(log)?;
             let times = read_index(segment.time_index.as_ref())?;
             let times = TimeIndex::new(segment.base, &times).without_padding();
-            match largest_timestamp(segment, &file, &times)? {
+            let largest = match times.last_entry() {
+                Some(last) if last.timestamp >= target => Some(last.timestamp),
+                _ => largest_timestamp(segment, &file, &times)?,
+            };
+            match largest {
                 Some(largest) if largest < target => continue,
                 Some(_) => {}
                 None if file.modified_ms()? < target.get() => continue,
@@ -124,6 +128,7 @@ impl Finder {
             }
             let entry = times.lookup(target);
             let from = entry.map_or(segment.base, |entry| entry.offset).max(self.log_start);
+            let from = file.skip_older(target).map_or(from, |it| it.max(from));
             let way = ScanStart::to_offset(segment, &file, from, entry, console)?;
             let log_start = self.log_start;
             let may_hold = |head: &EntryHead| {

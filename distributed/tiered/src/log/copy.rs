@@ -151,8 +151,7 @@ impl TieredLog {
         let mut segment =
             RemoteSegment::new(key, Offset::new(next.get().saturating_sub(1)), local.size_bytes());
         // Remote retention deletes by this timestamp.
-        local.confirm_max_timestamp()?;
-        segment.max_timestamp = local.largest_timestamp()?;
+        segment.max_timestamp = local.confirmed_timestamp()?;
         let mut epochs = self.log.leader_epochs();
         segment.set_epochs(&epochs);
         epochs.retain(|entry| entry.start_offset < next);

@@ -233,8 +233,7 @@ impl TieredLog {
     fn is_old(&self, view: &CleaningView, end: Offset) -> Result<bool> {
         let mut pairs = view.segments.windows(2);
         let Some([local, _]) = pairs.find(|it| it[1].base_offset() == end) else { return Ok(true) };
-        let newest = local.confirm_max_timestamp()?.filter(|it| it.timestamp.get() >= 0);
-        Ok(newest.is_none_or(|it| self.age(it.timestamp) > view.config.retention_ms()))
+        Ok(self.age(local.confirmed_timestamp()?) > view.config.retention_ms())
     }
 
     fn is_garbage(&self, segment: &RemoteSegment, lineage: &Lineage) -> bool {

@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 
 use alluvium_log_manager::{BatchMeta, FoundOffset, OffsetQuery, RecordDecoder};
 use alluvium_record_format::{Corruption, Entries, Offset, Timestamp};
+use alluvium_sparse_index::TimeSkip;
 
 use crate::error::Fault;
-use crate::{Batches, ObjectKind, Result, Span, TieredLog};
+use crate::{Batches, ObjectKind, RemoteSegment, Result, Span, TieredLog};
 
 const SEARCH_BYTES: u32 = 256 << 10;
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
@@ -155,8 +156,13 @@ impl TieredLog {
         if segment.max_timestamp < time {
             return Ok(None);
         }
-        let indexed = self.bucket.indexes(segment)?.time_index(segment).lookup(time);
-        let mut offset = indexed.map_or(from, |entry| entry.offset.max(from));
+        let indexes = self.bucket.indexes(segment)?;
+        let around = indexes.time_index(segment).lookup_pair(time);
+        let offsets = indexes.offset_index(segment);
+        let skipped = TimeSkip::new(time, around, offsets.len(), |it| offsets.entry(it))
+            .filter(|it| it.check_from().offset > from)
+            .and_then(|it| it.confirm(self.batch_times(segment, it.check_from().offset)));
+        let mut offset = skipped.or(around.0.map(|it| it.offset)).map_or(from, |it| it.max(from));
         while offset < span.end {
             let batches = self.bucket.read_ahead(segment, &[], offset..span.end, SEARCH_BYTES)?;
             let found = first_match(&batches, from, time, visit).map_err(Fault::corrupt);
@@ -166,6 +172,23 @@ impl TieredLog {
             offset = batches.next_offset;
         }
         Ok(None)
+    }
+
+    /// Yields the last offset and largest timestamp of each batch from `offset`, until an error.
+    fn batch_times(
+        &self,
+        segment: &RemoteSegment,
+        mut offset: Offset,
+    ) -> impl Iterator<Item = (Offset, Option<Timestamp>)> {
+        let read = move || {
+            let batches = self.bucket.read(segment, offset, SEARCH_BYTES).ok()?;
+            offset = Some(batches.next_offset).filter(|it| *it > offset)?;
+            let entries = Entries::new(&batches.bytes, batches.position);
+            let times =
+                entries.map(|it| it.map(|it| (it.last_offset(), BatchMeta::of(&it).max_timestamp)));
+            times.collect::<Result<Vec<_>, _>>().ok()
+        };
+        std::iter::from_fn(read).flatten()
     }
 }
 

@@ -52,6 +52,24 @@ fn the_largest_timestamp_is_that_of_a_remaining_record() {
 }
 
 #[test]
+fn a_time_lookup_does_not_read_a_run_of_old_timestamps() {
+    let (it, value) = (Fixture::new(), vec![7; 100_000]);
+    for time in [&[100][..], &[5; 200], &[200]].concat() {
+        let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+        batch.append(&SimpleRecord::new().timestamp(time.into()).value(&value)).unwrap();
+        it.commit(batch.finish().unwrap(), |request| request);
+    }
+    it.log.roll().unwrap();
+    it.run();
+    let path = it.path(0, ObjectKind::Log);
+    let mut object = std::fs::read(&path).unwrap();
+    object[1_000_000..2_000_000].fill(0);
+    std::fs::write(path, object).unwrap();
+    let found = it.tiered.offset_for(OffsetQuery::AtOrAfter(150.into())).unwrap();
+    assert_eq!((it.log.size_bytes(), found.unwrap().offset.get()), (0, 201));
+}
+
+#[test]
 fn a_random_read_with_cached_indexes_costs_one_request() {
     let it = Fixture::new();
     for value_bytes in [10, 300_000, 700, 50_000, 10] {

@@ -1,6 +1,7 @@
 //! Fetches batches from a partition directory that another process may be changing.
 
 pub(super) mod files;
+pub(super) mod index;
 mod segments;
 
 use std::path::Path;

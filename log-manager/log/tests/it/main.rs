@@ -3,6 +3,7 @@
 mod append_checks;
 mod append_retries;
 mod async_append;
+mod backfill;
 mod batches;
 mod copies;
 mod deleted_records;

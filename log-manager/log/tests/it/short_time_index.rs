@@ -1,7 +1,8 @@
 //! A time index that lost its last entries hides no records from lookups or retention.
 
 use alluvium_log::{Log, OffsetQuery, ReadOptions, RecordReader};
-use alluvium_record_format::Timestamp;
+use alluvium_record_format::{BatchHeader, Timestamp, crc32c};
+use alluvium_recovery::ResumePoint;
 
 use crate::batches::{NOW, batch};
 use crate::disk::{Disk, append};
@@ -129,4 +130,44 @@ fn a_corrupt_offset_index_entry_hides_no_record_from_a_lookup() {
     let log = disk.reopen_with(log, &[(name, &offsets)]);
     let found = log.offset_for(OffsetQuery::AtOrAfter(Timestamp::new(2050))).unwrap();
     assert_eq!(found.map(|it| it.offset.get()), Some(50));
+}
+
+/// Returns the resume point that format 6 stores for a closed log of 100 batches. It takes the
+/// largest timestamp from the first time index entry.
+fn unconfirmed_point(disk: &Disk) -> String {
+    let [log, times, offsets, snapshot] =
+        [SEGMENT, INDEX, "00000000000000000000.index", "00000000000000000100.snapshot"]
+            .map(|it| disk.file(it));
+    let last_header = &log[log.len() / 100 * 99..][..BatchHeader::LEN];
+    let fingerprint = crc32c(&[&snapshot, &offsets, &times[..12], last_header].concat());
+    let text = format!(
+        "version=1\nbase=0\noffset=100\nposition={}\nindexes={} 12 0\ntimestamp={EXPIRED} 0\n\
+         fingerprint={fingerprint}\n",
+        log.len(),
+        offsets.len()
+    );
+    format!("{text}crc={:010}\n", crc32c(text.as_bytes()))
+}
+
+#[test]
+fn a_resume_point_does_not_make_retention_delete_a_current_record() {
+    for (times, is_old_format) in
+        [(one_current(), false), (one_current(), true), (vec![EXPIRED; 100], true)]
+    {
+        let (disk, log) = shortened(&times, false);
+        log.advance_resume_point().unwrap();
+        let point = unconfirmed_point(&disk);
+        let files = is_old_format.then_some((ResumePoint::FILE_NAME, point.as_bytes()));
+        let log = disk.reopen_with(log, files.as_slice());
+        append(&log, &batch(&[(None, EXPIRED + 1)]));
+        log.abandon();
+        drop(log);
+        let log = disk.options().recovery_point(1.into()).open(disk.dir()).unwrap();
+        log.advance_high_watermark().unwrap();
+        let is_expired = !times.contains(&NOW.get());
+        if is_old_format {
+            assert_eq!(log.load_report().recovered[0].skipped_bytes > 0, is_expired);
+        }
+        assert_eq!(log.delete_old_segments().unwrap(), usize::from(is_expired));
+    }
 }

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use alluvium_log::hosting::last_match;
-use alluvium_record_format::Offset;
+use alluvium_log::hosting::{last_match, skip_older};
+use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::WalkStep;
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex};
 
@@ -23,6 +23,7 @@ pub(super) fn narrow(file: &LogFile, filter: &RecordFilter) -> Result<Range<u64>
     });
     let Range { start: from, end: to } = filter.offsets;
     let from = older.map_or(from, |(entry, _)| entry.offset.max(from));
+    let from = filter.since.and_then(|it| file.skip_older(it)).map_or(from, |it| it.max(from));
     let start = floor(file, |entry| entry.offset <= from);
     let mut walk = Scanner::new(file, floor(file, |entry| entry.offset < to).max(start));
     let mut was_past = false;
@@ -73,6 +74,14 @@ fn index_of(file: &LogFile, extension: &str) -> Option<(PathBuf, Offset)> {
 }
 
 impl LogFile {
+    /// Returns an offset below which every batch is older than `time`, if a
+    /// [`TimeSkip`](alluvium_sparse_index::TimeSkip) gives one.
+    #[must_use]
+    pub fn skip_older(&self, time: Timestamp) -> Option<Offset> {
+        index_of(self, "timeindex").and(index_of(self, "index"))?;
+        skip_older(self.walker(u64::MAX), self.base_offset()?, time)
+    }
+
     /// Returns the base offset in the file name, or 0 if there is none or a batch contradicts it.
     pub fn start_offset(&self) -> Result<Offset, RepairError> {
         let first = Scanner::new(self, 0).next_head()?.map_or(Offset::MAX, |head| head.base_offset);

@@ -138,7 +138,8 @@ kinds! {
         "An index has no matching .log file."
         AT_STARTUP
     TimeIndexEntry "time-index-entry" Damage
-        "A time index entry does not point to the first batch that reached its timestamp."
+        "A time index entry is missing, or does not point to the first batch that reached its \
+         timestamp."
         REINDEX
     TimeIndexEnd "time-index-end" Damage
         "The time index of a sealed segment does not end with the segment's largest timestamp. \

@@ -74,6 +74,11 @@ impl<'f> OffsetIndexCheck<'f> {
         Ok(())
     }
 
+    /// Returns whether the last compared entry lists `offset`.
+    pub(super) fn is_at(&self, offset: Offset) -> bool {
+        self.before.is_some_and(|it| it.offset == offset)
+    }
+
     /// Reports the entries that remain after the last batch.
     pub(super) fn finish(
         mut self,

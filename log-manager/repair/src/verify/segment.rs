@@ -200,6 +200,9 @@ impl SegmentCheck<'_, '_> {
         }
         if let Some(time_index) = &mut self.time_index {
             time_index.batch(head, content, self.findings)?;
+            if self.index.as_ref().is_some_and(|it| it.is_at(head.last_offset)) {
+                time_index.require_entry(head);
+            }
         }
         self.txn_index.batch(head, content, self.findings)
     }

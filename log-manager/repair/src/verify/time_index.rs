@@ -2,7 +2,7 @@
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::EntryHead;
-use alluvium_sparse_index::{TimeEntry, TimeIndex};
+use alluvium_sparse_index::{TimeEntry, TimeIndex, TimeSkip};
 
 use super::entries::{Entries, Slot};
 use super::finding::{FindingKind, Findings};
@@ -23,6 +23,10 @@ pub(super) struct TimeIndexCheck<'f> {
     /// Whether corruption has made the largest timestamp unknown.
     in_doubt: bool,
     old_style: u64,
+    /// The position and offset of the first batch that is newer than the previous entry.
+    unindexed: Option<(u32, Offset)>,
+    /// That offset, if a lookup can skip it.
+    missing: Option<Offset>,
     /// The first slot is all zeros: padding, or the entry of a record from 1970 at the base offset.
     is_first_zero: bool,
 }
@@ -38,6 +42,8 @@ impl<'f> TimeIndexCheck<'f> {
             largest: None,
             in_doubt: false,
             old_style: 0,
+            unindexed: None,
+            missing: None,
             is_first_zero: false,
         };
         check.read()?;
@@ -63,13 +69,14 @@ impl<'f> TimeIndexCheck<'f> {
             && time.get() >= 0
         {
             self.largest = Some((time, head.last_offset));
+            self.unindexed.get_or_insert((head.position.get(), head.last_offset));
         }
         let zero = TimeEntry::new(Timestamp::new(0), self.base);
         if self.largest == Some((zero.timestamp, zero.offset))
             && std::mem::take(&mut self.is_first_zero)
         {
             self.entries.take_one_padding();
-            self.before = Some(zero);
+            (self.before, self.unindexed) = (Some(zero), None);
         }
         while let Some(slot) = self.next
             && slot.entry.offset <= head.last_offset
@@ -79,6 +86,12 @@ impl<'f> TimeIndexCheck<'f> {
             self.read()?;
         }
         Ok(())
+    }
+
+    /// Notes that the last batch has an offset index entry, up to which a lookup can skip.
+    pub(super) fn require_entry(&mut self, head: &EntryHead) {
+        let checked_from = head.position.get().saturating_sub(TimeSkip::CHECKED_BYTES);
+        self.missing = self.unindexed.filter(|it| it.0 < checked_from).map(|it| it.1);
     }
 
     /// Reports the entries that remain after the last batch.
@@ -117,6 +130,13 @@ impl<'f> TimeIndexCheck<'f> {
 
     fn compare(&mut self, slot: Slot<TimeEntry>, head: &EntryHead, findings: &mut Findings) {
         let TimeEntry { timestamp, offset, .. } = slot.entry;
+        self.unindexed = None;
+        if let Some(at) = self.missing.take().filter(|_| !self.in_doubt)
+            && self.largest == Some((timestamp, head.last_offset))
+        {
+            let detail = format_args!("lacks an entry, so a lookup by time can miss offset {at}");
+            findings.add(FindingKind::TimeIndexEntry, self.entries.path(), slot.at, detail);
+        }
         if self.in_doubt || self.largest == Some((timestamp, offset)) {
             return;
         }

@@ -66,7 +66,7 @@ struct State {
     backup: Weak<LogCopy>,
     /// An offset below which each key has at most one record.
     first_dirty: u64,
-    /// The last batch whose expired tombstones this run has kept, and the size of all of those.
+    /// The end of the last batch whose expired tombstones this run has kept, and their total size.
     kept: (u64, u64),
     /// The offset after the last batch whose tombstones the cleaner was allowed to remove.
     removed_below: u64,
@@ -117,10 +117,13 @@ impl Holds {
         *removed = end.max(*removed);
     }
 
-    /// Adds a batch to the kept tombstones, and returns their size. A repeat restarts the count.
+    /// Adds a batch to the kept tombstones, and returns their size. The cleaner can ask about a
+    /// batch again, which counts once.
     fn count_kept(&self, offset: u64, bytes: u64) -> u64 {
         let kept = &mut self.0.lock().kept;
-        *kept = (offset, if offset > kept.0 { kept.1 + bytes } else { bytes });
+        if offset >= kept.0 {
+            *kept = (offset + 1, kept.1 + bytes);
+        }
         kept.1
     }
 }
@@ -207,6 +210,8 @@ impl OpenLog {
             if self.may_hold(self.holds.count_kept(offset, bytes), 0) {
                 return Ok(false);
             }
+            // The count for the next reader starts at this batch.
+            self.holds.0.lock().kept = (offset, 0);
             self.holds
                 .readers()
                 .iter()
@@ -256,6 +261,6 @@ impl CompactionGuard for OpenLog {
     }
 
     fn appended_since(&self, offset: Offset) -> Option<Timestamp> {
-        self.lag_start.at(offset)
+        self.raw.appended_since(offset)
     }
 }

@@ -198,6 +198,8 @@ impl Shared {
 
     fn flush_and_store_point(&self) -> Result<bool, LogError> {
         let _no_truncation = self.layout.lock();
+        // This can scan the segment, so it precedes the writer lock. The point reports a failure.
+        drop(self.owned_segments().active().confirm_max_timestamp());
         let writer = self.writer.lock();
         self.check_open()?;
         let Some(point) = self.point_at_end(&writer)? else { return Ok(false) };

@@ -1,5 +1,6 @@
 //! The cleaner's interface: a snapshot of the log, and segment replacement.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -113,9 +114,42 @@ impl Log {
         effects.run(shared);
         replaced.inspect(|()| trace::info!(log = shared.name(), old, new, "replaced segments"))
     }
+
+    /// Records that compaction has left these sealed segments unchanged. Call this in place of
+    /// [`replace_segments`](Self::replace_segments), before the cleaner checkpoint passes them.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Missing` if the log has lost records, which would then pass for compacted ones.
+    /// Otherwise fails like a flush.
+    pub fn keep_segments(&self, kept: &[Arc<Segment>]) -> Result<(), LogError> {
+        let (shared, mut effects) = (&self.shared, Effects::default());
+        let noted = shared.lock_layout(&mut effects).and_then(|_layout| {
+            shared.check_open()?;
+            shared.flush_all()?;
+            shared.note_cleaned(shared.begin_cleaning(kept)?.end);
+            shared.list_segments(shared.flusher.flushed());
+            shared.try_save_gaps().map_err(|source| shared.failed(LogError::File { source }))
+        });
+        effects.run(shared);
+        noted
+    }
 }
 
 impl Shared {
+    /// Checks that no loss would be hidden, and allows gaps in the sealed segments. Returns the
+    /// offsets that `old` covers.
+    fn begin_cleaning(&self, old: &[Arc<Segment>]) -> Result<Range<Offset>, LogError> {
+        let (end, last) = (self.active_base(), old.iter().map(|it| it.base_offset()).max());
+        let first = old.first().map_or(end, |it| it.base_offset());
+        let after = self.segments().all().map(|it| it.base_offset()).find(|it| Some(*it) > last);
+        let offsets = first..after.unwrap_or(end);
+        self.find_mismatches(offsets.clone())?;
+        self.refuse_missing_below(end)?;
+        self.note_compaction(end).map_err(|source| self.failed(LogError::File { source }))?;
+        Ok(offsets)
+    }
+
     fn replace(&self, mut replacement: Replacement, effects: &mut Effects) -> Result<(), LogError> {
         let ready = self.lock_layout(effects).and_then(|layout| {
             self.check_open()?;
@@ -135,14 +169,7 @@ impl Shared {
             self.flush_all()?;
             let last = replacement.old_segments().iter().map(|it| it.base_offset()).max();
             self.release_journal(last.unwrap_or_default())?;
-            let end = self.active_base();
-            let first = replacement.old_segments().first().map_or(end, |it| it.base_offset());
-            let after =
-                self.segments().all().map(|it| it.base_offset()).find(|it| Some(*it) > last);
-            let offsets = first..after.unwrap_or(end);
-            self.find_mismatches(offsets.clone())?;
-            self.refuse_missing_below(end)?;
-            self.note_compaction(end).map_err(|source| self.failed(LogError::File { source }))?;
+            let offsets = self.begin_cleaning(replacement.old_segments())?;
             self.note_swap(offsets).map_err(|source| self.failed(LogError::File { source }))?;
             Ok(layout)
         });

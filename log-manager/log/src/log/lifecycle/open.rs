@@ -18,6 +18,7 @@ use alluvium_segment::{
 use super::Lifecycle;
 use super::close::DropGuard;
 use super::health::DirHealth;
+use crate::log::compaction_lag::LagStart;
 use crate::log::{
     Config, Effects, Flusher, Gaps, Layout, Log, LogError, LogOptions, LogState, OffsetStore,
     Shared, Tasks, Writer,
@@ -243,6 +244,7 @@ impl LogOptions {
         effects.delete(settings.file_delete_delay_ms(), Vec::new(), deleted);
         let flusher = Flusher::new(&self, &loaded, &dir);
         let load_report = std::mem::take(&mut loaded.report);
+        let lag_start = LagStart::at_open(&loaded, &settings, self.clock.now());
         let (writer, view) =
             Writer::open(loaded, (&dir, &owner), (&settings, self.clock.now()), state.clean)?;
         let shared = Arc::new_cyclic(|this| Shared {
@@ -264,6 +266,7 @@ impl LogOptions {
             writer: Mutex::new(writer),
             view,
             gaps,
+            lag_start,
         });
         Ok(Log::publish(shared, state, effects))
     }

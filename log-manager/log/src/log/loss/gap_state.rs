@@ -177,13 +177,17 @@ impl Shared {
 
     /// Durably allows a swap to change the segments of `offsets`.
     pub(crate) fn note_swap(&self, offsets: Range<Offset>) -> Result<(), FileError> {
+        self.note_cleaned(offsets.end);
+        self.unlist_segments(offsets)
+    }
+
+    /// Notes in memory that this program's compaction explains a cleaner checkpoint at `end`.
+    pub(crate) fn note_cleaned(&self, end: Offset) {
         let mut current = self.gaps.current.lock();
         if current.gapless_from.is_some() {
             let cleaned = &mut current.ledger.manifest.cleaned_below;
-            *cleaned = offsets.end.max(*cleaned);
+            *cleaned = end.max(*cleaned);
         }
-        drop(current);
-        self.unlist_segments(offsets)
     }
 
     /// Durably records that the first `count` segments are about to be deleted.
@@ -276,7 +280,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn try_save_gaps(&self) -> Result<(), FileError> {
+    pub(crate) fn try_save_gaps(&self) -> Result<(), FileError> {
         let mut saved = self.gaps.saved.lock();
         let current = self.gaps.current.lock();
         let ledger = (current.ledger != saved.ledger).then(|| current.ledger.clone());

@@ -1,9 +1,8 @@
-//! Lists and opens segment files. Indexes are read with `pread`, because their owner may truncate
-//! them, which would make a memory map fault.
+//! Lists and opens segment files.
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{DirEntryExt, FileExt};
+use std::os::unix::fs::DirEntryExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,6 +10,8 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{BatchWalker, FileKind, Io, Listing, SegmentFileName, Suffix};
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex};
+
+use super::index::last_match;
 
 /// A `.log` or `.log.swap` file in a directory listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,31 +73,11 @@ impl SegmentFile {
     }
 }
 
-fn open(path: &Path) -> io::Result<(File, u64)> {
+pub(super) fn open(path: &Path) -> io::Result<(File, u64)> {
     let file = Io::new().open(path, false)?;
     let metadata = file.metadata()?;
     if !metadata.is_file() || i32::try_from(metadata.len()).is_err() {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "not a regular file below 2 GiB"));
     }
     Ok((file, metadata.len()))
-}
-
-/// Binary-searches an index for the last slot that `matches`. Preallocated zeros never match.
-///
-/// Also returns whether that slot ends the file.
-pub fn last_match<const LEN: usize, T>(
-    path: &Path,
-    matches: impl Fn(&[u8; LEN]) -> Option<T>,
-) -> Option<(T, bool)> {
-    let (file, len) = open(path).ok()?;
-    let (mut low, mut high, mut found) = (0, len / LEN as u64, None);
-    while low < high {
-        let (middle, mut slot) = (low.midpoint(high), [0; LEN]);
-        let is_read = file.read_exact_at(&mut slot, middle * LEN as u64).is_ok();
-        match matches(&slot).filter(|_| is_read && slot != [0; LEN]) {
-            Some(entry) => (low, found) = (middle + 1, Some(entry)),
-            None => high = middle,
-        }
-    }
-    Some((found?, low * LEN as u64 == len))
 }

@@ -13,6 +13,7 @@ use alluvium_record_format::{
 use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, WalkStep};
 
 use super::files::{SegmentFile, list};
+use super::index::skip_older;
 use crate::gaps::{DirGaps, Ledger};
 use crate::reader::error::ReadError;
 use crate::reader::options::after;
@@ -171,6 +172,8 @@ impl Segments {
                 || !floor.is_some_and(|(_, is_last)| is_last)
                 || self.reaches_time(*file, offset, time).unwrap_or(true)
             {
+                let log = file.walk(self.partition.path()).ok();
+                offset = log.and_then(|it| skip_older(it, file.base, time)).unwrap_or(offset);
                 break;
             }
         }
