@@ -51,7 +51,12 @@ pub(crate) fn narrow(
     let Some(last) = segments.last().filter(|_| !options.is_for_open_log) else { return Ok(()) };
     let active = segments.iter().find(|it| it.has_writer()).map(|it| it.base_offset());
     let dirty = crate::group::overlapping(segments, options.first_dirty, options.first_uncleanable);
-    let young = crate::lags::first_young(dirty, options.min_lag_ms, options.now)?;
+    let young = crate::lags::first_young(
+        dirty,
+        options.min_lag_ms,
+        options.now,
+        Segment::confirmed_timestamp,
+    )?;
     let bound = active
         .into_iter()
         .chain(young)

@@ -102,7 +102,7 @@ impl Cleaner {
     /// replays the log still ends up with the same value for every key. Offsets never change.
     ///
     /// The first pass reads the dirty range. The second rewrites the log up to the end of that
-    /// range. Both verify CRCs.
+    /// range, except for the segments that would not change. Both verify CRCs.
     ///
     /// Source: `Cleaner.doClean` in Kafka; `docs/format/compaction.md`.
     ///
@@ -212,7 +212,8 @@ impl Cleaner {
             counts: Counts::default(),
         };
         let cleanable = overlapping(segments, Offset::new(0), report.next_dirty_offset);
-        let mut plan = Plan { rewrite, segments, host, unfinished: &mut self.unfinished };
+        let mut plan =
+            Plan { rewrite, segments, host, unfinished: &mut self.unfinished, kept: Vec::new() };
         report.groups = plan.run(&group(cleanable, options)?)?;
         for segment in report.groups.iter().flat_map(|group| &group.segments) {
             report.counts.add(segment.counts);

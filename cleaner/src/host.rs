@@ -56,6 +56,21 @@ pub trait CleanHost {
     /// Any error ends the run and is returned to the caller.
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError>;
 
+    /// Takes note of segments that stay in place, because their output would be the same.
+    ///
+    /// The default checks a log that is not open for lost records, as a swap does. The host of an
+    /// open log calls [`Log::keep_segments`](alluvium_log_manager::Log::keep_segments).
+    ///
+    /// # Errors
+    ///
+    /// Any error ends the run and is returned to the caller.
+    fn keep(&mut self, segments: &[Arc<Segment>]) -> Result<(), CleanError> {
+        let closed = segments.first().filter(|it| !it.dir().has_owner());
+        let Some(gaps) = closed.map(|it| gaps_of(it)) else { return Ok(()) };
+        let noted = gaps.begin_swap(segments).and_then(|()| gaps.finish_swap());
+        noted.map_err(|source| CleanError::Log { source })
+    }
+
     /// Returns the capacity of the log's file system, so that the run leaves room for appends.
     ///
     /// Called before each group and while it is written. The default is `None`, which lets the run
@@ -136,11 +151,15 @@ impl CleanHost for LeaveOld {
     }
 }
 
+fn gaps_of(segment: &Segment) -> DirGaps {
+    DirGaps::new(PartitionPath::listed(segment.dir().path()), None)
+}
+
 /// Swaps in the new segments and renames the old files to `.deleted`.
 fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
     let checked = replacement.check().map_err(CleanError::segment);
     let (old, failed) = (replacement.old_segments(), |source| CleanError::Log { source });
-    let gaps = old.first().map(|it| DirGaps::new(PartitionPath::listed(it.dir().path()), None));
+    let gaps = old.first().map(|it| gaps_of(it));
     let checked =
         checked.and_then(|()| gaps.iter().try_for_each(|it| it.begin_swap(old)).map_err(failed));
     checked.and_then(|()| note_gap(replacement)).inspect_err(|_| replacement.discard())?;

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::{CleaningView, Log, LogConfig};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{Segment, SegmentError};
 
 use crate::group::overlapping;
+
+/// The default of `max.compaction.lag.ms`.
+const UNSET_MS: u64 = i64::MAX.unsigned_abs();
 
 /// The effect of `min.compaction.lag.ms` and `max.compaction.lag.ms` on a log's dirty segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,39 +42,74 @@ impl CompactionLags {
     ) -> Result<Self, SegmentError> {
         let Some(active) = segments.last() else { return Ok(Self::default()) };
         let dirty = overlapping(segments, first_dirty, active.base_offset());
+        let starts = dirty.iter().map(|segment| {
+            Ok(segment.first_batch()?.and_then(|it| it.max_timestamp).filter(|it| it.get() > 0))
+        });
+        let (min_ms, max_ms) = (config.min_compaction_lag_ms(), config.max_compaction_lag_ms());
         Ok(Self {
-            first_young: first_young(dirty, config.min_compaction_lag_ms(), now)?,
-            overdue_ms: overdue_ms(dirty, config.max_compaction_lag_ms(), now)?,
+            first_young: first_young(dirty, min_ms, now, Segment::confirmed_timestamp)?,
+            overdue_ms: overdue_ms(starts, max_ms, now)?,
+        })
+    }
+
+    /// Like [`of`](Self::of), but no timestamp postpones a maximum lag without bound.
+    pub(crate) fn of_open(
+        log: &Log,
+        CleaningView { segments, config, .. }: &CleaningView,
+        first_dirty: Offset,
+        now: Timestamp,
+    ) -> Result<Self, SegmentError> {
+        let (min_ms, max_ms) = (config.min_compaction_lag_ms(), config.max_compaction_lag_ms());
+        let Some(active) = segments.last().filter(|_| max_ms != UNSET_MS) else {
+            return Self::of(segments, first_dirty, config, now);
+        };
+        let dirty = overlapping(segments, first_dirty, active.base_offset());
+        let newest = |segment: &Segment| match segment.confirmed_timestamp()? {
+            time if time <= now => Ok(time),
+            // No record of a sealed segment was appended after either of these times.
+            time => Ok(segment.modified()?.min(active.birth().map_or(time, |it| it.now))),
+        };
+        Ok(Self {
+            first_young: first_young(dirty, min_ms, now, newest)?,
+            overdue_ms: overdue_ms(
+                dirty.iter().map(|it| log.compaction_lag_start(it)),
+                max_ms,
+                now,
+            )?,
         })
     }
 }
 
-/// Returns the base offset of the first segment with a record less than `lag_ms` old.
+/// Returns the base offset of the first segment whose `newest` time is less than `lag_ms` ago.
 pub(crate) fn first_young(
     dirty: &[Arc<Segment>],
     lag_ms: u64,
     now: Timestamp,
+    newest: impl Fn(&Segment) -> Result<Timestamp, SegmentError>,
 ) -> Result<Option<Offset>, SegmentError> {
     if lag_ms == 0 {
         return Ok(None);
     }
     let oldest = before(now, lag_ms);
     for segment in dirty {
-        if segment.largest_timestamp()?.get() > oldest {
+        if newest(segment)?.get() > oldest {
             return Ok(Some(segment.base_offset()));
         }
     }
     Ok(None)
 }
 
-fn overdue_ms(dirty: &[Arc<Segment>], lag_ms: u64, now: Timestamp) -> Result<u64, SegmentError> {
-    if i64::try_from(lag_ms).is_ok_and(|lag| lag == i64::MAX) {
+fn overdue_ms(
+    starts: impl Iterator<Item = Result<Option<Timestamp>, SegmentError>>,
+    lag_ms: u64,
+    now: Timestamp,
+) -> Result<u64, SegmentError> {
+    if lag_ms == UNSET_MS {
         return Ok(0);
     }
     let mut earliest: Option<i64> = None;
-    for segment in dirty {
-        let time = segment.first_batch()?.and_then(|batch| batch.max_timestamp);
-        if let Some(time) = time.map(Timestamp::get).filter(|time| *time > 0) {
+    for start in starts {
+        if let Some(time) = start?.map(Timestamp::get) {
             earliest = Some(earliest.map_or(time, |least| least.min(time)));
         }
     }

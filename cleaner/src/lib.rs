@@ -6,6 +6,7 @@ mod bits;
 mod bounds;
 mod build;
 mod clean;
+mod comparison;
 mod error;
 mod group;
 mod hash;

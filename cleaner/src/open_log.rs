@@ -6,13 +6,15 @@ use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_log_manager::{CleaningView, Log, Shortage};
 use alluvium_platform::file::{DiskSpace, disk_space};
 use alluvium_record_format::Timestamp;
+use alluvium_segment::Segment;
 use alluvium_segment::replace::Replacement;
 
 use crate::{
     CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, DirtyRange, Progress,
 };
 
-/// Compacts the sealed segments of an open log, up to its last stable offset.
+/// Compacts the sealed segments of an open log, up to its last stable offset. First rolls an
+/// active segment that has exceeded `max.compaction.lag.ms`.
 ///
 /// Reads and appends continue, and a truncation waits. Each call reads the log from its start; a
 /// [`LogCleaner`](crate::LogCleaner) keeps a checkpoint. If the keys need several runs, the report
@@ -24,6 +26,7 @@ use crate::{
 /// fails like [`Cleaner::clean`].
 pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
     let _only_compaction = log.lock_for_cleaning();
+    roll_if_overdue(log)?;
     let (mut cleaner, mut checkpoint, now) = (Cleaner::new(CleanerConfig::new()), None, log.now());
     loop {
         let view = log.cleaning_view().map_err(|source| CleanError::Log { source })?;
@@ -37,6 +40,14 @@ pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
             return Ok(report);
         }
         checkpoint = Some(report.next_dirty_offset);
+    }
+}
+
+/// Rolls for the maximum lag. Ignores a shortage, because compaction may free the space.
+pub(crate) fn roll_if_overdue(log: &Log) -> Result<(), CleanError> {
+    match log.roll_for_compaction() {
+        Err(source) if Shortage::of(&source).is_none() => Err(CleanError::Log { source }),
+        _ => Ok(()),
     }
 }
 
@@ -66,6 +77,10 @@ impl CleanHost for OpenLog<'_> {
 
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
         self.0.replace_segments(replacement).map_err(|source| CleanError::Log { source })
+    }
+
+    fn keep(&mut self, segments: &[Arc<Segment>]) -> Result<(), CleanError> {
+        self.0.keep_segments(segments).map_err(|source| CleanError::Log { source })
     }
 
     fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {

@@ -1,9 +1,9 @@
 //! Writes the `.cleaned` segments of one group.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use alluvium_record_format::{BatchHeader, Offset, Position};
+use alluvium_record_format::{Batch, BatchHeader, Offset, Position};
 use alluvium_segment::page_cache::start_writeback;
 use alluvium_segment::replace::remove_cleaned;
 use alluvium_segment::{
@@ -15,6 +15,37 @@ use crate::error::CleanError;
 use crate::host::CleanHost;
 use crate::room::{Room, RoomGuard};
 use crate::scan::evict;
+
+/// Receives the retained batches of a group.
+pub(crate) trait Sink {
+    /// Takes one complete batch.
+    fn push(&mut self, batch: &[u8]) -> Result<(), PushError>;
+
+    /// Takes what is retained of the batch `input`.
+    fn push_for(&mut self, _input: &Batch<'_>, cleaned: &[u8]) -> Result<(), PushError> {
+        self.push(cleaned)
+    }
+
+    /// Takes an entry of the transaction index. Its marker is pushed next.
+    fn aborted(&mut self, txn: AbortedTxn) -> Result<(), SegmentError>;
+
+    /// Follows each input entry, which had `read` bytes. Returns whether the scan continues.
+    fn end_entry(
+        &mut self,
+        read: u64,
+        host: &mut dyn CleanHost,
+    ) -> Result<ControlFlow<()>, CleanError>;
+
+    /// Sets whether subsequent batches should stay in the page cache.
+    fn set_cached(&mut self, _yes: bool) -> Result<(), SegmentError> {
+        Ok(())
+    }
+
+    /// Returns the number of bytes written since the previous call.
+    fn take_written(&mut self) -> u64 {
+        0
+    }
+}
 
 /// A buffered writer for the cleaned segments of one group.
 ///
@@ -52,7 +83,7 @@ pub(crate) struct Output<'a> {
     pushed_total: u64,
 }
 
-/// An error from [`Output::push`].
+/// An error from [`Sink::push`].
 #[derive(Debug)]
 pub(crate) enum PushError {
     /// The batch does not start after the previous one, or it ends before it starts.
@@ -91,66 +122,6 @@ impl<'a> Output<'a> {
     ) -> Result<(), SegmentError> {
         (self.created, self.guard) = (Some(created), room.map(RoomGuard::new));
         self.create(self.base)
-    }
-
-    /// Accounts for `read` input bytes, and fails if the buffered batches would use the headroom.
-    ///
-    /// The caller must call this after each push, because the next push may write those batches.
-    pub(crate) fn check_room(
-        &mut self,
-        read: u64,
-        host: &mut dyn CleanHost,
-    ) -> Result<(), CleanError> {
-        self.read_total += read;
-        let io_bytes = self.read_total + self.pushed_total;
-        if let Some(guard) = self.guard.as_mut().filter(|guard| guard.is_due(io_bytes))
-            && let Some(now) = Room::measure(host)?
-        {
-            let checked = guard.check(now, io_bytes, self.pending.len() as u64);
-            checked.map_err(|room| room.refuse(&self.dir.path(), self.pushed_total))?;
-        }
-        Ok(())
-    }
-
-    /// Sets whether subsequent batches should stay in the page cache.
-    pub(crate) fn set_cached(&mut self, yes: bool) -> Result<(), SegmentError> {
-        if self.cached != yes && !self.pending.is_empty() {
-            self.write()?;
-        }
-        self.cached = yes;
-        Ok(())
-    }
-
-    /// Appends one complete batch.
-    pub(crate) fn push(&mut self, batch: &[u8]) -> Result<(), PushError> {
-        let (first, last) = ends(batch);
-        // This check also ensures that the base offsets of new segments increase.
-        if first < self.base || last < first || self.last.is_some_and(|before| first <= before) {
-            return Err(PushError::OutOfOrder(first));
-        }
-        self.last = Some(last);
-        let len = batch.len() as u64;
-        let fits = [first, last].iter().all(|offset| offset.relative_to(self.base).is_some());
-        if !fits || (self.size > 0 && self.size + len > MAX_SEGMENT_BYTES) {
-            self.roll(first)?;
-        }
-        if !self.pending.is_empty() && self.pending.len() + batch.len() > CHUNK_BYTES {
-            self.write()?;
-        }
-        self.pending.extend_from_slice(batch);
-        self.size += len;
-        self.pushed_total += len;
-        Ok(())
-    }
-
-    /// Adds an aborted transaction to the transaction index. Its marker must be pushed next.
-    pub(crate) fn aborted(&self, txn: AbortedTxn) -> Result<(), SegmentError> {
-        self.active.as_ref().map_or(Ok(()), |active| active.segment().append_aborted(txn))
-    }
-
-    /// Returns the number of bytes written since the previous call.
-    pub(crate) fn take_written(&mut self) -> u64 {
-        std::mem::take(&mut self.written)
     }
 
     /// Seals and fsyncs the segments, and gives them the modification time of `last`.
@@ -230,6 +201,62 @@ impl<'a> Output<'a> {
         self.written += self.pending.len() as u64;
         self.pending.clear();
         Ok(())
+    }
+}
+
+impl Sink for Output<'_> {
+    /// Fails if the buffered batches would use the headroom. The next push may write them.
+    fn end_entry(
+        &mut self,
+        read: u64,
+        host: &mut dyn CleanHost,
+    ) -> Result<ControlFlow<()>, CleanError> {
+        self.read_total += read;
+        let io_bytes = self.read_total + self.pushed_total;
+        if let Some(guard) = self.guard.as_mut().filter(|guard| guard.is_due(io_bytes))
+            && let Some(now) = Room::measure(host)?
+        {
+            let checked = guard.check(now, io_bytes, self.pending.len() as u64);
+            checked.map_err(|room| room.refuse(&self.dir.path(), self.pushed_total))?;
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn set_cached(&mut self, yes: bool) -> Result<(), SegmentError> {
+        if self.cached != yes && !self.pending.is_empty() {
+            self.write()?;
+        }
+        self.cached = yes;
+        Ok(())
+    }
+
+    fn push(&mut self, batch: &[u8]) -> Result<(), PushError> {
+        let (first, last) = ends(batch);
+        // This check also ensures that the base offsets of new segments increase.
+        if first < self.base || last < first || self.last.is_some_and(|before| first <= before) {
+            return Err(PushError::OutOfOrder(first));
+        }
+        self.last = Some(last);
+        let len = batch.len() as u64;
+        let fits = [first, last].iter().all(|offset| offset.relative_to(self.base).is_some());
+        if !fits || (self.size > 0 && self.size + len > MAX_SEGMENT_BYTES) {
+            self.roll(first)?;
+        }
+        if !self.pending.is_empty() && self.pending.len() + batch.len() > CHUNK_BYTES {
+            self.write()?;
+        }
+        self.pending.extend_from_slice(batch);
+        self.size += len;
+        self.pushed_total += len;
+        Ok(())
+    }
+
+    fn aborted(&mut self, txn: AbortedTxn) -> Result<(), SegmentError> {
+        self.active.as_ref().map_or(Ok(()), |active| active.segment().append_aborted(txn))
+    }
+
+    fn take_written(&mut self) -> u64 {
+        std::mem::take(&mut self.written)
     }
 }
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use alluvium_record_format::Offset;
 use alluvium_segment::Segment;
-use alluvium_segment::replace::Replacement;
+use alluvium_segment::replace::{Replacement, remove_cleaned};
 
+use crate::comparison::Comparison;
 use crate::error::CleanError;
 use crate::host::CleanHost;
 use crate::output::Output;
@@ -22,6 +23,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) host: &'a mut dyn CleanHost,
     /// The base offsets of `.cleaned` files that the host does not own yet.
     pub(crate) unfinished: &'a mut Vec<Offset>,
+    /// The unchanged segments that the host has not been told of.
+    pub(crate) kept: Vec<Arc<Segment>>,
 }
 
 impl Plan<'_> {
@@ -35,11 +38,43 @@ impl Plan<'_> {
         if !self.rewrite.rules.options.dry_run && !self.all_fit(groups)? {
             return self.run_by_segment(&groups.concat());
         }
-        let rewrite = |group: &&[Arc<Segment>]| {
+        let clean = |group: &&[Arc<Segment>]| {
+            if let Some(unchanged) = self.unchanged(group)? {
+                self.kept.extend_from_slice(group);
+                return Ok(unchanged);
+            }
             let room = Room::make(self.host, size_of_group(group))?;
             self.replace(group, room)
         };
-        groups.iter().map(rewrite).collect()
+        let cleaned = groups.iter().map(clean).collect::<Result<_, _>>()?;
+        self.report_kept().map(|()| cleaned)
+    }
+
+    /// Returns the result of a group that can stay in place. Only then does the transaction state
+    /// advance.
+    fn unchanged(&mut self, group: &[Arc<Segment>]) -> Result<Option<CleanedGroup>, CleanError> {
+        let [segment] = group else { return Ok(None) };
+        let (before, mut comparison) = (self.rewrite.transactions.clone(), Comparison::default());
+        let segments = self.rewrite.group(self.segments, group, &mut comparison, self.host)?;
+        if comparison.matches(segment) {
+            return Ok(Some(CleanedGroup { segments, is_unchanged: true }));
+        }
+        self.rewrite.transactions = before;
+        Ok(None)
+    }
+
+    /// Tells the host of the segments that stay in place. This precedes each swap, which can
+    /// remove a tombstone that a corrupt earlier segment still needs.
+    fn report_kept(&mut self) -> Result<(), CleanError> {
+        let kept = std::mem::take(&mut self.kept);
+        let is_writable = kept.first().is_some_and(|it| !it.dir().is_read_only());
+        if is_writable && !self.rewrite.rules.options.dry_run {
+            // An earlier run's output would make recovery treat a later swap as incomplete.
+            let removed = kept.iter().try_for_each(|it| remove_cleaned(it.dir(), it.base_offset()));
+            removed.map_err(CleanError::segment)?;
+            self.host.keep(&kept)?;
+        }
+        Ok(())
     }
 
     /// Returns `true` if each group's output fits once the earlier groups are replaced.
@@ -52,6 +87,9 @@ impl Plan<'_> {
         let before = self.rewrite.transactions.clone();
         let mut fits = true;
         'groups: for group in groups {
+            if self.unchanged(group)?.is_some() {
+                continue;
+            }
             let mut written = 0;
             for segment in *group {
                 written += self.measure(segment)?.bytes_written;
@@ -76,13 +114,14 @@ impl Plan<'_> {
     ) -> Result<Vec<CleanedGroup>, CleanError> {
         let (mut cleaned, mut blocked) = (Vec::new(), None);
         for segment in segments {
-            let before = self.rewrite.transactions.clone();
-            let Counts { records_read, records_written, bytes_read, bytes_written } =
-                self.measure(segment)?;
-            let removes_records = records_written < records_read;
-            if !removes_records && bytes_written == bytes_read {
+            if self.unchanged(slice::from_ref(segment))?.is_some() {
+                self.kept.push(Arc::clone(segment));
                 continue;
             }
+            let before = self.rewrite.transactions.clone();
+            let Counts { records_read, records_written, bytes_written, .. } =
+                self.measure(segment)?;
+            let removes_records = records_written < records_read;
             match Room::make(self.host, bytes_written)? {
                 Some(room) if !room.fits(bytes_written) => {
                     if removes_records {
@@ -98,7 +137,9 @@ impl Plan<'_> {
                 }
             }
         }
-        let Some((segment, room, needed)) = blocked else { return Ok(cleaned) };
+        let Some((segment, room, needed)) = blocked else {
+            return self.report_kept().map(|()| cleaned);
+        };
         let room = Room::make(self.host, needed)?.unwrap_or(room);
         Err(room.refuse(&segment.dir().path(), needed))
     }
@@ -120,8 +161,9 @@ impl Plan<'_> {
         room: Option<Room>,
     ) -> Result<CleanedGroup, CleanError> {
         let ([first, ..], [.., last]) = (group, group) else {
-            return Ok(CleanedGroup { segments: Vec::new() });
+            return Ok(CleanedGroup { segments: Vec::new(), is_unchanged: false });
         };
+        self.report_kept()?;
         let (options, dir) = (self.rewrite.rules.options, first.dir());
         let mut output = Output::dry(dir, first.base_offset(), options.segment);
         if !options.dry_run {
@@ -144,7 +186,7 @@ impl Plan<'_> {
                 self.host.replace(removal.map_err(CleanError::segment)?)?;
             }
         }
-        Ok(CleanedGroup { segments: cleaned })
+        Ok(CleanedGroup { segments: cleaned, is_unchanged: false })
     }
 }
 

@@ -38,17 +38,20 @@ pub struct Counts {
     pub records_written: u64,
     /// Total size of the input batches (`bytesRead`).
     pub bytes_read: u64,
-    /// Total size of the output batches (`bytesWritten`).
+    /// Total size of the output batches (`bytesWritten`), including those that stay in place.
     pub bytes_written: u64,
 }
 
-/// Consecutive segments that were merged and replaced together.
+/// Consecutive segments that were compacted into one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CleanedGroup {
     /// The input segments, in offset order.
     pub segments: Vec<CleanedSegment>,
+    /// Whether the group's only segment stays in place, because its output would be the same.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub is_unchanged: bool,
 }
 
 /// The result of compacting one input segment.

@@ -14,7 +14,7 @@ use crate::error::CleanError;
 use crate::host::{CleanHost, Progress, REPORT_BYTES};
 use crate::keys::{MAX_LEGACY_BYTES, Reader, control_type};
 use crate::offset_map::OffsetMap;
-use crate::output::{Output, PushError};
+use crate::output::{PushError, Sink};
 use crate::pipeline;
 use crate::report::{CleanedSegment, Counts};
 use crate::rules::{BatchRetention, Retained, Rules};
@@ -122,7 +122,7 @@ impl Rewrite<'_> {
         &mut self,
         segments: &[Arc<Segment>],
         group: &[Arc<Segment>],
-        output: &mut Output<'_>,
+        output: &mut dyn Sink,
         host: &mut dyn CleanHost,
     ) -> Result<Vec<CleanedSegment>, CleanError> {
         let mut cleaned = Vec::new();
@@ -148,7 +148,7 @@ impl Rewrite<'_> {
         &mut self,
         segment: &Segment,
         mut validator: BatchValidator,
-        output: &mut Output<'_>,
+        output: &mut dyn Sink,
         host: &mut dyn CleanHost,
     ) -> Result<(), CleanError> {
         let path = || segment.path(FileKind::Log);
@@ -181,7 +181,10 @@ impl Rewrite<'_> {
                 _ => Ok(()),
             }
             .map_err(|error| locate(error, at))?;
-            output.check_room(len, host)?;
+            if output.end_entry(len, host)?.is_break() {
+                unreported = 0;
+                return Ok(ControlFlow::Break(()));
+            }
             unreported += len;
             if unreported >= REPORT_BYTES {
                 let read = std::mem::take(&mut unreported);
@@ -203,7 +206,7 @@ impl Rewrite<'_> {
         &mut self,
         batch: &Batch<'_>,
         prepared: Option<&[u8]>,
-        output: &mut Output<'_>,
+        output: &mut dyn Sink,
     ) -> Result<(), BatchError> {
         let header = batch.header();
         let is_obsolete = self.is_obsolete(batch, output)?;
@@ -216,14 +219,18 @@ impl Rewrite<'_> {
             let count = |header: &BatchHeader| u64::try_from(header.record_count()).unwrap_or(0);
             self.counts.records_read += count(header);
             self.counts.records_written += count(BatchHeader::parse(cleaned, batch.position())?);
-            return self.push(cleaned, output);
+            self.counts.bytes_written += cleaned.len() as u64;
+            return Ok(output.push_for(batch, cleaned)?);
         }
         let Scratch { reader, retained, .. } = &mut *self.scratch;
         self.rules.pick(reader, batch, drops_records, retained)?;
         self.counts.records_read += retained.seen;
         if retained.count == 0 {
             return match retention {
-                BatchRetention::RetainEmpty => self.push(header.to_empty().as_bytes(), output),
+                BatchRetention::RetainEmpty => {
+                    self.counts.bytes_written += BatchHeader::LEN as u64;
+                    Ok(output.push_for(batch, header.to_empty().as_bytes())?)
+                }
                 _ => Ok(()),
             };
         }
@@ -231,12 +238,16 @@ impl Rewrite<'_> {
         let is_obsolete_marker = is_obsolete && header.attributes().is_control();
         let cleaned = self.scratch.filter(&self.rules, batch, is_obsolete_marker)?;
         self.counts.bytes_written += cleaned.len() as u64;
-        Ok(output.push(cleaned)?)
+        Ok(output.push_for(batch, cleaned)?)
     }
 
     /// Returns `true` for aborted data, and for a marker whose transaction has no batches left.
     /// Updates the transaction state and the output's transaction index.
-    fn is_obsolete(&mut self, batch: &Batch<'_>, output: &Output<'_>) -> Result<bool, BatchError> {
+    fn is_obsolete(
+        &mut self,
+        batch: &Batch<'_>,
+        output: &mut dyn Sink,
+    ) -> Result<bool, BatchError> {
         let header = batch.header();
         if !header.attributes().is_control() {
             return Ok(self.transactions.data(header));
@@ -259,7 +270,7 @@ impl Rewrite<'_> {
         &mut self,
         entry: &LegacyEntry<'_>,
         retain_tombstones: bool,
-        output: &mut Output<'_>,
+        output: &mut dyn Sink,
     ) -> Result<(), BatchError> {
         let Scratch { reader, retained, .. } = &mut *self.scratch;
         self.rules.pick_legacy(reader, entry, retain_tombstones, retained)?;
@@ -277,13 +288,14 @@ impl Rewrite<'_> {
         let built = builder.finish()?;
         let header = BatchHeader::parse(built, Position::new(0))?;
         let empty = header.to_empty();
-        self.push(empty.as_bytes(), output)
+        self.counts.bytes_written += BatchHeader::LEN as u64;
+        Ok(output.push(empty.as_bytes())?)
     }
 
     fn rebuild_legacy(
         &mut self,
         entry: &LegacyEntry<'_>,
-        output: &mut Output<'_>,
+        output: &mut dyn Sink,
     ) -> Result<(), BatchError> {
         let (horizon, defers_tombstones) = (self.rules.horizon(), self.rules.defers_tombstones);
         let Scratch { reader, retained, builder } = &mut *self.scratch;
@@ -318,16 +330,11 @@ impl Rewrite<'_> {
     fn push_built(
         builder: &mut BatchBuilder,
         counts: &mut Counts,
-        output: &mut Output<'_>,
+        output: &mut dyn Sink,
     ) -> Result<(), BatchError> {
         let built = builder.finish()?;
         counts.bytes_written += built.len() as u64;
         Ok(output.push(built)?)
-    }
-
-    fn push(&mut self, batch: &[u8], output: &mut Output<'_>) -> Result<(), BatchError> {
-        self.counts.bytes_written += batch.len() as u64;
-        Ok(output.push(batch)?)
     }
 }
 

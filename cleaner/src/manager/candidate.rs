@@ -85,8 +85,8 @@ impl DirtyRange {
         let Some(active) = segments.last().map(|active| active.base_offset()) else {
             return Ok(Self { first_dirty, first_uncleanable: first_dirty, ..Self::default() });
         };
-        let lags = CompactionLags::of(segments, first_dirty, &view.config, now)
-            .map_err(CleanError::segment)?;
+        let lags =
+            CompactionLags::of_open(open, view, first_dirty, now).map_err(CleanError::segment)?;
         let mut bound = view.last_stable_offset.min(view.high_watermark).min(active);
         if let Some(young) = lags.first_young {
             bound = bound.min(young);

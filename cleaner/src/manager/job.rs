@@ -10,8 +10,8 @@ use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
 use alluvium_platform::file::DiskSpace;
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::SegmentError;
 use alluvium_segment::replace::Replacement;
+use alluvium_segment::{Segment, SegmentError};
 
 use super::candidate::Candidate;
 use super::gate::Claim;
@@ -162,6 +162,10 @@ impl CleanHost for OpenLogHost<'_> {
 
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
         OpenLog(self.log).replace(replacement)
+    }
+
+    fn keep(&mut self, segments: &[Arc<Segment>]) -> Result<(), CleanError> {
+        OpenLog(self.log).keep(segments)
     }
 
     fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {

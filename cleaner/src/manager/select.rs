@@ -9,6 +9,7 @@ use super::job::{Job, catch_panic, disk_failed};
 use super::uncleanable::has_room;
 use super::{Outcome, Round, Shared};
 use crate::error::CleanError;
+use crate::open_log::roll_if_overdue;
 
 impl Shared {
     /// Compacts at most one log, then applies retention. `thread` is 0 for `tick` calls.
@@ -119,12 +120,25 @@ impl Shared {
         let inspected = (!has_failed && self.gate.is_free(partition))
             .then(|| catch_panic(|| self.inspect(partition, Timestamp::new(i64::MAX))));
         let Some(Ok(candidate)) = inspected else { return Some(Timestamp::new(0)) };
-        let Candidate { view, range, .. } = candidate.filter(Candidate::is_due)?;
+        let roll = self.roll_deadline(candidate.as_ref()?).unwrap_or(Some(Timestamp::new(0)));
+        let Some(Candidate { view, range, .. }) = candidate.filter(Candidate::is_due) else {
+            return roll;
+        };
         let is_dirty = range.ratio() > view.config.min_cleanable_dirty_ratio();
-        Some(Timestamp::new(if is_dirty { 0 } else { i64::MAX - range.overdue_ms }))
+        let due = Timestamp::new(if is_dirty { 0 } else { i64::MAX - range.overdue_ms });
+        Some(roll.map_or(due, |it| it.min(due)))
     }
 
-    /// Inspects a log that the caller has not claimed.
+    /// Returns the time after which the cleaner rolls a log for its maximum lag.
+    fn roll_deadline(&self, candidate: &Candidate) -> Result<Option<Timestamp>, CleanError> {
+        let Candidate { log, view, range, .. } = candidate;
+        if self.logs.caller_owns_cleanup() || range.first_dirty >= view.log_end_offset {
+            return Ok(None);
+        }
+        log.compaction_roll_deadline().map_err(|it| disk_failed(log, CleanError::segment(it)))
+    }
+
+    /// Inspects a log that the caller has not claimed, and rolls it if it is overdue.
     ///
     /// Claims the log before resetting an out-of-range checkpoint. Otherwise the reset could
     /// overwrite the checkpoint set by a concurrent truncation.
@@ -133,11 +147,15 @@ impl Shared {
         partition: &TopicPartition,
         now: Timestamp,
     ) -> Result<Option<Candidate>, CleanError> {
-        let found = self.inspect(partition, now)?;
-        if found.as_ref().is_none_or(|candidate| !candidate.range.is_reset) {
-            return Ok(found);
+        let Some(found) = self.inspect(partition, now)? else { return Ok(None) };
+        let must_roll = self.roll_deadline(&found)?.is_some_and(|it| it < now);
+        if !must_roll && !found.range.is_reset {
+            return Ok(Some(found));
         }
         let Some(_claim) = self.gate.begin(partition) else { return Ok(None) };
+        if must_roll {
+            roll_if_overdue(&found.log)?;
+        }
         self.inspect_and_reset(partition, now)
     }
 

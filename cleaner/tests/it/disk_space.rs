@@ -177,7 +177,7 @@ fn a_skipped_segment_keeps_the_marker_that_aborts_its_records() {
 #[test]
 fn a_group_is_given_up_when_appends_reach_the_headroom() {
     let keys: String = ('a'..='z').chain('α'..='ω').chain('а'..='я').collect();
-    let (log, end) = log_of(&[&keys]);
+    let (log, end) = log_of(&[&(keys + "a")]);
     let (before, mut disk) = (log.files(), Disk::with_free(&log, 1000 * KIB));
     disk.appended_bytes = 700 * KIB;
     assert_no_room(disk.clean(&log, &options(0, end)));

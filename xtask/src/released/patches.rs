@@ -15,6 +15,12 @@ pub(super) fn all() -> Vec<Patch> {
                 let log = store.log_with("log", Config::new().flush_i"#
                 .into(),
         },
+        // Only a segment that changes needs space.
+        Patch {
+            file: "cleaner/tests/it/disk_space.rs",
+            old: "log_of(&[&keys]);\n    let (before",
+            new: r#"log_of(&[&(keys + "a")]); let (before"#.into(),
+        },
         // Preallocation starts at 16 MiB.
         Patch {
             file: "segment/tests/it/preallocation.rs",

@@ -123,7 +123,8 @@ pub(super) fn changes(
     console: &mut Console,
 ) {
     let mut changes = Changes::default();
-    let cleaned = report.groups.iter().flat_map(|group| group.segments.iter().enumerate());
+    let replaced = report.groups.iter().filter(|group| !group.is_unchanged);
+    let cleaned = replaced.flat_map(|group| group.segments.iter().enumerate());
     for (index, segment) in cleaned {
         let files = partition.segments.iter().find(|files| files.base == segment.base_offset);
         for file in files.into_iter().flat_map(SegmentFiles::all) {

@@ -466,6 +466,11 @@ impl CleanHost for Host<'_> {
         Ok(())
     }
 
+    fn keep(&mut self, segments: &[Arc<alluvium_segment::Segment>]) -> Result<(), CleanError> {
+        self.refused = self.log.keep_segments(segments).err();
+        if self.refused.is_some() { Err(CleanError::Stopped) } else { Ok(()) }
+    }
+
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
         self.log.replace_segments(replacement).map_err(|error| {
             self.refused = Some(error);
