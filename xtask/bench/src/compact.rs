@@ -112,9 +112,19 @@ fn peak_mib(dir: &LogDir) -> Result<f64> {
 
 /// Compacts every segment except the last.
 pub(super) fn clean(dir: &LogDir, partition: &str, cleaner: &mut Cleaner) -> Result<CleanReport> {
+    clean_from(dir, partition, cleaner, Offset::new(0))
+}
+
+/// Like [`clean`], for a log that is clean below `dirty`.
+pub(super) fn clean_from(
+    dir: &LogDir,
+    partition: &str,
+    cleaner: &mut Cleaner,
+    dirty: Offset,
+) -> Result<CleanReport> {
     let segments = open(&dir.partition(partition)?)?;
     let end = segments.last().context("no segment")?.base_offset();
-    let options = CleanOptions::new(Offset::new(0), end, Timestamp::new(1_800_000_000_000))
+    let options = CleanOptions::new(dirty, end, Timestamp::new(1_800_000_000_000))
         .compacted(true)
         .segment_bytes(SEGMENT_BYTES)
         .high_watermark(end);
@@ -151,12 +161,22 @@ pub(super) fn link(dir: &Path, from: &str, to: &str) -> Result<()> {
 /// Writes sealed segments followed by an empty one, and returns their uncompressed size.
 pub(super) fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> Result<u64> {
     workspace::empty_dir(&dir.path().join(partition))?;
-    let partition = dir.partition(partition)?;
-    let create =
-        |base| ActiveSegment::create(&partition, base, SegmentConfig::new(), Birth::default());
-    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-    let mut active = create(Offset::new(0))?;
     let mut random = Rng::new(5);
+    let key = |_| random.below(bytes / BYTES_PER_KEY);
+    Ok(extend(&dir.partition(partition)?, Offset::new(0), (bytes, codec), key)?.0)
+}
+
+/// Like [`fill`], from offset `start` and with the `key` for each offset. Also returns the end.
+pub(super) fn extend(
+    partition: &Arc<PartitionDir>,
+    start: Offset,
+    (bytes, codec): (u64, Codec),
+    mut key: impl FnMut(u64) -> u64,
+) -> Result<(u64, Offset)> {
+    let create =
+        |base| ActiveSegment::create(partition, base, SegmentConfig::new(), Birth::default());
+    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+    let mut active = create(start)?;
     let mut corpus = Corpus::default();
     let mut pool: Vec<_> = (0..256).map(|_| corpus.batch(BATCH_BYTES)).collect();
     let mut done = 0;
@@ -164,8 +184,8 @@ pub(super) fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> R
         let next = active.next_offset();
         builder.reset(BatchSettings::new(next).codec(codec));
         pool.rotate_left(1);
-        for event in &mut pool[0] {
-            event.key = format!("user-{}", random.below(bytes / BYTES_PER_KEY));
+        for (offset, event) in (next.get().unsigned_abs()..).zip(&mut pool[0]) {
+            event.key = format!("user-{}", key(offset));
         }
         encode(&mut builder, &pool[0])?;
         done += builder.size_bytes() as u64;
@@ -178,5 +198,5 @@ pub(super) fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> R
     let end = active.next_offset();
     active.seal()?.flush()?;
     drop(create(end)?.seal()?);
-    Ok(done)
+    Ok((done, end))
 }

@@ -6,6 +6,7 @@ mod appends;
 mod compaction;
 mod decode;
 mod lookups;
+mod recompaction;
 mod startup;
 
 use std::fs;
@@ -43,6 +44,8 @@ const BENCHES: &[(&str, RunWith<Harness>)] = &[
     ("kafka-compact-lz4", compaction::run),
     ("kafka-compact-snappy", compaction::run),
     ("kafka-compact-gzip", compaction::run),
+    ("kafka-recompact-newest", recompaction::run),
+    ("kafka-recompact-random", recompaction::run),
 ];
 
 /// Runs the selected comparisons.

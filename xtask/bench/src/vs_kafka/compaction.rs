@@ -38,7 +38,7 @@ pub(super) fn run(harness: &mut Harness, name: &'static str) -> Result<Outcome> 
         }
         Turn::Baseline => {
             link(&path, "source-0", "kafka-0")?;
-            harness.kafka("clean", 1)
+            harness.kafka("clean", 0)
         }
         Turn::Limit => limit(&path, codec),
     })?;

@@ -24,7 +24,7 @@ final class Compaction {
   }
 
   /** Cleans a log and returns the seconds. */
-  static double clean(File dir) throws Exception {
+  static double clean(File dir, long firstDirty) throws Exception {
     try (var opened = new Storage.Opened(dir, config(), true)) {
       opened.log.updateHighWatermark(opened.log.logEndOffset());
       Cleaner cleaner = new Cleaner(0, new SkimpyOffsetMap(MAP_BYTES), BUFFER_BYTES, BUFFER_BYTES,
@@ -32,7 +32,7 @@ final class Compaction {
           Time.SYSTEM, partition -> { });
       long uncleanable = opened.log.activeSegment().baseOffset();
       long start = System.nanoTime();
-      cleaner.clean(new LogToClean(opened.log, 0, uncleanable, false));
+      cleaner.clean(new LogToClean(opened.log, firstDirty, uncleanable, false));
       return Storage.seconds(start);
     }
   }

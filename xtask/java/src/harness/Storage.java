@@ -44,7 +44,7 @@ import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
  * recover   opens the log without the clean-shutdown marker
  * many      writes COUNT small segments; returns the number of segments
  * open      opens the log with the clean-shutdown marker
- * clean     compacts the log with one thread and a 128 MiB map
+ * clean     compacts the log with one thread and a 128 MiB map; COUNT is the first dirty offset
  * count     returns the number of records in the log
  * </pre>
  */
@@ -76,7 +76,7 @@ public final class Storage {
       case "recover" -> recover(dir);
       case "many" -> many(dir, count);
       case "open" -> open(dir);
-      case "clean" -> Compaction.clean(dir);
+      case "clean" -> Compaction.clean(dir, count);
       case "count" -> count(dir);
       default -> throw new IllegalArgumentException(words[0]);
     };
