@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::execute::{Logs, Remaining};
-use crate::program::{Change, Owner, POLICY, Program};
+use crate::program::{Change, Owner, POLICY, Program, SIZE, TIME};
 
 /// The paths of this executable's builds.
 pub struct Builds<'a> {
@@ -101,10 +101,37 @@ fn is_corrected(program: &Program, index: usize, ours: &Remaining, theirs: &Rema
         ([Some("compact,delete"), ..], "compact,delete", "delete") => {
             matches!(program.runs[index].change, Some(Change::Reset | Change::Unset(_)))
         }
+        // So does a standalone log's own policy, and the release then drops the doubted limits.
+        ([Some("compact,delete"), ..], policy, same) if policy == same && !is_managed => {
+            let run = &program.runs[index];
+            let mut limits = [TIME, SIZE].into_iter().zip(ours.limits.iter().zip(&theirs.limits));
+            run.names(POLICY)
+                && limits.any(|(key, (ours, it))| it == "-1" && ours != it && !run.names(key))
+        }
         // The release compacts a new topic, although the manager has removed that default.
         ([Some("compact"), .., None], "delete", "compact") => {
             is_managed && ours.limits != ["-1"; 2]
         }
         _ => false,
     }
+}
+
+#[test]
+fn only_a_doubted_default_limit_is_excepted() {
+    let left = |time: &str| Remaining {
+        offsets: BTreeSet::new(),
+        policy: "compact,delete".into(),
+        limits: [time.into(), "-1".into()],
+    };
+    let is_excepted = |program| is_corrected(&program, 2, &left("604800000"), &left("-1"));
+    // Its manager names the policy, and its standalone log names no limit.
+    assert!(is_excepted(Program::random(806_759)));
+
+    let mut unlimited = Program::random(806_759);
+    unlimited.runs[2].change = Some(Change::Set([(TIME.into(), "-1".into())].into()));
+    assert!(!is_excepted(unlimited));
+
+    let mut unmanaged = Program::random(806_759);
+    unmanaged.runs[1].owner = Owner::Log(None);
+    assert!(!is_excepted(unmanaged));
 }

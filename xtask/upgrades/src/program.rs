@@ -97,6 +97,12 @@ impl Program {
 }
 
 impl Run {
+    /// Returns whether a standalone log's config, or the run's change, sets `key`.
+    pub fn names(&self, key: &str) -> bool {
+        matches!(&self.owner, Owner::Log(Some(it)) if it.contains_key(key))
+            || matches!(&self.change, Some(Change::Set(it)) if it.contains_key(key))
+    }
+
     fn alters_limit(&self) -> bool {
         matches!(&self.change, Some(Change::Set(it)) if it.contains_key(TIME) || it.contains_key(SIZE))
     }
