@@ -9,6 +9,7 @@ use alluvium_record_format::Timestamp;
 use alluvium_segment::Segment;
 use alluvium_segment::replace::Replacement;
 
+use crate::room::Room;
 use crate::{
     CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, DirtyRange, Progress,
 };
@@ -43,8 +44,13 @@ pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
     }
 }
 
-/// Rolls for the maximum lag. Ignores a shortage, because compaction may free the space.
+/// Rolls for the maximum lag. Waits during a shortage, because compaction may free the space.
 pub(crate) fn roll_if_overdue(log: &Log) -> Result<(), CleanError> {
+    let is_early =
+        log.compaction_roll_deadline().is_ok_and(|it| it.is_none_or(|it| it >= log.now()));
+    if is_early || Room::require_small_files(&mut OpenLog(log), &log.dir().path()).is_err() {
+        return Ok(());
+    }
     match log.roll_for_compaction() {
         Err(source) if Shortage::of(&source).is_none() => Err(CleanError::Log { source }),
         _ => Ok(()),

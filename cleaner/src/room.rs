@@ -14,6 +14,9 @@ const MAX_HEADROOM_BYTES: u64 = 1 << 30;
 /// The number of files in one segment.
 const SEGMENT_FILES: u64 = 4;
 
+/// The space for the small files that a roll or a checkpoint writes.
+const SMALL_FILES_BYTES: u64 = 16 << 10;
+
 /// The maximum I/O between two free space checks.
 const CHECK_BYTES: u64 = 4 << 20;
 
@@ -43,6 +46,18 @@ impl Room {
                 Self::measure(host)
             }
             room => Ok(room),
+        }
+    }
+
+    /// Fails unless the small files of a roll or a checkpoint of the log in `dir` fit. Failing to
+    /// write them can take the log directory offline.
+    pub(crate) fn require_small_files(
+        host: &mut dyn CleanHost,
+        dir: &Path,
+    ) -> Result<(), CleanError> {
+        match Self::make(host, SMALL_FILES_BYTES)? {
+            Some(room) if !room.fits(SMALL_FILES_BYTES) => Err(room.refuse(dir, SMALL_FILES_BYTES)),
+            _ => Ok(()),
         }
     }
 

@@ -24,6 +24,7 @@ use crate::host::{CleanHost, Progress};
 use crate::open_log::OpenLog;
 use crate::options::CleanOptions;
 use crate::report::CleanReport;
+use crate::room::Room;
 
 /// The rights that a thread holds while it compacts a log.
 pub(super) struct Job<'a> {
@@ -165,6 +166,7 @@ impl CleanHost for OpenLogHost<'_> {
     }
 
     fn keep(&mut self, segments: &[Arc<Segment>]) -> Result<(), CleanError> {
+        Room::require_small_files(&mut OpenLog(self.log), &self.log.dir().path())?;
         OpenLog(self.log).keep(segments)
     }
 

@@ -69,3 +69,26 @@ fn a_restart_does_not_renew_the_lag_while_the_clock_is_behind_the_files() {
     drop(log);
     assert!(!broker.restart().cleaner.tick().is_idle());
 }
+
+#[test]
+fn a_full_disk_postpones_a_roll_or_a_checkpoint_and_stays_online() {
+    let test = "idle_logs::a_full_disk_postpones_a_roll_or_a_checkpoint_and_stays_online";
+    if testkit::child::delegate_on("tmpfs", "size=4m", test) {
+        return;
+    }
+    // The second log is sealed and has one record, so its compaction changes nothing.
+    let sealed = Broker::with_dirty_log(1);
+    for ((broker, log), end) in [(deleted_at(NOW, LAG_MS.into()), 2), (sealed, 1)] {
+        log.flush(true).unwrap();
+        let mut filler = tempfile::tempfile().unwrap();
+        std::io::copy(&mut std::io::repeat(0), &mut filler).unwrap_err();
+        broker.clock.advance_ms((2 * LAG_MS).into());
+        drop(broker.cleaner.tick());
+        assert_eq!(i64::try_from(consume(&log, &mut 0.into()).len()), Ok(end));
+
+        drop(filler);
+        broker.clock.advance_ms(3_600_000);
+        assert!(!broker.cleaner.tick().is_idle());
+        assert_eq!(broker.checkpoint(1, &t(0)), Some(end));
+    }
+}
