@@ -166,6 +166,9 @@ fn a_missing_time_index_entry_is_reported_if_a_lookup_can_skip_its_batch() {
     let check = |times| damaged(&[(LOG, &log), (INDEX, &offsets[8..]), (TIME_INDEX, &hex(times))]);
     assert_eq!(check("0000000000000002 00000001 0000000000000003 00000005"), [""; 0]);
     assert_eq!(check("0000000000000003 00000005"), [format!("time-index-entry {TIME_INDEX}:0")]);
+    // The segment is active, so only the entries that its offset index requires are due.
+    assert_eq!(check("0000000000000002 00000001"), [""; 0]);
+    assert_eq!(check(""), [format!("time-index-entry {TIME_INDEX}:null")]);
 }
 
 #[test]

@@ -123,6 +123,8 @@ impl<'f> TimeIndexCheck<'f> {
         {
             let detail = format_args!("{largest} at offset {offset} is missing at the end");
             findings.add(FindingKind::TimeIndexEnd, path, None, detail);
+        } else {
+            self.report_missing(None, findings);
         }
         self.entries.finish(findings);
         Ok(())
@@ -131,12 +133,10 @@ impl<'f> TimeIndexCheck<'f> {
     fn compare(&mut self, slot: Slot<TimeEntry>, head: &EntryHead, findings: &mut Findings) {
         let TimeEntry { timestamp, offset, .. } = slot.entry;
         self.unindexed = None;
-        if let Some(at) = self.missing.take().filter(|_| !self.in_doubt)
-            && self.largest == Some((timestamp, head.last_offset))
-        {
-            let detail = format_args!("lacks an entry, so a lookup by time can miss offset {at}");
-            findings.add(FindingKind::TimeIndexEntry, self.entries.path(), slot.at, detail);
+        if self.largest == Some((timestamp, head.last_offset)) {
+            self.report_missing(Some(slot.at), findings);
         }
+        self.missing = None;
         if self.in_doubt || self.largest == Some((timestamp, offset)) {
             return;
         }
@@ -152,6 +152,15 @@ impl<'f> TimeIndexCheck<'f> {
         };
         let detail = format_args!("says that {timestamp} was reached at offset {offset}; {found}");
         findings.add(FindingKind::TimeIndexEntry, self.entries.path(), slot.at, detail);
+    }
+
+    /// Reports an entry that is missing before position `at`, or else at the end.
+    fn report_missing(&self, at: Option<u64>, findings: &mut Findings) {
+        if let Some(offset) = self.missing.filter(|_| !self.in_doubt) {
+            let text = "lacks an entry, so a lookup by time can miss offset";
+            let detail = format_args!("{text} {offset}");
+            findings.add(FindingKind::TimeIndexEntry, self.entries.path(), at, detail);
+        }
     }
 
     fn order(&mut self, slot: Slot<TimeEntry>, findings: &mut Findings) {
