@@ -21,7 +21,7 @@ pub(crate) struct Plan<'a> {
     /// The whole log.
     pub(crate) segments: &'a [Arc<Segment>],
     pub(crate) host: &'a mut dyn CleanHost,
-    /// The base offsets of `.cleaned` files that the host does not own yet.
+    /// The base offsets of `.cleaned` files that the host has not swapped in.
     pub(crate) unfinished: &'a mut Vec<Offset>,
     /// The unchanged segments that the host has not been told of.
     pub(crate) kept: Vec<Arc<Segment>>,
@@ -179,8 +179,9 @@ impl Plan<'_> {
             let anchor = new.first().filter(is_anchor).cloned();
             let replacement = Replacement::new(dir, new, group.to_vec());
             let replacement = replacement.map_err(CleanError::segment)?;
-            self.unfinished.clear();
-            self.host.replace(replacement)?;
+            // After a panic, the files may be part of a swap that only recovery can resolve.
+            let created = std::mem::take(self.unfinished);
+            self.host.replace(replacement).inspect_err(|_| *self.unfinished = created)?;
             if let Some(anchor) = anchor {
                 let removal = Replacement::new(dir, Vec::new(), vec![anchor]);
                 self.host.replace(removal.map_err(CleanError::segment)?)?;

@@ -54,7 +54,7 @@ impl Shared {
         // Each run has its own cleaner, so that an idle thread holds no buffers.
         let mut cleaner = Cleaner::new(config);
         let result = catch_panic(|| self.run(candidate, job, &mut cleaner, now));
-        self.leftovers.add(partition, log.dir(), cleaner.unfinished());
+        self.leftovers.add(partition, log, cleaner.unfinished());
         match result {
             Ok(report) => {
                 let run = Run::new(&report, cleaner.map_capacity(), started.elapsed(), range, now);
@@ -87,7 +87,7 @@ impl Shared {
     ) -> Result<CleanReport, CleanError> {
         let Candidate { partition, log, view, .. } = candidate;
         let _only_compaction = log.lock_for_cleaning();
-        self.leftovers.delete(partition, log.dir()).map_err(|error| disk_failed(log, error))?;
+        self.leftovers.delete(partition, log).map_err(|error| disk_failed(log, error))?;
         let options = CleanOptions::of_log(log, view, &candidate.range, now)?;
         let mut host = OpenLogHost { shared: self, job, log, pending: Some(log.disk().track()) };
         let report =

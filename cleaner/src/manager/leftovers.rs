@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use alluvium_log_manager::Log;
 use alluvium_record_format::Offset;
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::PartitionDir;
@@ -23,30 +24,23 @@ type Files = (Weak<PartitionDir>, Vec<Offset>);
 
 impl Leftovers {
     /// Records the unfinished output of a run, and tries to delete it.
-    pub(super) fn add(
-        &self,
-        partition: &TopicPartition,
-        dir: &Arc<PartitionDir>,
-        bases: &[Offset],
-    ) {
+    pub(super) fn add(&self, partition: &TopicPartition, log: &Log, bases: &[Offset]) {
         if !bases.is_empty() {
-            self.0.lock().insert(partition.clone(), (Arc::downgrade(dir), bases.to_vec()));
+            self.0.lock().insert(partition.clone(), (Arc::downgrade(log.dir()), bases.to_vec()));
             // The run's own error is the one to report. The next round tries again.
-            drop(self.delete(partition, dir));
+            drop(self.delete(partition, log));
         }
     }
 
-    /// Deletes the leftover files of the log in `dir`. The caller must have claimed the log.
-    pub(super) fn delete(
-        &self,
-        partition: &TopicPartition,
-        dir: &Arc<PartitionDir>,
-    ) -> Result<(), CleanError> {
+    /// Deletes the leftover files of a log that the caller has claimed.
+    pub(super) fn delete(&self, partition: &TopicPartition, log: &Log) -> Result<(), CleanError> {
         let Some((owner, bases)) = self.0.lock().get(partition).cloned() else { return Ok(()) };
         // If the log was moved or recreated, the files are deleted with its old directory.
-        if owner.ptr_eq(&Arc::downgrade(dir)) {
+        if owner.ptr_eq(&Arc::downgrade(log.dir())) {
+            // This completes an interrupted swap, which still needs its files.
+            log.cleaning_view().map_err(|source| CleanError::Log { source })?;
             for base in bases {
-                remove_cleaned(dir, base).map_err(CleanError::segment)?;
+                remove_cleaned(log.dir(), base).map_err(CleanError::segment)?;
             }
         }
         self.0.lock().remove(partition);
@@ -66,7 +60,7 @@ impl Shared {
             if self.serves(thread, &partition)
                 && let Some(_claim) = self.gate.begin(&partition)
                 && let Ok(log) = self.logs.log(&partition)
-                && let Err(error) = self.leftovers.delete(&partition, log.dir())
+                && let Err(error) = self.leftovers.delete(&partition, &log)
             {
                 let error: &dyn std::error::Error = &error;
                 tracing::debug!(%partition, error, "cannot delete `.cleaned` files yet");

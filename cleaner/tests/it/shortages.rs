@@ -109,6 +109,31 @@ fn output_that_cannot_be_deleted_is_deleted_in_the_next_round() {
     assert!((0..100).find(is_unaffected).unwrap() > 5);
 }
 
+/// A later run can merge the segment into another group, and then never visits those files.
+#[test]
+fn output_of_a_failed_swap_is_deleted_or_swapped_in_before_the_retry() {
+    let is_unaffected = |&start: &usize| {
+        let broker = Broker::retrying();
+        let (log, mut calls) = (broker.dirty(0, 3), 0);
+        broker.faults.set(move |call| {
+            if let IoCall::Open { .. } | IoCall::Remove { .. } | IoCall::Rename { .. } = call {
+                calls += 1;
+                if calls > start {
+                    return IoVerdict::Fail(ErrorKind::OutOfMemory.into());
+                }
+            }
+            IoVerdict::Proceed
+        });
+        let first = broker.cleaner.tick();
+        broker.faults.clear();
+        drop(broker.cleaner.tick());
+        assert!(!has_cleaned_files(&log), "call {start}: {:?}", files(&log));
+        assert_eq!(values(&log)[&b"k"[..]], b"2");
+        first.report().is_some()
+    };
+    assert!((0..100).find(is_unaffected).unwrap() > 5);
+}
+
 #[test]
 fn retention_continues_during_a_shortage_and_can_end_it() {
     let broker = Broker::retrying();
