@@ -118,8 +118,8 @@ pub(crate) enum CliError {
     NoRetention { path: PathBuf },
     /// The unreadable part of the metadata log may hold topic configs.
     #[error(
-        "{}: the metadata log is corrupt, so topic configs are unreliable; repair it, pass \
-         another node's copy with --metadata-log-dir, or --set each of: {keys}",
+        "{}: the metadata log is corrupt or unreadable, so topic configs are unreliable; repair \
+         it, pass another node's copy with --metadata-log-dir, or --set each of: {keys}",
         path.display()
     )]
     CorruptMetadata { path: PathBuf, keys: String },

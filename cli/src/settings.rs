@@ -250,7 +250,11 @@ pub(crate) fn check_metadata_log(
 ) -> Result<(), CliError> {
     let Some(log) = node.metadata_log() else { return Ok(()) };
     for problem in log.problems() {
-        console.damage(problem.path(), u64::from(problem.position().get()), problem)?;
+        if problem.is_permission_denied() {
+            console.failure(&std::io::Error::other(problem.to_string()))?;
+        } else {
+            console.damage(problem.path(), u64::from(problem.position().get()), problem)?;
+        }
     }
     let is_set = |group: &[&str]| group.iter().any(|key| args.sets(node, key));
     let missing: Vec<_> =

@@ -174,6 +174,9 @@ fn check_node(
             Layout::of(&dirs[0], dirs, &args.topic)?.map(|it| it.check()).unwrap_or_default();
         found.retain(|it| it.pitfall == Pitfall::LeftoverDirectory || again.contains(it));
     }
+    for error in layout.map(Layout::unreadable_identities).unwrap_or_default() {
+        console.shared_file_error(error)?;
+    }
     let pid = match (args.pid, DirLock::holder(&dirs[0])) {
         (Some(pid), _) | (_, Ok(Some(LockHolder::Process(pid)))) => pid.to_string(),
         _ => "self".into(),

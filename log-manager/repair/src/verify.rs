@@ -27,6 +27,9 @@ use self::plan::{Group, Plan, Rest};
 use self::segment::{SegmentFacts, SegmentJob};
 use crate::{RepairError, run_ordered};
 
+/// The end of a partition whose last segment cannot be read.
+const UNKNOWN_END: Offset = Offset::new(-1);
+
 /// A notification from [`verify`].
 #[derive(Debug)]
 #[non_exhaustive]
@@ -154,7 +157,10 @@ impl<E> Check<'_, E> {
                 self.summary.bytes += facts.bytes;
                 Ok(())
             }
-            Err(error) => self.failure(error),
+            Err(error) => {
+                self.end = Some(UNKNOWN_END);
+                self.failure(error)
+            }
         }
     }
 
@@ -172,6 +178,11 @@ impl<E> Check<'_, E> {
         let checked = match group.rest {
             Rest::Nothing => Ok(()),
             Rest::File(path) => directory::file(&path, &mut findings),
+            // The other files are checked against the end, so the failure stands for them too.
+            Rest::Partition { .. } if end == UNKNOWN_END => {
+                self.summary.partitions += 1;
+                Ok(())
+            }
             Rest::Partition { partition, is_alone } => {
                 self.summary.partitions += 1;
                 if let Some(key) = partition.key() {

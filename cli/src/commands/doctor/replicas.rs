@@ -45,6 +45,7 @@ pub(super) fn check(layout: &Layout<'_>) -> Vec<Finding> {
     found.extend(paths.filter_map(|it| check_files(it, layout).ok().flatten()));
     for replica in replicas.clone().filter(|it| it.is_current()) {
         let stray = || {
+            PartitionMetadata::read(&Io::new(), &replica.path).ok()?;
             let text = stray_reason(replica, image?, node.node_id()?)
                 .map(|it| it + ", so Kafka renames it to -stray");
             let owner = replica

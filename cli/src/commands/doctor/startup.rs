@@ -10,7 +10,9 @@ use alluvium_log_manager::repair::Severity;
 use alluvium_log_manager::{
     DirKind, LogDir, MetadataLog, Node, NodeKind, ServerProperties, with_causes,
 };
-use alluvium_recovery::{CheckpointKind, MetaProperties, MetaVersion};
+use alluvium_recovery::{
+    CheckpointKind, FileError, MetaProperties, MetaVersion, PartitionMetadata,
+};
 use alluvium_segment::{Io, PartitionDirName, files};
 
 use super::pitfall::Pitfall;
@@ -33,7 +35,7 @@ fn is_same(one: &Path, other: &Path) -> bool {
 
 /// Reports the first problem of a metadata log. Kafka truncates its tail at every startup.
 fn metadata_problem(log: &MetadataLog) -> Option<Finding> {
-    let problem = log.problems().first()?;
+    let problem = log.problems().first().filter(|it| !it.is_permission_denied())?;
     let is_tail = log
         .torn_tail()
         .is_some_and(|it| it.path() == problem.path() && it.position() == problem.position());
@@ -131,6 +133,16 @@ impl<'a> Layout<'a> {
         found.extend(self.server.into_iter().flat_map(|it| server::check(it, self.node.kind())));
         found.extend(replicas::check(self));
         found
+    }
+
+    /// Returns the failures to read an identity file, which the broker may be allowed to read.
+    pub(super) fn unreadable_identities(&self) -> Vec<FileError> {
+        let (io, dirs) = (Io::new(), self.all_dirs().filter(|it| it.is_dir()));
+        let partitions = self.dirs.iter().flat_map(|it| LogDir::new(it).partitions()).flatten();
+        let errors = dirs.filter_map(|it| MetaProperties::read(&io, it).err());
+        let errors =
+            errors.chain(partitions.filter_map(|it| PartitionMetadata::read(&io, it.path()).err()));
+        errors.filter(|it| it.damage().is_none()).collect()
     }
 
     /// Describes a file that takes `dir` offline. Kafka halts without its last or metadata disk.

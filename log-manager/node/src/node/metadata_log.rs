@@ -1,8 +1,9 @@
 //! Builds the metadata image from the files of `__cluster_metadata-0`.
 
+use std::error::Error;
 use std::fmt;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use alluvium_metadata::{ImageBuilder, MetadataImage};
@@ -85,7 +86,7 @@ impl MetadataLog {
     fn read_once(dir: &Path) -> Self {
         let (mut problems, mut torn_tail) = (Vec::new(), None);
         let names = names(dir).unwrap_or_else(|error| {
-            problems.push(MetadataProblem::new(dir, Position::new(0), with_causes(&error)));
+            problems.push(MetadataProblem::failed(dir, &error));
             Vec::new()
         });
         let mut replay = Replay::default();
@@ -149,6 +150,7 @@ pub struct MetadataProblem {
     path: PathBuf,
     position: Position,
     corruption: Option<Corruption>,
+    is_denied: bool,
     description: String,
 }
 
@@ -171,8 +173,22 @@ impl MetadataProblem {
         self.corruption
     }
 
+    /// Returns whether this process lacks the permission to read the file, which may be intact.
+    #[must_use]
+    pub const fn is_permission_denied(&self) -> bool {
+        self.is_denied
+    }
+
     fn new(path: &Path, position: Position, description: impl Into<String>) -> Self {
-        Self { path: path.into(), position, corruption: None, description: description.into() }
+        let description = description.into();
+        Self { path: path.into(), position, corruption: None, is_denied: false, description }
+    }
+
+    fn failed(path: &Path, error: &(dyn Error + 'static)) -> Self {
+        let is_denied = std::iter::successors(Some(error), |it| (*it).source())
+            .filter_map(|it| it.downcast_ref::<io::Error>())
+            .any(|it| it.kind() == io::ErrorKind::PermissionDenied);
+        Self { is_denied, ..Self::new(path, Position::new(0), with_causes(error)) }
     }
 
     fn corrupt(path: &Path, corruption: Corruption) -> Self {
@@ -211,7 +227,7 @@ impl Replay {
     fn file(&mut self, path: &Path) -> Result<Option<MetadataProblem>, MetadataProblem> {
         let failed = |error| match error {
             SegmentError::Corrupt { source, .. } => MetadataProblem::corrupt(path, source),
-            other => MetadataProblem::new(path, Position::new(0), with_causes(&other)),
+            other => MetadataProblem::failed(path, &other),
         };
         let mut walker = BatchWalker::open(path).map_err(failed)?.verifying();
         while let Some(entry) = walker.next_entry().map_err(failed)? {

@@ -197,7 +197,7 @@ pub enum UnknownConfig {
     #[error("the metadata log of this KRaft node was not found")]
     NoMetadataLog,
     /// Part of the metadata log is corrupt or missing, and could have held any config.
-    #[error("the metadata log {} is corrupt or incomplete", path.display())]
+    #[error("the metadata log {} is corrupt or incomplete, or cannot be read", path.display())]
     #[non_exhaustive]
     UnreadableMetadataLog {
         /// The directory of the metadata log.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use alluvium_log::hosting::DirGaps;
@@ -39,7 +40,7 @@ pub(super) fn partition(
         findings.add(kind, &partition.path, None, missing);
     }
     if partition.is_metadata_log() {
-        metadata_log(&partition.path, findings);
+        metadata_log(&partition.path, findings)?;
     }
     for (offset, file) in &partition.snapshots {
         match read_snapshot(&Io::new(), &file.path) {
@@ -60,14 +61,21 @@ pub(super) fn partition(
 }
 
 /// Checks that the latest snapshot and the log together yield a complete metadata image.
-fn metadata_log(dir: &Path, findings: &mut Findings) {
+fn metadata_log(dir: &Path, findings: &mut Findings) -> Result<(), RepairError> {
     for problem in MetadataLog::read(dir).problems() {
+        // The later problems can be gaps that this file would fill.
+        if problem.is_permission_denied() {
+            return Err(RepairError::io("read", problem.path())(
+                ErrorKind::PermissionDenied.into(),
+            ));
+        }
         // Corrupt batches in segments have their own findings.
         let is_in_segment = problem.path().extension().is_some_and(|suffix| suffix == "log");
         if !is_in_segment || problem.corruption().is_none() {
             findings.add(FindingKind::MetadataLog, problem.path(), None, problem);
         }
     }
+    Ok(())
 }
 
 /// Checks that `meta.properties` identifies a node, and exists next to a metadata log.
@@ -171,6 +179,8 @@ pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Resul
         for (partition, offset) in read.iter().flat_map(OffsetCheckpoint::iter) {
             match ends.get(partition) {
                 Some((log, end)) => entry(kind, &path, (partition, offset), (log, *end), findings),
+                // An unreadable partition has its own failure.
+                None if dir.join(partition.to_string()).is_dir() => {}
                 None => unknown.push(partition.to_string()),
             }
         }

@@ -153,8 +153,8 @@ impl BackupPlan<'_> {
                 findings.add(FindingKind::AcceptedLoss, name, "accepted the loss of its directory");
                 continue;
             }
-            let text = "the metadata log assigns it to this node, but its directory is gone; its \
-                        last run stays until you pass --accept-loss to a later run";
+            let text = "the metadata log assigns it to this node, but its directory is gone or \
+                        unreadable; its last run stays until you pass --accept-loss to a later run";
             findings.add(FindingKind::VanishedDirectory, &name, text);
             run.failed.push(name);
         }

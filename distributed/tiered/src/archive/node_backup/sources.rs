@@ -137,6 +137,10 @@ impl BackupPlan<'_> {
     fn report_gaps(&mut self, path: &Path, findings: &mut Findings) {
         if let Some(log) = self.node.metadata_log().filter(|it| !it.problems().is_empty()) {
             for problem in log.problems() {
+                if problem.is_permission_denied() {
+                    findings.add(FindingKind::Failed, "", problem);
+                    continue;
+                }
                 let text = format!("byte {}: {problem}", problem.position().get());
                 findings.add(FindingKind::Corrupt, problem.path().display(), text);
             }
