@@ -11,7 +11,12 @@ use crate::error::CliError;
 /// Prints a finding on standard error, and raises the exit code to its own.
 pub(crate) fn print(finding: &Finding, console: &mut Console) -> Result<(), CliError> {
     console.raise_exit_code(finding.severity.exit_code());
-    console.report(format_args!("alluvium: {finding}"))
+    let label = match finding.severity {
+        Severity::Detail | Severity::Omission => "note",
+        Severity::Warning => "warning",
+        _ => "error",
+    };
+    console.report(format_args!("alluvium: {label}: {finding}"))
 }
 
 /// Prints the findings, the worst last. Those that differ only in their subject share a line.

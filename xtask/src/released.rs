@@ -36,6 +36,11 @@ const CORRECTED: &[Corrected] = &[
         "topic_configs::a_standalone_logs_cleanup_policy_is_honoured",
         "the limit of an earlier `Log::open` deletes records that 1da2cb2f keeps",
     ),
+    (
+        "alluvium",
+        "restore_check::other_replicas_excuse_no_empty_one",
+        "a replica that was purged to its end fails the check",
+    ),
 ];
 
 /// A crate's name, a test's full name, and the wrong result that the test expects.

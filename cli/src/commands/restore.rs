@@ -51,6 +51,11 @@ pub(crate) struct RestoreArgs {
     #[arg(long, conflicts_with_all = ["topic", "set_topic_id", "print"])]
     node: bool,
 
+    /// With --node, install only these partitions, such as orders-0,orders-3, and leave the others
+    /// to replication; the list can be empty (repeatable)
+    #[arg(long, value_name = "PARTITIONS", requires = "node")]
+    only: Option<Vec<String>>,
+
     /// Print a shell script for a running Kafka instead of restoring
     ///
     /// The script reads the environment variables `BOOTSTRAP_SERVER` and, for a secured cluster,
@@ -113,7 +118,7 @@ pub(crate) struct RestoreArgs {
 
 const EXAMPLES: &str = "\
 Examples:
-  alluvium restore file:///mnt/backup --node
+  alluvium restore file:///mnt/backup --node --only orders-0,orders-3
   alluvium restore file:///mnt/backup --print topics | sh
   alluvium restore /mnt/broker-1 /mnt/broker-2 /var/lib/kafka/data --config server.properties
   alluvium restore s3://backups/broker-1 restored --topic orders --to-time 2025-10-10T08:00:00Z
@@ -147,6 +152,10 @@ impl RestoreArgs {
             (self.from_offset.map(Offset::new), self.to_offset.map(Offset::new));
         (it.to_time, it.new_topic_id) = (self.to_time.map(Timestamp::new), self.set_topic_id);
         (it.whole_node, it.settings) = (self.node, self.settings.clone());
+        it.only = self.only.as_ref().map(|lists| {
+            let names = lists.iter().flat_map(|it| it.split([',', ' ', '\t', '\r', '\n']));
+            names.filter(|it| !it.is_empty()).map(Into::into).collect()
+        });
         let is_accepted = |kind: &&FindingKind| self.accept.iter().any(|it| it == kind.name());
         it.accepted.extend(FindingKind::CHOICES.iter().filter(is_accepted));
         Ok(it)
@@ -193,11 +202,13 @@ fn restore(
 ) -> Result<Option<(RestoreReport, Option<u32>)>, CliError> {
     let (urls, dirs) = args.split()?;
     urls.iter().copied().try_for_each(bucket::check_scheme)?;
-    let source = &positions::select(RestoreSource::open(&urls, args.options(dirs)?, findings)?)?;
+    let mut source = positions::select(RestoreSource::open(&urls, args.options(dirs)?, findings)?)?;
     if let Some(script) = args.print {
-        console.print(format_args!("{}", script.render(source, findings)?));
+        source.deleted_topics().iter().for_each(|it| source.exclude(it));
+        console.print(format_args!("{}", script.render(&source, findings)?));
         return Ok(None);
     }
+    let source = &source;
     let mut plan = RestorePlan::new(source)?;
     plan.add_findings(positions::check(source, &plan)?);
     console.hold_errors();

@@ -49,6 +49,7 @@ mod residency;
 mod restore_check;
 mod restore_cluster;
 mod restore_evidence;
+mod restore_outage;
 mod restore_risks;
 mod retain;
 mod salvage_neighbours;

@@ -2,6 +2,8 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -55,9 +57,23 @@ pub(crate) fn command<S: AsRef<OsStr>>(dir: &Path, args: &[S]) -> Command {
 
 /// Runs the command to its end.
 pub(crate) fn run<S: AsRef<OsStr>>(dir: &Path, args: &[S]) -> Run {
-    let output = command(dir, args).output().unwrap();
+    finish(command(dir, args))
+}
+
+/// Runs a command line as a user to whom file permissions apply.
+pub(crate) fn run_unprivileged(dir: &Path, line: &str) -> Run {
+    let mut command = command(dir, &line.split(' ').collect::<Vec<_>>());
+    std::fs::set_permissions(dir, PermissionsExt::from_mode(0o755)).unwrap();
+    if rustix::process::geteuid().is_root() {
+        command.uid(65534).gid(65534);
+    }
+    finish(command)
+}
+
+fn finish(mut command: Command) -> Run {
+    let output = command.output().unwrap();
     Run {
-        args: args.iter().map(OsString::from).collect(),
+        args: command.get_args().map(OsString::from).collect(),
         code: output.status.code(),
         stdout: output.stdout,
         stderr: String::from_utf8(output.stderr).unwrap(),

@@ -65,7 +65,8 @@ fn other_replicas_excuse_no_empty_one() {
     host.exits(2, "diff b/1 d").assert_stderr("no backup of this node");
     host.exits(0, "backup d b/2");
     host.exits(0, "diff b d");
-    host.write(crate::fixture::STARTS, "0\n1\nt 0 9\n");
+    host.remove("d/t-0");
+    host.write(&file(0, "log"), "");
     host.exits(1, "diff b/1 b/2 d").assert_stderr("offsets 0..9");
 }
 

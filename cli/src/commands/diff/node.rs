@@ -40,14 +40,17 @@ pub(super) fn run(
     let compared = source.check(&mut found);
     findings::print_grouped(&found, console)?;
     let (count, is_complete) = (compared?.len() as u64, found.severity() < Severity::Loss);
+    let skipped = source.partitions().len() as u64 - count;
     let result = if is_complete { "complete" } else { "incomplete" };
     if args.json {
         let all: Value = found.all().iter().map(findings::object).collect();
-        let object = json!({ "result": result, "partitions": count, "findings": all });
+        let object =
+            json!({ "result": result, "partitions": count, "skipped": skipped, "findings": all });
         console.print(format_args!("{object}\n"));
     } else {
         let count = Count(count, "partition");
-        console.print(format_args!("{result}: compared {count} with the backup\n"));
+        console
+            .print(format_args!("{result}: compared {count} with the backup; {skipped} skipped\n"));
     }
     Ok(())
 }

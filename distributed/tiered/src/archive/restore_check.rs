@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use alluvium_log_manager::inspect::Inventory;
 use alluvium_log_manager::metadata::{InternalLog, TopicImage, group_partition};
 use alluvium_log_manager::repair::install::InstallError;
-use alluvium_log_manager::{MetadataImage, MetadataLog, Node, Uuid};
+use alluvium_log_manager::{Io, MetadataImage, MetadataLog, Node, NodeKind, Uuid};
+use alluvium_recovery::MetaProperties;
 
 use self::replica::Replica;
-use super::FindingKind::{NotCarriedOver, NotOnNode, SourceLoss, Unchecked};
+use super::FindingKind::{Failed, NotCarriedOver, NotOnNode, Skipped, SourceLoss, Unchecked};
 use super::backup::until_stable;
 use super::facts::{stored_topic_id, usable_metadata};
 use super::generation::NO_TOPIC_ID;
+use super::identity::cluster_id;
 use super::source::list;
 use super::{ArchiveError, Backup, Findings, RestoreSource, Result, some_of};
 use crate::PartitionId;
@@ -44,6 +46,7 @@ impl RestoreSource {
     /// Downloads their records, and writes nothing to the node, whose broker may be running.
     pub fn check(&self, findings: &mut Findings) -> Result<Vec<PartitionId>> {
         let node = &self.options.read_node(&self.options.dirs)?;
+        report_unreadable(node, findings);
         let image = usable_metadata(node).map(MetadataLog::image);
         // Any metadata log seems to continue a backup that has no topic IDs.
         let has_ids = self.image().is_some()
@@ -82,6 +85,18 @@ impl RestoreSource {
     }
 }
 
+/// Reports the unreadable files without which the check would leave something out.
+fn report_unreadable(node: &Node, findings: &mut Findings) {
+    let problems = node.metadata_log().into_iter().flat_map(MetadataLog::problems);
+    problems.filter(|it| it.is_permission_denied()).for_each(|it| findings.add(Failed, "", it));
+    for dir in node.log_dirs() {
+        let error = MetaProperties::read(&Io::new(), dir.path()).err();
+        if let Some(error) = error.filter(|it| it.damage().is_none()) {
+            findings.add_error(&error.into());
+        }
+    }
+}
+
 impl Check<'_> {
     /// Checks a partition, and returns whether the node has a replica to compare.
     fn partition(&mut self, id: &PartitionId) -> Result<bool> {
@@ -103,13 +118,19 @@ impl Check<'_> {
         let is_foreign = match identity {
             Identity::Same => false,
             Identity::Gone => true,
-            Identity::Unknown => !self.allows_deletions,
+            Identity::Unknown => !self.allows_deletions && !self.is_same_zookeeper_cluster(id),
         };
         if is_elsewhere || (is_foreign && InternalLog::of_topic(&id.topic).is_some()) {
+            let text = if is_elsewhere {
+                "not compared: it is assigned to other nodes"
+            } else {
+                "not compared: it may hold the internal state of another cluster"
+            };
+            self.findings.add(Skipped, name, text);
             return Ok(false);
         }
         let has_left = source.run_of(id).is_none() && !source.origin(id).runs.is_empty();
-        let was_deleted = has_left && topic.is_none() && dir.is_none();
+        let was_deleted = (has_left || source.is_deleted(id)) && topic.is_none() && dir.is_none();
         if (identity == Identity::Gone && self.allows_deletions)
             || (was_deleted && !source.options.names_topics())
         {
@@ -163,7 +184,8 @@ impl Check<'_> {
         let count = self.image.and_then(|it| it.topic(topic)?.partitions().count().try_into().ok());
         let ids = source.user_ids().into_iter();
         let wanted = ids.filter(|it| source.options.names_topics() || source.run_of(it).is_some());
-        let wanted: BTreeSet<_> = wanted.map(|it| &it.topic).collect();
+        let wanted: BTreeSet<_> =
+            wanted.filter(|it| !source.is_deleted(it)).map(|it| &it.topic).collect();
         for saved in self.findings.keep_problems(|it| source.group_offsets(it))? {
             let home = count.and_then(|it| group_partition(&saved.group, it));
             let is_foreign = |it| !replicas.contains_key(&it) && self.is_elsewhere(topic, it);
@@ -181,6 +203,13 @@ impl Check<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a node without a metadata log has the cluster ID of a partition's run.
+    /// `ZooKeeper` generates that ID, so no other cluster has it.
+    fn is_same_zookeeper_cluster(&self, id: &PartitionId) -> bool {
+        let saved = self.source.run_of(id).and_then(|it| it.cluster_id.clone());
+        self.node.kind() == NodeKind::ZooKeeper && saved.is_some() && saved == cluster_id(self.node)
     }
 
     /// Returns whether the node's metadata assigns a partition to other nodes only.

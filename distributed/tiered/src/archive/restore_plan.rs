@@ -4,6 +4,7 @@ mod execute;
 mod marker;
 mod node;
 mod own_files;
+mod replicas;
 mod report;
 mod risks;
 mod stale;
@@ -47,6 +48,8 @@ pub struct RestorePlan<'a> {
     unreadable: Vec<PartitionId>,
     /// The findings that belong to no step.
     findings: Findings,
+    /// The findings about the live cluster's leaders.
+    leaders: Findings,
     risks: Risks<'a>,
 }
 
@@ -72,7 +75,7 @@ impl<'a> RestorePlan<'a> {
             return Err(ArchiveError::refused("DIR", "a restore needs a log directory"));
         }
         let files = OwnFiles::plan(source, &dirs, &mut findings)?;
-        let risks = Risks::new(source, files.lost_voters.clone());
+        let risks = Risks::new(source, &files);
         risks.check_controller(&mut findings);
         for id in &source.ids {
             match Step::open(source, id) {
@@ -83,7 +86,8 @@ impl<'a> RestorePlan<'a> {
                 }
             }
         }
-        let mut plan = Self { source, dirs, files, steps, unreadable, findings, risks };
+        let leaders = Findings::default();
+        let mut plan = Self { source, dirs, files, steps, unreadable, findings, leaders, risks };
         let mut restore = plan.open(Locking::Never)?;
         plan.decide(&mut restore)?;
         Ok(plan)
@@ -94,6 +98,8 @@ impl<'a> RestorePlan<'a> {
     pub fn findings(&self) -> Findings {
         let mut all = self.findings.clone();
         self.steps.iter().for_each(|it| all.append(it.findings.clone()));
+        all.append(self.leaders.clone());
+        self.risks.check_selection(&self.steps, &mut all);
         self.risks.check_cuts(&self.steps, &mut all);
         all.accept(&self.source.options.accepted);
         all
@@ -129,6 +135,7 @@ impl<'a> RestorePlan<'a> {
         for step in &mut self.steps {
             step.decide(&self.dirs, restore, &mut self.risks);
         }
+        self.leaders = self.risks.check_leaders(&self.steps, restore.installer()?)?;
         Ok(())
     }
 }

@@ -62,7 +62,7 @@ kinds! {
     Adapted = "adapted", Detail;
     /// The destination has the partition, or must not get it.
     Skipped = "skipped", Detail;
-    /// A compacted replica is too old, and starts empty instead.
+    /// A replica is not named, or is compacted and too old. It starts empty instead.
     LeftToReplication = "left-to-replication", Omission;
     /// The restore does not bring this state back.
     NotCarriedOver = "not-carried-over", Omission;
@@ -122,6 +122,12 @@ kinds! {
     UnknownHistory = "unknown-history", Refusal;
     /// The checked node lacks a partition, records, commits or a topic config of its backup.
     NotOnNode = "not-on-node", Loss;
+    /// A restored partition has other replicas, which may be newer.
+    Replicated = "replicated", Warning;
+    /// The live cluster would elect the node's replica, and the others would truncate to it.
+    StaleLeader = "stale-leader", Refusal;
+    /// A partition that the operator has not named has no other replica.
+    OnlyCopy = "only-copy", Refusal;
 }
 
 impl FindingKind {
@@ -137,5 +143,6 @@ impl FindingKind {
         Self::RemoteRecords,
         Self::MissingEvidence,
         Self::LeftToReplication,
+        Self::StaleLeader,
     ];
 }

@@ -58,18 +58,28 @@ impl Replica<'_> {
             let is_selected = self.allows(|it| self.log.may_start_at(start, bytes, it));
             let first_epoch = read_valid_epochs(&partition.path)?.first().map(|it| it.start_offset);
             let is_stated = first_epoch.max(Some(listed)) >= Some(start);
-            let has_moved_on = self.is_same && self.end > saved.end && (is_selected || is_stated);
-            // A restore of which no record is left has achieved nothing.
+            let is_deleted = self.is_same && (is_selected || is_stated);
             let is_expected = if start < saved.end {
-                is_selected || has_moved_on
+                is_selected || (is_deleted && (self.has_peers || self.end > saved.end))
             } else {
-                has_moved_on && self.has_peers
+                // An only copy must not have been emptied by a shorter or an overdue retention.
+                let is_usual = self.has_peers || !is_selected || self.has_expired_since_backup();
+                is_deleted && self.end >= saved.end && is_usual
             };
             let cause = if is_selected { " by retention" } else { "" };
             let text = format!("offsets {}..{start} have been deleted{cause}", saved.start);
             findings.add(if is_expected { Retention } else { NotOnNode }, self.log.name(), text);
         }
         Ok(local.max(saved.start))
+    }
+
+    /// Returns whether the backup's `retention.ms` kept the last record then, and keeps none now.
+    fn has_expired_since_backup(&self) -> bool {
+        let config = self.log.retention().unwrap_or_else(|| self.config.config().clone());
+        let newest = self.log.extents().iter().map(|it| it.segment.max_timestamp.get()).max();
+        let expiry = newest.zip(config.retention_ms()).map(|it| it.0.saturating_add_unsigned(it.1));
+        self.log.expired_below(&config) >= self.log.offsets().end
+            && expiry >= self.log.generation().map(|it| it.1.get())
     }
 
     /// Returns whether the topic's config allows a deletion. A new topic needs the backup's too.

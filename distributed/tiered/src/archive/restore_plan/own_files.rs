@@ -24,6 +24,8 @@ pub(super) struct OwnFiles {
     pub(super) replaces: bool,
     /// The downloaded metadata log, which a plan reads until the destination has it.
     pub(super) preview: Option<PathBuf>,
+    /// Whether the operator has given the metadata log of another node.
+    pub(super) has_live_metadata: bool,
     /// The voters, if the node is one of them and so the whole quorum is lost.
     pub(super) lost_voters: BTreeSet<i32>,
 }
@@ -48,12 +50,13 @@ impl OwnFiles {
             findings.add(NotCarriedOver, METADATA_LOG, text);
         }
         let has_log = paths.iter().any(|it| it.ends_with(METADATA_LOG));
-        let mut plan = Self { paths, replaces, ..Self::default() };
+        let node = source.options.read_node(dirs)?;
+        let given = node.metadata_log().map(|it| real_path(it.path()));
+        let given = given.filter(|it| !dirs.iter().any(|dir| it.starts_with(real_path(dir))));
+        let mut plan =
+            Self { paths, replaces, has_live_metadata: given.is_some(), ..Self::default() };
         // An interrupted restore of a voter has the log already.
         if has_log || source.options.accepted.contains(&Voter) {
-            let node = source.options.read_node(dirs)?;
-            let given = node.metadata_log().map(|it| real_path(it.path()));
-            let given = given.filter(|it| !dirs.iter().any(|dir| it.starts_with(real_path(dir))));
             let is_previewed = has_log && given.is_none() && !run.is_standalone();
             let saved = source.metadata.as_ref().filter(|_| is_previewed);
             plan.preview = saved.map(|it| it.log.path().into());

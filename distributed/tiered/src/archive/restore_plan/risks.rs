@@ -6,6 +6,7 @@ use alluvium_log_manager::repair::install::{Installer, Plan};
 use alluvium_log_manager::{LogConfig, Node, Offset, TopicConfig};
 use alluvium_record_format::{Entries, Entry, Position};
 
+use super::own_files::OwnFiles;
 use super::step::{Action, Step};
 use crate::archive::FindingKind::{
     Adapted, NotCarriedOver, RemoteRecords, Retention, SeveralCuts, SplitTransaction,
@@ -23,14 +24,21 @@ pub(super) struct Risks<'a> {
     pub(super) continuity: Fact<()>,
     /// The voters, if the whole quorum is lost.
     pub(super) lost_voters: BTreeSet<i32>,
+    /// Whether the destination's metadata log is another node's, which the operator has given.
+    pub(super) has_live_metadata: bool,
     /// The cleanup settings under which each topic keeps what it kept.
     intended: BTreeMap<String, LogConfig>,
 }
 
 impl<'a> Risks<'a> {
-    pub(super) const fn new(source: &'a RestoreSource, lost_voters: BTreeSet<i32>) -> Self {
-        let continuity = Err(Unknown::LaterHistory);
-        Self { source, continuity, lost_voters, intended: BTreeMap::new() }
+    pub(super) fn new(source: &'a RestoreSource, files: &OwnFiles) -> Self {
+        Self {
+            source,
+            continuity: Err(Unknown::LaterHistory),
+            lost_voters: files.lost_voters.clone(),
+            has_live_metadata: files.has_live_metadata,
+            intended: BTreeMap::new(),
+        }
     }
 
     /// Reports the records that the destination would lack or delete.

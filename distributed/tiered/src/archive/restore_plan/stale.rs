@@ -82,8 +82,8 @@ impl Risks<'_> {
             (StaleReplica, "all replicas were on the lost voters, but the cluster ran on later")
         } else if is_resumed {
             (StaleReplica, "delete the directory that the interrupted restore has left")
-        } else if !options.whole_node {
-            (StaleReplica, "leave it to replication as --node does, unless all replicas are lost")
+        } else if !options.whole_node || options.only.is_some() {
+            (StaleReplica, "leave it to replication, unless all replicas are lost")
         } else if assigned.is_none_or(|it| it.isr.iter().all(|it| Some(*it) == own)) {
             (StaleReplica, "no other replica is known to be in sync; see --metadata-log-dir")
         } else if has_survivors {

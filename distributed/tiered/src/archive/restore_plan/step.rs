@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use alluvium_log_manager::metadata::InternalLog;
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::repair::install::{Incoming, InstallError};
+use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer};
 use alluvium_log_manager::{LogConfig, Timestamp};
 use alluvium_segment::files;
 
@@ -136,9 +136,18 @@ impl Step {
         let (installer, incoming) = (restore.installer()?, &mut self.incoming);
         *incoming = log.incoming(&self.config);
         incoming.new_topic_id = options.new_topic_id;
-        incoming.replace = options.existing == ExistingPartition::Replace;
+        let is_named = options.only.as_ref().is_none_or(|it| it.contains(&log.name()));
+        incoming.replace = is_named && options.existing == ExistingPartition::Replace;
         let (node, existing) = (installer.node(), installer.find(&incoming.name)?);
         let has_topic_file = dirs[0].join(files::BROKER_TOPICS).exists();
+        let is_listed =
+            node.metadata_log().and_then(|it| it.image().topic(&log.id.topic)).is_some();
+        if (installer.is_kafka() || has_topic_file)
+            && !(is_listed || existing.is_some())
+            && source.is_deleted(&log.id)
+        {
+            return Ok(Action::Skip(NotCarriedOver, "skipped: the topic was deleted".into()));
+        }
         if options.whole_node {
             let listed = source.origin(&log.id).run_of(&log.id).filter(|_| existing.is_none());
             incoming.log_dir = listed.and_then(|it| dirs.get(it.1.log_dir)).cloned();
@@ -170,7 +179,19 @@ impl Step {
             }
             incoming.new_topic_id = options.new_topic_id.or(own);
         }
-        let mut probe = incoming.clone();
+        self.check_install(installer, risks, is_named, is_resumed)
+    }
+
+    /// Returns the action for a partition that the destination lacks, or that is to be replaced.
+    fn check_install(
+        &mut self,
+        installer: &Installer,
+        risks: &mut Risks<'_>,
+        is_named: bool,
+        is_resumed: bool,
+    ) -> Result<Action> {
+        let (source, log, incoming) = (risks.source, &self.log, &self.incoming);
+        let (options, node, mut probe) = (&source.options, installer.node(), incoming.clone());
         probe.replace |= is_resumed;
         let plan = match installer.plan(&probe) {
             Ok(plan) => plan,
@@ -189,6 +210,9 @@ impl Step {
         }
         if source.has_moved(&log.id, &mut self.findings) {
             return Ok(Action::Fail);
+        }
+        if !(is_named || is_resumed) {
+            return Ok(risks.leave_out(self, node));
         }
         if let Some(action) = risks.check_age(self, &plan, node, is_resumed) {
             return Ok(action);

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::Offset;
+use alluvium_log_manager::BatchMeta;
+use alluvium_record_format::{LeaderEpoch, Offset};
 
 use super::RestoreSource;
 use crate::PartitionId;
@@ -17,8 +18,19 @@ fn rank((log, run): &SavedReplica<'_>, has_runs: bool) -> impl Ord + use<> {
     // A replica that has left its node may end in records that were never committed.
     let end =
         log.high_watermark().filter(|_| has_runs && run.is_none()).unwrap_or(log.offsets().end);
-    let epoch = log.epochs().last().filter(|_| !log.offsets().is_empty()).map(|it| it.epoch);
-    (!log.has_problems(), epoch, end, log.losses().next().is_none(), run.map(|it| it.started))
+    let is_whole = log.losses().next().is_none();
+    (!log.has_problems(), last_epoch(log), end, is_whole, run.map(|it| it.started))
+}
+
+/// Returns the leader epoch of the last record. `DeleteRecords` removes the epoch entries before the
+/// records, so that can take a download.
+fn last_epoch(log: &ArchivedLog) -> Option<LeaderEpoch> {
+    let end = Some(log.offsets()).filter(|it| !it.is_empty())?.end;
+    log.epochs().last().map(|it| it.epoch).or_else(|| {
+        let is_last = |it: &BatchMeta| it.last_offset.checked_add(1) >= Some(end);
+        // A copy whose last object is unreadable ranks last.
+        log.find_batch(log.extents().last()?, is_last).ok()??.leader_epoch
+    })
 }
 
 /// Returns whether an intact replica has records that are missing before the end of `log`.

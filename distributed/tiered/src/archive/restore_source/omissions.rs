@@ -11,7 +11,8 @@ use crate::PartitionId;
 use crate::archive::FindingKind::{
     DeletedTopic, MovedPartition, NotBackedUp, NotCarriedOver, OnOtherBrokers,
 };
-use crate::archive::{Findings, some_of};
+use crate::archive::generation::NO_TOPIC_ID;
+use crate::archive::{BackupRun, Findings, some_of};
 
 impl RestoreSource {
     /// Reports what the runs failed to copy, and the partitions that no backup has.
@@ -33,6 +34,11 @@ impl RestoreSource {
                 findings.add(NotBackedUp, location.bucket(), text);
             }
         }
+        for topic in self.deleted_topics() {
+            let text = "it was deleted before the last run, so a broker that lacks it gets it only \
+                        with --topic; --run latest also keeps it out of other directories";
+            findings.add(DeletedTopic, topic, text);
+        }
         let Some(image) = self.image().filter(|_| !options.whole_node) else { return };
         let (found, mut absent): (BTreeSet<_>, _) =
             (self.ids.iter().map(PartitionId::name).collect(), Vec::new());
@@ -46,17 +52,33 @@ impl RestoreSource {
             let text = format!("the cluster also had {}", some_of(absent));
             self.report_absent("partitions that the backups lack", &text, findings);
         }
-        let is_gone = |id: &&PartitionId| {
-            image.topic_by_id(id.topic_id).is_none() && self.run_of(id).is_none()
+    }
+
+    /// Returns the selected topics that a broker had deleted before its last run, unless the
+    /// options name them. A [plan](crate::archive::RestorePlan) adds none of them to a broker.
+    #[must_use]
+    pub fn deleted_topics(&self) -> BTreeSet<String> {
+        self.ids.iter().filter(|it| self.is_deleted(it)).map(|it| it.topic.clone()).collect()
+    }
+
+    /// Returns whether the partition is of one of the [`deleted_topics`](Self::deleted_topics).
+    pub(crate) fn is_deleted(&self, id: &PartitionId) -> bool {
+        // The last run of another broker can be older than the deletion.
+        let end = self.metadata.as_ref().map(|it| it.log.end_offset().get());
+        let is_current = |run: &BackupRun| run.metadata_end.is_none_or(|it| Some(it) >= end);
+        let is_listed =
+            |own: &PartitionId| own.topic == id.topic && self.run_of(own).is_some_and(is_current);
+        // Without a metadata log, a partition that has left a cluster's broker may have moved.
+        let is_gone = match self.image() {
+            Some(image) if id.topic_id == NO_TOPIC_ID => image.topic(&id.topic).is_none(),
+            Some(image) => image.topic_by_id(id.topic_id).is_none(),
+            None => self.origin(id).runs.first().is_some_and(BackupRun::is_standalone),
         };
-        let gone: BTreeSet<_> = self.ids.iter().filter(is_gone).map(|it| &it.topic).collect();
-        for topic in gone.into_iter().filter(|_| named.is_empty()) {
-            findings.add(
-                DeletedTopic,
-                topic,
-                "deleted topics are included, unless you pass --run latest",
-            );
-        }
+        is_gone
+            && !(self.options.names_topics() || self.names_topic_id)
+            && !is_listed(id)
+            && self.origin(id).node_id().is_some()
+            && !self.ids.iter().any(is_listed)
     }
 
     /// Reports what the backups lack. That is expected of one broker's, and a loss for several.

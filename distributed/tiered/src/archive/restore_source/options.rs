@@ -1,5 +1,6 @@
 //! The operator's choices for a restore, and the limits that they put on a log.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use alluvium_log_manager::repair::Partition;
@@ -38,6 +39,9 @@ pub struct RestoreOptions {
     pub destination: NodeOptions,
     /// Whether to restore all that a node lacks, with its identity and metadata log.
     pub whole_node: bool,
+    /// For a whole node, the only partitions to install, such as `orders-0`. Replication refills
+    /// the others.
+    pub only: Option<BTreeSet<String>>,
     /// The treatment of partitions that have records.
     pub existing: ExistingPartition,
     /// The first offset.
@@ -86,6 +90,8 @@ impl RestoreOptions {
             ("--run", "runs and generations count separately in each backup; pass a time")
         } else if self.whole_node && (view.is_narrowed() || self.names_topics()) {
             ("--node", "it restores a whole run; choose it with `--run`")
+        } else if self.only.is_some() && !self.whole_node {
+            ("--only", "it requires `--node`; otherwise use `--topic` and `--partition`")
         } else {
             return Ok(());
         };

@@ -64,13 +64,21 @@ impl RestoreSource {
         logs: &[ArchivedLog],
         findings: &mut Findings,
     ) -> SavedTopic {
-        let (name, topic) = (last.topic.clone(), logs[0].topic());
+        let (name, mut topic) = (last.topic.clone(), logs[0].topic());
+        // A broker without a metadata log saves neither number, but its controller does.
+        if let Some(listed) = self.image().and_then(|it| it.topic_by_id(last.topic_id)) {
+            let counts = listed.partitions().map(|it| it.1.replicas.len());
+            topic.replication_factor = topic.replication_factor.or(counts.min());
+            topic.partitions = topic.partitions.or(Some(listed.partitions().count()));
+        }
         let seen = usize::try_from(last.partition).unwrap_or_default() + 1;
         if topic.partitions.is_none() {
             findings.add(
                 UnknownConfig,
                 &name,
-                format!("the backup has no partition count; using {seen}"),
+                format!(
+                    "the backup has no partition count; using {seen}, and the default replicas"
+                ),
             );
         }
         let mut config = topic.config.unwrap_or_default();
