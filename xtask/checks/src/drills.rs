@@ -1,5 +1,6 @@
 //! `drills`: loses data in four ways, and follows the runbooks of `docs/guides/backup.md`.
 
+mod lost_disk;
 mod site;
 pub(crate) mod startup;
 mod transfers;
@@ -23,9 +24,10 @@ const BROKER: i32 = 1;
 type Drill = (&'static str, fn(&mut Site) -> Result<()>);
 
 const LOST_DISK: &[Drill] = &[
-    ("lost-disk/empty", |site| lost_disk(site, Destination::Empty)),
-    ("lost-disk/started", |site| lost_disk(site, Destination::Started)),
+    ("lost-disk/empty", |site| lost_disk::while_others_run(site, Destination::Empty)),
+    ("lost-disk/started", |site| lost_disk::while_others_run(site, Destination::Started)),
 ];
+const OUTAGE: &[Drill] = &[("outage", lost_disk::after_an_outage)];
 const AS_IT_WAS: &[Drill] = &[
     ("as-it-was/empty", |site| same_cluster(site, Destination::Empty)),
     ("as-it-was/started", |site| same_cluster(site, Destination::Started)),
@@ -36,7 +38,7 @@ const NEW_CLUSTER: &[Drill] = &[("new-cluster", new_cluster)];
 const NEW_CLUSTER_OF_THREE: &[Drill] = &[("new-cluster-of-three", new_cluster_of_three)];
 const ERASURE: &[Drill] = &[("erasure", erased_user)];
 
-const ON_THREE: &[&[Drill]] = &[LOST_DISK, DELETED_TOPIC, NEW_CLUSTER_OF_THREE];
+const ON_THREE: &[&[Drill]] = &[OUTAGE, LOST_DISK, DELETED_TOPIC, NEW_CLUSTER_OF_THREE];
 const ON_ONE: &[&[Drill]] = &[AS_IT_WAS, NEW_CLUSTER, ERASURE];
 
 /// A name for `--only`, the number of separate controllers, the brokers, and their drills in order.
@@ -104,21 +106,6 @@ fn select(plan: &Plan, only: Option<&str>) -> Vec<(String, Drill)> {
     let all = plan.3.concat().into_iter().map(|it| (format!("{}/{}", plan.0, it.0), it));
     let has = |name: &str, part: &str| format!("/{name}/").contains(&format!("/{part}/"));
     all.filter(|it| only.is_none_or(|list| list.split(',').any(|part| has(&it.0, part)))).collect()
-}
-
-fn lost_disk(site: &mut Site, destination: Destination) -> Result<()> {
-    site.back_up_under_load(&[BROKER])?;
-    site.destroy(BROKER)?;
-    if site.brokers().len() > 1 {
-        // The backup has these keys, and no tombstone remains to delete them again.
-        site.load.run(&["purge"])?;
-    }
-    if destination == Destination::Started {
-        site.start_once(&[BROKER])?;
-    }
-    site.follow("A lost disk", &[BROKER])?;
-    site.check()?;
-    site.cluster.compare_replicas("replicated")
 }
 
 fn deleted_topics(site: &mut Site) -> Result<()> {

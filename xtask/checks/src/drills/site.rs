@@ -1,6 +1,6 @@
 //! A cluster under load, and an operator's shell on each of its nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -41,7 +41,8 @@ pub(super) const DELETED: &str = "compacted,transactional,epochs,replicated,prof
 /// One of the keys of the load.
 pub(super) const USER: &str = "user-7";
 
-const TOOLS: [(&str, &str); 2] = [
+const TOOLS: [(&str, &str); 3] = [
+    ("kafka-leader-election.sh", "org.apache.kafka.tools.LeaderElectionCommand"),
     ("kafka-topics.sh", "org.apache.kafka.tools.TopicCommand"),
     ("kafka-consumer-groups.sh", "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),
 ];
@@ -49,6 +50,8 @@ const TOOLS: [(&str, &str); 2] = [
 pub(super) struct Site {
     pub(super) cluster: Cluster,
     pub(super) load: Client,
+    /// The shell variables that the operator has set.
+    pub(super) variables: BTreeMap<&'static str, String>,
     /// The topics' configs, partition counts and replication factors.
     described: Vec<String>,
     /// The remote segments before the disaster.
@@ -120,7 +123,8 @@ impl Site {
         cluster.node(BROKER).stop()?;
         cluster.start(&[BROKER])?;
         let described = load.run(&["describe"])?;
-        Ok(Self { cluster, load, described, remote: BTreeSet::new(), started: Vec::new() })
+        let (variables, remote, started) = Default::default();
+        Ok(Self { cluster, load, variables, described, remote, started })
     }
 
     /// Returns the IDs of the brokers, and then that of the controller.
@@ -196,13 +200,7 @@ impl Site {
     ///
     /// A command that names a node's files runs on each of `ids`, and any other on the first.
     pub(super) fn follow(&mut self, heading: &str, ids: &[i32]) -> Result<usize> {
-        let guide = fs::read_to_string(workspace::root().join("docs/guides/backup.md"))?;
-        let section = guide.split_once(&format!("# {heading}\n")).context("no such runbook")?.1;
-        let block = section
-            .split("```")
-            .nth(1)
-            .and_then(|it| it.strip_prefix("sh\n"))
-            .context("no commands")?;
+        let block = code_block(heading)?;
         for line in block.lines() {
             if line.starts_with("alluvium diff") {
                 self.cluster.await_all_in_sync()?;
@@ -210,6 +208,11 @@ impl Site {
             match line {
                 "systemctl start kafka" => self.cluster.start(ids)?,
                 "systemctl stop kafka" => ids.iter().try_for_each(|id| self.stop(*id))?,
+                _ if line.starts_with("PARTITIONS=") && self.brokers().len() == 1 => {}
+                _ if line.starts_with("PARTITIONS=") => {
+                    let names = self.shell(&format!(r#"{line} && echo "$PARTITIONS""#), ids[0])?;
+                    self.variables.insert("PARTITIONS", String::from_utf8(names)?);
+                }
                 _ if line.contains("--node") => {
                     ids.iter().try_for_each(|id| self.restore_node(line, *id))?;
                 }
@@ -223,9 +226,17 @@ impl Site {
         Ok(block.lines().count())
     }
 
+    /// Runs the first code block under a heading of the guide on one node, and returns its output.
+    pub(super) fn ask(&self, heading: &str, id: i32) -> Result<String> {
+        Ok(String::from_utf8(self.shell(&code_block(heading)?, id)?)?)
+    }
+
     /// Runs `restore --node`, with the flags that the guide adds for this node.
     fn restore_node(&self, line: &str, id: i32) -> Result<()> {
         let mut line = line.to_owned();
+        if self.brokers().len() == 1 {
+            line = line.replace(r#" --only "$PARTITIONS""#, "");
+        }
         let is_standalone = self.nodes() == [id] && self.cluster.nodes[&id].kind == Kind::Alluvium;
         if is_standalone && !line.contains("--tiered") {
             line += r#" --tiered "$TIERED""#;
@@ -256,8 +267,8 @@ impl Site {
             .env("BACKUPS", dir.join("backups"))
             .env("TIERED", dir.join("tiered"));
         shell.env("BOOTSTRAP_SERVER", self.cluster.bootstrap()).env("TOPICS", DELETED);
-        let out =
-            shell.env("PARTITION", node.partition_dir("epochs", 0).unwrap_or_default()).output()?;
+        shell.env("PARTITION", node.partition_dir("epochs", 0).unwrap_or_default());
+        let out = shell.envs(&self.variables).output()?;
         let text = format!(
             "{id}$ {line}\n{}",
             String::from_utf8_lossy(&[&out.stdout[..], &out.stderr].concat())
@@ -314,6 +325,14 @@ impl Site {
         found.retain(|path| path.extension().is_some_and(|it| it == "rsm-manifest"));
         Ok(found)
     }
+}
+
+/// Returns the commands of the first code block under a heading of the guide.
+fn code_block(heading: &str) -> Result<String> {
+    let guide = fs::read_to_string(workspace::root().join("docs/guides/backup.md"))?;
+    let section = guide.split_once(&format!("# {heading}\n")).context("no such runbook")?.1;
+    let block = section.split("```").nth(1).and_then(|it| it.strip_prefix("sh\n"));
+    Ok(block.context("no commands")?.into())
 }
 
 /// Returns the properties that make a Java broker its own controller, on its unused metrics port.
