@@ -22,8 +22,8 @@ fn rank((log, run): &SavedReplica<'_>, has_runs: bool) -> impl Ord + use<> {
     (!log.has_problems(), last_epoch(log), end, is_whole, run.map(|it| it.started))
 }
 
-/// Returns the leader epoch of the last record. `DeleteRecords` removes the epoch entries before the
-/// records, so that can take a download.
+/// Returns the leader epoch of the last record. `DeleteRecords` removes the epoch entries before
+/// the records, so that can take a download.
 fn last_epoch(log: &ArchivedLog) -> Option<LeaderEpoch> {
     let end = Some(log.offsets()).filter(|it| !it.is_empty())?.end;
     log.epochs().last().map(|it| it.epoch).or_else(|| {
