@@ -9,7 +9,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let batch = Batch::parse(builder.finish()?, Position::new(0))?;
     batch.verify_crc()?;
-    let last = batch.records()?.last().ok_or("no record")??;
+    // The buffer receives the records of a compressed batch, up to the limit.
+    let mut buffer = Vec::new();
+    let last = batch.inflate(1 << 20, &mut buffer)?.last().ok_or("no record")??;
     assert_eq!((last.offset().get(), last.value()), (101, Some(&b"shipped"[..])));
     Ok(())
 }

@@ -21,6 +21,8 @@ mod error;
 mod legacy;
 mod record;
 mod record_stream;
+#[cfg(feature = "std")]
+mod system_time;
 mod units;
 mod uuid;
 mod varint;

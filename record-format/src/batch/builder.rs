@@ -36,7 +36,6 @@ use crate::{Codec, Compressor, ControlRecord, Header, Offset, Record, SimpleReco
 /// assert_eq!(batch.header().next_offset(), Offset::new(102));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Debug)]
 #[doc(alias = "MemoryRecordsBuilder")]
 pub struct BatchBuilder {
     settings: BatchSettings,
@@ -57,6 +56,16 @@ pub struct BatchBuilder {
     missing_bytes: usize,
     /// Whether an error lost bytes or left the compressor in an unknown state.
     is_broken: bool,
+}
+
+impl core::fmt::Debug for BatchBuilder {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("BatchBuilder")
+            .field("base_offset", &self.settings.base_offset)
+            .field("record_count", &self.record_count)
+            .field("size_bytes", &self.size_bytes())
+            .finish_non_exhaustive()
+    }
 }
 
 impl BatchBuilder {

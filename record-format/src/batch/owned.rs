@@ -26,10 +26,19 @@ use crate::{Corruption, Position};
 /// }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct OwnedBatch {
     header: BatchHeader,
     bytes: Bytes,
+}
+
+impl core::fmt::Debug for OwnedBatch {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("OwnedBatch")
+            .field("offsets", &(self.header.base_offset()..=self.header.last_offset()))
+            .field("size_bytes", &self.bytes.len())
+            .finish_non_exhaustive()
+    }
 }
 
 impl OwnedBatch {

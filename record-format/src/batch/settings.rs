@@ -40,6 +40,13 @@ pub struct BatchSettings {
     pub(super) is_lenient: bool,
 }
 
+/// Starts at offset 0, as a producer's batch does.
+impl Default for BatchSettings {
+    fn default() -> Self {
+        Self::new(Offset::new(0))
+    }
+}
+
 impl BatchSettings {
     /// Returns settings for an uncompressed `CreateTime` batch with no producer or leader epoch.
     #[must_use]

@@ -23,12 +23,22 @@ use crate::{Codec, CorruptKind, Corruption, Position, Records, crc32c};
 /// assert_eq!(record.value(), Some(&b"hello"[..]));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 #[doc(alias("RecordBatch", "DefaultRecordBatch"))]
 pub struct Batch<'a> {
     pub(super) header: &'a BatchHeader,
     pub(super) bytes: &'a [u8],
     pub(super) position: Position,
+}
+
+impl core::fmt::Debug for Batch<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Batch")
+            .field("offsets", &(self.header.base_offset()..=self.header.last_offset()))
+            .field("position", &self.position)
+            .field("size_bytes", &self.bytes.len())
+            .finish_non_exhaustive()
+    }
 }
 
 impl<'a> Batch<'a> {

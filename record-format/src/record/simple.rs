@@ -40,6 +40,12 @@ impl<'a> SimpleRecord<'a> {
         self
     }
 
+    /// Sets the timestamp, unless the record has one.
+    #[must_use]
+    pub const fn timestamp_or(self, timestamp: Timestamp) -> Self {
+        if self.timestamp.is_some() { self } else { self.timestamp(timestamp) }
+    }
+
     /// Sets the key. The default is null, which is distinct from an empty key.
     #[must_use]
     pub const fn key(mut self, key: &'a [u8]) -> Self {
