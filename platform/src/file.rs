@@ -25,6 +25,15 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
+    const fn of(stat: &rustix::fs::StatVfs) -> Self {
+        Self {
+            total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+            total_files: stat.f_files,
+            free_files: stat.f_favail,
+        }
+    }
+
     /// Returns whether `bytes` are free. A file system without a size, such as ramfs, has room.
     #[must_use]
     pub const fn has_room(&self, bytes: u64) -> bool {
@@ -38,13 +47,16 @@ impl DiskSpace {
 ///
 /// Returns the error from `statvfs`.
 pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
-    let stat = rustix::fs::statvfs(path)?;
-    Ok(DiskSpace {
-        total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
-        free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
-        total_files: stat.f_files,
-        free_files: stat.f_favail,
-    })
+    Ok(DiskSpace::of(&rustix::fs::statvfs(path)?))
+}
+
+/// Returns the capacity of the file system that contains `file`.
+///
+/// # Errors
+///
+/// Returns the error from `fstatvfs`.
+pub fn disk_space_of(file: &File) -> io::Result<DiskSpace> {
+    Ok(DiskSpace::of(&rustix::fs::fstatvfs(file)?))
 }
 
 /// Returns a position in `range` from which the rest of the range is a hole, or else its end.

@@ -75,7 +75,6 @@ impl Birth {
 /// dir.sync_names()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Debug)]
 #[doc(alias = "LogSegment")]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ActiveSegment {
@@ -105,6 +104,15 @@ pub struct ActiveSegment {
     trimmed: Trimmed,
     /// A reusable buffer for the index entries of one append.
     due: Vec<DueEntries>,
+}
+
+impl std::fmt::Debug for ActiveSegment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ActiveSegment")
+            .field("segment", &self.segment)
+            .field("next_offset", &self.next_offset())
+            .finish_non_exhaustive()
+    }
 }
 
 /// The files that have their final content and length.

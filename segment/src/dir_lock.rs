@@ -258,7 +258,7 @@ impl LockHolder {
 
     const fn remedy(self) -> &'static str {
         match self {
-            Self::ThisProcess => "close the log or log manager that uses it first",
+            Self::ThisProcess => "close its logs or log manager, and drop all their handles first",
             Self::Process(_) | Self::Unknown => "stop the broker first",
         }
     }

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::{CorruptClass, Corruption, Offset, Position};
 use alluvium_sparse_index::{IndexError, Refusal};
 
+use crate::LockHolder;
+
 /// An error from a segment operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -98,13 +100,13 @@ pub enum SegmentError {
         path: PathBuf,
     },
     /// The partition directory or segment already has a writer.
-    #[error("{} is in use by another writer", path.display())]
+    #[error("{} is in use by {}", path.display(), describe_writer(*holder))]
     #[non_exhaustive]
     Busy {
         /// The directory or file.
         path: PathBuf,
-        /// The holder of the partition directory's lock, if that lock is the obstacle.
-        holder: Option<crate::LockHolder>,
+        /// The holder of the partition directory, if the whole directory is in use.
+        holder: Option<LockHolder>,
     },
     /// The partition directory was opened read-only.
     #[error("{} is open read-only", path.display())]
@@ -268,4 +270,14 @@ fn data_that_only_this_reader_cannot_decode_is_not_corrupt() {
     let batch = Batch::parse(builder.finish().unwrap(), Position::new(0)).unwrap();
     let too_large = batch.inflate(10, &mut Vec::new()).unwrap_err();
     assert!(!SegmentError::corrupt("0.log", too_large).is_corruption());
+}
+
+const fn describe_writer(holder: Option<LockHolder>) -> &'static str {
+    match holder {
+        Some(LockHolder::ThisProcess) => {
+            "this process; drop every handle of the log first, also after `close`: its clones, \
+             readers, tails and slices"
+        }
+        _ => "another writer",
+    }
 }

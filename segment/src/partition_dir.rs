@@ -48,7 +48,6 @@ pub use owner::Owner;
 /// assert!(!dir.is_read_only());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Debug)]
 pub struct PartitionDir {
     path: RwLock<PathBuf>,
     /// `None` if read-only. The claim is released before the lock.
@@ -69,6 +68,12 @@ pub struct PartitionDir {
     reserved: Mutex<Option<Arc<File>>>,
     waker: Mutex<Option<Waker>>,
     truncation_hook: OnceLock<hook::TruncationHook>,
+}
+
+impl std::fmt::Debug for PartitionDir {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PartitionDir").field("path", &self.path()).finish_non_exhaustive()
+    }
 }
 
 impl PartitionDir {

@@ -76,7 +76,6 @@ pub use views::{OffsetIndexView, TimeIndexView};
 /// assert_eq!(found.map(|record| record.offset), Some(Offset::new(0)));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Debug)]
 #[doc(alias = "LogSegment")]
 pub struct Segment {
     dir: Arc<PartitionDir>,
@@ -116,6 +115,15 @@ pub struct Segment {
     deferred_indexes: ArcSwapOption<BuiltIndexes>,
     /// Whether the open transaction index has entries that its file lacks.
     has_deferred_aborts: AtomicBool,
+}
+
+impl std::fmt::Debug for Segment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Segment")
+            .field("path", &self.path(FileKind::Log))
+            .field("size_bytes", &self.size_bytes())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Segment {

@@ -64,7 +64,6 @@ use window::{BLOCK_BYTES, Source, Window};
 /// assert_eq!(walker.position(), walker.end());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Debug)]
 #[doc(alias = "FileLogInputStream")]
 pub struct BatchWalker {
     source: Source,
@@ -75,6 +74,15 @@ pub struct BatchWalker {
     verify: bool,
     tail: Option<Corruption>,
     failed: bool,
+}
+
+impl std::fmt::Debug for BatchWalker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BatchWalker")
+            .field("path", &self.path())
+            .field("position", &self.position())
+            .finish_non_exhaustive()
+    }
 }
 
 impl BatchWalker {

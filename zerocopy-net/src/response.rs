@@ -33,7 +33,7 @@ use crate::metrics::Counters;
 /// assert_eq!(response.remaining(), 4100);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Debug, Default)]
+#[derive(Default)]
 #[doc(alias = "MultiRecordsSend")]
 pub struct Response {
     parts: VecDeque<Part>,
@@ -44,6 +44,15 @@ pub struct Response {
     slices: u32,
     /// The value of `sent` at which to look for further cold slices.
     next_plan_at: u64,
+}
+
+impl std::fmt::Debug for Response {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Response")
+            .field("sent", &self.sent)
+            .field("remaining", &self.remaining)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A non-empty part of a response.

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
 use alluvium_platform::blocking;
-use alluvium_platform::file::{allocate, is_on_ext4};
+use alluvium_platform::file::{allocate, disk_space_of, is_on_ext4};
 
 use super::ActiveSegment;
 use crate::config::SegmentConfig;
@@ -72,8 +72,7 @@ impl Preallocation {
         if !is_on_ext4(file) {
             return;
         }
-        let free =
-            rustix::fs::fstatvfs(file).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize));
+        let free = disk_space_of(file).map_or(0, |it| it.free_bytes);
         if free / MIN_FREE_STEPS < until - start {
             self.enough_until = until.try_into().unwrap_or(u32::MAX);
         } else {

@@ -73,15 +73,13 @@ impl Claim {
         {
             return Err(SegmentError::busy(target));
         }
-        let target = DirClaim::acquire(target).ok_or_else(|| SegmentError::busy(path))?;
+        let busy = |holder| SegmentError::Busy { path: path.into(), holder: Some(holder) };
+        let target = DirClaim::acquire(target).ok_or_else(|| busy(LockHolder::ThisProcess))?;
         let mut claim = Self { target: Mutex::new(target), lock: None };
         if lock.is_by_partition() {
             let locked = fs::File::open(&listed).and_then(Lock::directory);
             let locked = locked.map_err(|source| SegmentError::file(IoOp::Open, path, source))?;
-            claim.lock = Some(locked.map_err(|holder| SegmentError::Busy {
-                path: path.into(),
-                holder: Some(LockHolder::of(holder)),
-            })?);
+            claim.lock = Some(locked.map_err(|holder| busy(LockHolder::of(holder)))?);
         }
         Ok((claim, listed))
     }

@@ -4,7 +4,7 @@ use std::fs::{FileTimes, metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::UNIX_EPOCH;
 
 use alluvium_platform::Shortage;
 use alluvium_record_format::{CorruptKind, Corruption, Position, Timestamp};
@@ -255,11 +255,7 @@ impl Segment {
         let modified = metadata(&path)
             .and_then(|metadata| metadata.modified())
             .map_err(|source| SegmentError::file(IoOp::Stat, &path, source))?;
-        let ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
-        Ok(Timestamp::new(match modified.duration_since(SystemTime::UNIX_EPOCH) {
-            Ok(after) => ms(after),
-            Err(before) => ms(before.duration()).saturating_neg(),
-        }))
+        Ok(modified.into())
     }
 
     /// Sets the modification time of the log file, offset index and time index.
@@ -271,13 +267,7 @@ impl Segment {
     /// Returns `Gone` if the log file is missing, `ReadOnly` or `Io`.
     pub fn set_modified(&self, time: Timestamp) -> Result<(), SegmentError> {
         self.dir.lock()?;
-        let span = Duration::from_millis(time.get().unsigned_abs());
-        let time = if time.get() < 0 {
-            SystemTime::UNIX_EPOCH.checked_sub(span)
-        } else {
-            SystemTime::UNIX_EPOCH.checked_add(span)
-        };
-        let times = FileTimes::new().set_modified(time.unwrap_or(SystemTime::UNIX_EPOCH));
+        let times = FileTimes::new().set_modified(time.to_system_time().unwrap_or(UNIX_EPOCH));
         for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
             let path = self.path(kind);
             let set = self.dir.io().open(&path, true).and_then(|file| file.set_times(times));
