@@ -14,10 +14,26 @@
 //! | Syncs or closes many logs | [`SharedSync`], [`sync_threads`] |
 //! | Commits many logs with one write | [`CommitJournal`], [`GroupCommit`] |
 //! | Inspects a log that is not open | [`DirGaps`], [`last_match`], [`skip_older`] |
+//!
+//! [`Log::abandon_as`]: crate::Log::abandon_as
+//! [`Log::abandon_at_once`]: crate::Log::abandon_at_once
+//! [`Log::detach_tasks`]: crate::Log::detach_tasks
+//! [`Log::effective_config`]: crate::Log::effective_config
+//! [`Log::freeze`]: crate::Log::freeze
+//! [`Log::log_start_to_checkpoint`]: crate::Log::log_start_to_checkpoint
+//! [`Log::prepare_config_change`]: crate::Log::prepare_config_change
+//! [`Log::recovery_point`]: crate::Log::recovery_point
+//! [`Log::set_compaction_guard`]: crate::Log::set_compaction_guard
+//! [`Log::set_host`]: crate::Log::set_host
+//! [`Log::take_name`]: crate::Log::take_name
+//! [`Log::unhosted`]: crate::Log::unhosted
+//! [`LogOptions::managed`]: crate::LogOptions::managed
+//! [`LogOptions::offset_keeper`]: crate::LogOptions::offset_keeper
 
 use std::io;
 use std::path::PathBuf;
 
+pub use alluvium_node::{CheckpointKeeper, OffsetKeeper};
 use alluvium_segment::LockError;
 pub use alluvium_tasks::{
     Lease, Tracked, backoff_ms, device_default, parallel_map, process_default,
@@ -26,12 +42,11 @@ pub use alluvium_tasks::{
 use crate::LogError;
 pub use crate::gaps::DirGaps;
 pub use crate::log::{
-    CommitJournal, CompactionGuard, GroupCommit, InFlight, JournalMember, LogHost, Running,
-    SharedSync, WeakLog, check_truncation, sync_threads,
+    CleaningView, CommitJournal, CompactionGuard, DirHealth, GroupCommit, InFlight, JournalMember,
+    LogHost, LogState, Running, SharedSync, ShortagePolicy, WeakLog, check_truncation,
+    sync_threads,
 };
 pub use crate::reader::{last_match, skip_older};
-#[cfg(doc)]
-use crate::{DirHealth, Log, LogOptions, LogState};
 
 /// Returns the error for a directory that cannot be created, listed or deleted.
 #[must_use]

@@ -7,31 +7,68 @@ mod log;
 pub mod metrics;
 mod notify;
 mod reader;
-mod retention;
+pub mod retention;
 #[cfg(all(test, shuttle))]
 #[path = "../schedules/main.rs"]
 mod schedules;
 mod sync;
 mod trace;
 
-pub use alluvium_node::{CheckpointKeeper, OffsetKeeper};
-pub use alluvium_recovery::Copies;
-pub use alluvium_tasks::{
-    Background, Clock, Disk, DiskCall, Inline, Lane, ManualClock, Scheduler, SystemClock, Task,
-    TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
-};
-pub use gaps::MissingOffsets;
 pub use log::{
-    AbortedTransaction, AppendError, Appended, CleaningView, Closed, Committed, DirHealth,
-    Durability, Fetched, FetchedBytes, FoundOffset, Isolation, LeaderRequest, Log, LogError,
-    LogOptions, LogPosition, LogState, OffsetQuery, Place, ShortagePolicy,
+    AppendError, Appended, Closed, Committed, Durability, Fetched, Isolation, LeaderRequest, Log,
+    LogError, LogOptions, OffsetQuery,
 };
-pub use notify::{Changed, LogVersion};
-pub use reader::{
-    AbortFilter, BatchMeta, BatchRecords, Chunk, FetchRequest, LogSource, OwnedRecord,
-    OwnedRecords, ReadBatch, ReadError, ReadOptions, RecordDecoder, RecordReader, RecordRef,
-    RecordSource,
+pub use reader::{OwnedRecord, ReadError, ReadOptions, RecordReader};
+
+// The lower crates, and their types that most programs need.
+#[doc(no_inline)]
+pub use {
+    alluvium_node::{self as node, LogConfig},
+    alluvium_record_format::{
+        self as record_format, BatchBuilder, BatchSettings, Header, LeaderEpoch, Offset,
+        SimpleRecord, Timestamp,
+    },
+    alluvium_recovery::Copies,
+    alluvium_segment::{self as segment, SegmentSlice},
 };
-pub use retention::{
-    RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, SegmentFate,
+
+pub mod read {
+    //! The results of reads, change notification and custom record sources.
+
+    pub use crate::gaps::MissingOffsets;
+    pub use crate::log::{AbortedTransaction, FetchedBytes, FoundOffset, LogPosition, Place};
+    pub use crate::notify::{Changed, LogVersion};
+    pub use crate::reader::{
+        AbortFilter, BatchMeta, BatchRecords, Chunk, FetchRequest, LogSource, OwnedRecords,
+        ReadBatch, RecordDecoder, RecordRef, RecordSource,
+    };
+}
+
+pub mod tasks {
+    //! Clocks, executors, the threads of a disk and the status of background work.
+
+    #[doc(inline)]
+    pub use alluvium_tasks::{
+        Background, Clock, Disk, DiskCall, Inline, Lane, ManualClock, Scheduler, SystemClock, Task,
+        TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
+    };
+}
+
+// The released paths of the names in the modules.
+#[doc(hidden)]
+pub use {
+    hosting::{CheckpointKeeper, CleaningView, DirHealth, LogState, OffsetKeeper, ShortagePolicy},
+    read::{
+        AbortFilter, AbortedTransaction, BatchMeta, BatchRecords, Changed, Chunk, FetchRequest,
+        FetchedBytes, FoundOffset, LogPosition, LogSource, LogVersion, MissingOffsets,
+        OwnedRecords, Place, ReadBatch, RecordDecoder, RecordRef, RecordSource,
+    },
+    retention::{
+        RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict,
+        SegmentFate,
+    },
+    tasks::{
+        Background, Clock, Disk, DiskCall, Inline, Lane, ManualClock, Scheduler, SystemClock, Task,
+        TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
+    },
 };

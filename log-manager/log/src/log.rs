@@ -43,7 +43,7 @@ pub use read::fetch::{AbortedTransaction, Fetched, Isolation};
 pub use read::lookup::{FoundOffset, OffsetQuery};
 pub use read::position::{LogPosition, Place};
 pub use tasks::in_flight::{InFlight, Running};
-pub use write::append::{Appended, LeaderRequest};
+pub use write::request::{Appended, LeaderRequest};
 
 use config::Config;
 use durability::Flusher;
@@ -65,23 +65,22 @@ use write::view::View;
 
 /// The log of one Kafka partition.
 ///
-/// | Task | Call | Async or `Bytes` form |
-/// |---|---|---|
-/// | Open or create a log | [`Log::open`] | |
-/// | Append a producer's batch | [`Log::append_as_leader`] | [`Log::append_as_leader_async`] |
-/// | Wait until it is durable | [`Log::commit_through`] | [`Log::commit_through_async`] |
-/// | Show it to consumers | [`Log::increment_high_watermark`] | In [`Log::unblock`] |
-/// | Wait for `min_bytes` | [`Log::wait_for_bytes`] | [`Log::wait_for_bytes_async`] |
-/// | Fetch batches | [`Log::read`] | [`Log::read_bytes`] |
-/// | Iterate over records | [`Log::reader`] | |
-/// | Find the start, the end or a time | [`Log::offset_for`] | In [`Log::unblock`] |
-/// | Set or unset config keys | [`Log::alter_config`] | |
-/// | Apply retention | [`Log::delete_old_segments`] | |
-/// | Delete records below an offset | [`Log::delete_records`] | |
-/// | Shut down | [`Log::close`] | |
+/// A program without replicas opens it as [`Copies::Sole`], and needs these calls:
 ///
-/// The [other calls](#other-calls-by-task) are grouped below. For many logs, use `LogManager` in
-/// `alluvium-log-manager`, which adds `topics`, `alter_topic_config` and `delete_topic`.
+/// | Task | Call |
+/// |---|---|
+/// | Open or create a log | [`Log::options`] |
+/// | Append records | [`Log::append_records`] |
+/// | Make them survive a power failure | [`Log::commit_all`], or [`Durability::GroupCommit`] |
+/// | Iterate over records | [`Log::reader`], or [`Log::tail`] to wait for more |
+/// | Get file slices for `sendfile` | [`Log::read_range`] |
+/// | Find the start, the end or a time | [`Log::offset_for`] |
+/// | Apply retention | [`Log::retain_in_background`] |
+/// | Set or unset config keys | [`Log::alter_config`] |
+/// | Shut down | [`Log::close`] |
+///
+/// [A broker's calls](#a-brokers-calls) follow the example. `alluvium-cleaner` compacts a log. For
+/// many logs, use `LogManager` in `alluvium-log-manager`.
 ///
 /// Clones are cheap and share the same log. Writers are serialized by a lock. Readers never block:
 /// they hold an immutable segment list and keep the files they read open, even if those are deleted
@@ -94,68 +93,74 @@ use write::view::View;
 /// # Examples
 ///
 /// ```
-/// use alluvium_log::{Isolation, LeaderRequest, Log};
-/// use alluvium_node::LogConfig;
-/// use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
+/// use alluvium_log::{Copies, Durability, Log, Offset, SimpleRecord};
 ///
 /// let disk = tempfile::tempdir()?;
-/// let log = Log::open(disk.path().join("orders-0"), LogConfig::default())?;
+/// let options = Log::options().copies(Copies::Sole).durability(Durability::GroupCommit);
+/// let log = options.clone().open(disk.path().join("orders-0"))?;
+/// log.append_records(&[SimpleRecord::new().key(b"order-1").value(b"placed")])?;
+/// drop(log); // The record is on disk, so it needs no `close`.
 ///
-/// let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-/// batch.append(&SimpleRecord::new().value(b"hello"))?;
-/// log.append_as_leader(&mut batch.finish()?.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))?;
-/// log.advance_high_watermark()?;
-///
-/// assert!(!log.read(Offset::new(0), 1 << 20, Isolation::HighWatermark, true)?.is_empty());
+/// let log = options.open(disk.path().join("orders-0"))?;
+/// let record = log.tail(Offset::new(0)).next().expect("the log is open")?;
+/// assert_eq!(record.value.unwrap(), b"placed");
 /// log.close()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
+/// # A broker's calls
+///
+/// A broker receives whole batches, and decides the leader epoch and the high watermark itself.
+/// Consumers, retention and compaction see no record until it raises the high watermark.
+///
+/// | Task | Call | Async or `Bytes` form |
+/// |---|---|---|
+/// | Append a producer's batch | [`Log::append_as_leader`] | [`Log::append_as_leader_async`] |
+/// | Wait until it is durable | [`Log::commit_through`] | [`Log::commit_through_async`] |
+/// | Show it to consumers | [`Log::increment_high_watermark`] | In [`Log::unblock`] |
+/// | Wait for `min_bytes` | [`Log::wait_for_bytes`] | [`Log::wait_for_bytes_async`] |
+/// | Wait for any change | [`Log::wait_for_change`] | [`Log::changed`] |
+/// | Fetch batches | [`Log::read`] | [`Log::read_bytes`] |
+///
 /// # Other calls by task
 ///
-/// - **Open:** [`Log::options`], [`Log::load_report`], [`Log::copies`], [`Log::name`],
-///   [`Log::dir`], [`Log::now`].
-/// - **Configure:** [`Log::config`], [`Log::try_set_config`].
+/// - **Inspect:** [`Log::name`], [`Log::dir`], [`Log::config`], [`Log::segments`],
+///   [`Log::size_bytes`], [`Log::load_report`], [`Log::tasks`].
 /// - **Read offsets:** [`Log::log_start_offset`], [`Log::last_stable_offset`],
-///   [`Log::high_watermark`], [`Log::log_end_offset`], [`Log::visible_end_offset`],
-///   [`Log::durable_offset`], [`Log::recovery_point`].
-/// - **Serve requests:** [`Log::append_bytes_as_leader`], [`Log::advance_high_watermark`],
-///   [`Log::disk`], [`Log::append_lane`], [`Log::append_may_block`],
-///   [`Log::readable_bytes`], [`Log::version`], [`Log::changed`], [`Log::wait_for_change`].
-/// - **Sync:** [`Log::commit_all`], [`Log::prepare_commit`], [`Log::flush`], [`Log::flush_if_due`],
-///   [`Log::checkpoint`].
+///   [`Log::high_watermark`], [`Log::log_end_offset`], [`Log::durable_offset`].
+/// - **Delete:** [`Log::roll`], [`Log::retention_plan`], [`Log::delete_old_segments`],
+///   [`Log::delete_records`], [`Log::truncate_to`].
 /// - **Replicate:** [`Log::append_as_follower`], [`Log::append_as_raft_leader`],
-///   [`Log::update_high_watermark`], [`Log::increment_log_start_offset`], [`Log::truncate_to`],
+///   [`Log::update_high_watermark`], [`Log::increment_log_start_offset`],
 ///   [`Log::truncate_fully_and_start_at`].
 /// - **Track leader epochs:** [`Log::assign_epoch`], [`Log::latest_epoch`], [`Log::leader_epochs`],
-///   [`Log::epoch_for_offset`], [`Log::end_offset_for_epoch`].
+///   [`Log::end_offset_for_epoch`].
 /// - **Track producers:** [`Log::start_verification`], [`Log::active_producers`],
-///   [`Log::producer_count`], [`Log::remove_expired_producers`], [`Log::has_late_transaction`],
-///   [`Log::index_aborts`].
-/// - **Manage segments:** [`Log::roll`], [`Log::size_bytes`], [`Log::segments`],
-///   [`Log::segment_count`], [`Log::segment_list`], [`Log::segment_list_id`],
-///   [`Log::retention_plan`], [`Log::delete_segments_below_start`], [`Log::delete_pending_files`].
-/// - **Compact:** [`Log::lock_for_cleaning`], [`Log::cleaning_view`], [`Log::replace_segments`].
-/// - **Use remote storage:** [`Log::local_log_start_offset`], [`Log::local_retention_end`],
-///   [`Log::delete_uploaded_segments`], [`Log::restart_from_remote`], [`Log::disable_tiering`].
-/// - **Handle failures:** [`Log::check_open`], [`Log::tasks`], [`Log::needs_recovery`],
-///   [`Log::handle_failure`], [`Log::dir_failed`].
-/// - **Handle lost records:** [`Log::missing_offsets`], [`Log::missing_at_open`],
-///   [`Log::missing_start`], [`Log::missing_in_remote_gap`], [`Log::accept_missing`],
-///   [`Log::is_gap_accepted`], [`Log::accepted_until`], [`Log::track_start`],
-///   [`Log::copy_gap_evidence`], [`Log::check_segments`], [`Log::known_loss`],
-///   [`Log::note_corrupt`], [`Log::corrupt_offsets`].
-/// - **Host many logs:** [`Log::abandon`], [`Log::is_synced`], [`Log::close_unused_files`],
-///   [`Log::journal_creation`], and the calls listed in [`hosting`](crate::hosting).
+///   [`Log::remove_expired_producers`].
+/// - **Handle lost records:** [`Log::missing_offsets`], [`Log::accept_missing`].
+/// - **Host many logs:** the calls listed in [`hosting`](crate::hosting).
 #[doc(alias = "UnifiedLog", alias = "LocalLog")]
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Log {
     shared: Arc<Shared>,
-    _guard: Arc<DropGuard>,
+    /// `None` in a [borrowing](Self::borrowing) handle.
+    guard: Option<Arc<DropGuard>>,
     /// Whether calls bypass the [`LogHost`].
     is_unhosted: bool,
     /// Whether this handle came from [`Self::deferring_syncs`].
     defers_syncs: bool,
+    /// Whether this handle belongs to a [tail](Self::tail).
+    reads_after_close: bool,
+}
+
+impl std::fmt::Debug for Log {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Log")
+            .field("name", &self.name())
+            .field("offsets", &(self.log_start_offset()..self.log_end_offset()))
+            .field("high_watermark", &self.high_watermark())
+            .finish_non_exhaustive()
+    }
 }
 
 /// A log's identity, and then its parts. The fields of a part are private to its module, which
@@ -169,6 +174,8 @@ pub(crate) struct Shared {
     dir: Arc<PartitionDir>,
     clock: Arc<dyn Clock>,
     copies: Copies,
+    /// Whether the log directory is a store's, once [`Log::append_records`] has asked.
+    is_in_store: OnceLock<bool>,
     load_report: LoadReport,
     health: DirHealth,
     host: OnceLock<Box<dyn LogHost>>,
@@ -199,6 +206,13 @@ impl Log {
     #[must_use]
     pub fn dir(&self) -> &Arc<PartitionDir> {
         &self.shared.dir
+    }
+
+    /// Returns whether the log has another clone.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_clones(&self) -> bool {
+        self.guard.as_ref().is_some_and(|it| Arc::strong_count(it) > 1)
     }
 
     /// Renames a future replica on promotion. [`name`](Self::name) follows only the first rename.

@@ -36,7 +36,7 @@ pub use source::{Chunk, FetchRequest, RecordSource};
 
 use batch::Selection;
 use dir::DirSource;
-pub(crate) use options::after;
+pub(crate) use options::{after, bounds_of};
 
 /// The size of the first fetch. It grows from here, so that a point read stays cheap.
 const FIRST_FETCH_BYTES: u32 = 16 << 10;
@@ -56,8 +56,7 @@ const FIRST_FETCH_BYTES: u32 = 16 << 10;
 /// # Examples
 ///
 /// ```
-/// use alluvium_log::{Log, ReadOptions, RecordReader};
-/// use alluvium_node::LogConfig;
+/// use alluvium_log::{Log, LogConfig, ReadOptions, RecordReader};
 ///
 /// let disk = tempfile::tempdir()?;
 /// let dir = disk.path().join("orders-0");
@@ -77,7 +76,6 @@ const FIRST_FETCH_BYTES: u32 = 16 << 10;
 /// }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Debug)]
 #[doc(alias = "CompletedFetch")]
 pub struct RecordReader {
     source: Box<dyn RecordSource>,
@@ -99,6 +97,16 @@ pub struct RecordReader {
     meta: Option<BatchMeta>,
     /// The header of that entry, which each fetch compares with the log to detect truncation.
     anchor: Option<BatchHeader>,
+}
+
+impl std::fmt::Debug for RecordReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RecordReader")
+            .field("source", &self.source)
+            .field("position", &self.position)
+            .field("end", &self.end)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Log {

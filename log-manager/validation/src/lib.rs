@@ -4,6 +4,10 @@
 mod append;
 mod error_code;
 
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use {alluvium_node::LogConfig, alluvium_record_format as record_format};
+
 pub use append::{
     Analysis, AppendOrigin, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
     ValidationError, analyze_replicated, require_complete,

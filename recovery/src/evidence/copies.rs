@@ -59,11 +59,15 @@ impl Copies {
         if has_any(dir, &[files::META_PROPERTIES])? {
             return Ok(None);
         }
-        // Only a store creates these. The released ones wrote no marker.
+        // The released stores wrote no marker.
+        Ok(Self::has_store_files(dir)?.then_some(Self::Sole))
+    }
+
+    /// Returns whether a log directory has a file that only a store creates.
+    #[doc(hidden)]
+    pub fn has_store_files(dir: &Path) -> Result<bool, FileError> {
         let state_log = PartitionDirName::new(files::STORE_STATE_TOPIC, 0).to_string();
-        let is_sole =
-            has_any(dir, &[files::RESERVE, &state_log])? || has_any(dir, &files::JOURNAL)?;
-        Ok(is_sole.then_some(Self::Sole))
+        Ok(has_any(dir, &[files::RESERVE, &state_log])? || has_any(dir, &files::JOURNAL)?)
     }
 
     /// Returns whether the log in `dir` is replicated or the only copy, or `None` if its files

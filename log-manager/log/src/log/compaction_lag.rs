@@ -2,8 +2,6 @@
 //!
 //! Kafka rolls only on an append, and takes a segment's age only from its first timestamp.
 
-use std::time::UNIX_EPOCH;
-
 use alluvium_node::LogConfig;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::LoadedLog;
@@ -41,14 +39,21 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`roll`](Self::roll), or if the segment cannot be read.
+    #[doc(hidden)]
     pub fn roll_for_compaction(&self) -> Result<bool, LogError> {
         let now = self.now();
-        let is_due = self.compaction_roll_deadline()?.is_some_and(|it| it < now);
+        let is_due = self.is_compaction_roll_due(now)?;
         if is_due {
             let base = self.roll()?;
             *self.shared.lag_start.since.lock() = (base, now);
         }
         Ok(is_due)
+    }
+
+    /// Returns whether [`roll_for_compaction`](Self::roll_for_compaction) would roll at `now`.
+    #[doc(hidden)]
+    pub fn is_compaction_roll_due(&self, now: Timestamp) -> Result<bool, SegmentError> {
+        Ok(self.compaction_roll_deadline()?.is_some_and(|it| it < now))
     }
 
     /// Returns the time after which [`roll_for_compaction`](Self::roll_for_compaction) rolls.
@@ -102,6 +107,5 @@ impl Log {
 
 /// Returns the birth time of the log file, which not every file system has.
 fn created(segment: &Segment) -> Option<Timestamp> {
-    let time = segment.path(FileKind::Log).metadata().ok()?.created().ok()?;
-    i64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(Timestamp::new)
+    Some(segment.path(FileKind::Log).metadata().ok()?.created().ok()?.into())
 }

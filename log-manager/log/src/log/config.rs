@@ -137,6 +137,7 @@ impl Log {
     }
 
     /// Like [`try_set_config`](Self::try_set_config), but only logs a failure.
+    #[doc(hidden)]
     #[deprecated(since = "0.2.1", note = "use `alter_config`, or `try_set_config`")]
     pub fn set_config(&self, config: LogConfig) {
         if let Err(error) = self.try_set_config(config) {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_record_format::{BuildError, LeaderEpoch, Offset};
 use alluvium_recovery::{FileError, LoadError, ProducerError};
 use alluvium_segment::{LockError, SegmentError};
 use alluvium_validation::{ErrorCode, ValidationError};
@@ -181,6 +181,30 @@ pub enum AppendError {
         /// The underlying error.
         source: LogError,
     },
+    /// The records do not form a valid batch.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Build {
+        /// The underlying error.
+        #[from]
+        source: BuildError,
+    },
+    /// The log may have replicas, which must decide its high watermark.
+    #[error("the log in {} counts as replicated; {remedy}", path.display())]
+    #[non_exhaustive]
+    Replicated {
+        /// The partition directory.
+        path: PathBuf,
+        /// The next step. It is a field because `main` and `unwrap` print only the `Debug` form.
+        remedy: &'static str,
+    },
+    /// The log belongs to a store, which must order its appends.
+    #[error("the log in {} belongs to a store; append through `alluvium-store`", path.display())]
+    #[non_exhaustive]
+    StoreOwned {
+        /// The partition directory.
+        path: PathBuf,
+    },
 }
 
 impl LogError {
@@ -240,9 +264,11 @@ impl AppendError {
         match self {
             Self::Refused { source } => source.code(),
             Self::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
-            Self::BelowLogEnd { .. } | Self::OffsetsExhausted { .. } => {
-                ErrorCode::UnknownServerError
-            }
+            Self::Build { .. } => ErrorCode::InvalidRecord,
+            Self::BelowLogEnd { .. }
+            | Self::OffsetsExhausted { .. }
+            | Self::Replicated { .. }
+            | Self::StoreOwned { .. } => ErrorCode::UnknownServerError,
             Self::Producer { source } => match source {
                 ProducerError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
                 ProducerError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,

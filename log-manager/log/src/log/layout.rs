@@ -45,6 +45,10 @@ impl Layout {
         self.changes.try_lock()
     }
 
+    pub(super) fn try_lock_cleaning(&self) -> Option<MutexGuard<'_, ()>> {
+        self.cleaning.try_lock()
+    }
+
     pub(super) fn is_interrupted(&self) -> bool {
         self.is_interrupted.load(Ordering::Acquire)
     }

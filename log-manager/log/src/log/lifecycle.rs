@@ -16,6 +16,10 @@ use crate::sync::AtomicBool;
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
     is_closed: AtomicBool,
+    /// Whether the log was closed for a deletion or a failure, so that its files may be gone.
+    is_abandoned: AtomicBool,
+    /// Whether no further record can become visible.
+    has_ended: AtomicBool,
     /// `None` once the log is closed.
     owner: parking_lot::Mutex<Option<Arc<Owner>>>,
     /// Set after a failure that only recovery can repair. Makes the shutdown unclean.
@@ -35,6 +39,10 @@ impl Lifecycle {
         self.needs_recovery.store(true, Ordering::Release);
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
+    }
+
     pub(super) fn has_final_state(&self) -> bool {
         self.has_final_state.load(Ordering::Acquire)
     }
@@ -45,6 +53,19 @@ impl Shared {
     pub(super) fn check_open(&self) -> Result<(), LogError> {
         self.health.check()?;
         if self.lifecycle.is_closed.load(Ordering::Acquire) { Err(self.closed()) } else { Ok(()) }
+    }
+
+    /// Like [`check_open`](Self::check_open), but passes after a close that keeps the files.
+    pub(super) fn check_not_abandoned(&self) -> Result<(), LogError> {
+        self.health.check()?;
+        let is_abandoned = self.lifecycle.is_abandoned.load(Ordering::Acquire);
+        if is_abandoned { Err(self.closed()) } else { Ok(()) }
+    }
+
+    /// Wakes the waiters for the last time.
+    fn notify_end(&self) {
+        self.lifecycle.has_ended.store(true, Ordering::Release);
+        self.notifier.notify();
     }
 
     pub(super) fn closed(&self) -> LogError {

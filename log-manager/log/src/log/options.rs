@@ -21,10 +21,11 @@ use crate::{Background, Clock, Copies, Disk, OffsetKeeper, SystemClock};
 /// # Examples
 ///
 /// ```
-/// use alluvium_log::{Durability, Log};
+/// use alluvium_log::{Copies, Durability, Log};
 ///
 /// let disk = tempfile::tempdir()?;
-/// let log = Log::options().durability(Durability::GroupCommit).open(disk.path().join("wal-0"))?;
+/// let options = Log::options().copies(Copies::Sole).durability(Durability::GroupCommit);
+/// let log = options.open(disk.path().join("wal-0"))?;
 /// assert!(log.close()?.clean);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```

@@ -4,6 +4,8 @@ pub(super) mod buffers;
 pub(super) mod fetch;
 pub(super) mod lookup;
 pub(super) mod position;
+mod range;
 pub(super) mod segments;
 mod status;
+mod tail;
 mod wait;

@@ -3,6 +3,7 @@
 pub(super) mod effects;
 pub(super) mod in_flight;
 mod pending_deletions;
+mod retention_timer;
 mod retry;
 mod unblock;
 
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use self::in_flight::InFlight;
 use self::pending_deletions::PendingDeletions;
 use crate::hosting::Lease;
-use crate::sync::{AtomicBool, AtomicU32};
+use crate::sync::{AtomicBool, AtomicU32, AtomicU64};
 use crate::{Background, Disk};
 
 /// The executor of a log, and the work that is running or waiting.
@@ -24,13 +25,26 @@ pub(super) struct Tasks {
     is_retry_scheduled: AtomicBool,
     /// The number of retry timers since the last complete run.
     failures: AtomicU32,
+    /// The number of retention timers started. Only the last one continues.
+    retention_timers: AtomicU64,
+    is_retention_due: AtomicBool,
 }
 
 impl Tasks {
     pub(super) fn new(disk: Disk, background: Option<Arc<dyn Background>>) -> Self {
         let background = Lease::on_disk(background, &disk);
         let (in_flight, pending_deletions, is_retry_scheduled, failures) = Default::default();
-        Self { disk, background, in_flight, pending_deletions, is_retry_scheduled, failures }
+        let (retention_timers, is_retention_due) = Default::default();
+        Self {
+            disk,
+            background,
+            in_flight,
+            pending_deletions,
+            is_retry_scheduled,
+            failures,
+            retention_timers,
+            is_retention_due,
+        }
     }
 
     pub(super) const fn disk(&self) -> &Disk {

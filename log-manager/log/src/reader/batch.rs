@@ -28,13 +28,21 @@ impl Selection {
 }
 
 /// A batch with a valid CRC that has not been decompressed yet. Drop it to skip its records.
-#[derive(Debug)]
 pub struct ReadBatch<'a> {
     pub(super) entry: Entry<'a>,
     pub(super) meta: &'a BatchMeta,
     pub(super) path: &'a Path,
     pub(super) selection: Selection,
     pub(super) decoder: &'a mut RecordDecoder,
+}
+
+impl std::fmt::Debug for ReadBatch<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ReadBatch")
+            .field("path", &self.path)
+            .field("meta", self.meta)
+            .finish_non_exhaustive()
+    }
 }
 
 impl<'a> ReadBatch<'a> {
@@ -87,12 +95,20 @@ impl<'a> ReadBatch<'a> {
 }
 
 /// An iterator over the borrowed records of a [`ReadBatch`]. It ends after the first error.
-#[derive(Debug)]
 pub struct BatchRecords<'a> {
     decoded: Decoded<'a>,
     meta: &'a BatchMeta,
     path: &'a Path,
     selection: Selection,
+}
+
+impl std::fmt::Debug for BatchRecords<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BatchRecords")
+            .field("path", &self.path)
+            .field("meta", self.meta)
+            .finish_non_exhaustive()
+    }
 }
 
 impl<'a> Iterator for BatchRecords<'a> {

@@ -14,11 +14,16 @@ pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 const WHOLE_BYTES: usize = 4 << 20;
 
 /// Decodes entries of any codec and magic, reusing its buffers. It does not verify CRCs.
-#[derive(Debug)]
 pub struct RecordDecoder {
     decompressor: Decompressor,
     buffer: Vec<u8>,
     limit: usize,
+}
+
+impl std::fmt::Debug for RecordDecoder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RecordDecoder").field("limit", &self.limit).finish_non_exhaustive()
+    }
 }
 
 /// The records of a decompressed entry.

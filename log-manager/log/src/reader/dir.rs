@@ -17,11 +17,16 @@ use super::source::{Chunk, FetchRequest, RecordSource};
 use crate::{Isolation, MissingOffsets};
 
 /// Applies the isolation level to the batches in a directory.
-#[derive(Debug)]
 pub(super) struct DirSource {
     segments: Segments,
     markers: Markers,
     uses_checkpoint: bool,
+}
+
+impl std::fmt::Debug for DirSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DirSource").field("path", &self.segments.path()).finish_non_exhaustive()
+    }
 }
 
 impl Batches for Segments {

@@ -15,11 +15,17 @@ use super::source::{Chunk, FetchRequest, RecordSource};
 use crate::{Fetched, Isolation, Log, LogError, MissingOffsets, OffsetQuery};
 
 /// The local segments of an open [`Log`], as a [`RecordSource`].
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct LogSource {
     log: Log,
     outcomes: Option<Outcomes>,
     markers: Option<Box<Markers>>,
+}
+
+impl std::fmt::Debug for LogSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogSource").field("log", &self.log).finish_non_exhaustive()
+    }
 }
 
 /// What is known about the transactions between the reader and the next loss.

@@ -12,8 +12,7 @@ use crate::Isolation;
 /// # Examples
 ///
 /// ```
-/// use alluvium_log::{Isolation, ReadOptions};
-/// use alluvium_record_format::Offset;
+/// use alluvium_log::{Isolation, Offset, ReadOptions};
 ///
 /// let options = ReadOptions::new().offsets(Offset::new(7)..).isolation(Isolation::TxnCommitted);
 /// ```
@@ -57,17 +56,8 @@ impl ReadOptions {
 
     /// Sets the offset range. An explicit start must be inside the log or at its end.
     pub fn offsets(self, range: impl RangeBounds<Offset>) -> Self {
-        let start = match range.start_bound() {
-            Bound::Included(start) => Some(*start),
-            Bound::Excluded(start) => Some(after(*start)),
-            Bound::Unbounded => None,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(end) => after(*end),
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => Offset::MAX,
-        };
-        Self { start, end, ..self }
+        let (start, end) = bounds_of(range);
+        Self { start, end: end.unwrap_or(Offset::MAX), ..self }
     }
 
     /// Starts at the first record with a timestamp at or after `time`, using the time index.
@@ -146,6 +136,21 @@ impl Default for ReadOptions {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// Returns the inclusive start and the exclusive end of a range.
+pub(crate) fn bounds_of(range: impl RangeBounds<Offset>) -> (Option<Offset>, Option<Offset>) {
+    let start = match range.start_bound() {
+        Bound::Included(start) => Some(*start),
+        Bound::Excluded(start) => Some(after(*start)),
+        Bound::Unbounded => None,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => Some(after(*end)),
+        Bound::Excluded(end) => Some(*end),
+        Bound::Unbounded => None,
+    };
+    (start, end)
 }
 
 /// Returns the next offset.

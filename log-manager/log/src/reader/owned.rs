@@ -14,13 +14,21 @@ const QUEUE_BYTES: usize = 32 << 20;
 ///
 /// The iterator is not fused: after `None`, it returns the records appended since. An error is
 /// followed by one `None`, so that loops end. The call after that retries.
-#[derive(Debug)]
 pub struct OwnedRecords {
     reader: RecordReader,
     queue: VecDeque<OwnedRecord>,
     /// The error that follows the queued records.
     error: Option<ReadError>,
     failed: bool,
+}
+
+impl std::fmt::Debug for OwnedRecords {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OwnedRecords")
+            .field("reader", &self.reader)
+            .field("buffered", &self.buffered())
+            .finish_non_exhaustive()
+    }
 }
 
 impl OwnedRecords {

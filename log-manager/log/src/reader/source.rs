@@ -85,7 +85,7 @@ pub struct FetchRequest {
 }
 
 /// Consecutive batches from one segment. The reader reuses it for every fetch.
-#[derive(Debug, Default)]
+#[derive(Default)]
 #[non_exhaustive]
 #[expect(clippy::partial_pub_fields, reason = "only local segments have a manifest")]
 pub struct Chunk {
@@ -101,6 +101,16 @@ pub struct Chunk {
     pub(super) loss: Option<MissingOffsets>,
     /// The offset from which a gap between two batches can be a loss.
     pub(super) gapless_from: Option<Offset>,
+}
+
+impl std::fmt::Debug for Chunk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Chunk")
+            .field("path", &self.path)
+            .field("position", &self.position)
+            .field("size_bytes", &self.bytes.len())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Chunk {

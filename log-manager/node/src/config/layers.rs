@@ -117,6 +117,7 @@ impl LogConfig {
 
     /// Returns whether the config asks for nothing but `defaults`: it names no key, or is built on
     /// them and overrides none.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_reset(&self, defaults: &Self) -> bool {
         self.is_empty()
@@ -138,6 +139,7 @@ impl LogConfig {
     /// Returns a copy whose unnamed keys reset those of a log, unless that would delete more.
     ///
     /// [`BrokerConfig::log_defaults`](super::BrokerConfig::log_defaults) returns such a config.
+    #[doc(hidden)]
     #[must_use]
     pub fn as_defaults(&self) -> Self {
         self.inheriting(|key| self.names(key)).edited(|it| it.named.resets_others = true)
@@ -147,6 +149,7 @@ impl LogConfig {
     ///
     /// The policy has `delete` only if both have it. Otherwise a retention limit that is named
     /// later would take effect.
+    #[doc(hidden)]
     #[must_use]
     pub fn keeping(&self, other: &Self) -> Self {
         let longer = |limit: fn(&Self) -> Option<u64>| {
@@ -171,6 +174,7 @@ impl LogConfig {
 
     /// Returns the config of a partition that has stored none, although `sibling` of the same topic
     /// has. A standalone log can have stored that for itself only, so existing records are kept.
+    #[doc(hidden)]
     #[must_use]
     pub fn following(&self, sibling: &Self, has_records: bool) -> Self {
         if has_records && !sibling.deletes_like(self) {
@@ -181,12 +185,14 @@ impl LogConfig {
     }
 
     /// Returns whether the caller set the cleanup policy or a retention limit.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_explicit_retention(&self) -> bool {
         self.names(POLICY) || LIMITS.iter().any(|key| self.names(key))
     }
 
     /// Returns the keys of the retention limits that are copies of a default.
+    #[doc(hidden)]
     pub fn inherited_limits(&self) -> impl Iterator<Item = &'static str> {
         LIMITS.into_iter().filter(|key| self.inherits(key))
     }

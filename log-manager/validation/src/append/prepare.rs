@@ -60,6 +60,15 @@ enum Bytes<'a> {
     Built(Vec<u8>),
 }
 
+impl Bytes<'_> {
+    fn as_mut(&mut self) -> &mut [u8] {
+        match self {
+            Self::Sent(bytes, _) => bytes,
+            Self::Built(bytes) => bytes,
+        }
+    }
+}
+
 impl<'a> Prepared<'a> {
     /// Validates a batch from a client or coordinator and prepares it for the log.
     ///
@@ -129,15 +138,23 @@ impl<'a> Prepared<'a> {
     /// The batch has already been validated, so an error indicates a bug in this crate.
     pub fn assign(&mut self, next_offset: Offset) -> Result<Batch<'_>, ValidationError> {
         let last = next_offset.get().wrapping_add(i64::from(self.offset_count)).wrapping_sub(1);
-        let bytes = match &mut self.bytes {
-            Bytes::Sent(bytes, _) => bytes,
-            Bytes::Built(bytes) => bytes.as_mut_slice(),
-        };
+        let bytes = self.bytes.as_mut();
         let corrupt = |source| ValidationError::Corrupt { source };
         BatchMut::parse(bytes, Position::default())
             .map_err(corrupt)?
             .set_last_offset(Offset::new(last));
         Batch::parse(bytes, Position::default()).map_err(corrupt)
+    }
+
+    /// Replaces the leader epoch, which the CRC does not cover.
+    ///
+    /// # Errors
+    ///
+    /// See [`assign`](Self::assign).
+    pub fn set_leader_epoch(&mut self, epoch: LeaderEpoch) -> Result<(), ValidationError> {
+        let batch = BatchMut::parse(self.bytes.as_mut(), Position::default());
+        batch.map_err(|source| ValidationError::Corrupt { source })?.set_leader_epoch(Some(epoch));
+        Ok(())
     }
 
     /// Undoes the edits to the caller's buffer, so that a failed append can be retried with it.

@@ -112,6 +112,7 @@ impl Log {
     /// # Errors
     ///
     /// See [`flush`](Self::flush).
+    #[doc(hidden)]
     #[deprecated(since = "0.2.1", note = "use `commit_through(last_offset)` or `commit_all()`")]
     pub fn commit(&self, offset: Offset) -> Result<Offset, LogError> {
         self.shared.commit(offset.min(self.log_end_offset()))
@@ -155,6 +156,7 @@ impl Log {
     /// # Errors
     ///
     /// See [`flush`](Self::flush).
+    #[doc(hidden)]
     pub fn prepare_commit(&self) -> Result<(), LogError> {
         let shared = &*self.shared;
         if shared.flusher.commits.is_prepared() {

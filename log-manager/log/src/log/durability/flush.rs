@@ -53,6 +53,7 @@ impl Log {
     /// # Errors
     ///
     /// See [`flush`](Self::flush).
+    #[doc(hidden)]
     pub fn flush_if_due(&self) -> Result<bool, LogError> {
         let shared = &self.shared;
         let now = shared.clock.monotonic_ms();

@@ -71,6 +71,7 @@ pub(super) fn bytes_past(
 /// # Restart time
 impl Log {
     /// Returns an estimate of the bytes that recovery would scan after a crash now.
+    #[doc(hidden)]
     #[must_use]
     pub fn recovery_bytes(&self) -> u64 {
         let (backlog, segments) = (&self.shared.flusher.backlog, self.shared.segments());
@@ -91,6 +92,7 @@ impl Log {
     ///
     /// Fails like [`flush`](Self::flush). Returns `File` if the point cannot be stored, which
     /// leaves the log online.
+    #[doc(hidden)]
     pub fn advance_resume_point(&self) -> Result<bool, LogError> {
         self.shared.advance_resume_point()
     }

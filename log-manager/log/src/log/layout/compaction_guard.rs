@@ -21,7 +21,7 @@ pub trait CompactionGuard: fmt::Debug + Send + Sync {
     fn may_remove_tombstones(&self, last_offset: Offset, bytes: u64) -> bool;
 
     /// Returns the offset after the last batch whose tombstones this guard has let the cleaner
-    /// remove, if it tracks that. Each swap stores it for [`Log::tombstones_kept_from`].
+    /// remove, if it tracks that. Each swap stores it for `Log::tombstones_kept_from`.
     fn tombstones_removed_below(&self) -> Option<Offset> {
         None
     }
@@ -40,6 +40,7 @@ impl Log {
     }
 
     /// Returns the guard, unless there is none or it has been dropped.
+    #[doc(hidden)]
     #[must_use]
     pub fn compaction_guard(&self) -> Option<Arc<dyn CompactionGuard>> {
         self.shared.compaction_guard()
@@ -47,6 +48,7 @@ impl Log {
 
     /// Returns the offset from which compaction has removed no expired tombstone. After a run
     /// without a guard that tracks them, that is the end of the compacted range.
+    #[doc(hidden)]
     #[must_use]
     pub fn tombstones_kept_from(&self) -> Offset {
         self.shared.tombstones_kept_from()

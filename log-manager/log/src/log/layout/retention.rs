@@ -50,11 +50,13 @@ impl Log {
     /// # Errors
     ///
     /// See [`delete_old_segments`](Self::delete_old_segments).
+    #[doc(hidden)]
     pub fn delete_segments_below_start(&self) -> Result<usize, LogError> {
         self.apply_retention(&[RetentionRule::LogStart], &self.config(), None)
     }
 
     /// Returns whether [`delete_segments_below_start`](Self::delete_segments_below_start) has work.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_segment_below_start(&self) -> bool {
         self.shared.has_segment_below_start()

@@ -19,6 +19,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`delete_old_segments`](Self::delete_old_segments).
+    #[doc(hidden)]
     pub fn delete_uploaded_segments(&self, uploaded: Offset) -> Result<usize, LogError> {
         let (shared, Some(local)) = (&self.shared, self.local_retention()) else { return Ok(0) };
         let deleted = self.apply_retention(LOCAL_RULES, &local, Some(uploaded))?;
@@ -37,6 +38,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Segment` if timestamps cannot be read.
+    #[doc(hidden)]
     pub fn local_retention_end(&self, uploaded: Offset) -> Result<Offset, LogError> {
         let (shared, mut kept) = (&self.shared, self.shared.owned_segments());
         let state = shared.retention_state(Some(uploaded));
@@ -66,6 +68,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`increment_log_start_offset`](Self::increment_log_start_offset).
+    #[doc(hidden)]
     pub fn disable_tiering(&self) -> Result<(), LogError> {
         self.shared.config.make_local();
         drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
@@ -86,6 +89,7 @@ impl Log {
     ///
     /// Fails like [`truncate_fully_and_start_at`](Self::truncate_fully_and_start_at).
     /// Returns `Directory` and changes nothing if the snapshot is invalid.
+    #[doc(hidden)]
     pub fn restart_from_remote(
         &self,
         offset: Offset,

@@ -30,9 +30,11 @@ impl Log {
     /// Shuts the log down cleanly: trims the active segment, flushes, and writes a producer
     /// snapshot.
     ///
-    /// Slices already returned by reads stay valid; later operations fail. Files awaiting deletion
-    /// are deleted after the next open. Waits for running background tasks, so the directory lock
-    /// is released as soon as all clones and slices are dropped.
+    /// Slices already returned by reads stay valid, and each [`tail`](Self::tail) ends after the
+    /// last record. Later operations fail. Files awaiting deletion are deleted after the next open.
+    ///
+    /// To reopen the log, first drop all of its clones, readers, tails and slices. They keep the
+    /// directory locked.
     ///
     /// Source: `UnifiedLog.close` after `prepareForClose` in Kafka.
     ///
@@ -69,7 +71,7 @@ impl Log {
         shared.tasks.release_deletions();
         shared.resolve_commits();
         shared.tasks.in_flight().refuse_and_wait();
-        shared.notifier.notify();
+        shared.notify_end();
         shared.tasks.background().release();
         *shared.lifecycle.owner.lock() = None;
         Ok(sealed)
@@ -102,6 +104,7 @@ impl Log {
     /// Closes the log without writing, trimming or syncing, in preparation for deleting it.
     ///
     /// Preallocated space stays allocated. Waits for segment renames in progress.
+    #[doc(hidden)]
     pub fn abandon(&self) {
         self.abandon_at_once();
         self.shared.settle_layout();
@@ -144,12 +147,13 @@ impl Log {
     pub fn abandon_at_once(&self) {
         let shared = &*self.shared;
         shared.lifecycle.is_closed.store(true, Ordering::Release);
+        shared.lifecycle.is_abandoned.store(true, Ordering::Release);
         shared.lifecycle.require_recovery();
         shared.lock_writer().discard_active();
         shared.tasks.release_deletions();
         shared.resolve_commits();
         shared.tasks.in_flight().refuse();
-        shared.notifier.notify();
+        shared.notify_end();
     }
 }
 
@@ -223,6 +227,7 @@ pub(crate) struct DropGuard(pub(super) Arc<Shared>);
 
 impl Drop for DropGuard {
     fn drop(&mut self) {
+        self.0.notify_end();
         if self.0.lifecycle.is_detached.load(Ordering::Acquire) {
             return;
         }
@@ -232,11 +237,5 @@ impl Drop for DropGuard {
             // A failure is logged when it takes the directory offline.
             drop(self.0.save_state());
         }
-    }
-}
-
-impl std::fmt::Debug for DropGuard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("DropGuard")
     }
 }

@@ -37,6 +37,9 @@ impl Log {
     /// Restores the recovery point, log start offset and high watermark. A cleanly closed log is
     /// not rescanned. [`load_report`](Self::load_report) lists any repairs and quarantined data.
     ///
+    /// A new log counts as replicated. Without replicas, use [`options`](Self::options) to declare
+    /// [`Copies::Sole`].
+    ///
     /// # Errors
     ///
     /// See [`LogOptions::open`].
@@ -45,19 +48,25 @@ impl Log {
     }
 
     /// Publishes the read bounds of a loaded log, and starts its deferred work.
-    fn publish(shared: Arc<Shared>, state: LogState, effects: Effects) -> Self {
+    fn publish(shared: &Arc<Shared>, state: LogState, effects: Effects) -> Self {
         let mut writer = shared.writer.lock();
         match state.high_watermark {
-            Some(offset) => drop(writer.set_high_watermark(&shared, offset)),
-            None => writer.publish_first_unstable(&shared),
+            Some(offset) => drop(writer.set_high_watermark(shared, offset)),
+            None => writer.publish_first_unstable(shared),
         }
         drop(writer);
-        effects.run(&shared);
+        effects.run(shared);
+        Self { guard: Some(Arc::new(DropGuard(Arc::clone(shared)))), ..Self::borrowing(shared) }
+    }
+
+    /// Returns a handle that does not count as a clone, for a task or a tail.
+    pub(in crate::log) fn borrowing(shared: &Arc<Shared>) -> Self {
         Self {
-            _guard: Arc::new(DropGuard(Arc::clone(&shared))),
-            shared,
+            shared: Arc::clone(shared),
+            guard: None,
             is_unhosted: false,
             defers_syncs: false,
+            reads_after_close: false,
         }
     }
 
@@ -253,6 +262,7 @@ impl LogOptions {
             dir,
             clock: self.clock,
             copies: self.copies.unwrap_or_default(),
+            is_in_store: OnceLock::new(),
             load_report,
             health,
             host: OnceLock::new(),
@@ -268,7 +278,7 @@ impl LogOptions {
             gaps,
             lag_start,
         });
-        Ok(Log::publish(shared, state, effects))
+        Ok(Log::publish(&shared, state, effects))
     }
 }
 

@@ -24,6 +24,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns the failure to read a file.
+    #[doc(hidden)]
     pub fn check_segments(
         &self,
         offsets: Range<Offset>,
@@ -34,12 +35,14 @@ impl Log {
 
     /// Returns the first range in `offsets` that has failed a
     /// [segment check](Self::check_segments). Performs no I/O.
+    #[doc(hidden)]
     #[must_use]
     pub fn known_loss(&self, offsets: Range<Offset>) -> Option<MissingOffsets> {
         self.shared.known_losses(offsets).into_iter().next()
     }
 
     /// Remembers that a read has found `offsets` corrupt, until they are truncated.
+    #[doc(hidden)]
     pub fn note_corrupt(&self, offsets: Range<Offset>) {
         let corrupt = &mut self.shared.gaps.current.lock().corrupt;
         if corrupt.len() < MAX_CORRUPT && !corrupt.contains(&offsets) {
@@ -48,6 +51,7 @@ impl Log {
     }
 
     /// Returns the ranges that recovery or [a read](Self::note_corrupt) has found corrupt.
+    #[doc(hidden)]
     #[must_use]
     pub fn corrupt_offsets(&self) -> Vec<Range<Offset>> {
         self.shared.gaps.current.lock().corrupt.clone()

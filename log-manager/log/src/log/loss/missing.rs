@@ -45,12 +45,14 @@ impl Log {
     /// Returns the losses that were evident when the log was opened, including unflushed records.
     ///
     /// Opening does not read every segment. [`missing_offsets`](Self::missing_offsets) does.
+    #[doc(hidden)]
     #[must_use]
     pub fn missing_at_open(&self) -> &[MissingOffsets] {
         self.shared.gaps.found_at_open.get().map_or(&[], Vec::as_slice)
     }
 
     /// Returns the loss that ends at the log start offset, if the first segments were lost.
+    #[doc(hidden)]
     #[must_use]
     pub fn missing_start(&self) -> Option<MissingOffsets> {
         let current = self.shared.gaps.current.lock();
@@ -84,6 +86,7 @@ impl Log {
     }
 
     /// Returns whether all of `offsets` has been [accepted](Self::accept_missing) as a gap.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_gap_accepted(&self, offsets: Range<Offset>) -> bool {
         let start = offsets.start;
@@ -91,6 +94,7 @@ impl Log {
     }
 
     /// Returns the first offset at or after `offset` that has not been accepted as a gap.
+    #[doc(hidden)]
     #[must_use]
     pub fn accepted_until(&self, offset: Offset) -> Offset {
         let rest = self.shared.gaps.current.lock().ledger.unaccepted(offset..Offset::MAX, offset);
@@ -104,6 +108,7 @@ impl Log {
     }
 
     /// Returns whether recovery keeps corruption, as it does for [`Copies::Sole`].
+    #[doc(hidden)]
     #[must_use]
     #[deprecated(since = "0.2.1", note = "use `copies().is_sole()`")]
     pub fn keeps_corruption(&self) -> bool {
@@ -115,6 +120,7 @@ impl Log {
     ///
     /// This reveals a lost first segment under any retention config, and lost segments that the
     /// cleaner has not reached. It costs one `fdatasync` per retention pass that deletes segments.
+    #[doc(hidden)]
     pub fn track_start(&self) {
         let shared = &*self.shared;
         let layout = shared.layout.lock();
@@ -142,6 +148,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns `File` if a file cannot be read or written.
+    #[doc(hidden)]
     pub fn copy_gap_evidence(&self, view: &CleaningView, dir: &Path) -> Result<(), LogError> {
         let (shared, io) = (&*self.shared, self.shared.dir.io());
         let current = shared.gaps.current.lock();
@@ -175,6 +182,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns the failure to read a file.
+    #[doc(hidden)]
     pub fn missing_in_remote_gap(
         &self,
         gap: Range<Offset>,
@@ -236,9 +244,22 @@ impl Log {
 
     /// Returns the first loss after `offset`. Searches the log only on the first call.
     pub(crate) fn missing_after(&self, offset: Offset) -> Result<Option<MissingOffsets>, LogError> {
+        Ok(self.known_between()?.iter().find(|missing| missing.offsets.start > offset).cloned())
+    }
+
+    /// Returns a loss that overlaps `offsets`. Searches the log only on the first call.
+    pub(crate) fn missing_in(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        let (between, inside) = (self.known_between()?, self.known_loss(offsets.clone()));
+        let mut all = self.missing_start().into_iter().chain(between.iter().cloned()).chain(inside);
+        Ok(all.find(|it| it.offsets.start.max(offsets.start) < it.offsets.end.min(offsets.end)))
+    }
+
+    fn known_between(&self) -> Result<Arc<[MissingOffsets]>, LogError> {
         let known = self.shared.gaps.current.lock().known.clone();
-        let known = known.map_or_else(|| self.shared.missing_between(), Ok)?;
-        Ok(known.iter().find(|missing| missing.offsets.start > offset).cloned())
+        known.map_or_else(|| self.shared.missing_between(), Ok)
     }
 
     /// Returns the offset of each producer's last transaction marker in the segments of `offsets`.

@@ -55,6 +55,7 @@ impl Log {
     ///
     /// Also returns the shortage that prevents storing the offset. The log start offset is then
     /// unchanged, but can still move if the process crashes.
+    #[doc(hidden)]
     pub fn commit_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
         let shared = &self.shared;
         if !shared.is_hosted() {

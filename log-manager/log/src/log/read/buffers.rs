@@ -11,7 +11,7 @@ use super::fetch::{AbortedTransaction, Isolation};
 use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, offset_after};
 
 /// The result of [`Log::read_bytes`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FetchedBytes {
     /// Complete record batches. The first may begin before the requested offset.
@@ -20,6 +20,15 @@ pub struct FetchedBytes {
     pub next_offset: Offset,
     /// See [`Fetched::aborted`](crate::Fetched::aborted).
     pub aborted: Option<Vec<AbortedTransaction>>,
+}
+
+impl std::fmt::Debug for FetchedBytes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FetchedBytes")
+            .field("size_bytes", &self.records.len())
+            .field("next_offset", &self.next_offset)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Log {

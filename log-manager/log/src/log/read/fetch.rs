@@ -106,7 +106,7 @@ impl Log {
         min_one_message: bool,
     ) -> Result<Fetched, LogError> {
         let shared = &*self.shared;
-        shared.check_open()?;
+        if self.reads_after_close { shared.check_not_abandoned() } else { shared.check_open() }?;
         let limits = Limits { max_bytes, min_one_message, isolation };
         shared.with_segments(|segments| {
             shared.check_log_start(start)?;
@@ -115,6 +115,7 @@ impl Log {
     }
 
     /// Returns the offset below which a read with `isolation` sees records.
+    #[doc(hidden)]
     #[must_use]
     pub fn visible_end_offset(&self, isolation: Isolation) -> Offset {
         match isolation {
@@ -207,7 +208,7 @@ impl Shared {
     /// Source: `LocalLog.convertToOffsetMetadataOrThrow` in Kafka.
     pub(crate) fn locate(&self, offset: Offset) -> Result<LogPosition, LogError> {
         self.check_log_start(offset)?;
-        self.locate_in(&self.segments(), offset)
+        self.with_segments(|segments| self.locate_in(segments, offset))
     }
 
     fn locate_in(&self, segments: &SegmentList, offset: Offset) -> Result<LogPosition, LogError> {
@@ -226,7 +227,7 @@ impl Shared {
     }
 
     /// Returns the segments starting with the one that may contain `offset`.
-    fn reachable<'s>(
+    pub(super) fn reachable<'s>(
         &self,
         segments: &'s SegmentList,
         offset: Offset,

@@ -29,6 +29,7 @@ impl Log {
     ///
     /// Exceeds the [log start offset](Self::log_start_offset) if older segments are in remote
     /// storage.
+    #[doc(hidden)]
     #[must_use]
     pub fn local_log_start_offset(&self) -> Offset {
         self.shared.local_log_start()
@@ -59,6 +60,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline`.
+    #[doc(hidden)]
     pub fn check_open(&self) -> Result<(), LogError> {
         self.shared.check_open()
     }
@@ -71,6 +73,7 @@ impl Log {
     }
 
     /// Returns the number of segments, including the active one.
+    #[doc(hidden)]
     #[must_use]
     pub fn segment_count(&self) -> usize {
         self.shared.segments().len()

@@ -102,6 +102,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline`, or the shortage that kept a file from being unlinked.
+    #[doc(hidden)]
     pub fn delete_pending_files(&self) -> Result<(), LogError> {
         let shared = &self.shared;
         let _running = shared.tasks.in_flight().begin();

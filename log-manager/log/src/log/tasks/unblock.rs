@@ -84,12 +84,14 @@ impl Log {
     }
 
     /// Returns the owner of the blocking work on the log's disk.
+    #[doc(hidden)]
     #[must_use]
     pub fn disk(&self) -> &Disk {
         self.shared.tasks.disk()
     }
 
     /// Returns the lane for a blocking append: [`Lane::Commit`] if the log's appends can sync.
+    #[doc(hidden)]
     #[must_use]
     pub fn append_lane(&self) -> Lane {
         let flushes = self.shared.config.load().flush_messages() < i64::MAX.unsigned_abs();

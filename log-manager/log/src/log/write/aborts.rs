@@ -16,6 +16,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed`, `Offline`, or the failure to write the index.
+    #[doc(hidden)]
     pub fn index_aborts(&self) -> Result<(), LogError> {
         let shared = &*self.shared;
         let mut writer = shared.writer.lock();

@@ -8,9 +8,7 @@ use alluvium_platform::blocking;
 use alluvium_record_format::{Batch, Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery as recovery;
 use alluvium_recovery::ProducerError::OutOfOrderSequence;
-use alluvium_recovery::{
-    AppendRequest, BatchPlace, PreparedAppend, ProducerBatch, VerificationGuard,
-};
+use alluvium_recovery::{AppendRequest, BatchPlace, PreparedAppend, ProducerBatch};
 use alluvium_segment::SegmentError;
 use alluvium_validation::{
     AppendOrigin, LeaderAppend, Prepared, ValidationError, analyze_replicated, require_complete,
@@ -18,105 +16,9 @@ use alluvium_validation::{
 
 use super::Writer;
 use super::epochs::check_epoch;
+use super::request::{Appended, LeaderRequest};
 use crate::log::{AppendError, Effects, Log, LogError, Shared, schedule_flush};
 use crate::sync::MutexGuard;
-
-/// The leader epoch and origin of a leader append.
-#[derive(Clone, Copy, Debug)]
-#[must_use]
-pub struct LeaderRequest {
-    leader_epoch: LeaderEpoch,
-    origin: AppendOrigin,
-    transaction_version: Option<i16>,
-    verification_guard: Option<VerificationGuard>,
-    ignores_partial_batch: bool,
-    searches_retries: bool,
-}
-
-impl LeaderRequest {
-    /// Creates a request for a client append in `leader_epoch`.
-    pub const fn new(leader_epoch: LeaderEpoch) -> Self {
-        Self {
-            leader_epoch,
-            origin: AppendOrigin::Client,
-            transaction_version: None,
-            verification_guard: None,
-            ignores_partial_batch: false,
-            searches_retries: true,
-        }
-    }
-
-    /// Marks the append as a coordinator's, using the given transaction protocol version.
-    pub const fn coordinator(mut self, transaction_version: i16) -> Self {
-        self.origin = AppendOrigin::Coordinator;
-        self.transaction_version = Some(transaction_version);
-        self
-    }
-
-    /// Ignores bytes after the last complete batch, as Kafka does. By default they fail the append.
-    pub const fn ignore_partial_batch(mut self) -> Self {
-        self.ignores_partial_batch = true;
-        self
-    }
-
-    /// Recognizes a retry only from the producer state, as Kafka does. After a restart, that covers
-    /// one batch instead of five. By default the log searches its segments for the others.
-    pub const fn without_retry_search(mut self) -> Self {
-        self.searches_retries = false;
-        self
-    }
-
-    /// Sets the guard returned by [`Log::start_verification`].
-    pub const fn verification_guard(mut self, guard: VerificationGuard) -> Self {
-        self.verification_guard = Some(guard);
-        self
-    }
-}
-
-/// The result of an append.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-#[doc(alias = "LogAppendInfo")]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct Appended {
-    /// The offset of the first record, or `None` if nothing was appended.
-    pub first_offset: Option<Offset>,
-    /// The offset of the last record, or `None` if nothing was appended.
-    pub last_offset: Option<Offset>,
-    /// The largest record timestamp.
-    pub max_timestamp: Option<Timestamp>,
-    /// The timestamp assigned under `LogAppendTime`. For a duplicate, the original's timestamp.
-    pub log_append_time: Option<Timestamp>,
-    /// Whether this was a retry of an earlier append, in which case nothing was written.
-    pub is_duplicate: bool,
-    /// The offset below which everything was durable when the append returned.
-    pub durable_offset: Offset,
-}
-
-impl Appended {
-    /// Returns the original offsets for a duplicate append.
-    fn duplicate_of(self, first: &recovery::BatchMetadata) -> Self {
-        Self {
-            first_offset: Some(first.first_offset()),
-            last_offset: Some(first.last_offset),
-            log_append_time: Some(first.timestamp),
-            is_duplicate: true,
-            ..self
-        }
-    }
-
-    /// Returns the result for input without a complete batch.
-    fn nothing(shared: &Shared) -> Self {
-        Self {
-            first_offset: None,
-            last_offset: None,
-            max_timestamp: None,
-            log_append_time: None,
-            is_duplicate: false,
-            durable_offset: shared.flusher.commits().durable(),
-        }
-    }
-}
 
 impl Log {
     /// Validates a batch from a client or coordinator, assigns offsets and appends it.
@@ -180,6 +82,11 @@ impl Log {
         let mut writer = self.lock_for_append(size_bytes)?;
         let next_offset = shared.log_end();
         let last_offset = last_of(next_offset, prepared.offset_count().into())?;
+        if request.continues_epoch
+            && let Some(latest) = writer.epochs.latest()
+        {
+            prepared.set_leader_epoch(latest.epoch)?;
+        }
         let batch = prepared.assign(next_offset)?;
         let incoming = Incoming {
             bytes: batch.bytes(),
@@ -356,13 +263,6 @@ impl Log {
         }
         let durable_offset = self.shared.commit_append(appended.last_offset)?;
         Ok(Appended { durable_offset, ..appended })
-    }
-}
-
-impl LeaderRequest {
-    fn producers(&self) -> AppendRequest {
-        let request = AppendRequest::new(self.origin).with_guard(self.verification_guard);
-        self.transaction_version.map_or(request, |it| request.with_transaction_version(it))
     }
 }
 

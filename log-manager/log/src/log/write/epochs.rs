@@ -44,6 +44,7 @@ impl Log {
     }
 
     /// Returns the leader epoch in which `offset` was written.
+    #[doc(hidden)]
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.shared.epochs().epoch_for_offset(offset)

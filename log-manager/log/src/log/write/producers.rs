@@ -52,6 +52,7 @@ impl Log {
     }
 
     /// Returns whether the oldest open transaction is well past the maximum transaction timeout.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_late_transaction(&self) -> bool {
         let now = self.shared.clock.now();
@@ -75,6 +76,7 @@ impl Log {
     }
 
     /// Returns the number of tracked producers.
+    #[doc(hidden)]
     #[must_use]
     pub fn producer_count(&self) -> usize {
         self.shared.writer.lock().producers.producers().len()

@@ -32,6 +32,7 @@ impl Log {
     /// This is a hint: a concurrent append can fill the segment first, and the kernel can throttle
     /// any write. The first call on a reopened segment may read its first batch header and indexes.
     /// Without a resume point, one append reads the batch headers after its last time index entry.
+    #[doc(hidden)]
     #[must_use]
     pub fn append_may_block(&self, batch: &BatchHeader) -> bool {
         let shared = &*self.shared;

@@ -56,6 +56,10 @@ enum Found {
 }
 
 impl Segments {
+    pub(super) fn path(&self) -> &std::path::Path {
+        self.partition.path()
+    }
+
     pub(super) fn open(partition: PartitionPath, uncached: bool) -> Result<Self, ReadError> {
         let (files, state) = (list(partition.path())?, LogState::default());
         let (hints, gaps) = (Vec::new(), DirGaps::new(partition.clone(), None));

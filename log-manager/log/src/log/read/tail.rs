@@ -1,0 +1,84 @@
+//! A blocking iterator that follows a log until it closes.
+
+use alluvium_record_format::Offset;
+
+use crate::log::{Log, LogError};
+use crate::{Isolation, OwnedRecord, OwnedRecords, ReadError, ReadOptions};
+
+impl Log {
+    /// Returns the records from offset `from` on, and blocks for new ones at the end of the log.
+    ///
+    /// The iterator returns what a `read_committed` consumer sees ([`Isolation::TxnCommitted`]).
+    /// It ends once it has returned every such record, and the log has been closed or its last
+    /// clone dropped. The directory stays locked until the iterator ends or is dropped.
+    ///
+    /// Only compaction removes a record before its turn without an error. To wait with a timeout or
+    /// on an async runtime, use [`reader`](Self::reader) with [`changed`](Self::changed).
+    ///
+    /// # Errors
+    ///
+    /// The iterator ends after its first error. To continue, start another tail.
+    ///
+    /// | Error | Cause |
+    /// |---|---|
+    /// | `OutOfRange` | Retention has deleted the next record, or `from` is past the log end |
+    /// | `Truncated` | A truncation has deleted a record that the iterator has returned |
+    /// | `Missing`, `Corrupt` | The next record is lost |
+    /// | `Log` | The disk has failed, or the log was deleted with unread records |
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_log::{Copies, Log, SimpleRecord};
+    ///
+    /// let disk = tempfile::tempdir()?;
+    /// let log = Log::options().copies(Copies::Sole).open(disk.path().join("orders-0"))?;
+    /// let tail = log.tail(log.log_start_offset());
+    /// let consumer = std::thread::spawn(move || tail.collect::<Result<Vec<_>, _>>());
+    ///
+    /// log.append_records(&[SimpleRecord::new().value(b"placed")])?;
+    /// log.close()?;
+    /// assert_eq!(consumer.join().unwrap()?.len(), 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias = "follow", alias = "subscribe")]
+    pub fn tail(
+        &self,
+        from: Offset,
+    ) -> impl Iterator<Item = Result<OwnedRecord, ReadError>> + Send + use<> {
+        let log = Self { reads_after_close: true, ..Self::borrowing(&self.shared) };
+        let options = ReadOptions::new().offsets(from..).isolation(Isolation::TxnCommitted);
+        let mut tail = Some(Tail { records: log.reader(options).into_iter(), log });
+        std::iter::from_fn(move || {
+            let next = tail.as_mut()?.wait_for_next();
+            if !matches!(next, Some(Ok(_))) {
+                tail = None;
+            }
+            next
+        })
+    }
+}
+
+struct Tail {
+    log: Log,
+    records: OwnedRecords,
+}
+
+impl Tail {
+    fn wait_for_next(&mut self) -> Option<Result<OwnedRecord, ReadError>> {
+        loop {
+            let (seen, is_final) = (self.log.version(), self.log.shared.lifecycle.has_ended());
+            match self.records.next() {
+                Some(Err(ReadError::Log(LogError::Closed { .. }))) if self.is_at_end() => {
+                    return None;
+                }
+                None if !is_final => _ = self.log.wait_for_change(seen, None),
+                next => return next,
+            }
+        }
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.records.next_offset() == Some(self.log.last_stable_offset())
+    }
+}

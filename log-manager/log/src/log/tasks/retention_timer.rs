@@ -1,0 +1,76 @@
+//! Periodic retention for a log without a manager.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::effects::task_of;
+use crate::log::{Log, Shared};
+use crate::{Background, trace};
+
+thread_local! {
+    /// Set while this thread starts a timer, to detect an executor that ignores the delay.
+    static IS_SUBMITTING: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Log {
+    /// Applies [retention](Self::delete_old_segments) every `every_ms` milliseconds, until the log
+    /// is closed or dropped. Another call replaces the interval.
+    ///
+    /// **Kafka's default `retention.ms` is seven days**, and it also applies with a size limit.
+    /// Retention deletes whole segments, so `segment.bytes` and `segment.ms` set its precision.
+    ///
+    /// The passes run on the log's [`Background`] executor, which must obey delays. A pass that
+    /// meets a compaction is left to the next pass or compaction. The next pass also retries a
+    /// failure, which [`tasks`](Self::tasks) shows meanwhile. For the logs of a `LogManager`, call
+    /// its `tick_in_background` instead.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_log::{Copies, Log, LogConfig};
+    ///
+    /// let disk = tempfile::tempdir()?;
+    /// let config = LogConfig::builder().retention_ms(Some(3_600_000)).build()?;
+    /// let log = Log::options().config(config).copies(Copies::Sole).open(disk.path().join("a-0"))?;
+    /// log.retain_in_background(60_000);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn retain_in_background(&self, every_ms: u64) {
+        let timer = self.shared.tasks.retention_timers.fetch_add(1, Ordering::AcqRel) + 1;
+        // Without a delay, a `TaskQueue` would never run out of due tasks.
+        schedule(&self.shared, timer, every_ms.max(1));
+    }
+
+    /// Runs a pass that is due. The caller holds the [cleaning lock](Self::lock_for_cleaning).
+    ///
+    /// Without this call, successive compactions would keep the timer from ever getting that lock.
+    #[doc(hidden)]
+    pub fn retain_if_due(&self) {
+        if self.shared.tasks.is_retention_due.swap(false, Ordering::AcqRel) {
+            // The log records a failure.
+            drop(self.delete_old_segments());
+        }
+    }
+}
+
+fn schedule(shared: &Arc<Shared>, timer: u64, every_ms: u64) {
+    if IS_SUBMITTING.replace(true) {
+        return trace::warn!(log = shared.name(), "the executor has no timers; retention stops");
+    }
+    let work = move |shared: &Arc<Shared>| {
+        if shared.tasks.retention_timers.load(Ordering::Acquire) != timer {
+            return;
+        }
+        shared.tasks.is_retention_due.store(true, Ordering::Release);
+        // Deleting the segments of a compaction would fail it, and a wait would block the executor.
+        if let Some(_no_compaction) = shared.layout.try_lock_cleaning() {
+            Log::borrowing(shared).retain_if_due();
+        }
+        if shared.check_open().is_ok() {
+            schedule(shared, timer, every_ms);
+        }
+    };
+    shared.tasks.background.after(every_ms, task_of(shared, "apply retention", work));
+    IS_SUBMITTING.set(false);
+}
