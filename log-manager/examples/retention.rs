@@ -1,31 +1,29 @@
-//! Keeps the last hour of a log, and remembers that setting across a restart.
+//! Follows a log while retention keeps its last hour.
 
-use alluvium_log_manager::{BrokerConfig, LeaderRequest, LogManager, NewLog, TopicPartition};
-use alluvium_record_format::{
-    BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp,
-};
+use std::time::Duration;
+
+use alluvium_log_manager::{Copies, Log, LogConfig, SimpleRecord, Timestamp};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let disk = tempfile::tempdir()?;
-    let broker = BrokerConfig::builder().log_dirs(vec![disk.path().into()]).build()?;
-    let readings = TopicPartition::new("readings", 0);
-
-    let manager = LogManager::start(broker.clone())?;
-    manager.alter_topic_config("readings", [("retention.ms", Some("3600000"))])?;
-    let log = manager.get_or_create(&readings, &NewLog::new())?;
+    let config = LogConfig::from_properties([("retention.ms", "3600000")])?;
+    let log = Log::options().config(config).copies(Copies::Sole).open(disk.path().join("temp"))?;
     for age_minutes in [120, 90, 30] {
         let time = Timestamp::new(log.now().get() - age_minutes * 60_000);
-        let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-        batch.append(&SimpleRecord::new().timestamp(time).value(b"21.5"))?;
-        log.append_as_leader(batch.finish_mut()?, LeaderRequest::new(LeaderEpoch::new(0)))?;
+        log.append_records(&[SimpleRecord::new().timestamp(time).value(b"21.5")])?;
         log.roll()?;
     }
-    log.advance_high_watermark()?;
-    manager.stop(None)?;
-    drop(log);
 
-    let manager = LogManager::start(broker)?;
-    assert_eq!(manager.log(&readings)?.delete_old_segments()?, 2);
-    manager.stop(None)?;
+    log.retain_in_background(10);
+    while log.log_start_offset().get() < 2 {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+
+    // The tail returns the last reading and the next one, and ends with the log.
+    let tail = log.tail(log.log_start_offset());
+    let consumer = std::thread::spawn(move || tail.collect::<Result<Vec<_>, _>>());
+    log.append_records(&[SimpleRecord::new().value(b"22.0")])?;
+    log.close()?;
+    assert_eq!(consumer.join().expect("the consumer does not panic")?.len(), 2);
     Ok(())
 }

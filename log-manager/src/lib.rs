@@ -7,57 +7,117 @@ mod gate;
 mod manager;
 pub mod metrics;
 
-// The lower crates, and their types that appear in this API.
 #[doc(inline)]
 pub use alluvium_log::{
-    AbortFilter, AbortedTransaction, AppendError, Appended, Background, BatchMeta, BatchRecords,
-    Changed, CheckpointKeeper, Chunk, CleaningView, Clock, Closed, Committed, DirHealth, Disk,
-    DiskCall, Durability, FetchRequest, Fetched, FetchedBytes, FoundOffset, Inline, Isolation,
-    Lane, LeaderRequest, Log, LogError, LogOptions, LogPosition, LogSource, LogState, LogVersion,
-    ManualClock, MissingOffsets, OffsetKeeper, OffsetQuery, OwnedRecord, OwnedRecords, Place,
-    ReadBatch, ReadError, ReadOptions, RecordDecoder, RecordReader, RecordRef, RecordSource,
-    RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, Scheduler,
-    SegmentFate, ShortagePolicy, SystemClock, Task, TaskBoard, TaskFailure, TaskKind, TaskQueue,
-    TaskStatus, hosting,
+    AppendError, Appended, Durability, Fetched, Isolation, LeaderRequest, Log, LogError,
+    LogOptions, OffsetQuery, OwnedRecord, ReadError, ReadOptions, RecordReader, hosting, read,
+    retention, tasks,
 };
-#[doc(no_inline)]
-pub use alluvium_metadata::{self as metadata, MetadataImage};
 #[doc(inline)]
-pub use alluvium_node::{
-    BrokerConfig, BrokerConfigBuilder, BrokerFile, BrokerLogDirs, BrokerTopics, Checkpoints,
-    CleanupPolicy, ClusterMarker, CompressionType, ConfigError, ConfigSource, ConfigValue, DirKind,
-    Expected, LogConfig, LogConfigBuilder, LogDir, MetadataLog, MetadataProblem, Node, NodeError,
-    NodeKind, NodeOptions, PartitionPath, ServerProperties, StoredConfig, TieringConfig,
-    TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig, UnknownKey, config_def,
-    with_causes,
-};
-#[doc(no_inline)]
-pub use alluvium_record_format::{
-    self as record_format, Batch, BatchBuilder, BatchSettings, BuildError, Codec, Corruption,
-    LeaderEpoch, Offset, Position, ProducerId, SimpleRecord, Timestamp, TimestampType, Uuid,
-};
-#[doc(no_inline)]
-pub use alluvium_recovery::{
-    self as recovery, CheckpointKind, CleanShutdown, Copies, FileError, LoadError, LoadReport,
-    MetaConflict, ProducerEntry, ProducerError, ProducerStateConfig, Progress, QuarantinedFile,
-    ScanConfig, TopicPartition, VerificationGuard, VerificationRequest,
-};
+pub use alluvium_node::{BrokerConfig, LogConfig};
 #[cfg(feature = "repair")]
 #[doc(inline)]
 pub use alluvium_repair::{self as repair, inspect};
+pub use manager::{LogManager, ManagerError, ManagerOptions, NewLog};
+
+// The lower crates, and their types that most programs need.
 #[doc(no_inline)]
-pub use alluvium_segment::{
-    self as segment, DirLock, FilePool, FoundRecord, Io, LockError, PartitionDir, PartitionDirName,
-    Segment, SegmentConfig, SegmentError, SegmentSlice, platform::Shortage, replace::Replacement,
+pub use {
+    alluvium_metadata as metadata,
+    alluvium_record_format::{self as record_format, Header, Offset, SimpleRecord, Timestamp},
+    alluvium_recovery::{self as recovery, Copies, TopicPartition},
+    alluvium_segment::{self as segment, SegmentSlice},
 };
-#[doc(inline)]
-pub use alluvium_validation::{
-    AppendOrigin, ErrorCode, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
-    ValidationError,
-};
-pub use gate::{CleaningGate, NoCleaner};
-pub use manager::{
-    BrokerIdentity, DeferredLog, DirReport, DirStop, LogManager, ManagerError, ManagerOptions,
-    NewLog, ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport,
-    StopReport,
+
+pub mod append {
+    //! Validation and commits of a broker's appends, and Kafka's error codes.
+
+    #[doc(inline)]
+    pub use alluvium_log::Committed;
+    #[doc(inline)]
+    pub use alluvium_validation::{
+        AppendOrigin, ErrorCode, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
+        ValidationError,
+    };
+}
+
+pub mod config {
+    //! Builders, values and errors of topic and broker configs.
+
+    #[doc(inline)]
+    pub use alluvium_node::{
+        BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,
+        LogConfigBuilder, TieringConfig, UnknownKey, config_def,
+    };
+}
+
+pub mod lifecycle {
+    //! The reports of startup and shutdown, and the hooks for a cleaner and a scrubber.
+
+    #[doc(inline)]
+    pub use alluvium_log::Closed;
+
+    pub use crate::gate::{CleaningGate, NoCleaner};
+    pub use crate::manager::{
+        BrokerIdentity, DeferredLog, DirReport, DirStop, ScrubDamage, ScrubDamageKind, ScrubTick,
+        Scrubber, StartProgress, StartReport, StopReport,
+    };
+}
+
+pub mod node {
+    //! Reads a node's directories, identity and stored configs, without opening its logs.
+
+    #[doc(inline)]
+    pub use alluvium_node::{
+        BrokerFile, BrokerLogDirs, BrokerTopics, Checkpoints, ClusterMarker, ConfigSource,
+        ConfigValue, DirKind, LogDir, MetadataLog, MetadataProblem, Node, NodeError, NodeKind,
+        NodeOptions, PartitionPath, ServerProperties, StoredConfig, TieringEvidence, TopicConfig,
+        TopicDefaults, UnknownConfig, with_causes,
+    };
+}
+
+// The released paths of the names in the modules and the lower crates.
+#[doc(hidden)]
+pub use {
+    crate::gate::{CleaningGate, NoCleaner},
+    crate::manager::{
+        BrokerIdentity, DeferredLog, DirReport, DirStop, ScrubDamage, ScrubDamageKind, ScrubTick,
+        Scrubber, StartProgress, StartReport, StopReport,
+    },
+    alluvium_log::{
+        AbortFilter, AbortedTransaction, Background, BatchMeta, BatchRecords, Changed,
+        CheckpointKeeper, Chunk, CleaningView, Clock, Closed, Committed, DirHealth, Disk, DiskCall,
+        FetchRequest, FetchedBytes, FoundOffset, Inline, Lane, LogPosition, LogSource, LogState,
+        LogVersion, ManualClock, MissingOffsets, OffsetKeeper, OwnedRecords, Place, ReadBatch,
+        RecordDecoder, RecordRef, RecordSource, RetentionFinding, RetentionPlan, RetentionRule,
+        RetentionState, RetentionVerdict, Scheduler, SegmentFate, ShortagePolicy, SystemClock,
+        Task, TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
+    },
+    alluvium_metadata::MetadataImage,
+    alluvium_node::{
+        BrokerConfigBuilder, BrokerFile, BrokerLogDirs, BrokerTopics, Checkpoints, CleanupPolicy,
+        ClusterMarker, CompressionType, ConfigError, ConfigSource, ConfigValue, DirKind, Expected,
+        LogConfigBuilder, LogDir, MetadataLog, MetadataProblem, Node, NodeError, NodeKind,
+        NodeOptions, PartitionPath, ServerProperties, StoredConfig, TieringConfig, TieringEvidence,
+        TopicConfig, TopicDefaults, UnknownConfig, UnknownKey, config_def, with_causes,
+    },
+    alluvium_record_format::{
+        Batch, BatchBuilder, BatchSettings, BuildError, Codec, Corruption, LeaderEpoch, Position,
+        ProducerId, TimestampType, Uuid,
+    },
+    alluvium_recovery::{
+        CheckpointKind, CleanShutdown, FileError, LoadError, LoadReport, MetaConflict,
+        ProducerEntry, ProducerError, ProducerStateConfig, Progress, QuarantinedFile, ScanConfig,
+        VerificationGuard, VerificationRequest,
+    },
+    alluvium_segment::platform::Shortage,
+    alluvium_segment::replace::Replacement,
+    alluvium_segment::{
+        DirLock, FilePool, FoundRecord, Io, LockError, PartitionDir, PartitionDirName, Segment,
+        SegmentConfig, SegmentError,
+    },
+    alluvium_validation::{
+        AppendOrigin, ErrorCode, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
+        ValidationError,
+    },
 };

@@ -69,7 +69,8 @@ use unmade::Unmade;
 ///
 /// Clones are cheap and share the same manager. A failed disk takes only its own logs offline,
 /// until the next startup. Use [`ManagerOptions::when_all_offline`] to exit when no disk is left.
-/// A stalled disk stays online, and delays only the calls and tasks that use it.
+/// A stalled disk stays online, and delays only the calls and tasks that use it. Dropping the last
+/// clone ends the background work, so keep the manager for as long as its logs are in use.
 ///
 /// A topic's config comes from the caller, or else from the config stored with its partitions, the
 /// KRaft metadata log or the broker defaults. If it cannot be determined, nothing is deleted; see
@@ -78,8 +79,7 @@ use unmade::Unmade;
 /// # Examples
 ///
 /// ```
-/// use alluvium_log_manager::{BrokerConfig, LogConfig, LogManager, NewLog};
-/// use alluvium_recovery::TopicPartition;
+/// use alluvium_log_manager::{BrokerConfig, LogManager, NewLog, TopicPartition};
 ///
 /// let disk = tempfile::tempdir()?;
 /// let config = BrokerConfig::builder().log_dirs(vec![disk.path().into()]).build()?;
@@ -94,11 +94,20 @@ use unmade::Unmade;
 /// assert_eq!(manager.log(&ledger)?.config().retention_ms(), None);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct LogManager {
     shared: Arc<Shared>,
     /// Dropped after `shared`, so that no tick can start once the guard has waited.
     ticks: Arc<TickGuard>,
+}
+
+impl std::fmt::Debug for LogManager {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogManager")
+            .field("dirs", &self.shared.dirs.iter().map(|dir| dir.path()).collect::<Vec<_>>())
+            .field("is_running", &self.is_running())
+            .finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -207,6 +216,7 @@ impl LogManager {
     }
 
     /// Returns the failure state of each log directory, in `log.dirs` order.
+    #[doc(hidden)]
     #[must_use]
     pub fn dir_health(&self) -> Vec<DirHealth> {
         self.shared.dirs.iter().map(|dir| dir.health().clone()).collect()
@@ -214,6 +224,7 @@ impl LogManager {
 
     /// Returns each log directory with the owner of its blocking work, in `log.dirs` order.
     /// Includes offline directories, and does no I/O.
+    #[doc(hidden)]
     #[must_use]
     pub fn disks(&self) -> Vec<(PathBuf, Disk)> {
         self.shared.dirs.iter().map(|dir| (dir.path().to_path_buf(), dir.disk.clone())).collect()
@@ -234,6 +245,20 @@ impl LogManager {
         &self.shared.config
     }
 
+    /// Returns the manager's clock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.shared.clock
+    }
+
+    /// Returns whether the manager has not been stopped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.shared.check_running().is_ok()
+    }
+
     /// Returns the status of the background work on all logs.
     #[must_use]
     pub fn tasks(&self) -> &TaskBoard {
@@ -243,6 +268,7 @@ impl LogManager {
     /// Makes the manager pause compaction through `gate` too, unless it already does.
     ///
     /// The gate receives the pauses that are in effect. A cleaner calls this when it is created.
+    #[doc(hidden)]
     pub fn add_cleaning_gate(&self, gate: &Arc<dyn CleaningGate>) {
         self.shared.gate.add(gate);
     }
@@ -330,6 +356,14 @@ impl Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
+        let in_use = self.logs.iter().filter(|it| it.log.has_clones()).count();
+        if in_use > 0 {
+            tracing::warn!(
+                in_use,
+                "the log manager was dropped while its logs are in use; their retention and \
+                 checkpoints have stopped. Keep the manager until you call `stop`"
+            );
+        }
         // A checkpoint must not release the entries of logs that are dropped without a close.
         if let Some(journal) = self.journal() {
             journal.stop_tasks();

@@ -30,6 +30,7 @@ impl LogManager {
     /// # Errors
     ///
     /// Returns `Stopped`, or the first failure to write a checkpoint.
+    #[doc(hidden)]
     pub fn checkpoint_log_start_offsets(&self) -> Result<(), ManagerError> {
         let write = |dir| self.shared.write_checkpoint(dir, CheckpointKind::LogStart);
         self.shared.dirs.iter().try_for_each(write)
@@ -40,6 +41,7 @@ impl LogManager {
     ///
     /// Log start offsets are then added to the [`RaisedStarts`](alluvium_recovery::RaisedStarts),
     /// which Kafka does not read after a crash.
+    #[doc(hidden)]
     pub fn defer_checkpoints(&self, defer: bool) {
         for dir in &self.shared.dirs {
             dir.defers_checkpoints.store(defer, Ordering::Release);
@@ -52,6 +54,7 @@ impl LogManager {
     ///
     /// Fails like [`log`](Self::log) and
     /// [`checkpoint_log_start_offsets`](Self::checkpoint_log_start_offsets).
+    #[doc(hidden)]
     pub fn checkpoint_log_start_offset(
         &self,
         partition: &TopicPartition,
@@ -75,6 +78,7 @@ impl LogManager {
     /// # Errors
     ///
     /// Fails like a flush.
+    #[doc(hidden)]
     pub fn checkpoint_journal(&self) -> Result<(), LogError> {
         self.shared.journal().map_or(Ok(()), |journal| journal.checkpoint())
     }

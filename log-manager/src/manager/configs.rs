@@ -56,6 +56,7 @@ impl LogManager {
     }
 
     /// Like [`try_set_topic_config`](Self::try_set_topic_config), but only logs a failure.
+    #[doc(hidden)]
     #[deprecated(since = "0.2.1", note = "use `alter_topic_config`, or `try_set_topic_config`")]
     pub fn set_topic_config(&self, topic: &str, config: LogConfig) {
         warn_unstored(self.try_set_topic_config(topic, config));
@@ -68,6 +69,7 @@ impl LogManager {
     ///
     /// Returns `Stopped` after shutdown, or `File` if a write fails. The previous config then stays
     /// in effect, and is restored in the partitions that were already written.
+    #[doc(hidden)]
     pub fn commit_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         shared.check_running()?;

@@ -42,7 +42,7 @@ impl ManagerOptions {
     /// manager with one log directory does so.
     ///
     /// `defer` gets the partition's directory, and is called from several threads. A deferred log
-    /// is [idle](LogManager::mark_idle), and has an empty entry in the start report.
+    /// is idle, and has an empty entry in the start report.
     pub fn defer_when(
         mut self,
         defer: impl Fn(&TopicPartition, &Path) -> Option<DeferredLog> + Send + Sync + 'static,
@@ -54,12 +54,14 @@ impl ManagerOptions {
 
 impl LogManager {
     /// Returns whether a [deferred](ManagerOptions::defer_when) log has yet to be loaded.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_deferred(&self, partition: &TopicPartition) -> bool {
         self.shared.deferred.contains_key(partition)
     }
 
     /// Loads deferred logs in parallel. [`log`](Self::log) repeats and reports a failure.
+    #[doc(hidden)]
     pub fn load_deferred(&self, partitions: &[TopicPartition]) {
         let threads = self.shared.config.recovery_threads() as usize;
         let logs = parallel_map(partitions, threads, |it| self.log(it).ok());

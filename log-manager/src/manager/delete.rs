@@ -65,6 +65,7 @@ impl LogManager {
     /// # Errors
     ///
     /// Returns the first failure. After a shortage, a later tick tries again.
+    #[doc(hidden)]
     pub fn remove_deleted_logs(&self) -> Result<(), ManagerError> {
         self.shared.check_running()?;
         self.shared.delete_due(&self.shared.dirs)
