@@ -28,7 +28,8 @@ pub(crate) fn collect_aborted(
     }
     let start = segments.partition_point(|segment| segment.base_offset() <= from);
     let mut found = Vec::new();
-    for segment in &segments[start.saturating_sub(1)..] {
+    // A roll can delete an empty active segment at any time.
+    for segment in segments[start.saturating_sub(1)..].iter().filter(|it| it.size_bytes() > 0) {
         let part = segment.collect_aborted(from, to).map_err(CleanError::segment)?;
         found.extend(part.txns);
         if part.is_complete {

@@ -49,7 +49,6 @@ use crate::transactions::Transactions;
 /// # assert_eq!(reclaimable_bytes(&[], Timestamp::new(0))?, 0);
 /// # Ok::<(), CleanError>(())
 /// ```
-#[derive(Debug)]
 pub struct Cleaner {
     map: OffsetMap,
     max_map: MapSize,
@@ -61,14 +60,56 @@ pub struct Cleaner {
     unfinished: Vec<Offset>,
 }
 
+impl std::fmt::Debug for Cleaner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cleaner").field("map", &self.map).finish_non_exhaustive()
+    }
+}
+
 /// Compacts the segments of a log that is not open. See [`clean_log`](crate::clean_log) otherwise.
 ///
-/// Calls [`Cleaner::clean`] with the default [`CleanerConfig`] and the [`Offline`] host. See the
-/// [crate documentation](crate) for an example.
+/// Calls [`Cleaner::clean`] with the default [`CleanerConfig`] and the [`Offline`] host.
 ///
 /// # Errors
 ///
 /// See [`Cleaner::clean`].
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_cleaner::{CleanOptions, clean};
+/// use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
+/// use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, PartitionDir, SegmentConfig};
+///
+/// let log_dir = tempfile::tempdir()?;
+/// let path = log_dir.path().join("orders-0");
+/// std::fs::create_dir(&path)?;
+/// let lock = DirLock::acquire(log_dir.path())?;
+/// let dir = PartitionDir::open(&path, &lock, &FilePool::for_this_process())?;
+/// let create = |base| ActiveSegment::create(&dir, base, SegmentConfig::new(), Birth::default());
+///
+/// // Write two sealed segments with the same key, then an empty active segment.
+/// let mut segments = Vec::new();
+/// for (base, value) in [(Offset::new(0), b"old"), (Offset::new(1), b"new")] {
+///     let mut builder = BatchBuilder::new(BatchSettings::new(base));
+///     builder.append(&SimpleRecord::new().key(b"key").value(value))?;
+///     let mut segment = create(base)?;
+///     segment.append(builder.finish()?)?;
+///     segments.push(segment.seal()?);
+/// }
+/// let end = Offset::new(2);
+/// let active = create(end)?;
+/// segments.push(active.segment().clone());
+///
+/// // Compact everything before the active segment.
+/// let now = Timestamp::new(1_700_000_000_000);
+/// let options = CleanOptions::new(Offset::new(0), end, now).high_watermark(end);
+/// let report = clean(&segments, &options)?;
+///
+/// assert_eq!((report.counts.records_read, report.counts.records_written), (2, 1));
+/// assert_eq!(report.next_dirty_offset, end);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[doc(alias("compact", "doClean"))]
 pub fn clean(segments: &[Arc<Segment>], options: &CleanOptions) -> Result<CleanReport, CleanError> {
     Cleaner::new(CleanerConfig::new()).clean(segments, options, &mut Offline)

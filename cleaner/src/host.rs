@@ -59,7 +59,7 @@ pub trait CleanHost {
     /// Takes note of segments that stay in place, because their output would be the same.
     ///
     /// The default checks a log that is not open for lost records, as a swap does. The host of an
-    /// open log calls [`Log::keep_segments`](alluvium_log_manager::Log::keep_segments).
+    /// open log calls `Log::keep_segments`.
     ///
     /// # Errors
     ///

@@ -59,32 +59,33 @@ use uncleanable::Mark;
 /// # Examples
 ///
 /// ```
-/// use std::sync::Arc;
-///
-/// use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-/// use alluvium_log_manager::{BrokerConfig, LogManager};
+/// use alluvium_cleaner::{BrokerConfig, LogCleaner, LogManager};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let dir = tempfile::tempdir()?;
 /// let broker = BrokerConfig::builder().log_dirs(vec![dir.path().into()]).build()?;
-/// let gate = CleanerGate::new();
-/// let options = LogManager::options(broker.clone());
-/// let (logs, _report) = options.cleaning_gate(Arc::clone(&gate) as _).start()?;
+/// let logs = LogManager::start(broker)?;
+/// let cleaner = LogCleaner::for_manager(&logs);
+/// cleaner.start_threads()?;
 ///
-/// let cleaner = LogCleaner::new(logs.clone(), gate, LogCleanerConfig::of(&broker));
-/// let round = cleaner.tick();
-/// assert!(round.is_idle()); // there is no log yet
-///
-/// drop(cleaner); // before the logs are closed
+/// cleaner.stop(); // before the logs are closed
 /// logs.stop(None)?;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
 #[doc(alias = "CleanerThread")]
 pub struct LogCleaner {
     shared: Arc<Shared>,
     pool: ThreadPool,
+}
+
+impl fmt::Debug for LogCleaner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogCleaner")
+            .field("logs", &self.shared.logs)
+            .field("is_started", &self.pool.is_started())
+            .finish_non_exhaustive()
+    }
 }
 
 /// The result of one [`LogCleaner::tick`].
@@ -164,16 +165,17 @@ impl LogCleaner {
     /// Creates a cleaner for `logs` without starting any threads.
     ///
     /// The log manager uses `gate` from now on, even if it started without it. Compaction of each
-    /// log resumes at its [`cleaner_checkpoint`](LogManager::cleaner_checkpoint).
+    /// log resumes at its `cleaner_checkpoint`.
     #[must_use]
     pub fn new(logs: LogManager, gate: Arc<CleanerGate>, config: LogCleanerConfig) -> Self {
         Self::with_clock(logs, gate, config, Arc::new(SystemClock))
     }
 
-    /// Creates a cleaner with its own gate and the `log.cleaner.*` settings of `logs`.
-    #[must_use]
+    /// Creates a cleaner with its own gate, and the clock and `log.cleaner.*` settings of `logs`.
+    #[must_use = "dropping the cleaner stops it"]
     pub fn for_manager(logs: &LogManager) -> Self {
-        Self::new(logs.clone(), CleanerGate::new(), LogCleanerConfig::of(logs.config()))
+        let (config, clock) = (LogCleanerConfig::of(logs.config()), Arc::clone(logs.clock()));
+        Self::with_clock(logs.clone(), CleanerGate::new(), config, clock)
     }
 
     /// Like [`new`](Self::new), with a custom clock.
@@ -294,7 +296,7 @@ impl LogCleaner {
     }
 
     /// Returns whether the log needs no compaction until it changes, so that it can be
-    /// [marked idle](LogManager::mark_idle).
+    /// marked idle.
     #[must_use]
     pub fn is_settled(&self, partition: &TopicPartition) -> bool {
         self.deadline(partition).is_none()
@@ -316,6 +318,12 @@ impl LogCleaner {
 
 impl Drop for LogCleaner {
     fn drop(&mut self) {
+        if self.pool.is_started() && self.shared.logs.is_running() {
+            tracing::warn!(
+                "a started cleaner was dropped while its log manager runs; compaction has stopped. \
+                 Keep the cleaner until you call `stop`"
+            );
+        }
         self.stop();
     }
 }

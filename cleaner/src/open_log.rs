@@ -15,7 +15,8 @@ use crate::{
 };
 
 /// Compacts the sealed segments of an open log, up to its last stable offset. First rolls an
-/// active segment that has exceeded `max.compaction.lag.ms`.
+/// active segment that has exceeded `max.compaction.lag.ms`, and runs a pass of
+/// [`Log::retain_in_background`] that an earlier compaction has delayed.
 ///
 /// Reads and appends continue, and a truncation waits. Each call reads the log from its start; a
 /// [`LogCleaner`](crate::LogCleaner) keeps a checkpoint. If the keys need several runs, the report
@@ -27,6 +28,7 @@ use crate::{
 /// fails like [`Cleaner::clean`].
 pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
     let _only_compaction = log.lock_for_cleaning();
+    log.retain_if_due();
     roll_if_overdue(log)?;
     let (mut cleaner, mut checkpoint, now) = (Cleaner::new(CleanerConfig::new()), None, log.now());
     loop {
@@ -46,8 +48,7 @@ pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
 
 /// Rolls for the maximum lag. Waits during a shortage, because compaction may free the space.
 pub(crate) fn roll_if_overdue(log: &Log) -> Result<(), CleanError> {
-    let is_early =
-        log.compaction_roll_deadline().is_ok_and(|it| it.is_none_or(|it| it >= log.now()));
+    let is_early = log.is_compaction_roll_due(log.now()).is_ok_and(|is_due| !is_due);
     if is_early || Room::require_small_files(&mut OpenLog(log), &log.dir().path()).is_err() {
         return Ok(());
     }

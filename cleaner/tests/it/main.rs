@@ -17,6 +17,7 @@ mod manifest;
 mod map;
 mod model;
 mod observability;
+mod own_calls;
 mod page_cache;
 mod prop_calls;
 mod prop_handover;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
 use alluvium_log_manager::{
-    BrokerConfig, LeaderRequest, Log, LogConfig, LogManager, NewLog, TopicPartition,
+    BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager, ManualClock, NewLog,
+    TopicPartition,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord};
 
@@ -77,4 +78,42 @@ fn closing_the_last_log_leaves_no_thread() {
     assert!(threads() > before);
     closed.close().unwrap();
     testkit::within::<60>(|| threads() == before);
+}
+
+#[test]
+fn the_cleaner_of_a_manager_uses_its_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::new(1_000.into()));
+    let config = BrokerConfig::builder().log_dirs(vec![dir.path().into()]).build().unwrap();
+    let options = LogManager::options(config).copies(Copies::Sole).clock(Arc::clone(&clock) as _);
+    let (manager, _) = options.start().unwrap();
+    let log = manager.get_or_create(&TopicPartition::new("t", 0), &NewLog::new()).unwrap();
+    log.alter_config([("cleanup.policy", Some("compact")), ("min.compaction.lag.ms", Some("500"))])
+        .unwrap();
+    log.append_records(&[SimpleRecord::new().key(b"k").value(b"v"); 2]).unwrap();
+    log.roll().unwrap();
+    let cleaner = LogCleaner::for_manager(&manager);
+    assert!(cleaner.tick().is_idle());
+    clock.advance_ms(501);
+    assert_eq!(cleaner.tick().report().unwrap().counts.records_written, 1);
+}
+
+#[test]
+fn dropping_a_manager_or_a_started_cleaner_warns_while_logs_are_in_use() {
+    let warnings = |stops: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let lines = testkit::traced(|| {
+            let (manager, _, _log) = start(dir.path());
+            let cleaner = LogCleaner::for_manager(&manager);
+            cleaner.start_threads().unwrap();
+            if stops {
+                cleaner.stop();
+                manager.stop(None).unwrap();
+            }
+            drop((cleaner, manager));
+        });
+        ["cleaner", "log manager"]
+            .map(|it| lines.iter().any(|line| line.contains(&format!("{it} was dropped"))))
+    };
+    assert_eq!([warnings(false), warnings(true)], [[true; 2], [false; 2]]);
 }
