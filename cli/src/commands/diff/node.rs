@@ -1,9 +1,11 @@
 //! Compares a whole node with its backup.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use alluvium_log_manager::LogDir;
-use alluvium_tiered::archive::{Findings, RestoreOptions, RestoreSource, Severity};
+use alluvium_tiered::PartitionId;
+use alluvium_tiered::archive::{FindingKind, Findings, RestoreOptions, RestoreSource, Severity};
 use serde_json::{Value, json};
 
 use super::DiffArgs;
@@ -39,8 +41,12 @@ pub(super) fn run(
     }
     let compared = source.check(&mut found);
     findings::print_grouped(&found, console)?;
-    let (count, is_complete) = (compared?.len() as u64, found.severity() < Severity::Loss);
-    let skipped = source.partitions().len() as u64 - count;
+    let (compared, is_complete) = (compared?, found.severity() < Severity::Loss);
+    let absent = found.all().iter().filter(|it| it.kind == FindingKind::NotOnNode);
+    let names = compared.iter().map(PartitionId::name);
+    let examined: BTreeSet<_> = names.chain(absent.map(|it| it.subject.clone())).collect();
+    let skipped = source.partitions().iter().filter(|it| !examined.contains(&it.name())).count();
+    let count = compared.len() as u64;
     let result = if is_complete { "complete" } else { "incomplete" };
     if args.json {
         let all: Value = found.all().iter().map(findings::object).collect();

@@ -69,7 +69,7 @@ fn find_unread<'a>(
 pub(super) fn keeps(
     path: &Path,
     log: &ArchivedLog,
-    incoming: &Incoming,
+    (incoming, is_named): (&Incoming, bool),
     (installer, is_replicated): (&Installer, bool),
     findings: &mut Findings,
 ) -> Result<bool> {
@@ -93,11 +93,9 @@ pub(super) fn keeps(
     } else if is_replicated && !is_other {
         findings.add(Skipped, log.name(), "skipped: it has records, and other replicas");
     } else {
-        findings.add(
-            ShorterCopy,
-            log.name(),
-            "skipped, but it lacks records of the backup; see --replace",
-        );
+        let only = if is_named { "" } else { ", and name it in --only" };
+        let text = format!("skipped, but it lacks records of the backup; see --replace{only}");
+        findings.add(ShorterCopy, log.name(), text);
     }
     Ok(true)
 }

@@ -64,9 +64,8 @@ impl Risks<'_> {
         let Some(run) = source.run().filter(|_| source.options.whole_node) else { return };
         let saved: BTreeSet<_> = source.ids.iter().map(PartitionId::name).collect();
         for name in source.options.only.iter().flat_map(|it| it.difference(&saved)) {
-            let assigned = name.rsplit_once('-').and_then(|(topic, index)| {
-                source.image()?.topic(topic)?.partition(index.parse().ok()?)
-            });
+            let assigned = PartitionDirName::parse(name)
+                .and_then(|it| source.image()?.topic(&it.topic)?.partition(it.partition));
             if assigned.zip(run.node_id).is_some_and(|(it, own)| !it.replicas.contains(&own)) {
                 findings.add(Skipped, name, "skipped: it was assigned to other nodes");
             } else {

@@ -160,7 +160,7 @@ impl Step {
                 && node::keeps(
                     &path,
                     log,
-                    incoming,
+                    (incoming, is_named),
                     (installer, is_replicated),
                     &mut self.findings,
                 )?

@@ -75,8 +75,7 @@ impl RestoreSource {
         groups.retain(|it| !it.offsets.is_empty());
         if !left_out.is_empty() && !self.options.names_topics() && !self.options.view.is_narrowed()
         {
-            let text =
-                format!("no backup has {}, so their commits are left out", some_of(left_out));
+            let text = format!("the restore omits {}, and so their commits", some_of(left_out));
             findings.add(UnknownCommits, "", text);
         }
         Ok(groups)
