@@ -6,6 +6,7 @@ mod bare;
 pub(super) mod brokers;
 mod client;
 pub(super) mod crates;
+pub(super) mod produces;
 mod protocol;
 pub(super) mod slices;
 pub(super) mod slow_disk;

@@ -136,6 +136,11 @@ fn run(flags: &flags::Bench) -> Result<()> {
         results.heading("a simulated hard disk, compared with a Kafka broker");
         fetch::slow_disk::run(&bench, &mut results)?;
     }
+    #[cfg(target_os = "linux")]
+    if is_named("produce-s") {
+        results.heading("synced produces and a stalled disk, compared with a Kafka broker");
+        fetch::produces::run(&bench, &mut results)?;
+    }
     if flags.published {
         results.heading("compared with a Kafka cluster");
         cluster::compare(&bench, &mut results)?;

@@ -35,6 +35,7 @@ const BENCHES: &[(&str, RunWith<Harness>)] = &[
     ("kafka-random-read-first", lookups::by_offset::<1>),
     ("kafka-time-look-up", lookups::by_time::<2>),
     ("kafka-time-look-up-scattered", lookups::by_time::<1>),
+    ("kafka-time-look-up-backfill", lookups::past_backfill),
     ("kafka-recover-1-thread", startup::recover::<1>),
     ("kafka-recover-2-threads", startup::recover::<2>),
     ("kafka-open-2000-segments", startup::open_many),

@@ -54,20 +54,17 @@ pub(crate) fn names(page: &str) -> impl Iterator<Item = &str> {
 pub(crate) fn fill<'a>(old: &str, run: &'a Run) -> Result<Page<'a>> {
     let (mut page, mut chart) = (Page::default(), None::<Chart<'_>>);
     for line in lines(old) {
-        let (new, bar) = match (&line.benchmark, &line.cells[..]) {
+        let new = match (&line.benchmark, &line.cells[..]) {
             (Some((name, columns)), [_, label, ..]) => {
                 let row = run.row(name)?;
                 let figures: Vec<_> = columns.iter().map(|column| cell(column, row)).collect();
-                (format!("| `{name}` | {label} | {} |", figures.join(" | ")), Some((*name, *label)))
+                format!("| `{name}` | {label} | {} |", figures.join(" | "))
             }
-            _ if line.text.starts_with("Machine:") => (format!("Machine: {}.", run.machine), None),
-            (_, cells) => {
-                let name = link::find(line.text).next().map(|it| it.title);
-                (link::fill(line.text, run)?, name.zip(cells.first().copied()))
-            }
+            _ if line.text.starts_with("Machine:") => format!("Machine: {}.", run.machine),
+            _ => link::fill(line.text, run)?,
         };
-        if let Some((chart, (name, label))) = chart.as_mut().zip(bar) {
-            chart.add(label, run.row(name)?);
+        if let Some((chart, (name, _))) = chart.as_mut().zip(line.benchmark.as_ref()) {
+            chart.add(run.row(name)?);
         } else if line.cells.is_empty() {
             page.charts.extend(chart.take_if(|it| !it.is_empty()));
             chart = Chart::parse(line.text).or(chart);
@@ -125,15 +122,12 @@ mod tests {
 
     #[test]
     fn a_chart_has_the_rows_of_the_next_table_only() {
-        let row = r#"| Linked | [1×](benchmarks.md#x "a") |"#;
-        let old =
-            format!("![Drawn](pictures/a.svg)\n![Speed](benchmarks/a.svg)\n\n{row}\n\n{PAGE}");
-        let run = run(RESULT);
+        let sized = PAGE.replace("`a`", "`b`");
+        let old = format!("![Drawn](pictures/a.svg)\n![CPU](benchmarks/a.svg)\n\n{sized}\n{PAGE}");
+        let row =
+            r#"{"bench": "b", "ours": 2, "twin": 3, "counts": {"slice_kib": 4, "copy_us": 5}}"#;
+        let run = run(&format!("{RESULT} {row}"));
         let [chart] = &fill(&old, &run).unwrap().charts[..] else { panic!("expected one chart") };
-        let svg = chart.draw().unwrap();
-        assert!(
-            svg.contains("Linked") && svg.contains("0.50×") && !svg.contains("Append"),
-            "{svg}"
-        );
+        assert_eq!(chart.draw().unwrap().matches("<circle").count(), 3);
     }
 }

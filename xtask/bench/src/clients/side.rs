@@ -67,9 +67,27 @@ impl Harness {
 
     /// Like [`start`](Self::start), in a new directory below `parent`.
     pub(crate) fn start_in(&self, parent: &Path, side: Side<'_>) -> Result<(Running, f64)> {
+        self.spawn(parent, side, None)
+    }
+
+    /// Like [`start`](Self::start), with a second entry in `log.dirs`.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn start_with_disk(&self, side: Side<'_>, second: &Path) -> Result<Running> {
+        Ok(self.spawn(&self.scratch, side, Some(second))?.0)
+    }
+
+    fn spawn(
+        &self,
+        parent: &Path,
+        side: Side<'_>,
+        second: Option<&Path>,
+    ) -> Result<(Running, f64)> {
         let dir = parent.join(side.name());
         workspace::empty_dir(&dir)?;
-        let (data, log) = (dir.join("data"), dir.join("log"));
+        let (mut data, log) = (dir.join("data"), dir.join("log"));
+        if let Some(second) = second {
+            data = format!("{},{}", data.display(), second.display()).into();
+        }
         let now = Instant::now();
         let (broker, began) = match side {
             Side::Baseline(binary) => (Broker::spawn(binary, &data, &log, &[])?, now),

@@ -4,7 +4,6 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use xtask_rig::wait::eventually;
 
 use super::bare::Bare;
 use super::client::Client;
@@ -65,8 +64,7 @@ impl Brokers {
         }
         for server in &self.servers {
             let mut client = Client::connect(&server.address, topic.name)?;
-            eventually("the topic", || client.create(topic.partitions))?;
-            eventually("the leaders", || client.fetch(0, &mut vec![0; topic.partitions], MIB, 0))?;
+            client.create(topic.partitions, &[])?;
             topic.fill(&self.bench, |batch| client.produce(topic.partitions, batch).map(drop))?;
         }
         self.topics.push(topic.name);

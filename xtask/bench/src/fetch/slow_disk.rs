@@ -1,12 +1,11 @@
 //! The broker compared with a Kafka broker on a simulated hard disk, with its seeks and flushes.
 
-mod device;
+pub(super) mod device;
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use xtask_rig::wait::eventually;
 
 use self::device::{Device, Work};
 use super::client::Client;
@@ -59,8 +58,7 @@ fn compare(bench: &Bench, name: &'static str, row: Row) -> Result<Outcome> {
 /// Creates a topic, and waits until each partition has a leader.
 fn create(running: &Running, topic: &Topic) -> Result<Client> {
     let mut client = Client::connect(&running.broker.bootstrap(), topic.name)?;
-    eventually("the topic", || client.create(topic.partitions))?;
-    eventually("the leaders", || client.fetch(0, &mut vec![0; topic.partitions], MIB, 0))?;
+    client.create(topic.partitions, &[])?;
     Ok(client)
 }
 

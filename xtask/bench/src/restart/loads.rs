@@ -75,6 +75,7 @@ fn compare(harness: &Harness, name: &'static str, written: &Figures) -> Result<(
     let outcome = outcome(name, "ms", &ours, &kafka)
         .count(("cached_ms", "ms cached"), cached.get("ms"))
         .count(("twin_cached_ms", "for Kafka"), kafka_cached.get("ms"))
+        .count(("cached_speed", "times as long"), kafka_cached.get("ms") / cached.get("ms"))
         .count(("log_mib", "MiB of logs"), mib(disk::log_bytes(&harness.data())?));
     Ok((outcome, ours))
 }

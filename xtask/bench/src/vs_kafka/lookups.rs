@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use alluvium_log_manager::{Isolation, Log, OffsetQuery};
+use alluvium_log_manager::{Copies, Isolation, Log, OffsetQuery, SimpleRecord};
 use alluvium_record_format::{BatchHeader, Offset, Position, Timestamp};
 use anyhow::{Context, Result, ensure};
 use xtask_rig::rng::Rng;
@@ -17,6 +17,7 @@ use crate::compact::link;
 use crate::contest::{Contest, Turn};
 use crate::corpus::FIRST_TIMESTAMP;
 use crate::crc_pass::LOG;
+use crate::log_dir::append_all;
 use crate::outcome::Outcome;
 use crate::units::seconds;
 
@@ -67,6 +68,41 @@ pub(super) fn by_time<const PASSES: usize>(
         PASSES,
         &Lookup { command: "times", ours, read_bytes: BATCH_BYTES / 2, target: 4.0 },
     )
+}
+
+/// Looks up live events that have 200 MiB of old ones before them, and one live event before those.
+pub(super) fn past_backfill(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
+    const LIVE_MS: i64 = FIRST_TIMESTAMP + 86_400_000;
+    const QUERIES: u32 = 20;
+    let log = harness.dir.log("ours-0", harness.dir.options().copies(Copies::Sole))?;
+    let live = |ms: i64| SimpleRecord::new().timestamp(ms.into()).value(&[0; BATCH_BYTES]);
+    log.append_records(&[live(LIVE_MS)])?;
+    append_all(&log, &mut Batches::build(harness.bench.size(12_800), BATCH_BYTES)?.copies())?;
+    let (offset, time) = (log.log_end_offset(), LIVE_MS + 1);
+    (time..time + 4).try_for_each(|ms| log.append_records(&[live(ms)]).map(drop))?;
+    log.roll()?;
+    log.close()?;
+    let path = log.dir().path();
+    drop(log);
+    link(harness.dir.path(), "ours-0", "kafka-0")?;
+    let query = [offset.get(), time].map(i64::to_be_bytes).concat();
+    harness.set_input(&query.repeat(QUERIES as usize))?;
+    harness.kafka("times", 3)?;
+    let contest = Contest::rate(&harness.bench, name, QUERIES.into(), "/s");
+    contest.target(100.0).rounds(1, 7).run(|turn| {
+        if turn == Turn::Baseline {
+            return harness.kafka("times", 1);
+        }
+        harness.dir.wait_for("ours-0")?;
+        let log = harness.dir.options().open(&path)?;
+        seconds(|| {
+            (0..QUERIES).try_for_each(|_| {
+                let found = log.offset_for(OffsetQuery::AtOrAfter(time.into()))?;
+                ensure!(found.map(|it| it.offset) == Some(offset), "found {found:?}");
+                Ok(())
+            })
+        })
+    })
 }
 
 fn run(

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -43,7 +44,7 @@ struct Model {
 }
 
 /// A mounted device. Dropping it unmounts it.
-pub(super) struct Device {
+pub(crate) struct Device {
     model: Arc<Mutex<Model>>,
     /// The commands that undo the setup, in its order.
     undo: Vec<Command>,
@@ -51,7 +52,7 @@ pub(super) struct Device {
 }
 
 impl Device {
-    pub(super) fn mount() -> Result<Self> {
+    pub(crate) fn mount() -> Result<Self> {
         let mut it = Self { model: Arc::default(), undo: Vec::new(), dir: tempfile::tempdir()? };
         let (image, root) = (it.dir.path().join("image"), it.root());
         fs::write(&image, "").and_then(|()| fs::create_dir(&root))?;
@@ -83,12 +84,21 @@ impl Device {
         Ok(it)
     }
 
-    pub(super) fn root(&self) -> PathBuf {
+    pub(crate) fn root(&self) -> PathBuf {
         self.dir.path().join("root")
     }
 
     pub(super) fn sync(&self) -> Result<()> {
         Ok(rustix::fs::syncfs(File::open(self.root())?)?)
+    }
+
+    /// Runs `task` while the file system is frozen, so that every write to it waits.
+    pub(crate) fn frozen<T>(&self, task: impl FnOnce() -> T) -> Result<T> {
+        let root = self.root().display().to_string();
+        workspace::run(&mut command(&["fsfreeze", "--freeze", &root]))?;
+        let result = catch_unwind(AssertUnwindSafe(task));
+        workspace::run(&mut command(&["fsfreeze", "--unfreeze", &root]))?;
+        Ok(result.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Runs `task` while requests take their time.

@@ -1,0 +1,141 @@
+//! Produces that wait for the disk, compared with a Kafka broker: synced, and with a stalled disk.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::client::Client;
+use super::slow_disk::device::Device;
+use crate::broker::client::current_batches;
+use crate::clients::{Harness, Running, Side};
+use crate::contest::Contest;
+use crate::pair::{Bench, Outcome};
+use crate::results::{Results, RunWith};
+use crate::units::{float, seconds};
+
+const BATCH_BYTES: usize = 1024;
+/// Twice Kafka's default `num.io.threads`.
+const PRODUCERS: usize = 16;
+
+const SYNCED: &[(&str, RunWith<Brokers>)] = &[
+    ("produce-synced-1", |it, name| it.synced(name, (1, 1), 1.5)),
+    ("produce-synced-16", |it, name| it.synced(name, (PRODUCERS, 1), 7.0)),
+    ("produce-synced-wide", |it, name| it.synced(name, (1, 12), 5.0)),
+];
+
+/// Runs the selected comparisons.
+pub(crate) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
+    results.measure_with(|| Brokers::start(bench), SYNCED)?;
+    results.measure("produce-stalled-disk", || {
+        let [ours, kafka] = [Side::Ours, Side::Kafka].map(|side| longest_wait_ms(bench, side));
+        Ok(Outcome::costs("produce-stalled-disk", "ms", ours?, kafka?))
+    })
+}
+
+struct Brokers {
+    /// Ours, then Kafka's.
+    running: [Running; 2],
+    batch: Vec<u8>,
+    bench: Bench,
+}
+
+impl Brokers {
+    fn start(bench: &Bench) -> Result<Self> {
+        let (harness, batch) = (harness(bench)?, current_batches(1, BATCH_BYTES)?.bytes);
+        let running = [harness.start(Side::Ours)?.0, harness.start(Side::Kafka)?.0];
+        for running in &running {
+            // Kafka's JIT compiler needs tens of thousands of requests.
+            let mut client = create(running, "warm", 1, &[])?;
+            (0..bench.size(60_000)).try_for_each(|_| client.produce(1, &batch).map(drop))?;
+        }
+        Ok(Self { running, batch, bench: bench.clone() })
+    }
+
+    /// Each producer has one request in flight, with a batch for each partition.
+    fn synced(
+        &mut self,
+        name: &'static str,
+        (producers, partitions): (usize, usize),
+        target: f64,
+    ) -> Result<Outcome> {
+        let mut sides = Vec::new();
+        for running in &self.running {
+            create(running, name, partitions, &[["flush.messages", "1"]])?;
+            sides.push(connect(running, name, producers)?);
+        }
+        self.bench.settle();
+        let requests = (self.bench.size(1_920) / (producers * partitions)).max(1);
+        let batches = float(requests * producers * partitions) / 1e3;
+        let contest = Contest::rate(&self.bench, name, batches, "k/s").target(target);
+        let send = |client: &mut Client| {
+            (0..requests).try_for_each(|_| client.produce(partitions, &self.batch).map(drop))
+        };
+        contest.rounds(2, 7).run(|turn| {
+            seconds(|| {
+                thread::scope(|scope| {
+                    let clients = sides[turn as usize].iter_mut();
+                    join(clients.map(|client| scope.spawn(|| send(client))).collect())
+                })
+            })
+        })
+    }
+}
+
+/// Freezes one of two disks under its producers. Returns the slowest produce to the other.
+fn longest_wait_ms(bench: &Bench, side: Side<'_>) -> Result<f64> {
+    let (disk, batch) = (Device::mount()?, current_batches(1, BATCH_BYTES)?.bytes);
+    let second = disk.root().join("data");
+    let running = harness(bench)?.start_with_disk(side, &second)?;
+    let mut topics = ["first", "second"];
+    for topic in topics {
+        let mut client = create(&running, topic, 1, &[])?;
+        (0..bench.size(30_000)).try_for_each(|_| client.produce(1, &batch).map(drop))?;
+    }
+    let is_stalled = |topic: &&str| second.join(format!("{topic}-0")).exists();
+    topics.sort_by_key(is_stalled);
+    ensure!(topics.each_ref().map(is_stalled) == [false, true], "the topics share a disk");
+    let mut healthy = connect(&running, topics[0], 1)?.remove(0);
+    let (stalled, is_over) = (connect(&running, topics[1], PRODUCERS)?, AtomicBool::new(false));
+    bench.settle();
+    let produce = |client: &mut Client| {
+        let mut longest = 0.0_f64;
+        while !is_over.load(Ordering::Relaxed) {
+            longest = longest.max(seconds(|| client.produce(1, &batch).map(drop))?);
+            thread::sleep(Duration::from_millis(10));
+        }
+        anyhow::Ok(longest * 1e3)
+    };
+    thread::scope(|scope| {
+        let start = |mut client| scope.spawn(move || produce(&mut client).map(drop));
+        let (others, probe) =
+            (stalled.into_iter().map(start).collect(), scope.spawn(|| produce(&mut healthy)));
+        let thawed = disk.frozen(|| thread::sleep(Duration::from_millis(bench.size(5_000))));
+        is_over.store(true, Ordering::Relaxed);
+        thawed.and(join(others))?;
+        probe.join().ok().context("a producer panicked")?
+    })
+}
+
+fn harness(bench: &Bench) -> Result<Harness> {
+    Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })
+}
+
+fn create(
+    running: &Running,
+    topic: &'static str,
+    partitions: usize,
+    configs: &[[&str; 2]],
+) -> Result<Client> {
+    let mut client = Client::connect(&running.broker.bootstrap(), topic)?;
+    client.create(partitions, configs).map(|()| client)
+}
+
+fn connect(running: &Running, topic: &'static str, count: usize) -> Result<Vec<Client>> {
+    (0..count).map(|_| Client::connect(&running.broker.bootstrap(), topic)).collect()
+}
+
+fn join(threads: Vec<thread::ScopedJoinHandle<'_, Result<()>>>) -> Result<()> {
+    threads.into_iter().try_for_each(|it| it.join().ok().context("a producer panicked")?)
+}
