@@ -110,6 +110,8 @@ xflags::xflags! {
         cmd minimal {}
         /// Runs the doctests of the packaged crates, and an outside project that uses them.
         cmd packaged {}
+        /// Runs the first example of each crate in a project that depends only on it, by git.
+        cmd git-dependency {}
         /// Checks dependency licences, sources, duplicates and advisories against `deny.toml`.
         cmd deny {
             /// Fails if the advisory database cannot be fetched.
@@ -193,7 +195,7 @@ xflags::xflags! {
             optional --runs runs: u64
         }
         /// Runs appends, reads, retention, rolls, truncations and deletions concurrently, and
-        /// verifies every batch read. Release build.
+        /// verifies every batch read.
         cmd load {
             /// Duration; default 20.
             optional --seconds seconds: u64
@@ -224,7 +226,8 @@ xflags::xflags! {
             /// Fails if a target is missed.
             optional --strict
             /// Runs only the benchmarks whose name contains one of these comma-separated texts.
-            /// `--only restart` and `--only fetch-` add comparisons with Kafka that `--all` omits.
+            /// `restart`, `fetch-`, `slow-disk`, `produce-synced` and `produce-stalled` add
+            /// comparisons with Kafka that `--all` omits.
             optional --only name: String
             /// Rounds per short benchmark, at least 501. Longer ones run a fraction of them.
             optional --slices count: usize

@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Compare with Kafka", "conformance replay replay-compaction oracle live golden schemas"),
     ("Broker", "clients cluster strace ktls alerts"),
     ("Tiered storage and backups", "tiered backups drills"),
-    ("Releases", "compat semver mixes released minimal packaged deny"),
+    ("Releases", "compat semver mixes released minimal packaged git-dependency deny"),
     ("Platforms and features", "features fallbacks msrv macos targets"),
     ("Repository", "layers conventions docs spec stages patches workflows lint-tools"),
 ];

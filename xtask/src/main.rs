@@ -14,6 +14,7 @@ mod deny;
 mod docs;
 mod features;
 mod fmt;
+mod git_dependency;
 mod handover;
 mod histories;
 mod ktls;
@@ -95,6 +96,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Minimal(_) => minimal::run(),
         Cmd::Released(flags) => released::run(&flags),
         Cmd::Packaged(_) => packaged::run(),
+        Cmd::GitDependency(_) => git_dependency::run(),
         Cmd::Deny(deny) => deny::run(&deny),
         Cmd::Semver(semver) => semver::run(&semver),
         Cmd::Schedules(schedules) => schedules::run(&schedules),
@@ -115,7 +117,6 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Clients(flags) if flags.bench => delegate("xtask-bench", "dev"),
         Cmd::Cluster(flags) if flags.bench => delegate("xtask-bench", "dev"),
         Cmd::Demo(_) => delegate("xtask-bench", "release"),
-        Cmd::Load(_) => delegate("xtask-checks", "bench"),
         _ => delegate("xtask-checks", "dev"),
     }
 }

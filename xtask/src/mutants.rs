@@ -2,7 +2,7 @@
 //!
 //! A full run takes hours. Shard `K/N` takes every Nth mutant starting at K, so even a small shard
 //! covers every file. Each mutant runs against the fast integration tests first, and against all
-//! tests if it survives. `docs/internals/mutants.md` explains the known survivors.
+//! tests if it survives. `docs/internals/mutants.md` explains which survivors need no test.
 
 use std::fmt;
 use std::path::Path;

@@ -44,10 +44,7 @@ pub(crate) fn run() -> Result<()> {
     let mut run = on_aarch64("run")?;
     run.current_dir(dir).arg("--manifest-path").arg(workspace::root().join("Cargo.toml"));
     let printed = String::from_utf8(workspace::output(run.args(["--package", "quickstart"]))?)?;
-    ensure!(
-        printed.contains("read offset 2: order-1 shipped"),
-        "the quickstart printed: {printed}"
-    );
+    ensure!(printed.contains("sent 500 batches"), "the quickstart printed: {printed}");
     println!(
         "targets: wasm32 and Windows type-check; the tests and the quickstart pass on aarch64"
     );

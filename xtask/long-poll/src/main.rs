@@ -10,8 +10,10 @@
 
 use std::time::Duration;
 
-use alluvium_log::{Copies, Isolation, Lane, LeaderRequest, Log};
-use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
+use alluvium_log::tasks::Lane;
+use alluvium_log::{
+    BatchBuilder, BatchSettings, Copies, Isolation, LeaderRequest, Log, Offset, SimpleRecord,
+};
 use alluvium_zerocopy_net::{Response, SocketSender};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -62,9 +64,9 @@ async fn serve(mut socket: TcpStream, log: Log) -> Result<()> {
 }
 
 async fn append(log: &Log, value: &[u8]) -> Result<Response> {
-    let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+    let mut batch = BatchBuilder::new(BatchSettings::default());
     batch.append(&SimpleRecord::new().timestamp(log.now()).value(value))?;
-    let request = LeaderRequest::new(LeaderEpoch::new(0));
+    let request = LeaderRequest::new(log.latest_epoch().unwrap_or_default());
     let appended = log.append_as_leader_async(batch.finish()?.to_vec(), request);
     let offset = appended.await?.last_offset.ok_or("empty")?;
     // Concurrent callers share the sync, and consumers see only durable records.

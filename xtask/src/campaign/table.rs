@@ -57,10 +57,15 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
     },
     Campaign {
         name: "consistency",
-        stages: &[stage("histories", "histories --seed {n}", &[])],
+        stages: &[
+            stage("load", "load", &[]),
+            stage("partitions", "many-partitions", &[]),
+            stage("histories", "histories --seed {n}", &[]),
+        ],
         inputs: &[
             Crates(&["store", "log-manager/log", "cleaner", "distributed/tiered"]),
             Paths("xtask", &["histories", "src/histories"]),
+            Paths("xtask", &["checks/src/load", "bench/src/many_partitions"]),
         ],
     },
     Campaign {
@@ -165,6 +170,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("minimal", "minimal", &[]),
             stage("features", "features", &[Hack]),
             stage("packaged", "packaged", &[]),
+            stage("git", "git-dependency", &[]),
             stage("test-all", "test all-features", ALL_TESTS),
             stage("fallbacks", "fallbacks", ALL_TESTS),
             stage("released", "released", ALL_TESTS),
@@ -174,7 +180,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Crates(&["platform"]),
             Paths("store/guides", &["embedding.md", "durability.md"]),
             Paths("xtask", &["no-codecs", "no-std", "outside"]),
-            Paths(RUNNER, &["minimal", "release", "released"]),
+            Paths(RUNNER, &["git_dependency", "minimal", "release", "released"]),
             Paths(
                 RUNNER,
                 &["docs", "features", "mixes", "packaged", "portable", "targets", "test"],

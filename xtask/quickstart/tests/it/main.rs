@@ -1,0 +1,4 @@
+//! Tests that need all of the core crates.
+
+mod debug_output;
+mod readme;
