@@ -58,8 +58,8 @@ pub trait CleanHost {
 
     /// Takes note of segments that stay in place, because their output would be the same.
     ///
-    /// The default checks a log that is not open for lost records, as a swap does. The host of an
-    /// open log calls `Log::keep_segments`.
+    /// The default checks a log that is not open for lost records, as a swap does. The hosts of
+    /// [`clean_log`](crate::clean_log) and [`LogCleaner`](crate::LogCleaner) tell the open log.
     ///
     /// # Errors
     ///

@@ -256,9 +256,9 @@ impl LockHolder {
         }
     }
 
-    const fn remedy(self) -> &'static str {
+    pub(crate) const fn remedy(self) -> &'static str {
         match self {
-            Self::ThisProcess => "close its logs or log manager, and drop all their handles first",
+            Self::ThisProcess => "drop every handle of its log or log manager, even a closed one",
             Self::Process(_) | Self::Unknown => "stop the broker first",
         }
     }

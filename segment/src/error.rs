@@ -261,6 +261,13 @@ impl SegmentError {
     }
 }
 
+fn describe_writer(holder: Option<LockHolder>) -> String {
+    match holder {
+        Some(holder @ LockHolder::ThisProcess) => format!("{holder}; {}", holder.remedy()),
+        _ => "another writer".into(),
+    }
+}
+
 #[test]
 fn data_that_only_this_reader_cannot_decode_is_not_corrupt() {
     use alluvium_record_format::{Batch, BatchBuilder, BatchSettings, Codec, SimpleRecord};
@@ -270,14 +277,4 @@ fn data_that_only_this_reader_cannot_decode_is_not_corrupt() {
     let batch = Batch::parse(builder.finish().unwrap(), Position::new(0)).unwrap();
     let too_large = batch.inflate(10, &mut Vec::new()).unwrap_err();
     assert!(!SegmentError::corrupt("0.log", too_large).is_corruption());
-}
-
-const fn describe_writer(holder: Option<LockHolder>) -> &'static str {
-    match holder {
-        Some(LockHolder::ThisProcess) => {
-            "this process; drop every handle of the log first, also after `close`: its clones, \
-             readers, tails and slices"
-        }
-        _ => "another writer",
-    }
 }

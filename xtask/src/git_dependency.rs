@@ -38,11 +38,11 @@ pub(crate) fn run() -> Result<()> {
         format!("[workspace]\nresolver = '3'\nmembers = {names:?}\n[profile.dev]\ndebug = false");
     fs::write(projects.join("Cargo.toml"), manifest)?;
     fs::copy(workspace::root().join("Cargo.lock"), projects.join("Cargo.lock"))?;
-    let mut build = workspace::cargo();
-    build.current_dir(&projects).env("CARGO_TARGET_DIR", home.join("target"));
-    workspace::run(build.args(["build", "--quiet", "--workspace"]))?;
+    // Building them together would give each the features that the others enable.
     for name in &names {
-        workspace::output(&mut workspace::command(home.join(format!("target/debug/use-{name}"))))?;
+        let mut run = workspace::cargo();
+        run.current_dir(&projects).env("CARGO_TARGET_DIR", home.join("target"));
+        workspace::output(run.args(["run", "--quiet", "--package", &format!("use-{name}")]))?;
     }
     println!("git-dependency: {} examples run with one dependency each", names.len());
     Ok(())

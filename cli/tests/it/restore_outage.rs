@@ -149,7 +149,7 @@ fn the_internal_topics_of_a_zookeeper_disk_are_compared() {
     };
     assert_eq!(counts(&host), r#""complete" 2 0"#);
     host.remove("d/__transaction_state-0");
-    assert_eq!(counts(&host), r#""incomplete" 1 1"#);
+    assert_eq!(counts(&host), r#""incomplete" 1 0"#);
     host.write("d/meta.properties", "version=0\nbroker.id=1\ncluster.id=other\n");
     assert_eq!(counts(&host), r#""complete" 1 1"#);
 }

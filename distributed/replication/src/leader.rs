@@ -132,8 +132,7 @@ impl<S: Storage> Leader<'_, S> {
         Ok((written, PendingCommit { leader_epoch: self.epoch(), end_offset }))
     }
 
-    /// Advances the high watermark after a sync that an append has
-    /// [deferred](Log::deferring_syncs).
+    /// Advances the high watermark after a sync that an append has deferred.
     ///
     /// # Errors
     ///

@@ -137,7 +137,8 @@ use write::view::View;
 ///   [`Log::end_offset_for_epoch`].
 /// - **Track producers:** [`Log::start_verification`], [`Log::active_producers`],
 ///   [`Log::remove_expired_producers`].
-/// - **Handle lost records:** [`Log::missing_offsets`], [`Log::accept_missing`].
+/// - **Handle lost records:** [`Log::missing_offsets`], [`Log::accept_missing`],
+///   [`Log::track_start`].
 /// - **Host many logs:** the calls listed in [`hosting`](crate::hosting).
 #[doc(alias = "UnifiedLog", alias = "LocalLog")]
 #[derive(Clone)]

@@ -24,6 +24,7 @@ use crate::Log;
 
 pub use abort_filter::AbortFilter;
 pub use batch::{BatchRecords, ReadBatch};
+pub(crate) use decoder::MAX_DECOMPRESSED_BYTES;
 pub use decoder::RecordDecoder;
 pub(crate) use dir::files::SegmentFile;
 pub use dir::index::{last_match, skip_older};

@@ -75,7 +75,8 @@ pub struct DirReport {
     /// Logs that retention and compaction skip, because their topic config is unknown.
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::by_partition"))]
     pub unknown_configs: Vec<(TopicPartition, UnknownConfig)>,
-    /// The lost offsets that loading revealed. See [`Log::missing_at_open`](alluvium_log::Log).
+    /// The lost offsets that loading revealed.
+    /// [`Log::missing_offsets`](alluvium_log::Log::missing_offsets) finds the others.
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::each"))]
     pub missing_offsets: Vec<alluvium_log::MissingOffsets>,
     /// What the replay of a store's commit journal restored or set aside.

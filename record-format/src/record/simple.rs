@@ -40,10 +40,13 @@ impl<'a> SimpleRecord<'a> {
         self
     }
 
-    /// Sets the timestamp, unless the record has one.
+    /// Sets the timestamp, unless the record has one. As in the format, -1 is none.
     #[must_use]
     pub const fn timestamp_or(self, timestamp: Timestamp) -> Self {
-        if self.timestamp.is_some() { self } else { self.timestamp(timestamp) }
+        match self.timestamp {
+            Some(own) if own.get() != -1 => self,
+            _ => self.timestamp(timestamp),
+        }
     }
 
     /// Sets the key. The default is null, which is distinct from an empty key.

@@ -48,6 +48,7 @@ pub(super) struct Outcome {
     pub(super) producers: ProducerState,
     pub(super) log_start_offset: Offset,
     pub(super) recovery_point: Offset,
+    pub(super) synced_offset: Offset,
     pub(super) log_end_offset: Offset,
     pub(super) corrupt: BTreeMap<Offset, Vec<Position>>,
 }
@@ -369,6 +370,7 @@ impl<'p> Loader<'p> {
             producers,
             log_start_offset,
             recovery_point,
+            synced_offset: self.synced,
             log_end_offset,
             corrupt: self.corrupt,
         })

@@ -28,6 +28,8 @@ pub struct LoadedLog {
     pub log_start_offset: Offset,
     /// The offset below which all records were flushed before the load.
     pub recovery_point: Offset,
+    /// The offset below which an only copy is known to have synced its batches. Otherwise 0.
+    pub synced_offset: Offset,
     /// The stored resume point, if it is still valid.
     pub resume_point: Option<ResumePoint>,
     /// The offset of the next record.
@@ -57,6 +59,7 @@ pub struct LoadPlan {
     listed: Stamps,
     log_start_offset: Offset,
     recovery_point: Offset,
+    synced_offset: Offset,
     log_end_offset: Offset,
     producers: ProducerState,
     epochs: LeaderEpochCache,
@@ -112,6 +115,7 @@ pub fn plan(
         listed,
         log_start_offset: outcome.log_start_offset,
         recovery_point: outcome.recovery_point,
+        synced_offset: outcome.synced_offset,
         log_end_offset: outcome.log_end_offset,
         producers: outcome.producers,
         epochs: outcome.epochs,
@@ -196,6 +200,7 @@ pub fn load(
         resume_point,
         log_start_offset: outcome.log_start_offset,
         recovery_point: outcome.recovery_point,
+        synced_offset: outcome.synced_offset,
         log_end_offset: outcome.log_end_offset,
         producers,
         unsynced: unsynced(&steps, config, &snapshots),
@@ -241,6 +246,7 @@ impl LoadPlan {
             resume_point: directory.resume_point(),
             log_start_offset: self.log_start_offset,
             recovery_point: self.recovery_point,
+            synced_offset: self.synced_offset,
             log_end_offset: self.log_end_offset,
             producers: self.producers,
             snapshots: SnapshotDir::with_offsets(dir, directory.offsets().clone()),

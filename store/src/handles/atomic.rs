@@ -38,7 +38,6 @@ use crate::values::record::Record;
 /// assert_eq!((invoices.records(..).count(), billing.lag()), (1, 0));
 /// # Ok::<(), alluvium_store::Error>(())
 /// ```
-#[derive(Debug)]
 #[must_use = "nothing is written until this is committed"]
 #[doc(alias = "WriteBatch")]
 pub struct AtomicWrite {
@@ -46,6 +45,16 @@ pub struct AtomicWrite {
     /// The name of a log that belongs to another store.
     foreign: Option<String>,
     store: Store,
+}
+
+impl std::fmt::Debug for AtomicWrite {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AtomicWrite")
+            .field("store", &self.store)
+            .field("appends", &self.write.appends.len())
+            .field("acks", &self.write.acks.len())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Store {

@@ -73,6 +73,7 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
+    /// `Directory`, and changes nothing, if the directory's defaults cannot be read. Returns
     /// `Closed` or `Offline`, or the failure of the write. The config is then in effect regardless,
     /// so that retention can free a full disk. A write that hit a shortage is retried.
     ///

@@ -3,3 +3,4 @@
 pub(super) mod gap_state;
 mod inventory;
 mod missing;
+mod unreachable;

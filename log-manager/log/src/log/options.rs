@@ -139,7 +139,8 @@ impl LogOptions {
     ///
     /// The value is recorded in the partition directory, for later opens and the repair
     /// commands. Defaults to [`PartitionPath::copies`](alluvium_node::PartitionPath::copies), or
-    /// else to `Replicated`, as in Kafka.
+    /// else to `Replicated`, as in Kafka. In a KRaft node's directory, that default ignores the
+    /// recorded value.
     ///
     /// # Examples
     ///

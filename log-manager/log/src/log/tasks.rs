@@ -28,13 +28,15 @@ pub(super) struct Tasks {
     /// The number of retention timers started. Only the last one continues.
     retention_timers: AtomicU64,
     is_retention_due: AtomicBool,
+    /// The interval of a retention timer that waits for the next roll, or 0.
+    paused_retention_ms: AtomicU64,
 }
 
 impl Tasks {
     pub(super) fn new(disk: Disk, background: Option<Arc<dyn Background>>) -> Self {
         let background = Lease::on_disk(background, &disk);
         let (in_flight, pending_deletions, is_retry_scheduled, failures) = Default::default();
-        let (retention_timers, is_retention_due) = Default::default();
+        let (retention_timers, is_retention_due, paused_retention_ms) = Default::default();
         Self {
             disk,
             background,
@@ -44,6 +46,7 @@ impl Tasks {
             failures,
             retention_timers,
             is_retention_due,
+            paused_retention_ms,
         }
     }
 

@@ -8,7 +8,7 @@ use alluvium_record_format::{
 
 use super::record::{BatchMeta, RecordRef};
 
-pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+pub(crate) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// The largest payload that a visit decompresses whole, which is faster than streaming it.
 const WHOLE_BYTES: usize = 4 << 20;

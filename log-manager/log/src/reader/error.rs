@@ -22,7 +22,9 @@ pub enum ReadError {
         start: Offset,
     },
     /// Records that the reader has already passed were truncated.
-    #[error("the log was truncated below the read position {offset}; seek to an earlier offset")]
+    #[error(
+        "the log was truncated below the read position {offset}; continue at an earlier offset"
+    )]
     #[doc(alias = "LogTruncationException")]
     Truncated {
         /// The reader's position.

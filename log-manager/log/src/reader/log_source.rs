@@ -139,13 +139,13 @@ impl Local<'_> {
         Ok(())
     }
 
-    /// Fails if a fetch has `skipped` offsets because another program has shortened their segment.
+    /// Fails if a fetch has `skipped` offsets because their segment is shortened or corrupt.
     /// A gap that counts as lost is left to the reader, which may skip it or stop before it.
     fn check_lengths(&self, skipped: Range<Offset>) -> Result<(), ReadError> {
         if skipped.is_empty() {
             return Ok(());
         }
-        let Some((path, tail)) = self.0.shortened_in(skipped.clone()) else { return Ok(()) };
+        let Some((path, tail)) = self.0.corruption_in(skipped.clone())? else { return Ok(()) };
         if self.0.missing_at(skipped.start)?.is_some() {
             return Ok(());
         }

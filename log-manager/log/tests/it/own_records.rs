@@ -49,7 +49,7 @@ fn consumers_see_each_record_once_with_a_timestamp() {
     let disk =
         Disk::with(|it| it.compression_type(alluvium_node::CompressionType::Codec(Codec::Lz4)));
     let (log, headers) = (open(&disk), [Header::new(b"trace", None)]);
-    log.append_records(&[RECORD]).unwrap();
+    log.append_records(&[RECORD.timestamp((-1).into())]).unwrap();
     let appended = log.append_records(&[RECORD.timestamp(5.into()), RECORD.headers(&headers)]);
     let appended = appended.unwrap();
     assert_eq!((appended.first_offset, appended.last_offset), (Some(1.into()), Some(2.into())));
@@ -121,10 +121,9 @@ fn consumers_see_the_synced_records_after_a_crash() {
     assert_eq!(consumed(&Log::options().open(crashed.path().join("orders-0")).unwrap()).len(), 10);
 }
 
-#[test]
-fn a_close_waits_for_an_append_that_has_written() {
-    let disk = Disk::new();
-    let (log, barrier) = (open_synced(&disk), Arc::new(Barrier::new(2)));
+/// Opens a log with one record. Its next sync meets the caller at the barrier twice.
+fn open_with_slow_sync(disk: &Disk) -> (Log, Arc<Barrier>) {
+    let (log, barrier) = (open_synced(disk), Arc::new(Barrier::new(2)));
     log.append_records(&[RECORD]).unwrap();
     let (in_sync, once) = (Arc::clone(&barrier), std::sync::Once::new());
     disk.faults.watch(move |call| {
@@ -132,6 +131,27 @@ fn a_close_waits_for_an_append_that_has_written() {
             once.call_once(|| (0..2).for_each(|_| _ = in_sync.wait()));
         }
     });
+    (log, barrier)
+}
+
+#[test]
+fn an_append_is_not_acknowledged_once_a_move_has_copied_the_high_watermark() {
+    let disk = Disk::new();
+    let (log, barrier) = open_with_slow_sync(&disk);
+    thread::scope(|scope| {
+        let append = scope.spawn(|| log.append_records(&[RECORD]));
+        barrier.wait();
+        let _frozen = log.freeze();
+        barrier.wait();
+        append.join().unwrap().unwrap_err();
+    });
+    assert_eq!(log.high_watermark().get(), 1);
+}
+
+#[test]
+fn a_close_waits_for_an_append_that_has_written() {
+    let disk = Disk::new();
+    let (log, barrier) = open_with_slow_sync(&disk);
     thread::scope(|scope| {
         let append = scope.spawn(|| log.append_records(&[RECORD]));
         barrier.wait();

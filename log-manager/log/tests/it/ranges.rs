@@ -1,8 +1,9 @@
 //! `read_range` returns the whole range or an error.
 
 use std::fs::{self, File};
+use std::ops::Bound::{Excluded, Included};
 use std::ops::RangeBounds;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_log::{Log, LogError, Offset, SegmentSlice};
 use alluvium_record_format::{Entries, Position};
@@ -27,7 +28,11 @@ fn read(log: &Log, offsets: impl RangeBounds<i64>) -> Result<Vec<i64>, LogError>
     log.read_range((bounds[0], bounds[1])).map(|slices| batches(&slices))
 }
 
-fn log_file(disk: &Disk, base: i64) -> PathBuf {
+pub(crate) fn shorten(path: &Path, len: u64) {
+    File::options().write(true).open(path).unwrap().set_len(len).unwrap();
+}
+
+pub(crate) fn log_file(disk: &Disk, base: i64) -> PathBuf {
     disk.dir().join(SegmentFileName::new(base.into(), FileKind::Log).to_string())
 }
 
@@ -60,10 +65,12 @@ fn a_range_outside_the_visible_log_is_refused() {
     log.delete_records(Some(3.into())).and_then(|_| log.delete_old_segments()).unwrap();
     log.delete_pending_files().unwrap();
     assert_eq!(read(&log, ..).unwrap(), [3, 4, 5]);
-    for (start, end) in [(2, 5), (3, 7), (7, 7), (5, 4), (-1, 4), (3, i64::MAX)] {
+    for (start, end) in [(2, 5), (3, 7), (7, 7), (-1, 4), (3, i64::MAX)] {
         let refused = read(&log, start..end);
         assert!(matches!(refused, Err(LogError::OffsetOutOfRange { .. })), "{start}..{end}");
     }
+    let reversed = read(&log, (Included(5), Excluded(4)));
+    assert!(matches!(reversed, Err(LogError::IllegalOffset { .. })));
     log.close().unwrap();
     assert!(matches!(read(&log, ..), Err(LogError::Closed { .. })));
     assert_eq!(batches(&earlier), [0, 1, 2, 3, 4, 5]);
@@ -77,10 +84,7 @@ fn lost_records_fail_a_range_until_they_are_accepted() {
         open_with_segments(&disk, 3).close().unwrap();
         match kept {
             None => fs::remove_file(log_file(&disk, 2)).unwrap(),
-            Some(bytes) => {
-                let file = File::options().write(true).open(log_file(&disk, 2)).unwrap();
-                file.set_len(batch_bytes(&disk) + bytes).unwrap();
-            }
+            Some(bytes) => shorten(&log_file(&disk, 2), batch_bytes(&disk) + bytes),
         }
         let log = open(&disk);
         for (start, end) in [(0, 6), (3, 6), (0, 4), (3, 4)] {
@@ -112,4 +116,17 @@ fn known_corruption_fails_only_the_ranges_that_contain_it() {
     assert_eq!((read(&log, ..2).unwrap(), read(&log, 3..).unwrap()), (vec![0, 1], vec![3, 4]));
     log.accept_missing(2.into()..3.into()).unwrap();
     assert_eq!(read(&log, ..).unwrap(), [0, 1, 3, 4]);
+}
+
+#[test]
+fn a_segment_that_changes_under_an_open_log_fails_the_range() {
+    let changes: [fn(&Path); 2] = [|path| shorten(path, 0), |path| testkit::flip(path, 6, 1)];
+    for change in changes {
+        let disk = Disk::new();
+        let log = open_with_segments(&disk, 3);
+        assert_eq!(read(&log, ..).unwrap().len(), 6);
+        change(&log_file(&disk, 2));
+        assert!(read(&log, ..3).is_err() && read(&log, 2..3).is_err());
+        assert_eq!(read(&log, 4..).unwrap(), [4, 5]);
+    }
 }

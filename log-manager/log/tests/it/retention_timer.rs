@@ -62,10 +62,15 @@ fn a_pass_follows_a_compaction_and_a_shortage() {
 }
 
 #[test]
-fn an_executor_without_timers_gets_a_warning_instead_of_a_loop() {
-    let disk = Disk::new();
+fn an_executor_without_timers_applies_retention_after_each_roll() {
+    let disk = Disk::with(|it| it.retention_ms(Some(10)));
     let options = disk.options().background(Arc::new(Inline::default())).copies(Copies::Sole);
     let log = options.open(disk.dir()).unwrap();
-    let lines = testkit::traced(|| log.retain_in_background(1));
-    assert!(lines.iter().any(|it| it.contains("the executor has no timers")), "{lines:?}");
+    log.retain_in_background(1);
+    for end in 1..=3 {
+        log.append_records(&[RECORD]).unwrap();
+        disk.clock.advance_ms(100);
+        log.roll().unwrap();
+        assert_eq!(log.log_start_offset().get(), end);
+    }
 }

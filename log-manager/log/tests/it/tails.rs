@@ -1,14 +1,16 @@
 //! A tail returns every committed record or an error, and ends with its log.
 
 use std::io::ErrorKind;
-use std::thread;
+use std::{fs, thread};
 
+use alluvium_log::hosting::DirHealth;
 use alluvium_log::{Log, LogError, OwnedRecord, ReadError};
 use alluvium_record_format::TxnOutcome;
 
 use crate::batches::{marker, transactional};
 use crate::disk::{Disk, append, append_marker};
 use crate::own_records::{RECORD, open, open_with_segments};
+use crate::ranges::{log_file, shorten};
 
 type Item = Result<OwnedRecord, ReadError>;
 
@@ -100,4 +102,54 @@ fn a_disk_failure_wakes_a_tail() {
         .fail_all(ErrorKind::Other, |call| matches!(call, alluvium_segment::IoCall::Sync { .. }));
     log.flush(false).unwrap_err();
     assert!(matches!(waiting.join().unwrap(), ReadError::Log(LogError::Offline { .. })));
+}
+
+#[test]
+fn a_close_wakes_a_tail_after_a_sibling_has_taken_the_directory_offline() {
+    let disk = Disk::new();
+    let health = DirHealth::new(disk.dir().parent().unwrap());
+    let log = disk.options().health(health.clone()).open(disk.dir()).unwrap();
+    let (tail, seen) = (log.tail(0.into()), log.version());
+    let waiting = thread::spawn(move || last_error(tail));
+    health.fail(&LogError::NotDeletable.into());
+    log.close().unwrap_err();
+    assert!(log.version() > seen);
+    assert!(matches!(waiting.join().unwrap(), ReadError::Log(LogError::Offline { .. })));
+}
+
+#[test]
+fn the_loss_of_the_last_segment_after_a_clean_close_is_not_skipped() {
+    for kept_batches in [None, Some(1)] {
+        let disk = Disk::new();
+        let log = open_with_segments(&disk, 1);
+        (0..2).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
+        let batch_bytes = log.size_bytes() / 4;
+        log.close().unwrap();
+        drop(log);
+        match kept_batches {
+            None => fs::remove_file(log_file(&disk, 2)).unwrap(),
+            Some(count) => shorten(&log_file(&disk, 2), count * batch_bytes),
+        }
+        for _ in 0..2 {
+            let log = open(&disk);
+            assert!(matches!(log.read_range(..), Err(LogError::Missing { .. })));
+            log.close().unwrap();
+            assert!(matches!(last_error(log.tail(0.into())), ReadError::Missing(_)));
+        }
+    }
+}
+
+#[test]
+fn a_length_that_is_corrupted_in_an_open_log_hides_no_record() {
+    for (base, batch) in [(0, 0), (0, 1), (2, 0), (2, 1)] {
+        let disk = Disk::with(|it| it.index_interval_bytes(4096));
+        let log = open_with_segments(&disk, 1);
+        (0..2).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
+        let batch_bytes = usize::try_from(log.size_bytes()).unwrap() / 4;
+        testkit::flip(&log_file(&disk, base), batch * batch_bytes + 9, 1);
+        assert!(log.read_range(..).is_err(), "{base}, {batch}");
+        log.close().unwrap();
+        let error = last_error(log.tail(0.into()));
+        assert!(error.to_string().contains(".log"), "{base}, {batch}: {error}");
+    }
 }

@@ -45,7 +45,7 @@ impl Log {
     /// [`Shortage`](alluvium_platform::Shortage), the call succeeds if the records are durable, and
     /// the result is not [`Closed::clean`].
     pub fn close(&self) -> Result<Closed, LogError> {
-        self.shared.check_open()?;
+        self.shared.check_closable()?;
         // The caller may rename the directory next.
         self.shared.leave_journal()?.forever();
         self.finish_close(self.seal_for_close()?, false)
@@ -53,6 +53,7 @@ impl Log {
 
     /// Refuses further operations. Returns the result of sealing the active segment.
     pub(crate) fn seal_for_close(&self) -> Result<Result<(), LogError>, LogError> {
+        self.shared.check_closable()?;
         // If this fails again, recovery completes the change.
         drop(self.shared.finish_interrupted());
         let shared = &*self.shared;
@@ -158,6 +159,12 @@ impl Log {
 }
 
 impl Shared {
+    /// Checks that the log is open. Otherwise wakes its waiters, because the failure of a sibling
+    /// log does not.
+    fn check_closable(&self) -> Result<(), LogError> {
+        self.check_open().inspect_err(|_| self.notifier.notify())
+    }
+
     /// Renames the directory, or returns `false` after recording its removal instead.
     fn rename_or_record(&self, name: &str) -> Result<bool, LogError> {
         match self.dir.rename(name) {

@@ -159,10 +159,11 @@ impl LogOptions {
         self.resolve_copies(pool.io(), &path)?;
         let config = self.resolve_config(pool.io(), &path)?;
         let (state, offsets) = OffsetStore::open(pool.io(), &path, &lock, &mut self, is_new)?;
-        let (gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
+        let (mut gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
         let load_config = self.load_config(&config.load(), state).evidence(&evidence);
         let loaded = load(&partition, &load_config.untracked_syncs(is_untracked), progress)
             .map_err(|source| LogError::Load { source })?;
+        gaps.note_synced(loaded.synced_offset);
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
         // New appends must not land below the stored recovery point.
         if loaded.recovery_point < state.recovery_point

@@ -120,6 +120,12 @@ impl Gaps {
         };
         Ok((gaps, evidence))
     }
+
+    /// Adds what recovery has found. A lost last segment outdates the stored state, so that only
+    /// the final producer snapshot shows that its records were flushed.
+    pub(crate) fn note_synced(&mut self, offset: Offset) {
+        self.flushed = self.flushed.max(offset);
+    }
 }
 
 /// Returns the base offset of the active segment, if recovery has a swap to complete.

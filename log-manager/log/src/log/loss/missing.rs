@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_node::PartitionPath;
-use alluvium_record_format::{Corruption, Offset, ProducerId};
+use alluvium_record_format::{Offset, ProducerId};
 use alluvium_recovery::Change;
-use alluvium_segment::{FileKind, SegmentFileName, Suffix};
+use alluvium_segment::{SegmentFileName, Suffix};
 
 use crate::gaps::{
     ALL, Evidence, GapCheck, Ledger, Scan, StartCheck, StartFile, has_had_broker, has_sparse_batch,
@@ -23,6 +23,9 @@ impl Log {
     ///
     /// Reads the end of every sealed segment. A [`RecordReader`](crate::RecordReader) fails at
     /// these ranges, whereas [`read`](Self::read) skips them, as Kafka does.
+    ///
+    /// If `cleanup.policy` includes `compact`, a lost segment passes for compacted records unless
+    /// the log [tracks its start](Self::track_start).
     ///
     /// # Errors
     ///
@@ -120,7 +123,6 @@ impl Log {
     ///
     /// This reveals a lost first segment under any retention config, and lost segments that the
     /// cleaner has not reached. It costs one `fdatasync` per retention pass that deletes segments.
-    #[doc(hidden)]
     pub fn track_start(&self) {
         let shared = &*self.shared;
         let layout = shared.layout.lock();
@@ -209,14 +211,6 @@ impl Log {
         let search = || shared.with_evidence(Offset::MAX, |it, scan| it.missing_at(scan, offset));
         // A concurrent truncation or compaction can outdate the segment list of one search.
         search()?.map_or(Ok(None), |_| search())
-    }
-
-    /// Returns the first log file of `offsets` that another program has shortened.
-    pub(crate) fn shortened_in(&self, offsets: Range<Offset>) -> Option<(PathBuf, Corruption)> {
-        let segments = self.shared.owned_segments();
-        (segments.reaching(offsets.start))
-            .take_while(|it| it.base_offset() < offsets.end)
-            .find_map(|it| it.missing_tail().map(|tail| (it.path(FileKind::Log), tail)))
     }
 
     /// Returns the end of the gap that contains `offset`, if the rest of it has been accepted.

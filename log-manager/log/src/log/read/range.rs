@@ -18,15 +18,22 @@ impl Log {
     /// open range starts at the log start offset and ends at the high watermark. Like a
     /// `read_uncommitted` fetch, the result includes aborted transactions and control batches.
     ///
-    /// No record is read or checked. Each slice keeps one segment file open, and stays readable
-    /// after retention, compaction or a close. Split a range with more segments than the process
-    /// has file descriptors.
+    /// The call reads only a few headers, so the receiver checks the CRCs. Each slice keeps one
+    /// segment file open, and stays readable after retention, compaction or a close. Split a range
+    /// with more segments than the process has file descriptors. For a tiered log, start at or
+    /// after the [local log start offset](Self::local_log_start_offset).
     ///
     /// # Errors
     ///
-    /// The result is never short. Returns `OffsetOutOfRange` if the range starts before the local
-    /// log, is reversed or ends after the high watermark. Returns `Missing` if it has lost offsets
-    /// that are not [accepted](Self::accept_missing), and `File` or `Segment` for known corruption.
+    /// The call fails instead of returning a part of the range:
+    ///
+    /// | Error | Cause |
+    /// |---|---|
+    /// | `OffsetOutOfRange` | The range starts before the log, or ends after the high watermark |
+    /// | `IllegalOffset` | The range is reversed |
+    /// | `Missing` | Offsets are [lost](Self::missing_offsets), and the loss is not accepted |
+    /// | `File`, `Segment` | A segment is corrupt or cannot be opened |
+    ///
     /// The first call reads the end of every sealed segment to find such losses.
     ///
     /// # Examples
@@ -53,7 +60,7 @@ impl Log {
             shared.check_open()?;
             let truncations = shared.flusher.commits().lower_count();
             // A truncation lowers the log end offset first, then the count and the high watermark.
-            let end = shared.high_watermark_position()?.offset.min(self.log_end_offset());
+            let end = self.log_end_offset().min(shared.high_watermark_position()?.offset);
             let start = self.log_start_offset();
             let slices = self.check_range(bounds, start..end).and_then(|offsets| {
                 let parts = self.without_corruption(offsets)?;
@@ -85,10 +92,11 @@ impl Log {
         if let Some(lost) = self.missing_in(start..end)? {
             return Err(LogError::Missing { source: Box::new(lost) });
         }
-        for (offset, min) in [(start, min), (end, start)] {
-            if offset < min || offset > max {
-                return Err(LogError::OffsetOutOfRange { offset, min, max });
-            }
+        if let Some(offset) = [start, end].into_iter().find(|it| !(min..=max).contains(it)) {
+            return Err(LogError::OffsetOutOfRange { offset, min, max });
+        }
+        if end < start {
+            return Err(LogError::IllegalOffset { offset: end, min: start, max });
         }
         Ok(start..end)
     }
@@ -124,38 +132,45 @@ impl Log {
         for &Range { start, end } in parts.iter().filter(|it| !it.is_empty()) {
             let mut rest = self.shared.reachable(segments, start)?.peekable();
             while let Some(segment) = rest.next().filter(|it| it.base_offset() < end) {
-                let end = rest.peek().map_or(end, |next| end.min(next.base_offset()));
-                slices.extend(self.slice_of(segment, start.max(segment.base_offset())..end)?);
+                let limit = rest.peek().map(|next| next.base_offset());
+                let offsets = start.max(segment.base_offset())..end.min(limit.unwrap_or(end));
+                slices.extend(self.slice_of(segment, offsets, limit)?);
             }
         }
         Ok(slices)
     }
 
-    /// Returns the batches of offsets that are in one segment.
+    /// Returns the batches of offsets that are in one segment, which ends before `limit`.
     fn slice_of(
         &self,
         segment: &Segment,
         Range { start, end }: Range<Offset>,
+        limit: Option<Offset>,
     ) -> Result<Option<SegmentSlice>, LogError> {
-        let last = offset_after(end, -1);
         if self.accepted_gap_end(start).is_some() {
             return Ok(None);
         }
+        let (last, size) = (offset_after(end, -1), Position::new(segment.size_bytes()));
+        let corrupt = || self.corrupt(format!("a batch in {start}..{end} is corrupt or lost"));
+        // An accepted loss can have left a partial batch at the end.
         let has_lost_end = self.accepted_gap_end(last).is_some();
-        let mut until = Position::new(segment.size_bytes());
-        // The lookup also fails at a torn end.
-        if !has_lost_end && let Some(batch) = segment.batch_of(last)? {
-            // Magic 0 and 1 store no first offset.
-            let is_wanted = batch.base_offset <= last || batch.header.is_none();
-            until = if is_wanted { batch.end() } else { batch.position };
-        }
+        let until = match (!has_lost_end).then(|| segment.batch_of(last)).transpose()?.flatten() {
+            None if has_lost_end || self.corruption_in(last..end)?.is_none() => size,
+            // No CRC covers the offset.
+            Some(batch) if batch.last_offset < limit.unwrap_or_else(|| self.log_end_offset()) => {
+                // Magic 0 and 1 store no first offset.
+                let is_wanted = batch.base_offset <= last || batch.header.is_none();
+                if is_wanted { batch.end() } else { batch.position }
+            }
+            _ => return Err(corrupt()),
+        };
         let Some(mut slice) = segment.read(start, u32::MAX, Some(until), true)? else {
-            return Ok(None);
+            return self.corruption_in(start..end)?.map_or(Ok(None), |_| Err(corrupt()));
         };
         if has_lost_end {
             slice.trim_incomplete_batch()?;
         } else if slice.position().get() + slice.len() < until.get() {
-            return Err(self.corrupt(format!("a batch in {start}..{end} is corrupt")));
+            return Err(corrupt());
         }
         Ok(Some(slice).filter(|it| !it.is_empty()))
     }

@@ -29,7 +29,6 @@ impl Log {
     ///
     /// Exceeds the [log start offset](Self::log_start_offset) if older segments are in remote
     /// storage.
-    #[doc(hidden)]
     #[must_use]
     pub fn local_log_start_offset(&self) -> Offset {
         self.shared.local_log_start()

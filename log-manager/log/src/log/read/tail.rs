@@ -3,6 +3,7 @@
 use alluvium_record_format::Offset;
 
 use crate::log::{Log, LogError};
+use crate::reader::MAX_DECOMPRESSED_BYTES;
 use crate::{Isolation, OwnedRecord, OwnedRecords, ReadError, ReadOptions};
 
 impl Log {
@@ -12,8 +13,10 @@ impl Log {
     /// It ends once it has returned every such record, and the log has been closed or its last
     /// clone dropped. The directory stays locked until the iterator ends or is dropped.
     ///
-    /// Only compaction removes a record before its turn without an error. To wait with a timeout or
-    /// on an async runtime, use [`reader`](Self::reader) with [`changed`](Self::changed).
+    /// The iterator skips only compacted records and [accepted](Self::accept_missing) losses. A
+    /// compacted log needs [`track_start`](Self::track_start) to tell a lost segment from those.
+    /// To wait with a timeout or on an async runtime, use [`reader`](Self::reader) with
+    /// [`changed`](Self::changed).
     ///
     /// # Errors
     ///
@@ -21,10 +24,10 @@ impl Log {
     ///
     /// | Error | Cause |
     /// |---|---|
-    /// | `OutOfRange` | Retention has deleted the next record, or `from` is past the log end |
-    /// | `Truncated` | A truncation has deleted a record that the iterator has returned |
+    /// | `OutOfRange` | The next record is deleted or only remote, or `from` is past the log end |
+    /// | `Truncated` | A truncation has deleted a record that the iterator has fetched |
     /// | `Missing`, `Corrupt` | The next record is lost |
-    /// | `Log` | The disk has failed, or the log was deleted with unread records |
+    /// | `Log` | The disk has failed, or the log was deleted or moved with unread records |
     ///
     /// # Examples
     ///
@@ -48,6 +51,9 @@ impl Log {
     ) -> impl Iterator<Item = Result<OwnedRecord, ReadError>> + Send + use<> {
         let log = Self { reads_after_close: true, ..Self::borrowing(&self.shared) };
         let options = ReadOptions::new().offsets(from..).isolation(Isolation::TxnCommitted);
+        // `append_records` applies this limit before compression.
+        let largest = usize::try_from(self.config().max_message_bytes()).unwrap_or(usize::MAX);
+        let options = options.max_decompressed_bytes(largest.max(MAX_DECOMPRESSED_BYTES));
         let mut tail = Some(Tail { records: log.reader(options).into_iter(), log });
         std::iter::from_fn(move || {
             let next = tail.as_mut()?.wait_for_next();

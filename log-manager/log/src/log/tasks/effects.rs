@@ -8,6 +8,7 @@ use alluvium_segment::Segment;
 use alluvium_tasks::parallel_map;
 
 use super::pending_deletions::DeletedFiles;
+use super::retention_timer::resume_retention;
 use crate::log::{Shared, sync_threads};
 use crate::{Background, Task, TaskKind};
 
@@ -91,6 +92,7 @@ impl Effect {
     fn run(self, shared: &Arc<Shared>) {
         let (delay_ms, task) = match self {
             Self::FlushTo(offset) => {
+                resume_retention(shared);
                 let work = move |shared: &Arc<Shared>| {
                     shared.report(TaskKind::Flush, shared.flush_or_commit(offset));
                     drop(shared.save_state_or_defer());

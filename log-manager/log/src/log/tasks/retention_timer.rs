@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::effects::task_of;
+use crate::Background;
 use crate::log::{Log, Shared};
-use crate::{Background, trace};
 
 thread_local! {
     /// Set while this thread starts a timer, to detect an executor that ignores the delay.
@@ -15,15 +15,17 @@ thread_local! {
 
 impl Log {
     /// Applies [retention](Self::delete_old_segments) every `every_ms` milliseconds, until the log
-    /// is closed or dropped. Another call replaces the interval.
+    /// is closed or dropped. The first pass follows one interval, which is at least a millisecond.
+    /// Another call replaces the interval.
     ///
     /// **Kafka's default `retention.ms` is seven days**, and it also applies with a size limit.
     /// Retention deletes whole segments, so `segment.bytes` and `segment.ms` set its precision.
     ///
-    /// The passes run on the log's [`Background`] executor, which must obey delays. A pass that
-    /// meets a compaction is left to the next pass or compaction. The next pass also retries a
-    /// failure, which [`tasks`](Self::tasks) shows meanwhile. For the logs of a `LogManager`, call
-    /// its `tick_in_background` instead.
+    /// The passes run on the log's [`Background`] executor, or after each roll if that has no
+    /// timers. A pass that meets a compaction is left to the next pass or compaction, and both
+    /// compaction and truncation wait for a running pass. The next pass retries a failure, which
+    /// [`tasks`](Self::tasks) shows meanwhile. For the logs of a `LogManager`, call its
+    /// `tick_in_background` instead.
     ///
     /// # Examples
     ///
@@ -37,9 +39,9 @@ impl Log {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn retain_in_background(&self, every_ms: u64) {
-        let timer = self.shared.tasks.retention_timers.fetch_add(1, Ordering::AcqRel) + 1;
+        self.shared.tasks.paused_retention_ms.store(0, Ordering::Release);
         // Without a delay, a `TaskQueue` would never run out of due tasks.
-        schedule(&self.shared, timer, every_ms.max(1));
+        start(&self.shared, every_ms.max(1));
     }
 
     /// Runs a pass that is due. The caller holds the [cleaning lock](Self::lock_for_cleaning).
@@ -54,9 +56,21 @@ impl Log {
     }
 }
 
+/// Restarts a timer whose executor ignored the delay. The default executor does so while it cannot
+/// spawn its thread.
+pub(super) fn resume_retention(shared: &Arc<Shared>) {
+    if let every_ms @ 1.. = shared.tasks.paused_retention_ms.swap(0, Ordering::AcqRel) {
+        start(shared, every_ms);
+    }
+}
+
+fn start(shared: &Arc<Shared>, every_ms: u64) {
+    schedule(shared, shared.tasks.retention_timers.fetch_add(1, Ordering::AcqRel) + 1, every_ms);
+}
+
 fn schedule(shared: &Arc<Shared>, timer: u64, every_ms: u64) {
     if IS_SUBMITTING.replace(true) {
-        return trace::warn!(log = shared.name(), "the executor has no timers; retention stops");
+        return shared.tasks.paused_retention_ms.store(every_ms, Ordering::Release);
     }
     let work = move |shared: &Arc<Shared>| {
         if shared.tasks.retention_timers.load(Ordering::Acquire) != timer {

@@ -11,7 +11,8 @@ impl Log {
     ///
     /// The records get consecutive offsets and the latest leader epoch. Those without a timestamp
     /// get the time of the log's clock. Readers and recovery see all of them or none. The batch is
-    /// compressed if `compression.type` names a codec, and must fit into `max.message.bytes`.
+    /// compressed if `compression.type` names a codec, and must fit into `max.message.bytes`
+    /// before that. An earlier open transaction hides it from `read_committed` consumers.
     ///
     /// Under [`Durability::GroupCommit`](crate::Durability::GroupCommit), the records are on disk
     /// before the call returns and before the high watermark passes them. By default they are in
@@ -23,9 +24,9 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Replicated` unless the log is declared as [`Copies::Sole`], and `StoreOwned` for a
-    /// log of `alluvium-store`. Returns `Build` for a negative timestamp. Otherwise fails like
-    /// [`append_as_leader`](Self::append_as_leader): after a failed sync, the records may be in the
-    /// log.
+    /// log of `alluvium-store`. Returns `Build` for a timestamp below -1. Otherwise fails like
+    /// [`append_as_leader`](Self::append_as_leader). After a failed sync, or `Closed` because of a
+    /// move to another disk, the records may be in the log.
     ///
     /// # Examples
     ///
@@ -57,7 +58,7 @@ impl Log {
         if end > self.acknowledgeable_offset() {
             shared.commit(end)?;
         }
-        shared.show_appended(end);
+        shared.show_appended(end)?;
         Ok(Appended { durable_offset: self.durable_offset(), ..appended })
     }
 }
@@ -85,8 +86,13 @@ impl Shared {
     }
 
     /// Raises the high watermark to `end`, also during a close.
-    fn show_appended(&self, end: Offset) {
+    fn show_appended(&self, end: Offset) -> Result<(), LogError> {
         let mut writer = self.lock_writer();
+        // The log that replaces this one may have copied the old high watermark.
+        if writer.is_frozen {
+            return Err(self.closed());
+        }
+        self.check_not_abandoned()?;
         // After a truncation, the offsets can belong to another append that is not yet durable.
         let is_synced = self.flusher.commits_appends();
         let end = if is_synced { end.min(self.flusher.commits().durable()) } else { end };
@@ -95,5 +101,6 @@ impl Shared {
             drop(writer);
             self.notifier.notify();
         }
+        Ok(())
     }
 }
