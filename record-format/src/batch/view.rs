@@ -31,7 +31,8 @@ pub struct Batch<'a> {
     pub(super) position: Position,
 }
 
-impl core::fmt::Debug for Batch<'_> {
+#[expect(clippy::elidable_lifetime_names, reason = "`semver` compares it with the derived impl")]
+impl<'a> core::fmt::Debug for Batch<'a> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Batch")
             .field("offsets", &(self.header.base_offset()..=self.header.last_offset()))

@@ -36,7 +36,8 @@ pub struct ReadBatch<'a> {
     pub(super) decoder: &'a mut RecordDecoder,
 }
 
-impl std::fmt::Debug for ReadBatch<'_> {
+#[expect(clippy::elidable_lifetime_names, reason = "`semver` compares it with the derived impl")]
+impl<'a> std::fmt::Debug for ReadBatch<'a> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ReadBatch")
             .field("path", &self.path)
@@ -102,7 +103,8 @@ pub struct BatchRecords<'a> {
     selection: Selection,
 }
 
-impl std::fmt::Debug for BatchRecords<'_> {
+#[expect(clippy::elidable_lifetime_names, reason = "`semver` compares it with the derived impl")]
+impl<'a> std::fmt::Debug for BatchRecords<'a> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BatchRecords")
             .field("path", &self.path)
