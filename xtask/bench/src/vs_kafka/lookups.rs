@@ -78,8 +78,10 @@ pub(super) fn past_backfill(harness: &mut Harness, name: &'static str) -> Result
     let live = |ms: i64| SimpleRecord::new().timestamp(ms.into()).value(&[0; BATCH_BYTES]);
     log.append_records(&[live(LIVE_MS)])?;
     append_all(&log, &mut Batches::build(harness.bench.size(12_800), BATCH_BYTES)?.copies())?;
-    let (offset, time) = (log.log_end_offset(), LIVE_MS + 1);
-    (time..time + 4).try_for_each(|ms| log.append_records(&[live(ms)]).map(drop))?;
+    // A time that has its own index entry would need no scan.
+    let (offset, time) = (log.log_end_offset(), LIVE_MS + 500);
+    (LIVE_MS + 1_000..LIVE_MS + 1_004)
+        .try_for_each(|ms| log.append_records(&[live(ms)]).map(drop))?;
     log.roll()?;
     log.close()?;
     let path = log.dir().path();
