@@ -45,7 +45,7 @@ struct Brokers {
 
 impl Brokers {
     fn start(bench: &Bench) -> Result<Self> {
-        let harness = Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })?;
+        let harness = Harness::ready(bench.profile())?;
         let running = [harness.start(Side::Ours)?, harness.start(Side::Kafka)?];
         let [ours, kafka] =
             running.each_ref().map(|(it, _)| Client::connect(&it.broker.bootstrap()));

@@ -99,8 +99,7 @@ fn measure(
     results: &mut Results<'_>,
 ) -> Result<()> {
     let ready = |broker: Option<&Path>| {
-        let profile = if bench.is_smoke() { "dev" } else { "bench" };
-        let build = || workspace::build_with(profile, "alluvium-broker");
+        let build = || workspace::build_with(bench.profile(), "alluvium-broker");
         let broker = broker.map_or_else(build, |it| Ok(it.to_owned()))?;
         let mut programs = Programs::ready(Some(&broker))?;
         programs.is_measured = true;

@@ -39,6 +39,11 @@ impl Bench {
         self.is_smoke
     }
 
+    /// Returns the Cargo profile of the programs to measure.
+    pub(super) const fn profile(&self) -> &'static str {
+        if self.is_smoke { "dev" } else { "bench" }
+    }
+
     /// Writes back dirty pages, so that earlier load does not disturb a measurement.
     pub(super) fn settle(&self) {
         if !self.is_smoke {

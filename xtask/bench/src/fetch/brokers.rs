@@ -49,7 +49,7 @@ struct Brokers {
 
 impl Brokers {
     fn start(bench: &Bench) -> Result<Self> {
-        let harness = Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })?;
+        let harness = Harness::ready(bench.profile())?;
         let running = [harness.start(Side::Ours)?.0, harness.start(Side::Kafka)?.0];
         let server =
             |it: &Running| Server::new(it.broker.bootstrap(), &it.log_dir(), Some(it.broker.pid()));
@@ -63,8 +63,7 @@ impl Brokers {
             return Ok(());
         }
         for server in &self.servers {
-            let mut client = Client::connect(&server.address, topic.name)?;
-            client.create(topic.partitions, &[])?;
+            let mut client = Client::create(&server.address, topic.name, topic.partitions, &[])?;
             topic.fill(&self.bench, |batch| client.produce(topic.partitions, batch).map(drop))?;
         }
         self.topics.push(topic.name);

@@ -25,16 +25,23 @@ impl Client {
         Ok(Self { socket: connect(address)?, topic, buffer: Vec::new() })
     }
 
-    /// Creates the topic with one replica, and waits until each partition has a leader.
-    pub(super) fn create(&mut self, partitions: usize, configs: &[[&str; 2]]) -> Result<()> {
-        let (topic, timeout) = (topic_head(self.topic, partitions)?, 60_000_u32.to_be_bytes());
+    /// Creates a topic with one replica, and waits until each partition has a leader.
+    pub(super) fn create(
+        address: &str,
+        topic: &'static str,
+        partitions: usize,
+        configs: &[[&str; 2]],
+    ) -> Result<Self> {
+        let mut client = Self::connect(address, topic)?;
+        let (topic, timeout) = (topic_head(topic, partitions)?, 60_000_u32.to_be_bytes());
         let mut pairs = u32::try_from(configs.len())?.to_be_bytes().to_vec();
         for text in configs.as_flattened() {
             pairs.extend(u16::try_from(text.len())?.to_be_bytes().iter().chain(text.as_bytes()));
         }
         let create = request(19, 2, &[&topic, &[0, 1], &[0; 4], &pairs, &timeout, &[0]])?;
-        eventually("the topic", || check(self.call(&create)?, topic.len() + 4))?;
-        eventually("the leaders", || self.fetch(0, &mut vec![0; partitions], 1, 0)).map(drop)
+        eventually("the topic", || check(client.call(&create)?, topic.len() + 4))?;
+        eventually("the leaders", || client.fetch(0, &mut vec![0; partitions], 1, 0))?;
+        Ok(client)
     }
 
     /// Appends a batch to each partition with `acks=1`. Returns its offset in the first.

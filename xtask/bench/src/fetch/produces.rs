@@ -43,11 +43,12 @@ struct Brokers {
 
 impl Brokers {
     fn start(bench: &Bench) -> Result<Self> {
-        let (harness, batch) = (harness(bench)?, current_batches(1, BATCH_BYTES)?.bytes);
+        let (harness, batch) =
+            (Harness::ready(bench.profile())?, current_batches(1, BATCH_BYTES)?.bytes);
         let running = [harness.start(Side::Ours)?.0, harness.start(Side::Kafka)?.0];
         for running in &running {
             // Kafka's JIT compiler needs tens of thousands of requests.
-            let mut client = create(running, "warm", 1, &[])?;
+            let mut client = Client::create(&running.broker.bootstrap(), "warm", 1, &[])?;
             (0..bench.size(60_000)).try_for_each(|_| client.produce(1, &batch).map(drop))?;
         }
         Ok(Self { running, batch, bench: bench.clone() })
@@ -62,7 +63,12 @@ impl Brokers {
     ) -> Result<Outcome> {
         let mut sides = Vec::new();
         for running in &self.running {
-            create(running, name, partitions, &[["flush.messages", "1"]])?;
+            Client::create(
+                &running.broker.bootstrap(),
+                name,
+                partitions,
+                &[["flush.messages", "1"]],
+            )?;
             sides.push(connect(running, name, producers)?);
         }
         self.bench.settle();
@@ -87,10 +93,10 @@ impl Brokers {
 fn longest_wait_ms(bench: &Bench, side: Side<'_>) -> Result<f64> {
     let (disk, batch) = (Device::mount()?, current_batches(1, BATCH_BYTES)?.bytes);
     let second = disk.root().join("data");
-    let running = harness(bench)?.start_with_disk(side, &second)?;
+    let running = Harness::ready(bench.profile())?.start_with_disk(side, &second)?;
     let mut topics = ["first", "second"];
     for topic in topics {
-        let mut client = create(&running, topic, 1, &[])?;
+        let mut client = Client::create(&running.broker.bootstrap(), topic, 1, &[])?;
         (0..bench.size(30_000)).try_for_each(|_| client.produce(1, &batch).map(drop))?;
     }
     let is_stalled = |topic: &&str| second.join(format!("{topic}-0")).exists();
@@ -107,29 +113,21 @@ fn longest_wait_ms(bench: &Bench, side: Side<'_>) -> Result<f64> {
         }
         anyhow::Ok(longest * 1e3)
     };
+    let stall = Duration::from_millis(bench.size(5_000));
+    let wait = |mut client| {
+        let waited = Duration::from_secs_f64(produce(&mut client)? / 1e3);
+        ensure!(waited >= stall / 2, "a produce to the frozen disk waited only {waited:?}");
+        Ok(())
+    };
     thread::scope(|scope| {
-        let start = |mut client| scope.spawn(move || produce(&mut client).map(drop));
+        let start = |client| scope.spawn(move || wait(client));
         let (others, probe) =
             (stalled.into_iter().map(start).collect(), scope.spawn(|| produce(&mut healthy)));
-        let thawed = disk.frozen(|| thread::sleep(Duration::from_millis(bench.size(5_000))));
+        let thawed = disk.frozen(|| thread::sleep(stall));
         is_over.store(true, Ordering::Relaxed);
         thawed.and(join(others))?;
         probe.join().ok().context("a producer panicked")?
     })
-}
-
-fn harness(bench: &Bench) -> Result<Harness> {
-    Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })
-}
-
-fn create(
-    running: &Running,
-    topic: &'static str,
-    partitions: usize,
-    configs: &[[&str; 2]],
-) -> Result<Client> {
-    let mut client = Client::connect(&running.broker.bootstrap(), topic)?;
-    client.create(partitions, configs).map(|()| client)
 }
 
 fn connect(running: &Running, topic: &'static str, count: usize) -> Result<Vec<Client>> {

@@ -39,7 +39,7 @@ pub(crate) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
 }
 
 fn compare(bench: &Bench, name: &'static str, row: Row) -> Result<Outcome> {
-    let harness = Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })?;
+    let harness = Harness::ready(bench.profile())?;
     let measure = |side| {
         let disk = Device::mount()?;
         let running = harness.start_in(&disk.root(), side)?.0;
@@ -57,9 +57,7 @@ fn compare(bench: &Bench, name: &'static str, row: Row) -> Result<Outcome> {
 
 /// Creates a topic, and waits until each partition has a leader.
 fn create(running: &Running, topic: &Topic) -> Result<Client> {
-    let mut client = Client::connect(&running.broker.bootstrap(), topic.name)?;
-    client.create(topic.partitions, &[])?;
-    Ok(client)
+    Client::create(&running.broker.bootstrap(), topic.name, topic.partitions, &[])
 }
 
 fn fill(bench: &Bench, running: &Running, topic: &Topic) -> Result<()> {
