@@ -37,7 +37,7 @@ pub use source::{Chunk, FetchRequest, RecordSource};
 
 use batch::Selection;
 use dir::DirSource;
-pub(crate) use options::{after, bounds_of};
+pub(crate) use options::{after, bounds_of, overlap};
 
 /// The size of the first fetch. It grows from here, so that a point read stays cheap.
 const FIRST_FETCH_BYTES: u32 = 16 << 10;

@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use self::in_flight::InFlight;
 use self::pending_deletions::PendingDeletions;
+use self::retention_timer::RetentionTimer;
 use crate::hosting::Lease;
-use crate::sync::{AtomicBool, AtomicU32, AtomicU64};
+use crate::sync::{AtomicBool, AtomicU32};
 use crate::{Background, Disk};
 
 /// The executor of a log, and the work that is running or waiting.
@@ -25,18 +26,14 @@ pub(super) struct Tasks {
     is_retry_scheduled: AtomicBool,
     /// The number of retry timers since the last complete run.
     failures: AtomicU32,
-    /// The number of retention timers started. Only the last one continues.
-    retention_timers: AtomicU64,
-    is_retention_due: AtomicBool,
-    /// The interval of a retention timer that waits for the next roll, or 0.
-    paused_retention_ms: AtomicU64,
+    retention: RetentionTimer,
 }
 
 impl Tasks {
     pub(super) fn new(disk: Disk, background: Option<Arc<dyn Background>>) -> Self {
         let background = Lease::on_disk(background, &disk);
         let (in_flight, pending_deletions, is_retry_scheduled, failures) = Default::default();
-        let (retention_timers, is_retention_due, paused_retention_ms) = Default::default();
+        let retention = RetentionTimer::default();
         Self {
             disk,
             background,
@@ -44,9 +41,7 @@ impl Tasks {
             pending_deletions,
             is_retry_scheduled,
             failures,
-            retention_timers,
-            is_retention_due,
-            paused_retention_ms,
+            retention,
         }
     }
 

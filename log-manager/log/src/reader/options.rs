@@ -1,6 +1,6 @@
 //! Selects the records that a reader returns.
 
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 
 use alluvium_record_format::{Offset, Timestamp};
 
@@ -151,6 +151,11 @@ pub(crate) fn bounds_of(range: impl RangeBounds<Offset>) -> (Option<Offset>, Opt
         Bound::Unbounded => None,
     };
     (start, end)
+}
+
+/// Returns whether two ranges have an offset in common.
+pub(crate) fn overlap(a: &Range<Offset>, b: &Range<Offset>) -> bool {
+    a.start.max(b.start) < a.end.min(b.end)
 }
 
 /// Returns the next offset.

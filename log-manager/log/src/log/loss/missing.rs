@@ -15,7 +15,7 @@ use crate::gaps::{
     read_cleaner_checkpoint, sorted,
 };
 use crate::log::{CleaningView, Log, LogError, LogState, Shared};
-use crate::reader::after;
+use crate::reader::{after, overlap};
 use crate::{Copies, MissingOffsets, trace};
 
 impl Log {
@@ -248,7 +248,7 @@ impl Log {
     ) -> Result<Option<MissingOffsets>, LogError> {
         let (between, inside) = (self.known_between()?, self.known_loss(offsets.clone()));
         let mut all = self.missing_start().into_iter().chain(between.iter().cloned()).chain(inside);
-        Ok(all.find(|it| it.offsets.start.max(offsets.start) < it.offsets.end.min(offsets.end)))
+        Ok(all.find(|it| overlap(&it.offsets, &offsets)))
     }
 
     fn known_between(&self) -> Result<Arc<[MissingOffsets]>, LogError> {

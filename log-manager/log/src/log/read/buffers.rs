@@ -4,7 +4,7 @@ use std::io;
 
 use alluvium_record_format::{Entries, Offset, Position};
 use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::{FileKind, SegmentSlice};
+use alluvium_segment::FileKind;
 use bytes::Bytes;
 
 use super::fetch::{AbortedTransaction, Isolation};
@@ -85,9 +85,14 @@ impl Log {
         }
     }
 
-    fn read_failed(&self, slice: &SegmentSlice, source: io::Error) -> LogError {
+    pub(super) fn corrupt(&self, base: Option<Offset>, cause: String) -> LogError {
+        self.read_failed(base, io::Error::new(io::ErrorKind::InvalidData, cause))
+    }
+
+    /// Returns an error that names the segment at `base`, or the directory if there is none.
+    fn read_failed(&self, base: Option<Offset>, source: io::Error) -> LogError {
         let segments = self.shared.segments();
-        let segment = segments.all().find(|it| it.base_offset() == slice.segment_base());
+        let segment = segments.all().find(|it| Some(it.base_offset()) == base);
         let path = segment.map_or_else(|| self.shared.public_path(), |it| it.path(FileKind::Log));
         FileError::io(&path, FileAction::Read, source).into()
     }
@@ -119,7 +124,7 @@ impl Copied {
                 self.bytes.truncate(len);
                 continue;
             }
-            read.map_err(|source| log.read_failed(&slice, source))?;
+            read.map_err(|source| log.read_failed(Some(slice.segment_base()), source))?;
             self.aborted.extend(fetched.aborted.into_iter().flatten());
             let (log_end, segments) = (log.log_end_offset(), log.shared.segments());
             let end = segments
@@ -135,9 +140,7 @@ impl Copied {
                         entry.last_offset()
                     );
                     self.bytes.truncate(len);
-                    return Err(
-                        log.read_failed(&slice, io::Error::new(io::ErrorKind::InvalidData, cause))
-                    );
+                    return Err(log.corrupt(Some(slice.segment_base()), cause));
                 }
                 len += entry.bytes().len();
                 self.next_offset = offset_after(entry.last_offset(), 1);

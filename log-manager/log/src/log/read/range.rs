@@ -1,15 +1,13 @@
 //! The file slices of an offset range, across segments.
 
-use std::io;
 use std::ops::{Range, RangeBounds};
 
 use alluvium_record_format::{Offset, Position};
-use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{Segment, SegmentSlice};
 
 use super::segments::SegmentList;
 use crate::log::{Log, LogError, offset_after};
-use crate::reader::bounds_of;
+use crate::reader::{bounds_of, overlap};
 
 impl Log {
     /// Returns the batches of an offset range as file slices in offset order, ready for `sendfile`.
@@ -105,22 +103,17 @@ impl Log {
     fn without_corruption(&self, offsets: Range<Offset>) -> Result<Vec<Range<Offset>>, LogError> {
         let (mut corrupt, mut parts, mut next) =
             (self.corrupt_offsets(), Vec::new(), offsets.start);
-        corrupt.retain(|it| it.start.max(offsets.start) < it.end.min(offsets.end));
+        corrupt.retain(|it| overlap(it, &offsets));
         corrupt.sort_unstable_by_key(|it| it.start);
         for Range { start, end } in corrupt {
             if !self.is_gap_accepted(start..end) {
-                return Err(self.corrupt(format!("offsets {start}..{end} are corrupt")));
+                return Err(self.corrupt(None, format!("offsets {start}..{end} are corrupt")));
             }
             parts.push(next..start);
             next = next.max(end);
         }
         parts.push(next..offsets.end);
         Ok(parts)
-    }
-
-    fn corrupt(&self, cause: String) -> LogError {
-        let source = io::Error::new(io::ErrorKind::InvalidData, cause);
-        FileError::io(&self.shared.public_path(), FileAction::Read, source).into()
     }
 
     fn slices_in(
@@ -151,7 +144,9 @@ impl Log {
             return Ok(None);
         }
         let (last, size) = (offset_after(end, -1), Position::new(segment.size_bytes()));
-        let corrupt = || self.corrupt(format!("a batch in {start}..{end} is corrupt or lost"));
+        let base = Some(segment.base_offset());
+        let corrupt =
+            || self.corrupt(base, format!("a batch in {start}..{end} is corrupt or lost"));
         // An accepted loss can have left a partial batch at the end.
         let has_lost_end = self.accepted_gap_end(last).is_some();
         let until = match (!has_lost_end).then(|| segment.batch_of(last)).transpose()?.flatten() {

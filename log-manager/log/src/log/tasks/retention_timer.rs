@@ -7,10 +7,21 @@ use std::sync::atomic::Ordering;
 use super::effects::task_of;
 use crate::Background;
 use crate::log::{Log, Shared};
+use crate::sync::{AtomicBool, AtomicU64};
 
 thread_local! {
     /// Set while this thread starts a timer, to detect an executor that ignores the delay.
     static IS_SUBMITTING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The state of a log's retention timer.
+#[derive(Debug, Default)]
+pub(super) struct RetentionTimer {
+    /// The number of timers started. Only the last one continues.
+    started: AtomicU64,
+    is_due: AtomicBool,
+    /// The interval of a timer that waits for the next roll, or 0.
+    paused_ms: AtomicU64,
 }
 
 impl Log {
@@ -39,7 +50,7 @@ impl Log {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn retain_in_background(&self, every_ms: u64) {
-        self.shared.tasks.paused_retention_ms.store(0, Ordering::Release);
+        self.shared.tasks.retention.paused_ms.store(0, Ordering::Release);
         // Without a delay, a `TaskQueue` would never run out of due tasks.
         start(&self.shared, every_ms.max(1));
     }
@@ -49,7 +60,7 @@ impl Log {
     /// Without this call, successive compactions would keep the timer from ever getting that lock.
     #[doc(hidden)]
     pub fn retain_if_due(&self) {
-        if self.shared.tasks.is_retention_due.swap(false, Ordering::AcqRel) {
+        if self.shared.tasks.retention.is_due.swap(false, Ordering::AcqRel) {
             // The log records a failure.
             drop(self.delete_old_segments());
         }
@@ -59,24 +70,24 @@ impl Log {
 /// Restarts a timer whose executor ignored the delay. The default executor does so while it cannot
 /// spawn its thread.
 pub(super) fn resume_retention(shared: &Arc<Shared>) {
-    if let every_ms @ 1.. = shared.tasks.paused_retention_ms.swap(0, Ordering::AcqRel) {
+    if let every_ms @ 1.. = shared.tasks.retention.paused_ms.swap(0, Ordering::AcqRel) {
         start(shared, every_ms);
     }
 }
 
 fn start(shared: &Arc<Shared>, every_ms: u64) {
-    schedule(shared, shared.tasks.retention_timers.fetch_add(1, Ordering::AcqRel) + 1, every_ms);
+    schedule(shared, shared.tasks.retention.started.fetch_add(1, Ordering::AcqRel) + 1, every_ms);
 }
 
 fn schedule(shared: &Arc<Shared>, timer: u64, every_ms: u64) {
     if IS_SUBMITTING.replace(true) {
-        return shared.tasks.paused_retention_ms.store(every_ms, Ordering::Release);
+        return shared.tasks.retention.paused_ms.store(every_ms, Ordering::Release);
     }
     let work = move |shared: &Arc<Shared>| {
-        if shared.tasks.retention_timers.load(Ordering::Acquire) != timer {
+        if shared.tasks.retention.started.load(Ordering::Acquire) != timer {
             return;
         }
-        shared.tasks.is_retention_due.store(true, Ordering::Release);
+        shared.tasks.retention.is_due.store(true, Ordering::Release);
         // Deleting the segments of a compaction would fail it, and a wait would block the executor.
         if let Some(_no_compaction) = shared.layout.try_lock_cleaning() {
             Log::borrowing(shared).retain_if_due();
