@@ -1,7 +1,7 @@
 //! Saturating conversions between standard types and Kafka's signed offsets and milliseconds.
 
 use std::ops::{Bound, RangeBounds};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use alluvium_log_manager::{Isolation, ReadOptions};
 use alluvium_record_format::{Offset, Timestamp};
@@ -21,11 +21,11 @@ pub(crate) fn from_offset(offset: Offset) -> u64 {
 
 /// Returns `None` for a time before 1970, which the format cannot store.
 pub(crate) fn to_timestamp(time: SystemTime) -> Option<Timestamp> {
-    Some(Timestamp::new(signed(time.duration_since(UNIX_EPOCH).ok()?.as_millis())))
+    (time >= UNIX_EPOCH).then(|| time.into())
 }
 
 pub(crate) fn from_millis(ms: i64) -> Option<SystemTime> {
-    UNIX_EPOCH.checked_add(Duration::from_millis(ms.try_into().ok()?))
+    Timestamp::new(ms).to_system_time().filter(|_| ms >= 0)
 }
 
 /// Returns the first offset of a range and the one after it, if they are bounded.

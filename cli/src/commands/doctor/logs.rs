@@ -311,8 +311,7 @@ fn modified(log: &FileInfo) -> Option<Timestamp> {
 
 fn modified_at(path: &std::path::Path) -> Option<Timestamp> {
     let modified = std::fs::metadata(path).ok()?.modified().ok()?;
-    let since = modified.duration_since(UNIX_EPOCH).ok()?;
-    Some(Timestamp::new(i64::try_from(since.as_millis()).ok()?))
+    (modified >= UNIX_EPOCH).then(|| modified.into())
 }
 
 /// The number of small segments below which their cost is negligible.
