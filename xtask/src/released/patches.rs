@@ -6,6 +6,12 @@ use xtask::patch::Patch;
 
 pub(super) fn all() -> Vec<Patch> {
     vec![
+        // The guide's server had one more dependency.
+        Patch {
+            file: "xtask/long-poll/Cargo.toml",
+            old: "[dependencies]\n",
+            new: "[dependencies]\nalluvium-record-format.workspace = true\n".into(),
+        },
         // Frequent maintenance syncs the log as idle, if the test's thread is delayed.
         Patch {
             file: "store/tests/it/configs.rs",
