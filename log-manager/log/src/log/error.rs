@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_platform::Shortage;
 use alluvium_record_format::{BuildError, LeaderEpoch, Offset};
 use alluvium_recovery::{FileError, LoadError, ProducerError};
 use alluvium_segment::{LockError, SegmentError};
@@ -51,7 +52,7 @@ pub enum LogError {
         source: LoadError,
     },
     /// The partition directory cannot be used.
-    #[error("cannot use {} as a partition or log directory", path.display())]
+    #[error("cannot use {}{}", path.display(), role(source))]
     #[non_exhaustive]
     Directory {
         /// The directory.
@@ -205,6 +206,11 @@ pub enum AppendError {
         /// The partition directory.
         path: PathBuf,
     },
+}
+
+/// A shortage is no fault of the path, which can then also be that of a file.
+fn role(source: &io::Error) -> &'static str {
+    if Shortage::of(source).is_some() { "" } else { " as a partition or log directory" }
 }
 
 impl LogError {

@@ -104,6 +104,10 @@ impl Local<'_> {
             return self.check_lengths(request.offset..fetched.position.offset);
         };
         self.check_lengths(request.offset..slice.segment_base())?;
+        let gap = request.offset.max(slice.segment_base())..slice.base_offset();
+        if let Some((path, corruption)) = self.0.corrupt_length_in(gap)? {
+            return Err(ReadError::corrupt(&path)(corruption));
+        }
         let walker = self.walk(&slice, slice.len().into());
         let mut walker = if request.uncached { walker.uncached() } else { walker };
         (chunk.path, chunk.position) = (walker.path().into(), slice.position());

@@ -1,10 +1,11 @@
 //! A tail returns every committed record or an error, and ends with its log.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
 use std::{fs, thread};
 
 use alluvium_log::hosting::DirHealth;
-use alluvium_log::{Log, LogError, OwnedRecord, ReadError};
+use alluvium_log::{Log, LogError, Offset, OwnedRecord, ReadError};
 use alluvium_record_format::TxnOutcome;
 
 use crate::batches::{marker, transactional};
@@ -152,4 +153,60 @@ fn a_length_that_is_corrupted_in_an_open_log_hides_no_record() {
         let error = last_error(log.tail(0.into()));
         assert!(error.to_string().contains(".log"), "{base}, {batch}: {error}");
     }
+}
+
+#[test]
+fn a_length_that_ends_at_a_later_batch_hides_no_record() {
+    for (policy, covered) in [("delete", 1), ("delete", 3), ("compact", 1), ("compact", 3)] {
+        let disk = Disk::with(|it| it.index_interval_bytes(4096));
+        // Lookups in the segments that startup has loaded pass the corruption.
+        let log = open_with_segments(&disk, 1);
+        log.alter_config([("cleanup.policy", Some(policy))]).unwrap();
+        (0..4).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
+        let length = u32::try_from(log.size_bytes() / 6 * (covered + 1) - 12).unwrap();
+        let file = fs::File::options().write(true).open(log_file(&disk, 2)).unwrap();
+        file.write_all_at(&length.to_be_bytes(), 8).unwrap();
+        assert!(log.read_range(Offset::new(3)..).is_err(), "{policy}, {covered}");
+        log.close().unwrap();
+        let error = last_error(log.tail(3.into()));
+        assert!(matches!(error, ReadError::Corrupt { .. }), "{policy}, {covered}: {error}");
+    }
+}
+
+#[test]
+fn a_tail_from_the_log_start_fails_until_a_lost_first_segment_is_accepted() {
+    let disk = Disk::new();
+    let log = open_with_segments(&disk, 2);
+    log.track_start();
+    log.close().unwrap();
+    drop(log);
+    fs::remove_file(log_file(&disk, 0)).unwrap();
+    let log = open(&disk);
+    let refused = log.tail(log.log_start_offset()).next();
+    assert!(matches!(refused, Some(Err(ReadError::Missing(_)))), "{refused:?}");
+    log.accept_missing(0.into()..2.into()).unwrap();
+    log.close().unwrap();
+    assert_eq!(offsets(log.tail(log.log_start_offset())), [2, 3]);
+}
+
+#[test]
+fn the_lost_end_of_a_compacted_log_is_skipped_only_once_it_is_accepted() {
+    let disk = Disk::new();
+    let log = open(&disk);
+    log.alter_config([("cleanup.policy", Some("compact"))]).unwrap();
+    (0..2).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
+    let batch_bytes = log.size_bytes() / 2;
+    log.close().unwrap();
+    drop(log);
+    shorten(&log_file(&disk, 0), batch_bytes);
+    for _ in 0..2 {
+        let log = open(&disk);
+        assert_eq!(log.missing_offsets().unwrap()[0].offsets, 1.into()..2.into());
+        log.close().unwrap();
+        assert!(matches!(last_error(log.tail(0.into())), ReadError::Missing(_)));
+    }
+    let log = open(&disk);
+    log.accept_missing(1.into()..2.into()).unwrap();
+    log.close().unwrap();
+    assert_eq!(offsets(log.tail(0.into())), [0]);
 }

@@ -338,7 +338,8 @@ impl Shared {
     ) -> Result<(), LogError> {
         let Range { start, end } = offsets;
         let starts_in_compacted_gap = self.with_evidence(Offset::MAX, |check, scan| {
-            Ok(start < check.ledger.compacted_below && scan.gap_at(start)?.is_some())
+            let is_compacted = start < check.ledger.compacted_below || self.may_be_compacted();
+            Ok(is_compacted && scan.gap_at(start)?.is_some())
         })?;
         let current = &mut *self.gaps.current.lock();
         if starts_in_compacted_gap {

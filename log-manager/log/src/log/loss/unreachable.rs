@@ -8,30 +8,43 @@ use alluvium_segment::{FileKind, Segment, SegmentError, WalkStep};
 
 use crate::log::{Log, LogError};
 
+/// A log file and its corruption.
+type Fault = (PathBuf, Corruption);
+
 impl Log {
     /// Returns the first log file of `offsets` that another program has shortened.
-    pub(crate) fn shortened_in(&self, offsets: Range<Offset>) -> Option<(PathBuf, Corruption)> {
+    pub(crate) fn shortened_in(&self, offsets: Range<Offset>) -> Option<Fault> {
         let segments = self.shared.owned_segments();
         (segments.reaching(offsets.start))
             .take_while(|it| it.base_offset() < offsets.end)
             .find_map(|it| it.missing_tail().map(|tail| (it.path(FileKind::Log), tail)))
     }
 
-    /// Returns the corruption, if any, because of which a lookup has found no batch in `skipped`.
+    /// Returns the corruption, if any, because of which a lookup has passed the end of a segment.
+    pub(crate) fn corruption_in(&self, skipped: Range<Offset>) -> Result<Option<Fault>, LogError> {
+        let shortened = self.shortened_in(skipped.clone());
+        shortened.map_or_else(|| self.corrupt_length_in(skipped), |found| Ok(Some(found)))
+    }
+
+    /// Returns the corrupt batch, if any, because of which a lookup has found none in `skipped`.
     ///
-    /// As in Kafka, a lookup ends at a batch whose length exceeds the rest of its segment.
-    pub(crate) fn corruption_in(
+    /// As in Kafka, a lookup passes the batches that a corrupt length covers. It ends at a batch
+    /// whose length exceeds the rest of its segment.
+    pub(crate) fn corrupt_length_in(
         &self,
         skipped: Range<Offset>,
-    ) -> Result<Option<(PathBuf, Corruption)>, LogError> {
-        if let Some(found) = self.shortened_in(skipped.clone()) {
-            return Ok(Some(found));
+    ) -> Result<Option<Fault>, LogError> {
+        if skipped.is_empty() {
+            return Ok(None);
         }
         self.shared.with_segments(|segments| {
             let rest = segments.reaching(skipped.start);
             for segment in rest.take_while(|it| it.base_offset() < skipped.end) {
-                if let Some(fault) = fault_before(segment, skipped.start)? {
-                    return Ok(Some((segment.path(FileKind::Log), fault)));
+                match fault_before(segment, skipped.start) {
+                    Ok(Some(fault)) => return Ok(Some((segment.path(FileKind::Log), fault))),
+                    // The caller notices a concurrent truncation.
+                    Ok(None) | Err(SegmentError::Truncated { .. }) => {}
+                    Err(error) => return Err(error.into()),
                 }
             }
             Ok(None)
@@ -39,21 +52,25 @@ impl Log {
     }
 }
 
-/// Repeats the search for `offset` from the index, and returns the corruption at which it stops.
+/// Repeats the search for `offset` from the index, and returns the corruption that hides its batch.
 fn fault_before(segment: &Segment, offset: Offset) -> Result<Option<Corruption>, SegmentError> {
     // Such a lookup reports the corruption itself.
-    if segment.skips_corruption() || segment.batch_of(offset)?.is_some() {
+    if segment.skips_corruption() {
         return Ok(None);
     }
-    let from = segment.index_entry(offset)?.map_or(Position::new(0), |entry| entry.position);
-    let mut walker = segment.walk(from)?.headers_only();
+    // The lookup checks the index entry.
+    let indexed = segment.index_entry(offset)?.map(|it| segment.batch_of(it.offset)).transpose()?;
+    let from = indexed.flatten().map_or(Position::new(0), |batch| batch.position);
+    let (mut walker, mut previous) = (segment.walk(from)?.headers_only(), None);
     loop {
-        match walker.step() {
-            Ok(WalkStep::Entry(_)) => {}
-            Ok(WalkStep::Corrupt(fault)) => return Ok(Some(fault)),
-            // The caller notices a concurrent truncation.
-            Ok(WalkStep::End) | Err(SegmentError::Truncated { .. }) => return Ok(None),
-            Err(error) => return Err(error),
+        match walker.step()? {
+            WalkStep::Entry(head) if head.last_offset < offset => previous = Some(head),
+            WalkStep::Entry(head) if head.base_offset <= offset => return Ok(None),
+            WalkStep::Corrupt(fault) => return Ok(Some(fault)),
+            // The CRC confirms the length of the batch before the gap.
+            WalkStep::Entry(_) | WalkStep::End => {
+                return previous.map_or(Ok(None), |head| Ok(walker.check_crc(&head)?.err()));
+            }
         }
     }
 }

@@ -162,6 +162,9 @@ impl Log {
         let Some(mut slice) = segment.read(start, u32::MAX, Some(until), true)? else {
             return self.corruption_in(start..end)?.map_or(Ok(None), |_| Err(corrupt()));
         };
+        if self.corrupt_length_in(start..slice.base_offset())?.is_some() {
+            return Err(corrupt());
+        }
         if has_lost_end {
             slice.trim_incomplete_batch()?;
         } else if slice.position().get() + slice.len() < until.get() {

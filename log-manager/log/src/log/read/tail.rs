@@ -15,6 +15,9 @@ impl Log {
     ///
     /// The iterator skips only compacted records and [accepted](Self::accept_missing) losses. A
     /// compacted log needs [`track_start`](Self::track_start) to tell a lost segment from those.
+    /// Startup raises the log start offset past a lost first segment, so a tail from that offset
+    /// fails too until the loss is accepted.
+    ///
     /// To wait with a timeout or on an async runtime, use [`reader`](Self::reader) with
     /// [`changed`](Self::changed).
     ///
@@ -27,7 +30,7 @@ impl Log {
     /// | `OutOfRange` | The next record is deleted or only remote, or `from` is past the log end |
     /// | `Truncated` | A truncation has deleted a record that the iterator has fetched |
     /// | `Missing`, `Corrupt` | The next record is lost |
-    /// | `Log` | The disk has failed, or the log was deleted or moved with unread records |
+    /// | `Log` | A segment cannot be read, or the log was deleted or moved with unread records |
     ///
     /// # Examples
     ///
@@ -50,6 +53,8 @@ impl Log {
         from: Offset,
     ) -> impl Iterator<Item = Result<OwnedRecord, ReadError>> + Send + use<> {
         let log = Self { reads_after_close: true, ..Self::borrowing(&self.shared) };
+        let lost = self.missing_start().filter(|_| from == self.log_start_offset());
+        let from = lost.map_or(from, |it| it.offsets.start);
         let options = ReadOptions::new().offsets(from..).isolation(Isolation::TxnCommitted);
         // `append_records` applies this limit before compression.
         let largest = usize::try_from(self.config().max_message_bytes()).unwrap_or(usize::MAX);
