@@ -86,7 +86,7 @@ impl fmt::Display for MissingOffsets {
         } else {
             return f.write_str(": they were not flushed before an unclean shutdown");
         }
-        write!(f, "; restore the segment, or resume at offset {end}")
+        write!(f, "; restore the segment, or accept the loss and resume at offset {end}")
     }
 }
 
