@@ -175,9 +175,13 @@ fn a_log_that_is_never_opened_again_still_expires() {
 fn only_the_active_logs_are_recovered_after_a_kill() {
     if child_argument().is_some() {
         let store = open_synced(".");
+        // A log that becomes idle while the store has few logs is not listed.
+        (0..30).for_each(|it| drop(store.log(&format!("log{it}")).unwrap()));
         let logs = create(&store, 30);
+        let has_records = |line: &&str| line.split(' ').nth(4) == Some("4");
         eventually(|| {
-            fs::read_to_string(files::IDLE_LOGS).is_ok_and(|it| it.matches("log").count() >= 30)
+            let list = fs::read_to_string(files::IDLE_LOGS).unwrap_or_default();
+            list.lines().filter(has_records).count() >= 30
         });
         logs[0].append(numbered(4..5)).unwrap();
         std::process::exit(0);

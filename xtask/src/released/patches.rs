@@ -21,6 +21,21 @@ pub(super) fn all() -> Vec<Patch> {
                 let log = store.log_with("log", Config::new().flush_i"#
                 .into(),
         },
+        // On a busy machine, the first logs become idle before the store has enough to list them.
+        Patch {
+            file: "store/tests/it/idle.rs",
+            old: r#"create(&store, 30);
+        eventually(|| {
+            fs::read_to_string(files::IDLE_LOGS).is_ok_and(|it| it.matches("log")"#,
+            new: r#"{
+                    (0..30).for_each(|it| drop(store.log(&format!("log{it}")).unwrap()));
+                    create(&store, 30)
+                };
+                eventually(|| {
+                    fs::read_to_string(files::IDLE_LOGS).is_ok_and(|it| it.lines()
+                        .filter(|line| line.split(' ').nth(4) == Some("4"))"#
+                .into(),
+        },
         // Only a segment that changes needs space.
         Patch {
             file: "cleaner/tests/it/disk_space.rs",
