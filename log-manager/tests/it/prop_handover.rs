@@ -244,7 +244,7 @@ impl World {
         }
         // Without a checkpoint, an empty config would reset the limits of a manager's defaults.
         let is_managed = dir.with_file_name("recovery-point-offset-checkpoint").exists();
-        let has_limits = topic.defaults.keys().any(|it| it.starts_with("retention"));
+        let has_limits = KEYS[1..3].iter().any(|it| deletion(&topic.defaults)[it.0] != it.1[0]);
         let config = (is_managed || !has_limits).then(LogConfig::default);
         let log = config.into_iter().fold(Log::options(), LogOptions::config).open(&dir)?;
         self.topics[name].check(&log, "`Log::open`")?;
