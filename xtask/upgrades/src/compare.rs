@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::execute::{Logs, Remaining};
-use crate::program::{Change, Owner, POLICY, Program, SIZE, TIME};
+use crate::execute::{Logs, Remaining, is_tombstone};
+use crate::program::{Change, Owner, POLICY, Program, SIZE, TIME, TOMBSTONE_TIME};
 
 /// The paths of this executable's builds.
 pub struct Builds<'a> {
@@ -60,7 +60,7 @@ fn execute(program: &Program, first: &str, split: usize, second: &str) -> Result
 }
 
 fn first_loss(program: &Program, ours: &[Logs], theirs: &[Logs]) -> Option<String> {
-    let mut corrected = BTreeSet::new();
+    let (mut corrected, both) = (BTreeSet::new(), [ours, theirs]);
     for (index, (ours, logs)) in ours.iter().zip(theirs).enumerate() {
         let earlier = &theirs[..index];
         for (partition, theirs) in logs {
@@ -71,12 +71,26 @@ fn first_loss(program: &Program, ours: &[Logs], theirs: &[Logs]) -> Option<Strin
             if is_doubted || is_corrected(program, index, ours, theirs) {
                 corrected.insert(topic);
             }
-            if !corrected.contains(&topic) && !ours.offsets.is_superset(&theirs.offsets) {
+            let is_lost = |offset: &i64| !has_older_horizon(program, both, partition, *offset);
+            if !corrected.contains(&topic) && theirs.offsets.difference(&ours.offsets).any(is_lost)
+            {
                 return Some(format!("run {index} leaves {ours:?} in {partition}, but {theirs:?}"));
             }
         }
     }
     None
+}
+
+/// Returns whether the release fixed a tombstone's delete horizon before the program changed
+/// `delete.retention.ms`, whereas the subject first compacted it afterwards.
+fn has_older_horizon(program: &Program, both: [&[Logs]; 2], partition: &str, offset: i64) -> bool {
+    let is_compacted =
+        |it: &Remaining| it.policy.contains("compact") && it.offsets.contains(&offset);
+    let first =
+        |all: &[Logs]| all.iter().position(|it| it.get(partition).is_some_and(is_compacted));
+    let [Some(ours), Some(theirs)] = both.map(first) else { return false };
+    let between = program.runs.get(theirs + 1..=ours).unwrap_or_default();
+    is_tombstone(offset) && between.iter().any(|it| it.names(TOMBSTONE_TIME))
 }
 
 /// Returns whether a partition is new, and the release last ran its topic with `compact`.
@@ -134,4 +148,23 @@ fn only_a_doubted_default_limit_is_excepted() {
     let mut unmanaged = Program::random(806_759);
     unmanaged.runs[1].owner = Owner::Log(None);
     assert!(!is_excepted(unmanaged));
+}
+
+#[test]
+fn only_a_tombstone_whose_retention_was_changed_in_between_is_excepted() {
+    // Run 3 of this program shortens `delete.retention.ms`. Run 5 removes the record.
+    let program = Program::random(761_569);
+    let is_lost = |offset: i64, ours: usize| {
+        let runs = |first_compaction: usize, end: usize| -> Vec<Logs> {
+            let left = |index| Remaining {
+                offsets: (index < end).then_some(offset).into_iter().collect(),
+                policy: if index < first_compaction { "delete" } else { "compact" }.into(),
+                limits: Default::default(),
+            };
+            (0..6).map(|index| [("a-0".into(), left(index))].into()).collect()
+        };
+        first_loss(&program, &runs(ours, 5), &runs(1, 6)).is_some()
+    };
+    assert!(!is_lost(1, 4));
+    assert!(is_lost(2, 4) && is_lost(1, 2) && is_lost(1, 1));
 }

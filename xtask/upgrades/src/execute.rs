@@ -62,6 +62,11 @@ pub fn run(dir: &Path, program: &Program, index: u8) -> Result<Logs> {
     }
 }
 
+/// Returns whether [`write`] puts a tombstone at `offset`.
+pub const fn is_tombstone(offset: i64) -> bool {
+    offset % 3 == 1
+}
+
 fn write(log: &Log, run: &Run, time: i64) -> Result<()> {
     match &run.change {
         Some(Change::Set(keys)) => log.alter_config(keys.iter().map(|it| (&**it.0, Some(&**it.1)))),

@@ -13,6 +13,7 @@ pub type Keys = BTreeMap<String, String>;
 pub const POLICY: &str = "cleanup.policy";
 pub const TIME: &str = "retention.ms";
 pub const SIZE: &str = "retention.bytes";
+pub const TOMBSTONE_TIME: &str = "delete.retention.ms";
 pub const HOUR_MS: i64 = 3_600_000;
 
 const PARTITIONS: [&str; 6] = ["a-0", "a-0", "a-0", "a-0", "a-1", "b-0"];
@@ -23,7 +24,7 @@ const KEYS: [(&str, &[&str]); 7] = [
     (TIME, TIMES),
     (TIME, TIMES),
     (SIZE, &["-1", "0", "900000000"]),
-    ("delete.retention.ms", &["1000", "259200000"]),
+    (TOMBSTONE_TIME, &["1000", "259200000"]),
     ("min.compaction.lag.ms", &["0", "86400000"]),
     ("max.message.bytes", &["5000000"]),
 ];
