@@ -208,7 +208,7 @@ pub enum AppendError {
     },
 }
 
-/// A shortage is no fault of the path, which can then also be that of a file.
+/// Returns the message suffix. After a shortage the path can name a file, so there is none.
 fn role(source: &io::Error) -> &'static str {
     if Shortage::of(source).is_some() { "" } else { " as a partition or log directory" }
 }
