@@ -10,8 +10,9 @@ use xtask::{flags, release, workspace};
 
 use crate::histories::build_release;
 
-/// The releases whose records the current code must keep. The second loses some of the first's.
-const COMPARED: [&str; 2] = ["1da2cb2f", "d9e2c472"];
+/// The releases whose records the current code must keep, oldest first. The second loses some of
+/// the first's.
+const COMPARED: [&str; 3] = ["1da2cb2f", "d9e2c472", "689a62e1"];
 
 /// A release, the directory of the crate with the model, and what that model must report.
 const FAULTY: [(&str, &str, &[&str]); 2] =
@@ -58,12 +59,13 @@ pub(crate) fn run(flags: &flags::Handover) -> Result<()> {
 
 /// Runs the same programs on the releases and on the current code, or else on the faulty release.
 fn compare(flags: &flags::Handover, home: &Path) -> Result<()> {
-    let [older, newer] = COMPARED.map(|it| build_release(home, it, "xtask/upgrades", ""));
-    let (older, newer, ours) = (older?, newer?, workspace::build_executable("xtask-upgrades")?);
+    let build = |commit| build_release(home, commit, "xtask/upgrades", "");
+    let ours = workspace::build_executable("xtask-upgrades")?;
     let (mode, builds) = if flags.release {
-        ("find", vec![&newer, &older])
+        ("find", vec![build(COMPARED[1])?, build(COMPARED[0])?])
     } else {
-        ("check", vec![&ours, &older, &newer])
+        let releases = COMPARED.into_iter().map(build).collect::<Result<_>>()?;
+        ("check", [vec![ours.clone()], releases].concat())
     };
     workspace::run(workspace::command(&ours).arg(mode).args(seed_and_count(flags)).args(builds))
 }

@@ -19,13 +19,14 @@ pub struct Release {
 }
 
 /// The releases, oldest first.
-pub const RELEASES: [Release; 6] = [
+pub const RELEASES: [Release; 7] = [
     Release { commit: "5075ebe", format: 1, fixture: "alluvium-0.1.0" },
     Release { commit: "c1e464c", format: 2, fixture: "alluvium-format-2" },
     Release { commit: "de766fc0", format: 3, fixture: "alluvium-format-3" },
     Release { commit: "d5596a08", format: 4, fixture: "alluvium-format-4" },
     Release { commit: "1da2cb2f", format: 5, fixture: "alluvium-format-5" },
     Release { commit: "d9e2c472", format: 6, fixture: "alluvium-format-6" },
+    Release { commit: "689a62e1", format: 7, fixture: "alluvium-format-7" },
 ];
 
 impl Release {

@@ -20,28 +20,7 @@ use xtask::{flags, patch};
 
 /// The release's tests that must fail, because they expect a wrong result. Empty this list after
 /// each release.
-const CORRECTED: &[Corrected] = &[
-    (
-        "alluvium-log-manager",
-        "prop_handover::a_config_is_its_overrides_over_the_current_defaults",
-        "a default deletes records that 1da2cb2f keeps",
-    ),
-    (
-        "alluvium-log-manager",
-        "topic_configs::a_topic_config_survives_restarts_moves_and_new_partitions",
-        "a new topic expires records that 1da2cb2f keeps",
-    ),
-    (
-        "alluvium-log-manager",
-        "topic_configs::a_standalone_logs_cleanup_policy_is_honoured",
-        "the limit of an earlier `Log::open` deletes records that 1da2cb2f keeps",
-    ),
-    (
-        "alluvium",
-        "restore_check::other_replicas_excuse_no_empty_one",
-        "a replica that was purged to its end fails the check",
-    ),
-];
+const CORRECTED: &[Corrected] = &[];
 
 /// A crate's name, a test's full name, and the wrong result that the test expects.
 type Corrected = (&'static str, &'static str, &'static str);

@@ -9,6 +9,7 @@ mod format3;
 mod format4;
 mod format5;
 mod format6;
+mod format7;
 mod logs;
 mod names;
 mod store_workload;
@@ -84,6 +85,9 @@ fn check(
     names::check(&fixture, literals, &mut tally);
     logs::check(work, release.format, alluvium, &mut tally);
     tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 7 {
+        format7::check(work, alluvium, &mut tally);
+    }
     if release.format >= 6 {
         format6::check(work, alluvium, &mut tally);
     }
@@ -123,6 +127,7 @@ fn write(work: &Path, fixture: &Path, cli: &Path, broker: &Path) -> Result<()> {
     format4::record_all(work)?;
     format5::write(work, alluvium)?;
     format6::write(work, broker)?;
+    format7::write(work)?;
     broker::write(work, broker, alluvium)?;
     names::write(fixture, broker)?;
     pack::pack(work, &fixture.join("data.tar.zst"))

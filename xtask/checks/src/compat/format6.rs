@@ -29,7 +29,7 @@ pub(super) fn write(work: &Path, broker: &Path) -> Result<()> {
 }
 
 /// Replaces or removes an existing value in a `key=value` file.
-fn edit(file: &Path, key: &str, value: Option<&str>) -> Result<()> {
+pub(super) fn edit(file: &Path, key: &str, value: Option<&str>) -> Result<()> {
     let (old, prefix) = (read(file)?, format!("{key}="));
     let line = value.map(|it| format!("{prefix}{it}\n")).unwrap_or_default();
     let lines = old.split_inclusive('\n');

@@ -173,7 +173,7 @@ pub(crate) fn record_cases(work: &Path, cases: &[Case]) -> Result<()> {
     Ok(())
 }
 
-fn write_managed(dir: &Path, defaults: Properties) -> Result<()> {
+pub(crate) fn write_managed(dir: &Path, defaults: Properties) -> Result<()> {
     let manager = start(dir, defaults)?;
     for (topic, keys) in TOPICS {
         let log = manager.get_or_create(&TopicPartition::new(topic, 0), &NewLog::new())?;

@@ -44,15 +44,15 @@ const CASES: [Case; 9] = [
 ];
 
 /// A line of a stored config that alone decides the value of a topic key.
-struct Effect {
-    dir: &'static str,
-    partition: &'static str,
+pub(crate) struct Effect {
+    pub(crate) dir: &'static str,
+    pub(crate) partition: &'static str,
     /// The key of the line, and its value after the edit.
-    edit: (&'static str, Option<&'static str>),
-    reader: Reader,
-    key: &'static str,
+    pub(crate) edit: (&'static str, Option<&'static str>),
+    pub(crate) reader: Reader,
+    pub(crate) key: &'static str,
     /// The effective value before and after the edit.
-    expected: [&'static str; 2],
+    pub(crate) expected: [&'static str; 2],
 }
 
 const EFFECTS: [Effect; 3] = [
@@ -85,8 +85,14 @@ const EFFECTS: [Effect; 3] = [
 
 pub(super) fn check(work: &Path, tally: &mut ReleaseTally) {
     check_cases(work, &CASES, tally);
-    for effect in &EFFECTS {
-        tally.check(&format!("{}, `{}`", effect.dir, effect.edit.0), check_effect(work, effect));
+    check_effects(work, &EFFECTS, tally);
+}
+
+/// Checks the value of each effect's key before and after its edit.
+pub(crate) fn check_effects(work: &Path, effects: &[Effect], tally: &mut ReleaseTally) {
+    for effect in effects {
+        let name = format!("{}/{}, `{}`", effect.dir, effect.partition, effect.edit.0);
+        tally.check(&name, check_effect(work, effect));
     }
 }
 
