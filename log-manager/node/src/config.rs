@@ -247,12 +247,13 @@ impl LogConfig {
         }
     }
 
-    /// Derives the roll jitter of a new segment from a random number.
+    /// Derives the roll jitter of a new segment from a random number. It is below
+    /// [`roll_ms`](Self::roll_ms).
     ///
-    /// Source: `LogConfig.randomSegmentJitter` in Kafka.
+    /// Source: `LogConfig.randomSegmentJitter` in Kafka, which bounds it only by `segment.ms`.
     #[must_use]
     pub fn roll_jitter_ms(&self, random: u32) -> u64 {
-        match self.segment_jitter_ms().min(self.segment_ms()) {
+        match self.segment_jitter_ms().min(self.roll_ms()) {
             0 => 0,
             bound => u64::from(random >> 1) % bound,
         }

@@ -58,7 +58,9 @@ impl ActiveSegment {
         }
         if size > 0 {
             let waited = self.waited_ms(input)?;
-            if waited > input.max_age_ms.saturating_sub(self.birth.roll_jitter_ms) {
+            // The age limit can be lower than when the jitter was chosen.
+            let jitter_ms = self.birth.roll_jitter_ms.checked_rem(input.max_age_ms).unwrap_or(0);
+            if waited > input.max_age_ms.saturating_sub(jitter_ms) {
                 return Ok(Some(RollReason::Time));
             }
             // The result changes only when an entry is added.

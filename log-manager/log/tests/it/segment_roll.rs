@@ -200,3 +200,22 @@ fn only_the_first_roll_of_a_log_without_a_replica_fsyncs_the_directory() {
         assert_eq!(syncs, expected);
     }
 }
+
+/// A jitter above the roll time would make every append roll.
+#[test]
+fn jitter_stays_below_the_roll_time_in_effect() {
+    let keys = [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1000000")];
+    for is_lowered_later in [false, true] {
+        let disk = Disk::with(|it| it.segment_ms(u64::MAX >> 1).segment_jitter_ms(1 << 31));
+        let log = disk.open_clean();
+        log.alter_config(keys.map(|(key, value)| (key, Some(value)))).unwrap();
+        if !is_lowered_later {
+            log.roll().unwrap();
+        }
+        // With one timestamp, the segment has no age, and no jitter below the limit rolls it.
+        for _ in 0..3 {
+            append(&log, &batch(&[(Some(b"key"), NOW.get())]));
+        }
+        assert_eq!(log.segment_count(), 1, "lowered later: {is_lowered_later}");
+    }
+}
