@@ -12,6 +12,7 @@ mod file_system;
 pub mod lock;
 pub mod mount;
 pub mod process;
+pub mod reclaim;
 pub mod seccomp;
 pub mod shortage;
 pub mod socket;

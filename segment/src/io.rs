@@ -3,10 +3,13 @@
 //! This crate's file operations go through [`Io`], except those that sparse-index performs on index
 //! files. A test can install an [`IoHook`] to shorten a transfer, fail a call, or record the calls
 //! to simulate a power failure.
+//!
+//! A call that lacks space is repeated after [expired files](alluvium_platform::reclaim) are unlinked.
 
 mod cold;
 mod discard;
 mod durable;
+mod hook;
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -17,99 +20,16 @@ use std::sync::Arc;
 
 use alluvium_platform::blocking;
 use alluvium_platform::cache::{Advice, advise};
+use alluvium_platform::reclaim::{Volume, retry_at, retry_if_full};
 use alluvium_platform::shortage::failed_sync;
 use alluvium_platform::sync::{sync_data, sync_dir};
 use alluvium_sparse_index::MappedFiles;
 use rustix::fs::OFlags;
 
 use self::cold::read_cached_or;
+use self::hook::limit;
+pub use self::hook::{IoCall, IoHook, IoVerdict};
 use crate::page_cache::{read_uncached, write_uncached};
-
-/// A system call that is about to be made.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum IoCall<'a> {
-    /// Opens a file.
-    #[non_exhaustive]
-    Open {
-        /// The file.
-        path: &'a Path,
-        /// Whether a missing file is created.
-        create: bool,
-    },
-    /// Reads up to `len` bytes.
-    #[non_exhaustive]
-    Read {
-        /// The file.
-        path: &'a Path,
-        /// The starting position in bytes.
-        position: u64,
-        /// The number of bytes requested.
-        len: usize,
-    },
-    /// Writes to a file.
-    #[non_exhaustive]
-    Write {
-        /// The file.
-        path: &'a Path,
-        /// The starting position in bytes.
-        position: u64,
-        /// The data. Empty for a transaction index entry.
-        bytes: &'a [u8],
-    },
-    /// Truncates or extends a file.
-    #[non_exhaustive]
-    SetLen {
-        /// The file.
-        path: &'a Path,
-        /// The length after the call.
-        len: u64,
-    },
-    /// Calls `fdatasync` on a file.
-    #[non_exhaustive]
-    Sync {
-        /// The file.
-        path: &'a Path,
-    },
-    /// Calls `fsync` on a directory.
-    #[non_exhaustive]
-    SyncDir {
-        /// The directory.
-        path: &'a Path,
-    },
-    /// Renames a file or directory.
-    #[non_exhaustive]
-    Rename {
-        /// The old name.
-        from: &'a Path,
-        /// The new name. An existing file is replaced.
-        to: &'a Path,
-    },
-    /// Removes a file.
-    #[non_exhaustive]
-    Remove {
-        /// The file.
-        path: &'a Path,
-    },
-}
-
-/// An [`IoHook`]'s decision about a system call.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum IoVerdict {
-    /// Make the call unchanged.
-    Proceed,
-    /// Make the call, but transfer at most this many bytes. Affects only reads and writes.
-    Limit(usize),
-    /// Skip the call and return this error. Reads and writes retry on `ErrorKind::Interrupted`.
-    Fail(io::Error),
-}
-
-/// A fault-injection hook that intercepts each system call made through an [`Io`].
-pub trait IoHook: Send + Sync {
-    /// Decides whether `call` proceeds, is shortened or fails.
-    fn before(&self, call: &IoCall<'_>) -> IoVerdict;
-}
 
 /// A handle for file system access, with an optional [`IoHook`]. Cheap to clone.
 ///
@@ -347,7 +267,7 @@ impl Io {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            match write(file, &rest[..limit], at) {
+            match retry_if_full(|| Volume::of_entry(&path()), || write(file, &rest[..limit], at)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     rest = &rest[count..];
@@ -369,7 +289,7 @@ impl Io {
         if let Some((hook, path)) = self.named(path) {
             limit(hook, &IoCall::SetLen { path: &path, len })?;
         }
-        MappedFiles::set_len(file, len)
+        retry_if_full(|| Volume::of_entry(&path()), || MappedFiles::set_len(file, len))
     }
 
     /// Makes the file's content and length durable.
@@ -416,7 +336,7 @@ impl Io {
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.ask(|| IoCall::Rename { from, to })?;
         #[expect(clippy::disallowed_methods, reason = "this is the wrapper that the lint requires")]
-        std::fs::rename(from, to)
+        retry_at(to, || std::fs::rename(from, to))
     }
 
     /// Deletes a file.
@@ -449,15 +369,6 @@ impl Io {
     /// Returns the hook and the file's path. The path is built only if there is a hook.
     fn named(&self, path: &dyn Fn() -> PathBuf) -> Option<(&dyn IoHook, PathBuf)> {
         self.hook.as_ref().map(|hook| (&**hook, path()))
-    }
-}
-
-/// Returns the number of bytes that the hook allows a call to transfer.
-fn limit(hook: &dyn IoHook, call: &IoCall<'_>) -> io::Result<usize> {
-    match hook.before(call) {
-        IoVerdict::Proceed => Ok(usize::MAX),
-        IoVerdict::Limit(count) => Ok(count),
-        IoVerdict::Fail(error) => Err(error),
     }
 }
 

@@ -49,6 +49,7 @@ pub use owner::Owner;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct PartitionDir {
+    /// Read recursively, because a write that has pinned it can unlink expired files.
     path: RwLock<PathBuf>,
     /// `None` if read-only. The claim is released before the lock.
     writable: Option<(Claim, DirLock)>,
@@ -68,6 +69,7 @@ pub struct PartitionDir {
     reserved: Mutex<Option<Arc<File>>>,
     waker: Mutex<Option<Waker>>,
     truncation_hook: OnceLock<hook::TruncationHook>,
+    tombstones_held_from: Mutex<Option<Offset>>,
 }
 
 impl std::fmt::Debug for PartitionDir {
@@ -116,19 +118,20 @@ impl PartitionDir {
             reserved: Mutex::default(),
             waker: Mutex::default(),
             truncation_hook: OnceLock::new(),
+            tombstones_held_from: Mutex::default(),
         }
     }
 
     /// Returns the current path of the directory.
     #[must_use]
     pub fn path(&self) -> PathBuf {
-        self.path.read().clone()
+        self.path.read_recursive().clone()
     }
 
     /// Returns the current path of a file in the directory.
     #[must_use]
     pub fn file_path(&self, name: SegmentFileName) -> PathBuf {
-        self.path.read().join(name.to_string())
+        self.path.read_recursive().join(name.to_string())
     }
 
     /// Returns whether the directory was opened read-only.
@@ -259,6 +262,20 @@ impl PartitionDir {
         self.names_unsynced.store(true, Ordering::Release);
     }
 
+    /// Publishes the hold of the log that owns the directory. Every cleaner has the segments, and
+    /// therefore finds it here, whichever host it runs with.
+    #[doc(hidden)]
+    pub fn set_tombstones_held_from(&self, from: Option<Offset>) {
+        *self.tombstones_held_from.lock() = from;
+    }
+
+    /// Returns the offset from which compaction must keep tombstones and transaction markers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tombstones_held_from(&self) -> Option<Offset> {
+        *self.tombstones_held_from.lock()
+    }
+
     /// Wakes `waker` once, before a segment next opens one of its files. Replaces an earlier waker.
     ///
     /// The waker runs under the segment's locks, so it must not use the segment.
@@ -280,6 +297,11 @@ impl PartitionDir {
     /// Returns the path and blocks renames while the guard lives.
     pub(crate) fn pin(&self) -> RwLockReadGuard<'_, PathBuf> {
         self.path.read()
+    }
+
+    /// Like [`pin`](Self::pin), but returns `None` during a rename.
+    pub(crate) fn try_pin(&self) -> Option<RwLockReadGuard<'_, PathBuf>> {
+        self.path.try_read_recursive()
     }
 
     /// Returns the permit to map indexes, or `None` if read-only.

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use alluvium_platform::blocking;
 use arc_swap::ArcSwapOption;
@@ -261,6 +262,11 @@ impl PooledFile {
     /// Prevents other threads from opening, closing or renaming the file.
     pub(crate) fn hold(&self) -> MutexGuard<'_, Option<Arc<File>>> {
         self.gate.lock()
+    }
+
+    /// Like [`hold`](Self::hold), but returns `None` after `limit`.
+    pub(crate) fn try_hold(&self, limit: Duration) -> Option<MutexGuard<'_, Option<Arc<File>>>> {
+        self.gate.try_lock_for(limit)
     }
 
     /// Releases the held file without syncing. It closes when the last reader drops it.

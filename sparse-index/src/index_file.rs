@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use alluvium_platform::blocking;
 use alluvium_platform::cache::page_bytes;
 use alluvium_platform::file::{MappedWrites, allocate, write_back_mappings};
+use alluvium_platform::reclaim::retry_at;
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{CorruptKind, Corruption, Position};
 use rustix::fs::OFlags;
@@ -194,7 +195,8 @@ impl IndexFile {
         if slot.is_some() && self.can_store(at) {
             return Ok(slot);
         }
-        let written = self.reopen(writer)?.write_all_at(entry, u64_of(at));
+        let file = self.reopen(writer)?;
+        let written = retry_at(&writer.path, || file.write_all_at(entry, u64_of(at)));
         written.map_err(|source| writer.io("write", u64_of(at), source))?;
         Ok(slot.filter(|_| self.map.is_private()))
     }
@@ -295,7 +297,8 @@ impl IndexFile {
         let (file, old) = (self.reopen_to_resize(writer)?, self.map.file_bytes());
         let resize = |len| if usize_of(end) > old { self.resize_map(&file, len) } else { Ok(()) };
         resize(usize_of(end)).map_err(|source| writer.io("extend", from, source))?;
-        if let Err(source) = reserve(&file, from, end.saturating_sub(from)) {
+        let reserved = retry_at(&writer.path, || reserve(&file, from, end.saturating_sub(from)));
+        if let Err(source) = reserved {
             // On a full tmpfs, even reading a hole through a mapping raises `SIGBUS`.
             let _second_error = resize(old);
             return Err(writer.io("extend", from, source));

@@ -39,6 +39,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use alluvium_platform::reclaim::retry_at;
 use rustix::fs::{Mode, OFlags};
 
 /// Creates a file and opens it for reading and writing.
@@ -48,9 +49,11 @@ use rustix::fs::{Mode, OFlags};
 /// Returns `AlreadyExists` if the name is taken, even by a dangling symlink. If the ownership
 /// cannot be set, for example because the owner's quota is exhausted, the file is removed.
 pub fn create_new(path: &Path) -> io::Result<File> {
-    let file = File::create_new(path)?;
-    adopt_file(path, &file).inspect_err(|_| drop(fs::remove_file(path)))?;
-    Ok(file)
+    retry_at(path, || {
+        let file = File::create_new(path)?;
+        adopt_file(path, &file).inspect_err(|_| drop(fs::remove_file(path)))?;
+        Ok(file)
+    })
 }
 
 /// Opens a file for reading and writing, creating it if it is missing.
@@ -79,8 +82,10 @@ pub fn open_or_create(path: &Path) -> io::Result<File> {
 pub fn create_dir(path: &Path) -> io::Result<()> {
     // A trailing slash would make the kernel follow a symlink despite `O_NOFOLLOW`.
     let path = path.components().as_path();
-    fs::create_dir(path)?;
-    adopt_dir(path).inspect_err(|_| drop(fs::remove_dir(path)))
+    retry_at(path, || {
+        fs::create_dir(path)?;
+        adopt_dir(path).inspect_err(|_| drop(fs::remove_dir(path)))
+    })
 }
 
 /// Creates a directory and its missing ancestors. Existing directories are left unchanged.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use alluvium_platform::reclaim::retry_at;
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::Offset;
 use zerocopy::IntoBytes;
@@ -111,7 +112,7 @@ impl TransactionIndexFile {
         let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
         let io = |source| IndexError::io("write", &path, 0, source);
         let file = crate::ownership::open_or_create(&path).map_err(io)?;
-        file.write_all_at(stored.as_bytes(), 0).map_err(io)?;
+        retry_at(&path, || file.write_all_at(stored.as_bytes(), 0)).map_err(io)?;
         MappedFiles::set_len(&file, byte_of(stored.len())).map_err(io)?;
         self.is_written.store(true, Ordering::Relaxed);
         Ok(())
@@ -144,9 +145,9 @@ impl TransactionIndexFile {
         if file.metadata().map_err(io)?.len() < at {
             // The file was deleted or truncated externally. Restore the entries from memory.
             let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
-            file.write_all_at(stored.as_bytes(), 0).map_err(io)?;
+            retry_at(&path, || file.write_all_at(stored.as_bytes(), 0)).map_err(io)?;
         }
-        file.write_all_at(StoredTxn::from(txn).as_bytes(), at).map_err(io)?;
+        retry_at(&path, || file.write_all_at(StoredTxn::from(txn).as_bytes(), at)).map_err(io)?;
         self.write().push(txn);
         Ok(())
     }

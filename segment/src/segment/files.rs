@@ -1,10 +1,11 @@
 //! Flushing, renaming and deleting a segment's files, and their modification time.
 
-use std::fs::{FileTimes, metadata};
+use std::fs::{File, FileTimes, metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use alluvium_platform::Shortage;
 use alluvium_record_format::{CorruptKind, Corruption, Position, Timestamp};
@@ -203,12 +204,28 @@ impl Segment {
     ///
     /// Returns `Io` if a file cannot be deleted, or `ReadOnly`.
     pub fn delete_files(&self) -> Result<(), SegmentError> {
+        self.delete_held(&mut self.log.hold())
+    }
+
+    /// Deletes and closes the files, whichever locks the caller holds. Returns whether it did.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn try_delete_files(&self) -> bool {
+        // Waits for a concurrent deletion, which frees the same space. The limit ends a deadlock.
+        let Some(mut log) = self.log.try_hold(Duration::from_secs(1)) else { return false };
+        let Some(_no_rename) = self.dir.try_pin() else { return false };
+        let is_deleted = self.delete_held(&mut log).is_ok();
+        // A mapped index keeps its blocks.
+        let _is_closed = self.close_files();
+        is_deleted
+    }
+
+    fn delete_held(&self, log: &mut Option<Arc<File>>) -> Result<(), SegmentError> {
         self.dir.lock()?;
-        let mut log = self.log.hold();
         if self.is_deleted() {
             return Ok(());
         }
-        self.log.close(&mut log);
+        self.log.close(log);
         self.remove_key_index();
         for kind in FileKind::SEGMENT {
             let path = self.path(kind);
@@ -288,10 +305,32 @@ impl PartitionDir {
     ///
     /// Returns the failure of the system call.
     pub fn unlink_deleted(&self, path: &Path) -> io::Result<()> {
+        let segments = self.segments_named_like(path);
+        let _no_rename = segments.iter().map(|it| it.log.hold()).collect::<Box<_>>();
+        self.unlink_unless_taken(path, &segments)
+    }
+
+    /// Like [`unlink_deleted`](Self::unlink_deleted), unless that would wait for a lock. Returns
+    /// whether nothing is left to do.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn try_unlink_deleted(&self, path: &Path) -> bool {
+        let segments = self.segments_named_like(path);
+        let no_rename: Option<Box<_>> =
+            segments.iter().map(|it| it.log.try_hold(Duration::ZERO)).collect();
+        let is_done =
+            |it: io::Result<()>| it.err().is_none_or(|it| it.kind() == ErrorKind::NotFound);
+        no_rename.is_some() && is_done(self.unlink_unless_taken(path, &segments))
+    }
+
+    /// Returns the open segments that could take the name of `path`.
+    fn segments_named_like(&self, path: &Path) -> Vec<Arc<Segment>> {
         let name = path.file_name().and_then(|it| SegmentFileName::parse(it.to_str()?));
         let name = name.filter(|it| it.kind != FileKind::Snapshot);
-        let segments = name.map(|it| self.segments_at(it.offset)).unwrap_or_default();
-        let _no_rename = segments.iter().map(|it| it.log.hold()).collect::<Box<_>>();
+        name.map(|it| self.segments_at(it.offset)).unwrap_or_default()
+    }
+
+    fn unlink_unless_taken(&self, path: &Path, segments: &[Arc<Segment>]) -> io::Result<()> {
         let is_taken = segments.iter().any(|it| it.suffix() == Suffix::Deleted && !it.is_deleted());
         if is_taken { Ok(()) } else { self.io().remove(path) }
     }

@@ -1,9 +1,11 @@
 //! Ties the file of a key index to its segment. `alluvium-key-index` defines the content.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+
+use alluvium_platform::reclaim::retry_at;
 
 use super::Segment;
 use crate::{IoOp, SegmentError, Suffix, files, ownership};
@@ -34,7 +36,8 @@ impl Segment {
             return Err(SegmentError::Gone { path });
         }
         self.remove_key_index();
-        ownership::create_new(&path).and_then(|mut it| it.write_all(bytes)).map_err(|error| {
+        let write = |file: File| retry_at(&path, || file.write_all_at(bytes, 0));
+        ownership::create_new(&path).and_then(write).map_err(|error| {
             self.remove_key_index();
             SegmentError::file(IoOp::Write, &path, error)
         })

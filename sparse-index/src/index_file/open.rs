@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use alluvium_platform::cache::page_bytes;
 use alluvium_platform::file::{MappedWrites, allocate, end_of_data};
 use alluvium_platform::lock::KeptMark;
+use alluvium_platform::reclaim::retry_at;
 use alluvium_platform::sync::sync_all;
 use zerocopy::IntoBytes;
 
@@ -118,7 +119,8 @@ impl IndexFile {
         let data_bytes = if is_sparse { end_of_data(file, 0..len) } else { len };
         let writes = MappedWrites::of(file);
         if is_sparse && data_bytes > 0 && writes == MappedWrites::InPlace {
-            allocate(file, 0, data_bytes).map_err(|it| IndexError::io("extend", path, 0, it))?;
+            retry_at(path, || allocate(file, 0, data_bytes))
+                .map_err(|it| IndexError::io("extend", path, 0, it))?;
         }
         let opened = Self::new(path, Arc::clone(&inode), map, entry_len, usize_of(data_bytes));
         Ok(Self { writes, ..opened })

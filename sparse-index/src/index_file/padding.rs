@@ -3,6 +3,8 @@
 use core::sync::atomic::Ordering;
 use std::os::unix::fs::FileExt;
 
+use alluvium_platform::reclaim::retry_at;
+
 use super::{IndexFile, Writer, u64_of, usize_of};
 use crate::IndexError;
 use crate::entry::TIME_ENTRY_LEN;
@@ -61,7 +63,8 @@ impl IndexFile {
         let file = self.reopen(writer)?;
         (start..end).step_by(ZEROS.len()).try_for_each(|at| {
             let zeros = ZEROS.get(..usize_of(end.saturating_sub(at))).unwrap_or(&ZEROS);
-            file.write_all_at(zeros, at).map_err(|source| writer.io("write", at, source))
+            retry_at(&writer.path, || file.write_all_at(zeros, at))
+                .map_err(|source| writer.io("write", at, source))
         })
     }
 }

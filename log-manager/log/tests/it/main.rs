@@ -9,6 +9,7 @@ mod copies;
 mod deleted_records;
 mod disk;
 mod edges;
+mod expired_space;
 mod full_disk;
 mod group_commit;
 mod hosts;

@@ -84,8 +84,7 @@ impl Effects {
 impl Effect {
     fn published(self, shared: &Shared) -> Self {
         let Self::Delete { delay_ms, segments, snapshots } = self else { return self };
-        let files = Arc::new(DeletedFiles::new(segments, snapshots));
-        shared.tasks.pending_deletions.keep(&files);
+        let files = shared.await_deletion(segments, snapshots);
         Self::Unlink { delay_ms, files: Arc::downgrade(&files) }
     }
 

@@ -1,6 +1,6 @@
 //! Files renamed to `.deleted` that are unlinked after a delay.
 //!
-//! Closing the log releases them so that they do not hold the directory lock. The next open finds
+//! A write that finds the disk full unlinks them earlier. Closing the log releases them so that they do not hold the directory lock. The next open finds
 //! them by their suffix.
 
 use std::path::PathBuf;
@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_platform::Shortage;
+use alluvium_platform::reclaim::{Expired, Offer};
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{PartitionDir, Segment};
 
-use crate::log::{Log, LogError, Shared, bytes_of};
+use crate::log::{DirHealth, Log, LogError, Shared, bytes_of};
 use crate::sync::Mutex;
 use crate::{TaskKind, trace};
 
@@ -21,7 +22,7 @@ pub(crate) struct PendingDeletions(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    files: Vec<Arc<DeletedFiles>>,
+    files: Vec<(Arc<DeletedFiles>, Offer)>,
     is_closed: bool,
 }
 
@@ -38,16 +39,16 @@ pub(crate) struct DeletedFiles {
 
 impl PendingDeletions {
     /// Holds `files` until they are deleted, unless the log was closed concurrently.
-    pub(super) fn keep(&self, files: &Arc<DeletedFiles>) {
+    fn keep(&self, files: &Arc<DeletedFiles>, offer: Offer) {
         let mut waiting = self.0.lock();
         if !waiting.is_closed {
-            waiting.files.push(Arc::clone(files));
+            waiting.files.push((Arc::clone(files), offer));
         }
     }
 
     /// Returns the files that are waiting.
     pub(super) fn all(&self) -> Vec<Arc<DeletedFiles>> {
-        self.0.lock().files.clone()
+        self.0.lock().files.iter().map(|(files, _)| Arc::clone(files)).collect()
     }
 
     /// Returns the files that an earlier attempt could not unlink.
@@ -57,7 +58,7 @@ impl PendingDeletions {
 
     /// Releases `files` after their deletion.
     fn forget(&self, files: &Arc<DeletedFiles>) {
-        self.0.lock().files.retain(|kept| !Arc::ptr_eq(kept, files));
+        self.0.lock().files.retain(|(kept, _)| !Arc::ptr_eq(kept, files));
     }
 
     /// Releases all current and future entries without deleting their files.
@@ -67,7 +68,7 @@ impl PendingDeletions {
 }
 
 impl DeletedFiles {
-    pub(super) const fn new(segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf>) -> Self {
+    const fn new(segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf>) -> Self {
         Self {
             segments,
             snapshots,
@@ -94,6 +95,26 @@ impl DeletedFiles {
     }
 }
 
+/// Deleted files, as a write to a full disk sees them. Their timer still runs, and reports any
+/// failure.
+struct Offered {
+    files: Arc<DeletedFiles>,
+    dir: Arc<PartitionDir>,
+    health: DirHealth,
+}
+
+impl Expired for Offered {
+    fn try_unlink(&self) -> bool {
+        if self.health.failure().is_some() {
+            return false;
+        }
+        let DeletedFiles { segments, snapshots, .. } = &*self.files;
+        let segments_left = segments.iter().filter(|it| !it.try_delete_files()).count();
+        let others_left = snapshots.iter().filter(|it| !self.dir.try_unlink_deleted(it)).count();
+        segments_left + others_left == 0
+    }
+}
+
 impl Log {
     /// Unlinks the files of deleted segments now, without waiting for `file.delete.delay.ms`.
     ///
@@ -117,6 +138,23 @@ impl Log {
 }
 
 impl Shared {
+    /// Adds renamed files to the pending deletions, and offers their space to the disk's writes.
+    pub(super) fn await_deletion(
+        &self,
+        segments: Vec<Arc<Segment>>,
+        snapshots: Vec<PathBuf>,
+    ) -> Arc<DeletedFiles> {
+        let files = Arc::new(DeletedFiles::new(segments, snapshots));
+        let offered = Offered {
+            files: Arc::clone(&files),
+            dir: Arc::clone(&self.dir),
+            health: self.health.clone(),
+        };
+        let offer = Offer::new(self.dir.io().volumes(&self.dir.path()), Arc::new(offered));
+        self.tasks.pending_deletions.keep(&files, offer);
+        files
+    }
+
     /// Unlinks `files`, or schedules a retry. The caller must not hold the log's locks.
     pub(super) fn unlink_or_retry(self: &Arc<Self>, files: &Arc<DeletedFiles>) {
         if self.unlink(files).is_err_and(|error| self.health.tolerates(&error)) {
@@ -155,12 +193,19 @@ mod tests {
 
     #[test]
     fn files_added_after_close_are_not_kept() {
+        struct Nothing;
+        impl Expired for Nothing {
+            fn try_unlink(&self) -> bool {
+                true
+            }
+        }
+        let offer = || Offer::new([], Arc::new(Nothing));
         let pending_deletions = PendingDeletions::default();
         let files = Arc::new(DeletedFiles::new(Vec::new(), Vec::new()));
-        pending_deletions.keep(&files);
+        pending_deletions.keep(&files, offer());
         assert_eq!(Arc::strong_count(&files), 2);
         pending_deletions.release();
-        pending_deletions.keep(&files);
+        pending_deletions.keep(&files, offer());
         assert_eq!(Arc::strong_count(&files), 1);
     }
 }

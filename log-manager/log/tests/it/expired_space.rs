@@ -1,0 +1,93 @@
+//! A write that finds the disk full takes the space of expired files.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+
+use alluvium_log::hosting::{DirHealth, ShortagePolicy};
+use alluvium_log::{Log, LogConfig, SimpleRecord};
+use alluvium_record_format::{BatchBuilder, BatchSettings, ProducerEpoch, Sequence};
+use alluvium_segment::{IoCall, IoVerdict};
+
+use crate::disk::{Disk, append, append_records};
+use crate::own_records::{RECORD, open_with_segments};
+
+fn has_expired_files(dir: &Path) -> bool {
+    testkit::names(dir).iter().any(|name| name.ends_with(".deleted"))
+}
+
+/// Each write runs on a log that would take its directory offline, and needs another log's files.
+#[test]
+fn every_kind_of_write_takes_the_expired_files_of_any_log_on_its_file_system() {
+    let test =
+        "expired_space::every_kind_of_write_takes_the_expired_files_of_any_log_on_its_file_system";
+    if testkit::child::delegate_on("tmpfs", "size=2m", test) {
+        return;
+    }
+    let writes: [fn(&Log); 5] = [
+        |log| append_records(log, 1),
+        |log| assert_eq!(log.roll().unwrap(), log.log_end_offset()),
+        |log| log.flush(true).unwrap(),
+        |log| log.alter_config([("retention.ms", Some("5"))]).unwrap(),
+        |log| {
+            drop(Log::open(log.dir().path().join("../../new/a-0"), LogConfig::default()).unwrap())
+        },
+    ];
+    for (index, write) in writes.into_iter().enumerate() {
+        let root = tempfile::tempdir().unwrap();
+        let config = LogConfig::builder().retention_bytes(Some(0)).build().unwrap();
+        let expired = Log::open(root.path().join("other/old-0"), config).unwrap();
+        append_large(&expired);
+        assert_eq!(expired.delete_old_segments().unwrap(), 1);
+
+        let health = DirHealth::with_policy(root.path().join("own"), ShortagePolicy::FailOver);
+        let log =
+            Log::options().health(health.clone()).open(root.path().join("own/new-0")).unwrap();
+        if index > 0 {
+            append_large(&log);
+        }
+        let mut filler = fs::File::create(root.path().join("filler")).unwrap();
+        while filler.write_all(&[1; 4096]).is_ok() {}
+
+        write(&log);
+        assert!(!has_expired_files(&expired.dir().path()), "write {index}");
+        assert!(health.failure().is_none(), "write {index}");
+    }
+}
+
+fn append_large(log: &Log) {
+    let settings = BatchSettings::default();
+    let first = Some(Sequence::new(0));
+    let mut batch = BatchBuilder::new(settings.producer(7.into(), ProducerEpoch::new(0), first));
+    batch.append(&SimpleRecord::new().timestamp(log.now()).value(&vec![7; 300_000])).unwrap();
+    append(log, batch.finish().unwrap());
+    log.advance_high_watermark().unwrap();
+}
+
+#[test]
+fn a_reader_keeps_its_file_and_another_disk_keeps_its_delay() {
+    let [(disk, log), (other_disk, other)] = [(); 2].map(|()| {
+        let disk = Disk::with(|it| it.retention_bytes(Some(1)));
+        let log = open_with_segments(&disk, 2);
+        (disk, log)
+    });
+    let slices = log.read_range(..).unwrap();
+    assert!(log.delete_old_segments().unwrap() > 0 && other.delete_old_segments().unwrap() > 0);
+    let dir = disk.dir();
+    disk.faults.set(move |call| match call {
+        IoCall::Write { .. } if has_expired_files(&dir) => {
+            IoVerdict::Fail(std::io::ErrorKind::StorageFull.into())
+        }
+        _ => IoVerdict::Proceed,
+    });
+    log.append_records(&[RECORD]).unwrap();
+    assert!(has_expired_files(&other_disk.dir()));
+    let mut bytes = Vec::new();
+    slices[0].read_to(&mut bytes).unwrap();
+    assert!(!bytes.is_empty());
+
+    // The timer finds nothing left, which is no failure.
+    disk.clock.advance_ms(1000);
+    disk.tasks.run_due();
+    assert!(log.tasks().all().iter().all(|it| it.failing.is_empty()));
+}
