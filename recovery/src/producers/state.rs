@@ -211,6 +211,16 @@ impl ProducerState {
         self.producers.retain(|_, entry| !entry.is_expired(now, expiration_ms));
         self.verifications
             .retain(|_, entry| now.get().saturating_sub(entry.created.get()) < expiration_ms);
+        release_spare(&mut self.producers);
+        release_spare(&mut self.verifications);
+    }
+
+    /// Returns when the next producer expires. One with an open transaction never does.
+    #[must_use]
+    pub fn next_expiry(&self) -> Option<Timestamp> {
+        let idle = self.producers.values().filter(|it| it.current_txn_first_offset.is_none());
+        let oldest = idle.map(|it| it.last_timestamp).min()?;
+        Some(Timestamp::new(oldest.get().saturating_add(self.config.producer_id_expiration_ms)))
     }
 
     /// Starts or joins the verification of a transaction. Returns `None` if it is already open.
@@ -359,3 +369,23 @@ impl ProducerState {
 
 /// The grace period before a timed-out transaction counts as late.
 const LATE_BUFFER_MS: i64 = 300_000;
+
+/// Shrinks a map that is mostly empty. It keeps room to double, so a steady load never reallocates.
+fn release_spare<T>(map: &mut HashMap<ProducerId, T>) {
+    if map.len() <= map.capacity() / 4 {
+        map.shrink_to(map.len().saturating_mul(2));
+    }
+}
+
+#[test]
+fn a_map_releases_its_memory_once_it_is_mostly_empty() {
+    let mut map: HashMap<_, _> = (0..10_000).map(|id| (ProducerId::new(id), ())).collect();
+    let mut capacity_with = |count| {
+        map.retain(|id, ()| id.get() < count);
+        release_spare(&mut map);
+        map.capacity()
+    };
+    assert!(capacity_with(5000) >= 10_000);
+    assert!((200..1000).contains(&capacity_with(100)));
+    assert_eq!(capacity_with(0), 0);
+}
