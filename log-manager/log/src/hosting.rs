@@ -7,8 +7,10 @@
 //! | Hands a log to its callers | [`Log::set_host`], [`Log::unhosted`] |
 //! | Stores a config | [`Log::effective_config`], [`Log::prepare_config_change`] |
 //! | Writes checkpoints | [`Log::recovery_point`], [`Log::log_start_to_checkpoint`] |
+//! | Runs timers | [`Log::run_periodic`], for each of [`PeriodicWork::ALL`] |
 //! | Keeps records for its readers | [`Log::set_compaction_guard`] |
-//! | Promotes a future replica | [`Log::freeze`], [`Log::take_name`] |
+//! | Creates a future replica | [`Log::hold_for_move`] |
+//! | Promotes it | [`Log::freeze`], [`Log::take_name`], [`Log::inherit_hold`] |
 //! | Deletes a log | [`Log::abandon_as`] |
 //! | Loses a disk | [`DirHealth::fail`], [`Log::detach_tasks`], [`Log::abandon_at_once`] |
 //! | Syncs or closes many logs | [`SharedSync`], [`sync_threads`] |
@@ -20,9 +22,12 @@
 //! [`Log::detach_tasks`]: crate::Log::detach_tasks
 //! [`Log::effective_config`]: crate::Log::effective_config
 //! [`Log::freeze`]: crate::Log::freeze
+//! [`Log::hold_for_move`]: crate::Log::hold_for_move
+//! [`Log::inherit_hold`]: crate::Log::inherit_hold
 //! [`Log::log_start_to_checkpoint`]: crate::Log::log_start_to_checkpoint
 //! [`Log::prepare_config_change`]: crate::Log::prepare_config_change
 //! [`Log::recovery_point`]: crate::Log::recovery_point
+//! [`Log::run_periodic`]: crate::Log::run_periodic
 //! [`Log::set_compaction_guard`]: crate::Log::set_compaction_guard
 //! [`Log::set_host`]: crate::Log::set_host
 //! [`Log::take_name`]: crate::Log::take_name
@@ -43,8 +48,8 @@ use crate::LogError;
 pub use crate::gaps::DirGaps;
 pub use crate::log::{
     CleaningView, CommitJournal, CompactionGuard, DirHealth, GroupCommit, InFlight, JournalMember,
-    LogHost, LogState, Running, SharedSync, ShortagePolicy, WeakLog, check_truncation,
-    sync_threads,
+    LogHost, LogState, PeriodicWork, Running, SharedSync, ShortagePolicy, TombstoneHold, WeakLog,
+    check_truncation, sync_threads,
 };
 pub use crate::reader::{last_match, skip_older};
 

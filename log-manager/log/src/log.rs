@@ -32,6 +32,7 @@ pub use durability::shared_sync::{SharedSync, WeakLog, sync_threads};
 pub use error::{AppendError, LogError};
 pub use host::LogHost;
 pub use layout::compaction_guard::CompactionGuard;
+pub use layout::hold::TombstoneHold;
 pub use layout::replace::CleaningView;
 pub use layout::truncate::check_truncation;
 pub use lifecycle::close::Closed;
@@ -43,6 +44,7 @@ pub use read::fetch::{AbortedTransaction, Fetched, Isolation};
 pub use read::lookup::{FoundOffset, OffsetQuery};
 pub use read::position::{LogPosition, Place};
 pub use tasks::in_flight::{InFlight, Running};
+pub use tasks::periodic::PeriodicWork;
 pub use write::request::{Appended, LeaderRequest};
 
 use config::Config;
@@ -132,7 +134,7 @@ use write::view::View;
 ///   [`Log::delete_records`], [`Log::truncate_to`].
 /// - **Replicate:** [`Log::append_as_follower`], [`Log::append_as_raft_leader`],
 ///   [`Log::update_high_watermark`], [`Log::increment_log_start_offset`],
-///   [`Log::truncate_fully_and_start_at`].
+///   [`Log::truncate_fully_and_start_at`], [`Log::hold_tombstones`], [`Log::tombstone_hold`].
 /// - **Track leader epochs:** [`Log::assign_epoch`], [`Log::latest_epoch`], [`Log::leader_epochs`],
 ///   [`Log::end_offset_for_epoch`].
 /// - **Track producers:** [`Log::start_verification`], [`Log::active_producers`],

@@ -1,6 +1,7 @@
 //! Changes to the sealed segments: retention, compaction swaps and truncation.
 
 pub(super) mod compaction_guard;
+pub(super) mod hold;
 pub(super) mod replace;
 mod retention;
 mod tiering;
@@ -10,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
 use self::compaction_guard::CompactionGuard;
+use self::hold::Holds;
 use self::replace::Swap;
 use super::{Effect, Effects, LogError, Shared, Truncation};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
@@ -26,6 +28,7 @@ pub(super) struct Layout {
     /// Whether `changes` holds an interrupted change.
     is_interrupted: AtomicBool,
     compaction_guard: OnceLock<Weak<dyn CompactionGuard>>,
+    holds: Holds,
 }
 
 /// State protected by the layout lock.

@@ -3,6 +3,7 @@
 pub(super) mod effects;
 pub(super) mod in_flight;
 mod pending_deletions;
+pub(super) mod periodic;
 mod retention_timer;
 mod retry;
 mod unblock;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 use self::in_flight::InFlight;
 use self::pending_deletions::PendingDeletions;
+use self::periodic::Periodic;
 use self::retention_timer::RetentionTimer;
 use crate::hosting::Lease;
 use crate::sync::{AtomicBool, AtomicU32};
@@ -26,6 +28,7 @@ pub(super) struct Tasks {
     is_retry_scheduled: AtomicBool,
     /// The number of retry timers since the last complete run.
     failures: AtomicU32,
+    periodic: Periodic,
     retention: RetentionTimer,
 }
 
@@ -41,6 +44,7 @@ impl Tasks {
             pending_deletions,
             is_retry_scheduled,
             failures,
+            periodic: Periodic::default(),
             retention,
         }
     }

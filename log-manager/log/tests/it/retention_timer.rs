@@ -4,10 +4,11 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_log::tasks::Inline;
-use alluvium_log::{Copies, Log};
+use alluvium_log::{BatchBuilder, BatchSettings, Copies, Log};
+use alluvium_record_format::{ProducerEpoch, Sequence};
 use alluvium_segment::IoCall;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, append};
 use crate::own_records::{RECORD, open_with_segments};
 
 fn expiring() -> (Disk, Log) {
@@ -73,4 +74,21 @@ fn an_executor_without_timers_applies_retention_after_each_roll() {
         log.roll().unwrap();
         assert_eq!(log.log_start_offset().get(), end);
     }
+}
+
+#[test]
+fn the_timer_expires_producers() {
+    let (disk, log) = expiring();
+    log.retain_in_background(100);
+    let settings = BatchSettings::default();
+    let first = Some(Sequence::new(0));
+    let mut batch = BatchBuilder::new(settings.producer(7.into(), ProducerEpoch::new(0), first));
+    batch.append(&RECORD.timestamp(log.now())).unwrap();
+    append(&log, batch.finish().unwrap());
+    let producers_after = |ms| {
+        start_after(&disk, &log, ms);
+        log.producer_count()
+    };
+    // A check follows the last one by at least ten minutes.
+    assert_eq!([86_399_999, 599_900, 100].map(producers_after), [1, 1, 0]);
 }

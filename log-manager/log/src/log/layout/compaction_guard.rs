@@ -20,6 +20,14 @@ pub trait CompactionGuard: fmt::Debug + Send + Sync {
     /// `last_offset`. They take about `bytes`. Otherwise the next run asks again.
     fn may_remove_tombstones(&self, last_offset: Offset, bytes: u64) -> bool;
 
+    /// Returns the offset from which another copy of the log may lack records.
+    ///
+    /// From there on, the cleaner removes no tombstone or transaction marker, and starts the expiry
+    /// of none. [`Log::hold_tombstones`] has the same effect without a guard.
+    fn held_from(&self) -> Option<Offset> {
+        None
+    }
+
     /// Returns the offset after the last batch whose tombstones this guard has let the cleaner
     /// remove, if it tracks that. Each swap stores it for `Log::tombstones_kept_from`.
     fn tombstones_removed_below(&self) -> Option<Offset> {

@@ -1,4 +1,4 @@
-//! Periodic retention for a log without a manager.
+//! Runs the periodic work of a log without a manager.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use super::effects::task_of;
 use crate::Background;
-use crate::log::{Log, Shared};
-use crate::sync::{AtomicBool, AtomicU64};
+use crate::log::{Log, PeriodicWork, Shared};
+use crate::sync::AtomicU64;
 
 thread_local! {
     /// Set while this thread starts a timer, to detect an executor that ignores the delay.
@@ -19,7 +19,6 @@ thread_local! {
 pub(super) struct RetentionTimer {
     /// The number of timers started. Only the last one continues.
     started: AtomicU64,
-    is_due: AtomicBool,
     /// The interval of a timer that waits for the next roll, or 0.
     paused_ms: AtomicU64,
 }
@@ -29,14 +28,15 @@ impl Log {
     /// is closed or dropped. The first pass follows one interval, which is at least a millisecond.
     /// Another call replaces the interval.
     ///
+    /// The passes also do the log's other [periodic work](PeriodicWork), such as producer expiry.
+    ///
     /// **Kafka's default `retention.ms` is seven days**, and it also applies with a size limit.
     /// Retention deletes whole segments, so `segment.bytes` and `segment.ms` set its precision.
     ///
     /// The passes run on the log's [`Background`] executor, or after each roll if that has no
-    /// timers. A pass that meets a compaction is left to the next pass or compaction, and both
-    /// compaction and truncation wait for a running pass. The next pass retries a failure, which
-    /// [`tasks`](Self::tasks) shows meanwhile. For the logs of a `LogManager`, call its
-    /// `tick_in_background` instead.
+    /// timers. Retention that meets the log's compaction runs when that ends. The next pass retries
+    /// a failure, which [`tasks`](Self::tasks) shows meanwhile. For the logs of a `LogManager`,
+    /// call its `tick_in_background` instead.
     ///
     /// # Examples
     ///
@@ -53,17 +53,6 @@ impl Log {
         self.shared.tasks.retention.paused_ms.store(0, Ordering::Release);
         // Without a delay, a `TaskQueue` would never run out of due tasks.
         start(&self.shared, every_ms.max(1));
-    }
-
-    /// Runs a pass that is due. The caller holds the [cleaning lock](Self::lock_for_cleaning).
-    ///
-    /// Without this call, successive compactions would keep the timer from ever getting that lock.
-    #[doc(hidden)]
-    pub fn retain_if_due(&self) {
-        if self.shared.tasks.retention.is_due.swap(false, Ordering::AcqRel) {
-            // The log records a failure.
-            drop(self.delete_old_segments());
-        }
     }
 }
 
@@ -87,10 +76,10 @@ fn schedule(shared: &Arc<Shared>, timer: u64, every_ms: u64) {
         if shared.tasks.retention.started.load(Ordering::Acquire) != timer {
             return;
         }
-        shared.tasks.retention.is_due.store(true, Ordering::Release);
-        // Deleting the segments of a compaction would fail it, and a wait would block the executor.
-        if let Some(_no_compaction) = shared.layout.try_lock_cleaning() {
-            Log::borrowing(shared).retain_if_due();
+        let log = Log::borrowing(shared);
+        for &work in PeriodicWork::ALL {
+            // The next pass repeats work that has failed.
+            drop(log.run_periodic_paced(work));
         }
         if shared.check_open().is_ok() {
             schedule(shared, timer, every_ms);

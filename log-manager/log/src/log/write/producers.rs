@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{
     BatchPlace, CompletedTxn, ProducerEntry, ProducerError, Replay, SnapshotStore,
     VerificationGuard, VerificationRequest, rebuild_producer_state,
@@ -35,7 +35,7 @@ impl Log {
 
     /// Removes producers that have been idle for `producer.id.expiration.ms`.
     ///
-    /// Call this periodically.
+    /// A manager and [`retain_in_background`](Self::retain_in_background) call this periodically.
     ///
     /// Source: `ProducerStateManager.removeExpiredProducers` in Kafka.
     ///
@@ -49,6 +49,13 @@ impl Log {
         shared.check_open()?;
         writer.producers.remove_expired(now);
         Ok(())
+    }
+
+    /// Returns when the next producer expires, unless the log changes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_producer_expiry(&self) -> Option<Timestamp> {
+        self.shared.writer.lock().producers.next_expiry()
     }
 
     /// Returns whether the oldest open transaction is well past the maximum transaction timeout.
@@ -80,6 +87,12 @@ impl Log {
     #[must_use]
     pub fn producer_count(&self) -> usize {
         self.shared.writer.lock().producers.producers().len()
+    }
+}
+
+impl Shared {
+    pub(crate) fn producer_expiration_ms(&self) -> i64 {
+        self.writer.lock().producers.config().producer_id_expiration_ms
     }
 }
 
