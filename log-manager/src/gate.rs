@@ -33,8 +33,8 @@ pub trait CleaningGate: fmt::Debug + Send + Sync {
         let _ = (partition, to); // most cleaners read the checkpoint on each run
     }
 
-    /// Returns `true` if the cleaner applies retention to compacted logs. Otherwise the log manager
-    /// does.
+    /// Returns `true` if the cleaner applies retention to compacted logs.
+    #[deprecated(note = "the log manager applies retention to all logs, whatever this returns")]
     fn runs_retention(&self) -> bool {
         false
     }
@@ -86,10 +86,6 @@ impl Gates {
 
     pub(crate) fn checkpoint_moved(&self, partition: &TopicPartition, to: Option<Offset>) {
         self.all(|_| ()).for_each(|gate| gate.checkpoint_moved(partition, to));
-    }
-
-    pub(crate) fn runs_retention(&self) -> bool {
-        self.all(|_| ()).any(|gate| gate.runs_retention())
     }
 
     fn abort_and_pause(&self, partition: &TopicPartition) {

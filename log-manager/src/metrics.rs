@@ -16,6 +16,7 @@
 //! | `log_segments` | gauge | segments in all logs | sum of `NumLogSegments` |
 //! | `log_size_bytes` | gauge | size of all logs | sum of `Size` |
 //! | `log_recovery_bytes` | gauge | bytes that a crash now would have to scan | |
+//! | `log_tombstone_hold_seconds` | gauge | age of the longest hold on tombstones | |
 //! | `log_count` | gauge | online logs | |
 //! | `log_offline_dirs` | gauge | failed log directories | `OfflineLogDirectoryCount` |
 //! | `log_offline_count` | gauge | offline logs | `OfflineReplicaCount` |
@@ -35,6 +36,8 @@ pub const SEGMENTS: &str = "log_segments";
 pub const SIZE_BYTES: &str = "log_size_bytes";
 /// Bytes that recovery would scan after a crash now.
 pub const RECOVERY_BYTES: &str = "log_recovery_bytes";
+/// Age in seconds of the longest [hold](crate::Log::hold_tombstones) on a compacted log, or 0.
+pub const TOMBSTONE_HOLD_SECONDS: &str = "log_tombstone_hold_seconds";
 /// Number of online logs.
 pub const LOGS: &str = "log_count";
 /// Number of failed log directories. Kafka: `OfflineLogDirectoryCount`.
@@ -71,6 +74,7 @@ pub fn describe_metrics() {
     describe_gauge!(SEGMENTS, "segments of all logs");
     describe_gauge!(SIZE_BYTES, "bytes of all logs");
     describe_gauge!(RECOVERY_BYTES, "bytes that recovery would scan after a crash now");
+    describe_gauge!(TOMBSTONE_HOLD_SECONDS, "age of the longest hold on a log's tombstones");
     describe_gauge!(LOGS, "online logs");
     describe_gauge!(OFFLINE_DIRS, "log directories that have failed");
     describe_gauge!(OFFLINE_LOGS, "logs on failed directories, or that could not be loaded");
@@ -116,6 +120,10 @@ pub(crate) fn pending(dir: &Path, age: Duration) {
     gauge!(OLDEST_PENDING_SECONDS, "dir" => dir.display().to_string()).set(age.as_secs_f64());
 }
 
+pub(crate) fn held(longest: Duration) {
+    gauge!(TOMBSTONE_HOLD_SECONDS).set(longest.as_secs_f64());
+}
+
 pub(crate) fn to_recover(bytes: u64) {
     gauge!(RECOVERY_BYTES).set(rounded(usize::try_from(bytes).unwrap_or(usize::MAX)));
 }
@@ -145,7 +153,7 @@ mod tests {
             .filter_map(quoted)
             .collect();
         let rows = source.lines().filter_map(|line| line.strip_prefix("//! | `log_")).count();
-        assert_eq!((names.len(), rows), (16, 16));
+        assert_eq!((names.len(), rows), (17, 17));
         for name in names {
             assert!(source.contains(&format!("//! | `{name}` |")), "{name}");
         }

@@ -94,6 +94,7 @@ fn threads_clean_all_logs_and_can_be_added_and_removed() {
 
 /// Shrinking and immediately growing the pool must not count an exiting thread as alive.
 #[test]
+#[expect(deprecated, reason = "the released call must keep its result")]
 fn the_pool_can_shrink_and_grow_immediately() {
     let broker = Broker::new(1);
     broker.cleaner.reconfigure(settings().threads(2)).unwrap();
@@ -123,6 +124,7 @@ fn a_log_that_is_deleted_ends_the_cleaning_that_waits_for_its_rate() {
 }
 
 #[test]
+#[expect(deprecated, reason = "the released call must keep its result")]
 fn shutdown_ends_a_throttled_cleaning() {
     let (broker, log) = Broker::with_dirty_log(3);
     broker.cleaner.reconfigure(settings().max_bytes_per_second(Some(1))).unwrap();

@@ -205,6 +205,15 @@ pub enum ManagerError {
         /// The largest valid number.
         max: i32,
     },
+    /// The partition has a future replica in another log directory.
+    #[error("{partition} is being moved to {}; finish or cancel that move first", path.display())]
+    #[non_exhaustive]
+    AlreadyMoving {
+        /// The partition.
+        partition: String,
+        /// The log directory of its future replica.
+        path: PathBuf,
+    },
 }
 
 impl ManagerError {

@@ -311,7 +311,7 @@ impl Shared {
             .insert(partition.partition());
     }
 
-    /// Registers a log. A future replica pauses cleaning of its partition.
+    /// Registers a log. A future replica pauses cleaning of its partition, and holds its tombstones.
     pub(super) fn host(
         &self,
         partition: &TopicPartition,
@@ -333,6 +333,8 @@ impl Shared {
         let hosted = Hosted { log, dir: Arc::clone(dir), topic_id, _cleaner_pause: cleaner_pause };
         self.count_log(partition, dir);
         let other = map.insert(partition.clone(), hosted);
+        // After the insertion, because startup loads both logs of a move concurrently.
+        self.hold_if_moving(partition);
         self.activity.activate(partition);
         self.forget_checkpointed(partition, dir);
         match other {

@@ -17,10 +17,11 @@ use super::{Hosted, LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
 
 impl LogManager {
-    /// Creates an empty future replica in another log directory, or returns the existing one.
+    /// Creates an empty future replica in another log directory, or returns the one that is there.
     ///
     /// Copy the records with follower appends, then call [`promote_future`](Self::promote_future).
-    /// Cleaning of the partition is paused while the future replica exists, even across restarts.
+    /// While the future replica exists, even across restarts, a `LogCleaner` skips the partition,
+    /// and any other compaction [keeps its tombstones and markers](Log::hold_tombstones).
     /// Cancel a move with [`delete_future`](Self::delete_future).
     ///
     /// Source: `ReplicaManager.alterReplicaLogDirs` in Kafka.
@@ -28,6 +29,7 @@ impl LogManager {
     /// # Errors
     ///
     /// See [`log`](Self::log). Returns `UnknownDir` or `SameDir` for an invalid destination,
+    /// and `AlreadyMoving` if the partition has a future replica in another directory. Returns
     /// `InconsistentTopicId` if an existing future replica has another topic id, `File` if the id
     /// is unreadable, and `Log` if the replica cannot be opened.
     pub fn create_future(
@@ -40,13 +42,17 @@ impl LogManager {
         shared.check_running()?;
         let hosted = shared.hosted(partition)?;
         let topic_id = shared.topic_id(&hosted)?;
-        if let Some(future) = shared.future(partition) {
-            shared.check_topic_id(partition, &future.log.dir().path(), topic_id)?;
-            return Ok(future.log);
-        }
         let dir = shared.live_dir(dir.as_ref())?;
         if Arc::ptr_eq(&dir, &hosted.dir) {
             return Err(ManagerError::SameDir { path: dir.path().to_path_buf() });
+        }
+        if let Some(future) = shared.future(partition) {
+            shared.check_topic_id(partition, &future.log.dir().path(), topic_id)?;
+            if !Arc::ptr_eq(&dir, &future.dir) {
+                let path = future.dir.path().to_path_buf();
+                return Err(ManagerError::AlreadyMoving { partition: partition.to_string(), path });
+            }
+            return Ok(future.log);
         }
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let future = name.to_future(shared.unique());
@@ -100,6 +106,8 @@ impl LogManager {
         caught_up()?;
         shared.settle(partition, &future, old.as_ref())?;
         let log = future.log.clone();
+        old.iter().for_each(|old| log.inherit_hold(&old.log));
+        log.hold_for_move(false);
         let hosted = Hosted { _cleaner_pause: None, ..future.clone() };
         shared.logs.insert(partition.clone(), hosted);
         shared.futures.remove(partition);
@@ -138,6 +146,13 @@ impl LogManager {
 }
 
 impl Shared {
+    /// Holds the tombstones of both logs, if the partition has a future replica.
+    pub(super) fn hold_if_moving(&self, partition: &TopicPartition) {
+        let Some(future) = self.futures.get(partition).map(|it| it.log.clone()) else { return };
+        future.hold_for_move(true);
+        self.logs.get(partition).inspect(|it| it.log.hold_for_move(true));
+    }
+
     /// Returns the partition's future replica, if it is online.
     pub(super) fn future(&self, partition: &TopicPartition) -> Option<Hosted> {
         self.retire_failed_dirs();
@@ -212,11 +227,15 @@ impl Shared {
     /// Deletes a future replica durably, so that a crash cannot attach it to a later log with the
     /// same name. Returns whether one existed.
     pub(super) fn drop_future(&self, partition: &TopicPartition) -> Result<bool, ManagerError> {
-        let Some(future) = self.future(partition) else { return Ok(false) };
-        self.retire(partition, &future)?;
-        self.futures.remove(partition);
-        self.commit_removal(&future.dir, None)?;
-        Ok(true)
+        let future = self.future(partition);
+        if let Some(future) = &future {
+            self.retire(partition, future)?;
+            self.futures.remove(partition);
+        }
+        // The failure of the future replica's disk keeps the hold, because the replica can return at
+        // the next startup.
+        self.logs.get(partition).inspect(|it| it.log.hold_for_move(false));
+        future.map_or(Ok(false), |it| self.commit_removal(&it.dir, None).map(|()| true))
     }
 }
 

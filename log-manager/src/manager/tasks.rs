@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use alluvium_log::hosting::backoff_ms;
-use alluvium_log::{Background, Log, LogError, Task};
+use alluvium_log::hosting::{PeriodicWork, backoff_ms};
+use alluvium_log::{Background, Task};
 use alluvium_node::BrokerConfig;
 use alluvium_recovery::CheckpointKind;
 use parking_lot::{MutexGuard, ReentrantMutex};
@@ -15,7 +16,7 @@ use super::{LogManager, Shared};
 /// The timers of one log directory's periodic tasks.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    timers: [Timer; 6],
+    timers: Vec<Timer>,
 }
 
 #[derive(Debug)]
@@ -30,10 +31,8 @@ struct Timer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Periodic {
-    Retention,
-    Flush,
+    Logs(PeriodicWork),
     Checkpoint(CheckpointKind),
-    Producers,
 }
 
 impl Schedule {
@@ -41,16 +40,18 @@ impl Schedule {
         let due = after(now, config.initial_delay_ms());
         let timer = |task, period_ms| Timer { task, period_ms, due, failures: 0 };
         let checkpoint = |kind, period_ms| timer(Periodic::Checkpoint(kind), period_ms);
-        Self {
-            timers: [
-                timer(Periodic::Retention, config.retention_check_interval_ms()),
-                timer(Periodic::Flush, config.flush_check_interval_ms()),
-                checkpoint(CheckpointKind::RecoveryPoint, config.recovery_point_interval_ms()),
-                checkpoint(CheckpointKind::LogStart, config.log_start_interval_ms()),
-                checkpoint(CheckpointKind::HighWatermark, config.high_watermark_interval_ms()),
-                timer(Periodic::Producers, config.producer_id_check_interval_ms()),
-            ],
-        }
+        let period_of = |work| match work {
+            PeriodicWork::Flush => config.flush_check_interval_ms(),
+            PeriodicWork::Producers => config.producer_id_check_interval_ms(),
+            _ => config.retention_check_interval_ms(),
+        };
+        let of_logs = PeriodicWork::ALL.iter().map(|&it| timer(Periodic::Logs(it), period_of(it)));
+        let checkpoints = [
+            checkpoint(CheckpointKind::RecoveryPoint, config.recovery_point_interval_ms()),
+            checkpoint(CheckpointKind::LogStart, config.log_start_interval_ms()),
+            checkpoint(CheckpointKind::HighWatermark, config.high_watermark_interval_ms()),
+        ];
+        Self { timers: of_logs.chain(checkpoints).collect() }
     }
 
     /// Returns the due tasks with their ranks, and reschedules them. A task with a period of 0
@@ -209,15 +210,8 @@ impl Shared {
     /// Runs a task. Returns `false` if it scheduled a retry.
     fn run(&self, dir: &Arc<DataDir>, task: Periodic) -> bool {
         match task {
-            Periodic::Retention if self.caller_owns_cleanup => true,
-            Periodic::Retention => self.for_each_log(dir, task, |log| {
-                if log.config().cleanup_policy().compacts() && self.gate.runs_retention() {
-                    return Ok(());
-                }
-                log.delete_old_segments().map(drop)
-            }),
-            Periodic::Flush => self.for_each_log(dir, task, |log| log.flush_if_due().map(drop)),
-            Periodic::Producers => self.for_each_log(dir, task, Log::remove_expired_producers),
+            Periodic::Logs(PeriodicWork::Retention) if self.caller_owns_cleanup => true,
+            Periodic::Logs(work) => self.run_on_logs(dir, work),
             Periodic::Checkpoint(kind) => {
                 // An idle store then needs no replay.
                 let journal = dir.journal.get().filter(|_| kind == CheckpointKind::RecoveryPoint);
@@ -230,29 +224,24 @@ impl Shared {
     }
 
     /// Runs `work` on every active log in `dir` without holding a map lock. After a shortage,
-    /// schedules a retry of `task` and returns `false`.
-    fn for_each_log(
-        &self,
-        dir: &Arc<DataDir>,
-        task: Periodic,
-        work: impl Fn(&Log) -> Result<(), LogError>,
-    ) -> bool {
+    /// schedules a retry and returns `false`.
+    fn run_on_logs(&self, dir: &Arc<DataDir>, work: PeriodicWork) -> bool {
         let mut logs = self.active_logs();
         logs.extend(self.futures.iter().map(|entry| entry.value().clone()));
         logs.retain(|hosted| Arc::ptr_eq(&hosted.dir, dir));
         let mut is_complete = true;
         for hosted in logs.iter().filter(|hosted| hosted.dir.is_live()) {
-            if let Err(error) = work(&hosted.log) {
+            if let Err(error) = hosted.log.run_periodic(work) {
                 is_complete &= !hosted.dir.health().tolerates(&error);
                 // The log reports a failed retention pass itself.
-                if task != Periodic::Retention {
+                if work != PeriodicWork::Retention {
                     let (log, error): (_, &dyn std::error::Error) = (hosted.log.name(), &error);
                     tracing::warn!(log, error, "a task failed");
                 }
             }
         }
         if !is_complete {
-            self.schedule(dir).retry(task, self.clock.monotonic_ms());
+            self.schedule(dir).retry(Periodic::Logs(work), self.clock.monotonic_ms());
         }
         is_complete
     }
@@ -274,13 +263,17 @@ impl Shared {
         }
         let (mut segments, mut size_bytes) = self.activity.idle_totals();
         let mut recovery_bytes = 0;
+        let mut longest_hold_ms = 0;
         for entry in self.active_logs() {
             recovery_bytes += entry.log.recovery_bytes();
+            let hold_ms = entry.log.tombstone_hold().map_or(0, |hold| hold.age_ms);
+            longest_hold_ms = longest_hold_ms.max(hold_ms);
             segments += entry.log.segment_count();
             size_bytes += entry.log.size_bytes();
         }
         let offline = self.dirs.iter().filter(|dir| !dir.is_live()).count();
         crate::metrics::to_recover(recovery_bytes);
+        crate::metrics::held(Duration::from_millis(longest_hold_ms));
         crate::metrics::read_from_disk();
         crate::metrics::state(self.logs.len() + self.deferred.len(), segments, size_bytes);
         crate::metrics::offline(offline, self.offline.len() + self.unloaded_count());

@@ -374,3 +374,17 @@ fn a_flush_concurrent_with_a_directory_rename_uses_the_new_name() {
         }
     }
 }
+
+#[test]
+fn a_second_move_must_name_the_same_directory() {
+    let cluster = Cluster::new(3);
+    let (manager, _log, copy) = with_copy(&cluster);
+    let create = |dir| manager.create_future(&t(0), cluster.path(dir));
+    assert_eq!(create("d2").unwrap().dir().path(), copy.dir().path());
+    assert!(matches!(create("d1"), Err(ManagerError::SameDir { .. })));
+    assert!(matches!(create("d4"), Err(ManagerError::UnknownDir { .. })));
+    let refused = create("d3").unwrap_err();
+    assert!(matches!(&refused, ManagerError::AlreadyMoving { path, .. } if path.ends_with("d2")));
+    assert!(manager.delete_future(&t(0)).unwrap());
+    assert!(create("d3").unwrap().dir().path().starts_with(cluster.path("d3")));
+}
