@@ -244,6 +244,7 @@ impl Cleaner {
                 latest,
                 options,
                 guard: guard.as_deref(),
+                dir: segments.first().map(|it| &**it.dir()),
                 defers_tombstones: false,
             },
             scratch: &mut self.scratch,

@@ -40,7 +40,10 @@ use throttle::Throttle;
 use turns::Turns;
 use uncleanable::Mark;
 
-/// Compacts a broker's logs, highest dirty ratio first, and applies retention to them.
+/// Compacts a broker's logs, highest dirty ratio first.
+///
+/// Each round ends with retention of the compacted logs. The log manager applies it too, so
+/// neither an uncleanable log nor another log's long compaction delays it.
 ///
 /// Call [`start_threads`](Self::start_threads) to run in the background, or [`tick`](Self::tick) to
 /// run on your own thread. Dropping the cleaner cancels running compactions within 256 KiB of I/O
@@ -208,9 +211,6 @@ impl LogCleaner {
     /// compacted logs.
     ///
     /// Calls to `tick` are serialized, but run concurrently with the background threads.
-    ///
-    /// The first call takes over retention of compacted logs from the log manager, as
-    /// [`start_threads`](Self::start_threads) does. [`stop`](Self::stop) hands it back.
     pub fn tick(&self) -> Round {
         self.shared.gate.set_attached(true);
         let _ticking = self.shared.ticking.lock();
@@ -231,8 +231,6 @@ impl LogCleaner {
     /// The directories take turns, each with its dirtiest log, so that only the configured number
     /// of compactions runs at a time. A compaction that makes no progress for a second does not
     /// count, so a stalled disk delays no other. See [`LogCleanerConfig`] for the memory bound.
-    ///
-    /// With zero threads, the log manager remains responsible for retention of compacted logs.
     ///
     /// # Errors
     ///
@@ -259,7 +257,7 @@ impl LogCleaner {
         if self.pool.is_started() { self.pool.resize(config.threads) } else { Ok(()) }
     }
 
-    /// Cancels running compactions, joins the threads and hands retention back to the log manager.
+    /// Cancels running compactions and joins the threads.
     ///
     /// [`tick`](Self::tick) still works afterwards.
     pub fn stop(&self) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_log_manager::{CleaningView, Log, Shortage};
 use alluvium_platform::file::{DiskSpace, disk_space};
+use alluvium_platform::reclaim::unlink_all;
 use alluvium_record_format::Timestamp;
 use alluvium_segment::Segment;
 use alluvium_segment::replace::Replacement;
@@ -15,10 +16,10 @@ use crate::{
 };
 
 /// Compacts the sealed segments of an open log, up to its last stable offset. First rolls an
-/// active segment that has exceeded `max.compaction.lag.ms`, and runs a pass of
-/// [`Log::retain_in_background`] that an earlier compaction has delayed.
+/// active segment that has exceeded `max.compaction.lag.ms`, and removes the expired producers.
 ///
-/// Reads and appends continue, and a truncation waits. Each call reads the log from its start; a
+/// Reads and appends continue, and a truncation waits. Retention that becomes due meanwhile runs
+/// before the call returns. Each call reads the log from its start; a
 /// [`LogCleaner`](crate::LogCleaner) keeps a checkpoint. If the keys need several runs, the report
 /// is that of the last.
 ///
@@ -28,7 +29,17 @@ use crate::{
 /// fails like [`Cleaner::clean`].
 pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
     let _only_compaction = log.lock_for_cleaning();
+    // The last compaction may have ended just after its own check.
     log.retain_if_due();
+    let report = clean_locked(log);
+    log.retain_if_due();
+    report
+}
+
+fn clean_locked(log: &Log) -> Result<CleanReport, CleanError> {
+    log.warn_of_long_hold();
+    // A run keeps the last batch of every known producer, even an empty one.
+    log.remove_expired_producers().map_err(|source| CleanError::Log { source })?;
     roll_if_overdue(log)?;
     let (mut cleaner, mut checkpoint, now) = (Cleaner::new(CleanerConfig::new()), None, log.now());
     loop {
@@ -105,7 +116,7 @@ impl CleanHost for OpenLog<'_> {
     }
 
     fn reclaim_space(&mut self) {
-        // The log reports a failure, and the next query shows how much space was freed.
-        drop(self.0.delete_pending_files());
+        // The next query shows how much space was freed.
+        self.0.dir().io().volumes(&self.0.dir().path()).for_each(unlink_all);
     }
 }

@@ -66,9 +66,8 @@ impl Scratch {
     ) -> Result<&'b [u8], BatchError> {
         let Self { reader, retained, builder } = self;
         let (header, limit) = (batch.header(), rules.options.max_record_bytes);
-        let expires_tombstone = retained.has_tombstone && !rules.defers_tombstones;
-        let needs_horizon =
-            (expires_tombstone || is_obsolete_marker) && header.delete_horizon().is_none();
+        let needs_horizon = header.delete_horizon().is_none()
+            && rules.starts_expiry(header.last_offset(), retained, is_obsolete_marker);
         if retained.is_unchanged() && !needs_horizon {
             return Ok(batch.bytes());
         }
@@ -297,7 +296,6 @@ impl Rewrite<'_> {
         entry: &LegacyEntry<'_>,
         output: &mut dyn Sink,
     ) -> Result<(), BatchError> {
-        let (horizon, defers_tombstones) = (self.rules.horizon(), self.rules.defers_tombstones);
         let Scratch { reader, retained, builder } = &mut *self.scratch;
         let Reader { decompressor, buffer, .. } = reader;
         let records = decompressor.inflate_legacy(entry, MAX_LEGACY_BYTES, buffer)?;
@@ -313,8 +311,8 @@ impl Rewrite<'_> {
                 if entry.timestamp_type() == Some(TimestampType::LogAppendTime) {
                     settings = settings.log_append_time(Timestamp::new(entry.timestamp_raw()));
                 }
-                if retained.has_tombstone && !defers_tombstones {
-                    settings = settings.delete_horizon(horizon);
+                if self.rules.starts_expiry(entry.offset(), retained, false) {
+                    settings = settings.delete_horizon(self.rules.horizon());
                 }
                 builder.reset(settings);
             }

@@ -2,6 +2,7 @@
 
 use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_record_format::{Batch, BatchHeader, Corruption, LegacyEntry, Offset, Timestamp};
+use alluvium_segment::PartitionDir;
 
 use crate::bits::Bits;
 use crate::keys::{Hashed, Key, LOOKUP_BATCH_LEN, Reader};
@@ -30,6 +31,8 @@ pub(crate) struct Retained {
     pub(crate) seen: u64,
     pub(crate) count: u64,
     pub(crate) has_tombstone: bool,
+    /// Whether a tombstone is past the mapped range, so that the values it deletes remain.
+    has_unapplied_tombstone: bool,
     /// Records queued for a batched map lookup.
     queue: Vec<Hashed>,
 }
@@ -51,6 +54,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) latest: Offset,
     pub(crate) options: &'a CleanOptions,
     pub(crate) guard: Option<&'a dyn CompactionGuard>,
+    /// Has the hold of an open log.
+    pub(crate) dir: Option<&'a PartitionDir>,
     /// Whether the run skipped a segment that has records to remove. Later tombstones are then
     /// retained, and get no delete horizon.
     pub(crate) defers_tombstones: bool,
@@ -60,8 +65,36 @@ impl Rules<'_> {
     /// Returns `true` if all records of the batch are discarded. Aborted data is discarded
     /// immediately, and an obsolete marker once its delete horizon is reached.
     pub(crate) fn drops_records(&self, header: &BatchHeader, is_obsolete: bool) -> bool {
-        let is_due = || header.delete_horizon().is_some_and(|horizon| horizon <= self.options.now);
-        is_obsolete && (!header.attributes().is_control() || is_due())
+        is_obsolete && (!header.attributes().is_control() || self.is_expired(header))
+    }
+
+    /// Returns `true` if the batch has reached its delete horizon, and every copy has it.
+    fn is_expired(&self, header: &BatchHeader) -> bool {
+        header.delete_horizon().is_some_and(|horizon| horizon <= self.options.now)
+            && !self.is_held(header.last_offset())
+    }
+
+    /// Returns `true` if another copy of the log may lack the batch that ends at `last_offset`.
+    ///
+    /// Each batch asks again, so a hold also applies to a run that is in progress.
+    fn is_held(&self, last_offset: Offset) -> bool {
+        let of_log = self.dir.and_then(PartitionDir::tombstones_held_from);
+        let of_guard = self.guard.and_then(CompactionGuard::held_from);
+        of_log.into_iter().chain(of_guard).any(|from| from <= last_offset)
+    }
+
+    /// Returns `true` if this run may start the expiry of the batch that ends at `last_offset`.
+    ///
+    /// A consumer has `delete.retention.ms` to get from a value to its tombstone. That time must
+    /// not start while this log or another copy can still serve the value.
+    pub(crate) fn starts_expiry(
+        &self,
+        last_offset: Offset,
+        retained: &Retained,
+        is_obsolete_marker: bool,
+    ) -> bool {
+        let is_applied = !self.defers_tombstones && !retained.has_unapplied_tombstone;
+        (is_obsolete_marker || (retained.has_tombstone && is_applied)) && !self.is_held(last_offset)
     }
 
     pub(crate) fn retention(&self, header: &BatchHeader, drops_records: bool) -> BatchRetention {
@@ -99,8 +132,7 @@ impl Rules<'_> {
         retained: &mut Retained,
     ) -> Result<(), Corruption> {
         let header = batch.header();
-        let is_expired = !self.defers_tombstones
-            && header.delete_horizon().is_some_and(|horizon| horizon <= self.options.now);
+        let is_expired = !self.defers_tombstones && self.is_expired(header);
         self.guarded(
             is_expired,
             (header.last_offset(), batch.bytes().len()),
@@ -179,7 +211,7 @@ impl Rules<'_> {
         retained: &mut Retained,
     ) -> Result<(), Corruption> {
         self.guarded(
-            !retain_tombstones,
+            !retain_tombstones && !self.is_held(entry.offset()),
             (entry.offset(), entry.bytes().len()),
             retained,
             |keep, it| {
@@ -208,6 +240,7 @@ impl Rules<'_> {
         for index in 0..retained.queue.len() {
             let record = retained.queue[index];
             retained.push(self.stays(record, retain_tombstones), record.is_tombstone);
+            retained.has_unapplied_tombstone |= record.is_tombstone && record.offset > self.latest;
         }
         retained.queue.clear();
     }
@@ -229,6 +262,7 @@ impl Retained {
         self.seen = 0;
         self.count = 0;
         self.has_tombstone = false;
+        self.has_unapplied_tombstone = false;
         self.queue.clear();
     }
 

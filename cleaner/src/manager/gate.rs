@@ -58,8 +58,7 @@ impl CleanerGate {
         states.iter().filter(|(_, state)| state.busy).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Sets whether a cleaner is running and is therefore responsible for retention of compacted
-    /// logs.
+    /// Sets whether a cleaner is running, which the deprecated `runs_retention` reports.
     pub(super) fn set_attached(&self, yes: bool) {
         self.attached.store(yes, Ordering::Release);
     }

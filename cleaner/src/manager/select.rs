@@ -223,19 +223,21 @@ impl Shared {
         })
     }
 
-    /// Applies retention to compacted logs and returns the number of deleted segments.
+    /// Applies retention to compacted logs and returns the number of deleted segments. This
+    /// includes the pass that the log manager has left to a compaction.
     ///
     /// Source: `LogCleaner.cleanableLogs` and `deleteOldSegments` in Kafka.
     fn retention(&self, thread: usize) -> usize {
         let mut deleted = 0;
         for partition in self.partitions_of(thread) {
             let Ok(log) = self.logs.log(&partition) else { continue };
-            if !log.config().cleanup_policy().compacts() || self.is_given_up(&partition) {
+            if !log.config().cleanup_policy().compacts() {
                 continue;
             }
             let Some(_claim) = self.gate.begin(&partition) else { continue };
+            log.warn_of_long_hold();
             // The log reports a failure itself.
-            deleted += log.delete_old_segments().unwrap_or(0);
+            deleted += log.retain_unless_compacting().unwrap_or(0);
         }
         deleted
     }

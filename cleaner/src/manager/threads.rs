@@ -89,7 +89,6 @@ impl ThreadPool {
             state.wanted = Some(wanted);
             (1..=wanted).filter(|number| !state.alive.contains(number)).collect()
         };
-        // Without cleaner threads, the log manager applies retention.
         self.shared.gate.set_attached(wanted > 0);
         self.wake();
         threads.retain(|thread| !thread.is_finished());

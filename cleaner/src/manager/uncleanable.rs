@@ -95,7 +95,7 @@ impl Shared {
     }
 
     /// Returns `true` if the log is marked for a reason other than a shortage.
-    pub(super) fn is_given_up(&self, partition: &TopicPartition) -> bool {
+    fn is_given_up(&self, partition: &TopicPartition) -> bool {
         self.uncleanable.lock().get(partition).is_some_and(|mark| !mark.is_shortage())
     }
 

@@ -13,7 +13,7 @@ use crate::broker::{Broker, append_and_roll, compacted, t, values};
 use crate::faults::corrupt;
 
 /// Replicates the log to its future replica up to `end`.
-fn copy_to(log: &Log, copy: &Log, end: Offset) {
+pub(crate) fn copy_to(log: &Log, copy: &Log, end: Offset) {
     while copy.log_end_offset() < end {
         let fetched = log.read(copy.log_end_offset(), 1, Isolation::LogEnd, true).unwrap();
         let mut bytes = Vec::new();
@@ -23,7 +23,7 @@ fn copy_to(log: &Log, copy: &Log, end: Offset) {
 }
 
 /// Writes a value for `k`, a tombstone for `k`, and another key.
-fn deleted_key(broker: &Broker) -> Log {
+pub(crate) fn deleted_key(broker: &Broker) -> Log {
     let log = broker.dirty(0, 1);
     append_and_roll(&log, &[("k", None)]);
     append_and_roll(&log, &[("other", Some("x"))]);
@@ -79,7 +79,7 @@ pub(crate) fn move_away(logs: &LogManager, log: &Log) -> Log {
 }
 
 /// Returns a log directory that does not contain `t-0`.
-fn other_dir(logs: &LogManager) -> PathBuf {
+pub(crate) fn other_dir(logs: &LogManager) -> PathBuf {
     let home = logs.dir_of(&t(0)).unwrap();
     logs.live_dirs().into_iter().find(|dir| *dir != home).unwrap()
 }

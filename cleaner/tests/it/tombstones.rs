@@ -1,6 +1,6 @@
 //! Tombstone expiry, empty batches and offset map limits.
 
-use alluvium_cleaner::{ActiveProducers, CleanError};
+use alluvium_cleaner::{ActiveProducers, CleanError, CleanerConfig};
 use alluvium_record_format::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use crate::support::{
@@ -100,4 +100,33 @@ fn records_beyond_a_full_map_wait_for_the_next_pass() {
     let report = fixture.clean_with(memory, &options(2, 4)).unwrap();
     assert_eq!(report.next_dirty_offset, Offset::new(4));
     assert_eq!(offsets(&fixture.records()), [1, 2, 3]);
+}
+
+/// A horizon must not run out while the value that the tombstone deletes is still in the log.
+#[test]
+fn a_tombstone_gets_its_horizon_only_from_the_pass_that_applies_it() {
+    let keys: Vec<String> = (0..200).map(|it| it.to_string()).collect();
+    let values: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
+    let shared = [&values[..], &[("0", None)]].concat();
+    for batches in [vec![batch(0, &values), batch(200, &[("0", None)])], vec![batch(0, &shared)]] {
+        let fixture = Fixture::with_sealed(&batches, 201);
+        let (mut from, mut now) = (0, NOW);
+        while from < 201 {
+            let horizon = last_horizon(&fixture);
+            assert_eq!((horizon, fixture.records()[0].offset), (None, 0), "before offset {from}");
+            now += 2 * RETENTION;
+            let memory = CleanerConfig::new().map_bytes(2400);
+            let report = fixture.clean_with(memory, &options_at(from, 201, now)).unwrap();
+            assert!(from > 0 || report.is_map_full);
+            from = report.next_dirty_offset.get();
+        }
+        assert_eq!(last_horizon(&fixture), Some(Timestamp::new(now + RETENTION)));
+        assert_eq!(offsets(&fixture.records()), Vec::from_iter(1..201));
+    }
+}
+
+fn last_horizon(fixture: &Fixture) -> Option<Timestamp> {
+    let mut horizon = None;
+    each_batch(&fixture.segments()[0], |batch| horizon = batch.header().delete_horizon());
+    horizon
 }

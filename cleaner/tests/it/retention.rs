@@ -1,0 +1,90 @@
+//! A log's periodic work does not depend on its compaction, or on that of other logs.
+
+use alluvium_cleaner::{Outcome, clean_log};
+use alluvium_log_manager::hosting::PeriodicWork;
+use alluvium_log_manager::{CleanupPolicy, LeaderRequest, Log};
+use alluvium_record_format::LeaderEpoch;
+use alluvium_segment::IoVerdict;
+use testkit::within;
+
+use crate::broker::{Broker, append_and_roll, bases, compacted, settings, t};
+use crate::faults::corrupt;
+use crate::support::{each_batch, idempotent};
+
+/// Returns a broker whose records have all expired.
+fn expiring() -> Broker {
+    Broker::with(
+        1,
+        compacted().cleanup_policy(CleanupPolicy::COMPACT_AND_DELETE).retention_ms(Some(1000)),
+    )
+}
+
+fn tick_manager(broker: &Broker) {
+    broker.clock.advance_ms(600_000);
+    assert!(broker.logs.tick() > 0);
+}
+
+#[test]
+fn retention_deletes_the_segments_of_an_uncleanable_log() {
+    let broker = expiring();
+    let log = broker.dirty(0, 3);
+    corrupt(&log);
+    let round = broker.cleaner.tick();
+    assert!(matches!(round.outcome, Outcome::Failed(_)));
+    assert_eq!((round.segments_deleted, bases(&log)), (3, vec![3]));
+
+    append_and_roll(&log, &[("k", Some("v"))]);
+    assert_eq!(broker.cleaner.uncleanable().len(), 1);
+    tick_manager(&broker);
+    assert_eq!(bases(&log), [4]);
+}
+
+#[test]
+fn a_long_compaction_delays_only_the_retention_of_its_own_log() {
+    let broker = expiring();
+    let compacted = broker.dirty(0, 3);
+    broker.cleaner.reconfigure(settings().max_bytes_per_second(Some(1))).unwrap();
+    broker.cleaner.start_threads().unwrap();
+    within::<30>(|| broker.gate.in_progress() == [t(0)]);
+    let other = broker.dirty(1, 3);
+    tick_manager(&broker);
+    assert_eq!(bases(&other), [3]);
+    broker.cleaner.stop();
+    assert_eq!(bases(&compacted), [3]);
+}
+
+#[test]
+fn clean_log_ends_with_the_retention_that_it_has_delayed() {
+    let broker = expiring();
+    let log = broker.dirty(0, 3);
+    let during = log.clone();
+    let (sender, seen) = std::sync::mpsc::channel();
+    let mut once = Some(move || {
+        during.run_periodic(PeriodicWork::Retention).unwrap();
+        sender.send(bases(&during)).unwrap();
+    });
+    broker.faults.set(move |_| {
+        once.take().into_iter().for_each(|it| it());
+        IoVerdict::Proceed
+    });
+    clean_log(&log).unwrap();
+    assert_eq!((seen.recv().unwrap(), bases(&log)), (vec![0, 1, 2, 3], vec![3]));
+}
+
+#[test]
+fn clean_log_keeps_no_empty_batch_of_an_expired_producer() {
+    let (_broker, log) = Broker::with_dirty_log(0);
+    for id in 0..5 {
+        let mut batch = idempotent(0, id, (0, 0), &[("k", Some("old"))]);
+        log.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(0))).unwrap();
+    }
+    append_and_roll(&log, &[("k", Some("new"))]);
+    clean_log(&log).unwrap();
+    assert_eq!(batch_count(&log), 1);
+}
+
+fn batch_count(log: &Log) -> usize {
+    let mut count = 0;
+    log.segment_list().1.iter().for_each(|segment| each_batch(segment, |_| count += 1));
+    count
+}
