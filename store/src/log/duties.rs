@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use alluvium_cleaner::LogCleaner;
+use alluvium_log_manager::hosting::PeriodicWork;
 use alluvium_log_manager::{Shortage, TaskKind, Timestamp};
 
 use super::OpenLog;
@@ -27,10 +28,12 @@ enum Duty {
     Acknowledged,
     Room,
     Roll,
+    /// The periodic work of every log, except for retention, which needs the store's permit.
+    Periodic,
 }
 
 /// The steps that free space come first.
-const DUTIES: [Duty; 8] = [
+const DUTIES: [Duty; 9] = [
     Duty::Retention,
     Duty::Unlink,
     Duty::LostSegment,
@@ -39,6 +42,7 @@ const DUTIES: [Duty; 8] = [
     Duty::Acknowledged,
     Duty::Room,
     Duty::Roll,
+    Duty::Periodic,
 ];
 
 /// What one maintenance pass knows about all logs.
@@ -116,7 +120,11 @@ impl Duty {
                 drop(log.disk.reserve.retry_if_full(|| Ok(raw.flush(false)?)));
             }
             Self::Roll if pass.is_retention_due => log.roll_if_overdue()?,
-            Self::Retention | Self::LostSegment | Self::Flush | Self::Roll => {}
+            Self::Periodic if pass.is_retention_due => {
+                let others = PeriodicWork::ALL.iter().filter(|it| **it != PeriodicWork::Retention);
+                others.copied().try_for_each(|work| raw.run_periodic_paced(work))?;
+            }
+            Self::Retention | Self::LostSegment | Self::Flush | Self::Roll | Self::Periodic => {}
             Self::Interrupted => log.finish_interrupted().inspect_err(|error| {
                 tracing::warn!(log = name, %error, "cannot end a transaction; will retry");
             })?,
@@ -135,6 +143,8 @@ impl Duty {
             Self::Roll => return log.roll_deadline(),
             // Only a change or a failure causes this work, and either keeps the log active.
             Self::Unlink | Self::LostSegment | Self::Flush => false,
+            // A log that is not loaded has no producers in memory, so this is no reason to load it.
+            Self::Periodic => return NEVER,
             Self::Interrupted => {
                 log.producers.has_abandoned()
                     || log.history.is_truncating()

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use alluvium_log_manager::Timestamp;
+
 use super::maintenance::Maintenance;
 use crate::log::OpenLog;
+use crate::values::deadlines::NEVER;
 
 const MIN_PERIOD_MS: i64 = 1000;
 /// The checkpoints are written early once more than one log in this many is new and idle.
@@ -44,7 +47,8 @@ impl Maintenance {
             } else if due_ms <= self.disk.clock.now().get() {
                 let _ = log.close_unused_files();
             } else if self.disk.manager.mark_idle(&partition, version) {
-                self.logs.set_deadline(open.name(), due_ms);
+                let expiry_ms = log.next_producer_expiry().map_or(NEVER, Timestamp::get);
+                self.logs.set_deadline(open.name(), due_ms.min(expiry_ms));
                 self.disk.tiering().inspect(|it| it.visit_once(log));
 
                 let entry = is_listed.then(|| self.logs.list_entry(open, due_ms, false)).flatten();
