@@ -5,6 +5,7 @@ mod cluster;
 mod error;
 mod fetch;
 mod follower;
+mod hold;
 mod isr;
 mod leader;
 mod partition;

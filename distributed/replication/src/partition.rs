@@ -13,7 +13,7 @@ use crate::leader::Leadership;
 use crate::sync::{Mutex, RwLock};
 use crate::{
     Cluster, FetchOutcome, FetchPosition, FetchResponse, IsrOutcome, IsrProposal, IsrResponse,
-    Leader, PartitionState, ReplicaConfig, ReplicationError, Storage, follower,
+    Leader, PartitionState, ReplicaConfig, ReplicationError, Storage, follower, hold,
 };
 
 /// The role of the local replica.
@@ -53,8 +53,12 @@ struct Assignment {
 }
 
 impl<S: Storage> Partition<S> {
-    /// Creates an idle replica.
+    /// Creates an idle replica. Do this before the log's compaction starts.
+    ///
+    /// The log [holds its tombstones](Log::hold_tombstones) until a state with a complete ISR is
+    /// applied, and again whenever an assigned replica is outside the ISR.
     pub fn new(storage: S, cluster: Arc<dyn Cluster>) -> Self {
+        hold::update(&storage, None);
         let (assignment, following, lag) = Default::default();
         Self { storage, cluster, assignment, following, lag }
     }
@@ -91,6 +95,10 @@ impl<S: Storage> Partition<S> {
         let previous =
             std::mem::replace(&mut *current, Assignment { epochs, ..Default::default() });
         let node_id = self.cluster.node_id();
+        // A leader that keeps its epoch can know a newer ISR than the metadata. `lead` uses that.
+        if is_new_epoch || previous.leadership.is_none() {
+            hold::update(&self.storage, Some(state));
+        }
         match state.leader.filter(|_| state.replicas.contains(&node_id)) {
             Some(leader) if leader != node_id => {
                 if is_new_epoch || previous.role == Role::Idle {
@@ -131,7 +139,9 @@ impl<S: Storage> Partition<S> {
                 Leadership { epoch, since, isr: Mutex::new(isr) }
             }
         };
-        leadership.isr.get_mut().review(&self.storage)?;
+        let isr = leadership.isr.get_mut();
+        hold::update(&self.storage, Some(&isr.state));
+        isr.review(&self.storage)?;
         Ok(leadership)
     }
 
@@ -196,6 +206,8 @@ impl<S: Storage> Partition<S> {
         let outcome = isr.handle_response(sent, response);
         if outcome == IsrOutcome::Committed {
             tracing::info!(log = self.storage.name(), isr = ?isr.state.isr, "updated the ISR");
+            // Before the high watermark passes a replica that has left.
+            hold::update(&self.storage, Some(&isr.state));
             isr.review(&self.storage)?;
         } else {
             isr.advance_high_watermark(&self.storage)?;

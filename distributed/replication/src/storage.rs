@@ -44,6 +44,9 @@ pub trait Storage {
     fn truncate_to(&self, offset: Offset) -> Result<()>;
     /// Deletes all records and leader epochs, and restarts the log at `offset`.
     fn truncate_fully_and_start_at(&self, offset: Offset) -> Result<()>;
+    /// Keeps the tombstones and transaction markers at and after `from`, or ends that hold. A
+    /// storage that compacts must implement this.
+    fn hold_tombstones(&self, _from: Option<Offset>) {}
 }
 
 /// A log of a [`LogManager`]. Truncation pauses the cleaner and lowers its checkpoint.
@@ -124,6 +127,10 @@ macro_rules! delegate_to_log {
 
         fn append_as_follower(&self, batches: &[u8], epoch: LeaderEpoch) -> Result<()> {
             append_fetched(self.borrow(), batches, epoch)
+        }
+
+        fn hold_tombstones(&self, from: Option<Offset>) {
+            Log::hold_tombstones(self.borrow(), from);
         }
     };
 }

@@ -6,7 +6,7 @@ use std::thread;
 use alluvium_replication::log_manager::LogConfig;
 use alluvium_replication::{
     Acks, FetchPosition, FollowerFetch, IsrOutcome, IsrResponse, LeaderEpoch, LeaderRequest,
-    Offset, PendingCommit, Role,
+    Offset, Partition, PendingCommit, Role,
 };
 
 use crate::fixture::{Replica, batch, state};
@@ -188,4 +188,35 @@ fn a_follower_that_the_controller_removed_must_fetch_before_it_rejoins() {
     assert!(replica.serve(1, 0, 1).is_ok());
     assert_eq!(replica.is_committed(commit), Ok(true));
     assert!(replica.serve(2, 0, 1).unwrap().has_proposal);
+}
+
+#[test]
+fn tombstones_are_held_whenever_a_replica_is_outside_the_isr() {
+    let replica = Replica::new(&state(0, 0, &[0, 1, 2]));
+    let log = replica.partition.storage();
+    let is_held = || log.dir().tombstones_held_from() == Some(Offset::new(0));
+    let commit = |partition_epoch, isr: &[i32]| {
+        let leader_epoch = LeaderEpoch::new(0);
+        replica.respond(IsrResponse::Committed { leader_epoch, partition_epoch, isr: isr.to_vec() })
+    };
+    assert!(!is_held());
+
+    // The leader learns of its own change before the metadata has it.
+    replica.produce(Acks::All).unwrap();
+    replica.serve(1, 0, 1).map(drop).unwrap();
+    replica.view.set_time(60_000);
+    assert!(replica.partition.tick().unwrap());
+    assert_eq!((commit(1, &[0, 1]), is_held()), (IsrOutcome::Committed, true));
+    replica.apply(&state(0, 0, &[0, 1, 2]));
+    assert!(is_held(), "older metadata ends no hold");
+    assert!(replica.serve(2, 0, 1).unwrap().has_proposal && is_held());
+    assert_eq!((commit(2, &[0, 1, 2]), is_held()), (IsrOutcome::Committed, false));
+
+    // A follower can become the absent replica's leader.
+    replica.apply(&state(1, 3, &[0, 1]));
+    assert!(is_held());
+    replica.apply(&state(1, 4, &[0, 1, 2]));
+    assert!(!is_held());
+    let _restarted = Partition::new(log.clone(), replica.view.clone());
+    assert!(is_held(), "the ISR is unknown");
 }
