@@ -1,5 +1,6 @@
 //! The data plane of cluster mode: the local replicas and the tasks that replicate them.
 
+mod absence;
 mod changes;
 mod commit;
 mod fetcher;

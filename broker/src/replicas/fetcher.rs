@@ -215,7 +215,12 @@ impl Fetcher<'_> {
             let lane = if is_append { Lane::Append } else { Lane::Commit };
             Ok((partition.log.disk().clone(), lane, (partition, sent, Owned::new(body, result))))
         });
-        let calls = by_disk(items.collect(), None, |(partition, sent, result)| {
+        let leader = self.leader;
+        let is_java = self.cluster.image().broker(leader).is_some_and(|it| !it.is_alluvium());
+        let calls = by_disk(items.collect(), None, move |(partition, sent, result)| {
+            if is_java {
+                warn_of_absence(&partition, leader, result.get());
+            }
             apply(&partition, &sent, &result)
         });
         calls.await
@@ -257,6 +262,22 @@ impl Fetcher<'_> {
             }
         }
         outcome.ok()
+    }
+}
+
+/// Warns if a Java leader may have removed a tombstone or marker that the replica has not seen.
+fn warn_of_absence(partition: &Partition, leader: i32, result: FetchResponse<'_>) {
+    if let FetchResponse::Records { batches, .. } = result
+        && let Some(away_ms) = partition.absence.check(&partition.log, batches)
+    {
+        tracing::warn!(
+            partition = %partition.name,
+            leader,
+            away_ms,
+            "this replica was behind for longer than delete.retention.ms, and its Java leader has \
+             compacted the log meanwhile; it may keep deleted keys or aborted records, so rebuild it \
+             (docs/guides/cluster.md, \"Rebuild a replica\")"
+        );
     }
 }
 

@@ -14,6 +14,7 @@ use alluvium_replication::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::absence::Absence;
 use super::isr::Proposals;
 use super::throttle::Sides;
 use super::{Changes, Client};
@@ -58,6 +59,7 @@ pub(crate) struct Partition {
     pub(super) throttled: Sides<AtomicBool>,
     /// Whether the metadata has this replica in the ISR.
     pub(super) is_in_sync: AtomicBool,
+    pub(super) absence: Absence,
     /// The time and error code of a response after which an ISR change awaits newer metadata.
     awaiting: Mutex<Option<(Instant, i16)>>,
     proposals: Arc<Proposals>,
@@ -101,6 +103,7 @@ impl Partition {
             led_since: Mutex::default(),
             throttled: Sides::default(),
             is_in_sync: AtomicBool::new(false),
+            absence: Absence::default(),
             awaiting: Mutex::default(),
             proposals,
             watchers: Mutex::default(),
