@@ -1,5 +1,6 @@
 //! `alluvium compact`: compacts one partition offline.
 
+mod copies;
 mod show;
 
 use std::ops::ControlFlow;
@@ -38,9 +39,9 @@ use crate::{store_state, values};
 /// the active segment and records newer than min.compaction.lag.ms. Resumes from
 /// cleaner-offset-checkpoint and updates it.
 ///
-/// Refuses tiered topics and topics known not to be compacted. On a KRaft node it needs the
-/// metadata log or --set cleanup.policy=compact. Only --dry-run works
-/// while the broker runs.
+/// Refuses tiered topics, topics known not to be compacted, and a partition with a future replica
+/// in log.dirs. On a KRaft node it needs the metadata log or --set cleanup.policy=compact. Only
+/// --dry-run works while the broker runs.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct CompactArgs {
@@ -119,7 +120,11 @@ fn compact(
         return Err(CliError::InterruptedSwap { path: path.clone() });
     }
     let config = config(args, node, partition, console)?;
+    if !args.dry_run {
+        copies::refuse_move(node, partition)?;
+    }
     let ControlFlow::Continue(guard) = store_guard(partition, console)? else { return Ok(()) };
+    let guard = guard.or(copies::hold(node, partition, console)?);
     let log_start = log_start_of(partition, console)?;
     let mut ends = partition.log_end(log_start)?;
     let mut range = CleaningRange::of(partition, log_start, &ends)?;
@@ -261,7 +266,7 @@ pub(crate) fn open(
     partition.logs().map(|(files, _)| Segment::open(&dir, files.base, config.segment())).collect()
 }
 
-/// An offline cleaner host with a progress bar, and a store's guard.
+/// An offline cleaner host with a progress bar, and the guard of a store or a cluster member.
 struct WithBar(progress::Progress, Option<Arc<dyn CompactionGuard>>);
 
 impl CleanHost for WithBar {
