@@ -103,6 +103,11 @@ groups:
         for: 1h
         labels: { severity: page }
         annotations: { summary: "Over 10 GB is uncleanable: see stuck-cleaner" }
+      - alert: TombstonesAreHeld
+        expr: log_tombstone_hold_seconds > 86400
+        for: 0m
+        labels: { severity: warn }
+        annotations: { summary: "Compaction has kept tombstones for an absent replica or an unfinished move for a day" }
       - alert: CleanerThreadsAreDead
         expr: log_cleaner_dead_threads > 0
         for: 0m

@@ -29,6 +29,7 @@ tests:
       - { series: 'log_bytes_out_total{instance="PageCacheIsTooSmall"}', values: 0+1e9x600 }
       - { series: 'log_cleaner_uncleanable_partitions{instance="PartitionsAreUncleanable"}', values: 1+0x600 }
       - { series: 'log_cleaner_uncleanable_bytes{instance="UncleanableBytesGrow"}', values: 2e10+0x600 }
+      - { series: 'log_tombstone_hold_seconds{instance="TombstonesAreHeld"}', values: 0+300x600 }
       - { series: 'log_cleaner_dead_threads{instance="CleanerThreadsAreDead"}', values: 1+0x600 }
       - { series: 'log_cleaner_failures_total{instance="CleaningsFail"}', values: 0+0x599 1 }
       - { series: 'log_cleaner_cleanings_total{instance="NothingIsCleaned"}', values: 4+0x600 }
@@ -87,6 +88,7 @@ tests:
           - { labels: '{alertname="PageCacheIsTooSmall",instance="PageCacheIsTooSmall"}', value: 1 }
           - { labels: '{alertname="PartitionsAreUncleanable",instance="PartitionsAreUncleanable"}', value: 1 }
           - { labels: '{alertname="UncleanableBytesGrow",instance="UncleanableBytesGrow"}', value: 1 }
+          - { labels: '{alertname="TombstonesAreHeld",instance="TombstonesAreHeld"}', value: 1 }
           - { labels: '{alertname="CleanerThreadsAreDead",instance="CleanerThreadsAreDead"}', value: 1 }
           - { labels: '{alertname="CleaningsFail",instance="CleaningsFail"}', value: 1 }
           - { labels: '{alertname="NothingIsCleaned",instance="NothingIsCleaned"}', value: 1 }
@@ -133,6 +135,7 @@ tests:
       - { series: 'log_dir_oldest_pending_seconds{instance="busy",dir="/d1"}', values: 3+0x600 }
       - { series: 'log_offline_count{instance="busy"}', values: 0+0x600 }
       - { series: 'log_remaining_to_load{instance="busy"}', values: 0+0x600 }
+      - { series: 'log_tombstone_hold_seconds{instance="busy"}', values: 60+0x600 }
       - { series: 'log_recovery_bytes{instance="busy"}', values: 2e8+0x600 }
       - { series: 'log_flush_seconds{instance="busy",quantile="0.99"}', values: 0.01+0x600 }
       - { series: 'log_bytes_in_total{instance="busy"}', values: 0+1e9x600 }
