@@ -50,6 +50,7 @@ const CHECKS: &[Stage] = &[
     // This seed selects standalone logs.
     stage("inject", "inject --calls 40 --seed 2", &[Strace]),
     stage("histories", "histories --count 56 --seed 1", &[]),
+    stage("years", "years --seed 1", &[]),
 ];
 
 /// The phases of the gate. A failure ends the run after its phase.

@@ -262,6 +262,15 @@ xflags::xflags! {
             /// Checks that the wrong results of releases de766fc0 and d5596a08 are found.
             optional --release
         }
+        /// Simulates a year of a log, a manager and three replicas, against a model and limits.
+        cmd years {
+            /// The number of years; default 1.
+            optional --count count: u64
+            /// The seed of the first year; default 1.
+            optional --seed seed: u64
+            /// Requires the checker to find the known faults of 689a62e1.
+            optional --release
+        }
         /// Fails the system calls of a running store for lack of space, descriptors or memory.
         cmd shortages {
             /// Faults per kind of store; default 600.
@@ -377,8 +386,7 @@ xflags::xflags! {
             /// Internal: makes the workload handle injected faults.
             optional --goes-on
         }
-        /// Fails each system call of a workload once, and checks that no acknowledged record is
-        /// lost.
+        /// Fails each system call of a workload once. No acknowledged record may be lost.
         cmd inject {
             /// Time limit in seconds; by default every fault is injected.
             optional --budget seconds: u64
@@ -402,8 +410,7 @@ xflags::xflags! {
             /// Builds the targets without running them.
             optional --build-only
         }
-        /// Repeatedly kills a multi-threaded writer, and checks that no acknowledged record is
-        /// lost.
+        /// Repeatedly kills a multi-threaded writer. No acknowledged record may be lost.
         cmd kill {
             /// Number of kills; default 20, or unlimited with `--budget`.
             optional --rounds rounds: u64

@@ -38,7 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PROGRAM: &str = "alluvium";
 
 /// The crates that may use any library. The runner and the rig in `xtask` use none.
-const EXECUTABLES: [&str; 8] = [
+const EXECUTABLES: [&str; 9] = [
     PROGRAM,
     "quickstart",
     "long-poll",
@@ -47,6 +47,7 @@ const EXECUTABLES: [&str; 8] = [
     "xtask-checks",
     "xtask-histories",
     "xtask-upgrades",
+    "xtask-years",
 ];
 
 /// Checks every crate and prints each violation.

@@ -37,6 +37,7 @@ mod stage;
 mod strace;
 mod targets;
 mod test;
+mod years;
 
 use std::env;
 use std::ffi::OsString;
@@ -105,6 +106,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Backups(flags) => backups::run(&flags),
         Cmd::Handover(flags) => handover::run(&flags),
         Cmd::Histories(flags) => histories::run(&flags),
+        Cmd::Years(flags) => years::run(&flags),
         Cmd::Shortages(flags) => shortages::run(&flags),
         Cmd::Ktls(_) => ktls::run(),
         Cmd::Strace(strace) => strace::run(strace.mib),

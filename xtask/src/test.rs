@@ -31,7 +31,7 @@ pub(crate) fn run(flags: &flags::Test) -> Result<()> {
         }
         "build" => {
             let args = ["build", "--quiet", "--workspace", "--tests", "--example=quickstart"];
-            let programs = ["--bin=xtask-checks", "--bin=xtask-histories"];
+            let programs = ["--bin=xtask-checks", "--bin=xtask-histories", "--bin=xtask-years"];
             workspace::run(workspace::cargo().args(args).args(programs))
         }
         "tools" => tools(),

@@ -61,10 +61,12 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("load", "load", &[]),
             stage("partitions", "many-partitions", &[]),
             stage("histories", "histories --seed {n}", &[]),
+            stage("years", "years --count 10 --seed {n}", &[]),
         ],
         inputs: &[
             Crates(&["store", "log-manager/log", "cleaner", "distributed/tiered"]),
-            Paths("xtask", &["histories", "src/histories"]),
+            Crates(&["log-manager", "distributed/replication"]),
+            Paths("xtask", &["histories", "src/histories", "years", "src/years"]),
             Paths("xtask", &["checks/src/load", "bench/src/many_partitions"]),
         ],
     },
@@ -198,6 +200,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("histories", "histories --release", &[]),
             stage("model", "backups --release", &[]),
             stage("handover", "handover --release", &[]),
+            stage("years", "years --release", &[]),
         ],
         // These stages test the checkers, so no product source is an input. The gate's `patches`
         // stage fails if a mutant no longer applies.
@@ -206,6 +209,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             Paths("", &["cli/tests/it/prop_backup", "xtask/histories"]),
             Paths("", &["cleaner/tests/it/prop_handover", "xtask/src/handover"]),
             Paths("", &["log-manager/tests/it/prop_handover", "xtask/upgrades"]),
+            Paths("xtask", &["years", "src/years"]),
             Paths(CHECKS, &["cluster/faults", "crash", "store_calls", "test_data"]),
             Paths(RUNNER, &["backups", "histories", "patch", "schedules", "simulate"]),
             RIG,
