@@ -10,6 +10,7 @@ mod backup_runs;
 mod broken_partition;
 mod bucket;
 mod compact;
+mod compact_copies;
 mod diff;
 mod disk;
 mod doctor;

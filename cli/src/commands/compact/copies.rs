@@ -35,23 +35,32 @@ pub(super) fn refuse_move(node: &Node, partition: &Partition) -> Result<(), CliE
     Ok(())
 }
 
-/// Returns the hold of a cluster member that last saw another replica outside the ISR.
+/// Returns the hold of a cluster member, unless its metadata has every other replica in the ISR.
 pub(super) fn hold(
     node: &Node,
     partition: &Partition,
     console: &mut Console,
 ) -> Result<Option<Arc<dyn CompactionGuard>>, CliError> {
-    let metadata = node.metadata_log().filter(|_| node.is_cluster_member());
-    let state = metadata.zip(partition.location.name()).and_then(|(metadata, name)| {
+    if !node.is_cluster_member() {
+        return Ok(None);
+    }
+    let state = node.metadata_log().zip(partition.location.name()).and_then(|(metadata, name)| {
         metadata.image().topic(&name.topic)?.partition(name.partition)
     });
-    // The member itself leaves the ISR when it stops.
-    let absent = state.and_then(|state| {
-        state.replicas.iter().find(|id| Some(**id) != node.node_id() && !state.isr.contains(id))
-    });
-    let Some(absent) = absent else { return Ok(None) };
-    let text = format_args!("keeping tombstones and markers: broker {absent} is not in the ISR");
-    console.note(&partition.path, None, text)?;
+    let reason = match state {
+        None => "the ISR is unknown".to_owned(),
+        Some(state) => {
+            // The member itself leaves the ISR when it stops.
+            let is_absent = |id: &&i32| Some(**id) != node.node_id() && !state.isr.contains(id);
+            let Some(absent) = state.replicas.iter().find(is_absent) else { return Ok(None) };
+            format!("broker {absent} is not in the ISR")
+        }
+    };
+    console.note(
+        &partition.path,
+        None,
+        format_args!("keeping tombstones and markers: {reason}"),
+    )?;
     Ok(Some(Arc::new(HoldAll)))
 }
 
