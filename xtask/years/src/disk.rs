@@ -8,6 +8,8 @@ use std::sync::Mutex;
 
 use alluvium_log_manager::segment::{IoCall, IoHook, IoVerdict};
 
+use crate::topic::JITTERED;
+
 /// A directory that refuses writes beyond a capacity.
 pub struct Disk {
     pub root: PathBuf,
@@ -33,9 +35,10 @@ impl Disk {
     /// Returns the size of the segments that only wait for `file.delete.delay.ms`.
     pub fn expired_bytes(&self) -> io::Result<u64> {
         let is_expired = |path: &Path| {
-            // A move leaves its source as a `-delete` directory, which no log owns.
             let path = path.to_string_lossy();
-            path.ends_with(".log.deleted") && !path.contains("-delete/")
+            // No log owns the source of a move, and the seed does not determine jittered segments.
+            let is_ignored = path.contains("-delete/") || path.contains(JITTERED.name);
+            path.ends_with(".log.deleted") && !is_ignored
         };
         Ok(files(&self.root)?.iter().filter(|it| is_expired(&it.0)).map(|it| it.1).sum())
     }

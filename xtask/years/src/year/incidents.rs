@@ -100,7 +100,7 @@ impl Year<'_> {
             None => {}
         }
         // A second stopped node would leave too few in sync.
-        if self.incidents.outage.is_none() && day < LAST_RESTART_DAY && self.rng.u8(..12) == 0 {
+        if self.incidents.outage.is_none() && day < LAST_RESTART_DAY && self.rng.u8(..10) == 0 {
             self.restart()?;
         }
         Ok(())
