@@ -4,7 +4,8 @@
 //! files. A test can install an [`IoHook`] to shorten a transfer, fail a call, or record the calls
 //! to simulate a power failure.
 //!
-//! A call that lacks space is repeated after [expired files](alluvium_platform::reclaim) are unlinked.
+//! A call that lacks space is repeated after [expired files](alluvium_platform::reclaim) are
+//! unlinked.
 
 mod cold;
 mod discard;

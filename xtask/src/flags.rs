@@ -244,7 +244,7 @@ xflags::xflags! {
             optional --release
         }
         /// Hands one directory between a manager, a log, `load` and `clean`, against models and
-        /// the last two releases.
+        /// the last three releases.
         cmd handover {
             /// The number of histories; default 600.
             optional --count count: u64

@@ -311,7 +311,7 @@ impl Shared {
             .insert(partition.partition());
     }
 
-    /// Registers a log. A future replica pauses cleaning of its partition, and holds its tombstones.
+    /// Registers a log. A future replica pauses its partition's cleaning and holds tombstones.
     pub(super) fn host(
         &self,
         partition: &TopicPartition,

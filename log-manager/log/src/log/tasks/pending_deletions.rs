@@ -1,7 +1,7 @@
 //! Files renamed to `.deleted` that are unlinked after a delay.
 //!
-//! A write that finds the disk full unlinks them earlier. Closing the log releases them so that they do not hold the directory lock. The next open finds
-//! them by their suffix.
+//! A write that finds the disk full unlinks them earlier. Closing the log releases them so that
+//! they do not hold the directory lock. The next open finds them by their suffix.
 
 use std::path::PathBuf;
 use std::sync::Arc;
