@@ -97,12 +97,13 @@ pub(crate) fn rebuild<S: SnapshotStore>(
         end_offset = end_offset.get(),
         "Reloading from producer snapshot and rebuilding producer state"
     );
-    // A state that was empty before a truncation is empty after it.
-    if state.map_end_offset() < end_offset && !was_empty {
+    // Kafka skips the replay if the state was empty. But its producers may only have expired: the
+    // snapshot can precede a transaction's marker, and the truncation can have removed one.
+    if state.map_end_offset() < end_offset {
         for base in bases_between(bases, state.map_end_offset(), end_offset) {
             let start = state.map_end_offset().max(*base).max(log_start_offset);
             state.set_map_end_offset(start);
-            if last_two.contains(base) {
+            if last_two.contains(base) && !was_empty {
                 state.take_snapshot(snapshots, true)?;
             }
             let Some(file) = open(snapshots, *base)? else { continue };
@@ -113,6 +114,9 @@ pub(crate) fn rebuild<S: SnapshotStore>(
                 replay_file(state, (*base, &file), (start, end_offset), warn)?;
             }
         }
+    }
+    if was_empty {
+        state.remove_expired(now);
     }
     state.set_map_end_offset(end_offset);
     state.take_snapshot(snapshots, true).map(drop)

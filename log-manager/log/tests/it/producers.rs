@@ -418,3 +418,26 @@ fn recovery_at_a_segment_boundary_restores_the_duplicate_window() {
     assert_eq!(again.first_offset, Some(Offset::new(0)));
     assert!(!append(&log, &sequenced(9, 3, &[NOW.get()])).is_duplicate);
 }
+
+/// A former leader truncates its log after an outage that has expired all of its producers.
+#[test]
+fn a_truncation_finds_the_transactions_of_expired_producers() {
+    for rolls in [false, true] {
+        // The transaction is at offset 0, and its marker at offset 1.
+        for (end, stable) in [(2, 2), (1, 0)] {
+            let (disk, log) = Disk::with_log();
+            append(&log, &transactional(9, 0));
+            if rolls {
+                log.roll().unwrap();
+            }
+            append_marker(&log, &marker(9, TxnOutcome::Commit)).unwrap();
+            append_records(&log, 2);
+            log.advance_high_watermark().unwrap();
+            disk.clock.advance_ms(7 * 86_400_000);
+            log.remove_expired_producers().unwrap();
+            assert_eq!(log.producer_count(), 0);
+            log.truncate_to(Offset::new(end)).unwrap();
+            assert_eq!(log.last_stable_offset().get(), stable, "end {end}, rolls: {rolls}");
+        }
+    }
+}
