@@ -49,6 +49,7 @@ impl Clock {
         let unsynced = {
             let mut ring = self.ring.lock();
             if !item.counted().swap(true, Ordering::Relaxed) {
+                prune_before_growth(&mut ring);
                 ring.push_back(Arc::downgrade(item));
             }
             self.close_some(&mut ring)
@@ -82,4 +83,22 @@ impl Clock {
         unsynced.truncate(ring.len().saturating_sub(self.max()));
         unsynced
     }
+}
+
+/// Removes the entries of dropped resources, each of which keeps its allocation. Leaves room to
+/// double, so that the scan takes amortized constant time.
+fn prune_before_growth(ring: &mut VecDeque<Weak<dyn Pooled>>) {
+    if ring.len() == ring.capacity() {
+        ring.retain(|it| it.strong_count() > 0);
+        ring.reserve(ring.len());
+    }
+}
+
+#[test]
+fn dropped_resources_do_not_accumulate_below_the_limit() {
+    let clock = Clock::new(100_000);
+    for _ in 0..1000 {
+        clock.admit(&(Arc::new(super::PooledFile::default()) as _), &Io::new());
+    }
+    assert!(clock.ring.lock().len() < 10);
 }
