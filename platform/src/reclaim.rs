@@ -1,8 +1,8 @@
 //! Gives the space of expired files to a write that finds its disk full.
 //!
 //! A log keeps deleted segments for `file.delete.delay.ms`, and [offers](Offer) them meanwhile.
-//! Every write of the storage crates runs in [`retry_if_full`], so no caller sees a full disk while
-//! any log of the process has such files on it.
+//! The writes of the storage crates run in [`retry_if_full`], which unlinks the offered files of
+//! their file system before it returns an error. A file that a reader has open keeps its space.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -46,8 +46,7 @@ fn every_kind_of_write_takes_the_expired_files_of_any_log_on_its_file_system() {
         if index > 0 {
             append_large(&log);
         }
-        let mut filler = fs::File::create(root.path().join("filler")).unwrap();
-        while filler.write_all(&[1; 4096]).is_ok() {}
+        fill(root.path());
 
         write(&log);
         assert!(!has_expired_files(&expired.dir().path()), "write {index}");
@@ -90,4 +89,26 @@ fn a_reader_keeps_its_file_and_another_disk_keeps_its_delay() {
     disk.clock.advance_ms(1000);
     disk.tasks.run_due();
     assert!(log.tasks().all().iter().all(|it| it.failing.is_empty()));
+}
+
+#[test]
+fn a_close_on_a_full_disk_is_clean() {
+    let test = "expired_space::a_close_on_a_full_disk_is_clean";
+    if testkit::child::delegate_on("tmpfs", "size=2m", test) {
+        return;
+    }
+    let root = tempfile::tempdir().unwrap();
+    let config = LogConfig::builder().retention_bytes(Some(0)).build().unwrap();
+    let log = Log::open(root.path().join("orders-0"), config).unwrap();
+    append_large(&log);
+    assert_eq!(log.delete_old_segments().unwrap(), 1);
+    append_records(&log, 1);
+    fill(root.path());
+    assert!(log.close().unwrap().clean);
+    assert!(!has_expired_files(&log.dir().path()));
+}
+
+fn fill(dir: &Path) {
+    let mut filler = fs::File::create(dir.join("filler")).unwrap();
+    while filler.write_all(&[1; 4096]).is_ok() {}
 }

@@ -69,6 +69,7 @@ impl Log {
         };
         shared.settle_layout();
         shared.note_log_start();
+        shared.make_room_for_close();
         shared.tasks.release_deletions();
         shared.resolve_commits();
         shared.tasks.in_flight().refuse_and_wait();

@@ -8,13 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_platform::Shortage;
-use alluvium_platform::reclaim::{Expired, Offer};
+use alluvium_platform::file::disk_space;
+use alluvium_platform::reclaim::{Expired, Offer, Volume, unlink_all};
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{PartitionDir, Segment};
 
 use crate::log::{DirHealth, Log, LogError, Shared, bytes_of};
 use crate::sync::Mutex;
 use crate::{TaskKind, trace};
+
+/// The free space and inodes that the final writes of a shutdown may need.
+const SHUTDOWN_BYTES: u64 = 64 << 20;
+const SHUTDOWN_FILES: u64 = 1000;
 
 /// A log's pending deletions.
 #[derive(Debug, Default)]
@@ -153,6 +158,21 @@ impl Shared {
         let offer = Offer::new(self.dir.io().volumes(&self.dir.path()), Arc::new(offered));
         self.tasks.pending_deletions.keep(&files, offer);
         files
+    }
+
+    /// Unlinks the expired files of a nearly full disk. A close withdraws their offer, because they
+    /// keep the directory locked, and the last writes of the log and its manager follow that.
+    pub(crate) fn make_room_for_close(&self) {
+        if self.tasks.pending_deletions.0.lock().files.is_empty() {
+            return;
+        }
+        let dir = self.dir.path();
+        let is_low = disk_space(&dir).is_ok_and(|it| {
+            !it.has_room(SHUTDOWN_BYTES) || (it.total_files > 0 && it.free_files < SHUTDOWN_FILES)
+        });
+        if is_low {
+            Volume::of_dir(&dir).into_iter().for_each(unlink_all);
+        }
     }
 
     /// Unlinks `files`, or schedules a retry. The caller must not hold the log's locks.
