@@ -216,7 +216,13 @@ impl Sink for Output<'_> {
         if let Some(guard) = self.guard.as_mut().filter(|guard| guard.is_due(io_bytes))
             && let Some(now) = Room::measure(host)?
         {
-            let checked = guard.check(now, io_bytes, self.pending.len() as u64);
+            let unwritten = self.pending.len() as u64;
+            let mut checked = guard.check(now, io_bytes, unwritten);
+            if checked.is_err() {
+                // Retention may have expired files since the group started.
+                host.reclaim_space();
+                checked = guard.check(Room::measure(host)?.unwrap_or(now), io_bytes, unwritten);
+            }
             checked.map_err(|room| room.refuse(&self.dir.path(), self.pushed_total))?;
         }
         Ok(ControlFlow::Continue(()))
