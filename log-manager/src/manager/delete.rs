@@ -1,5 +1,7 @@
 //! Deleting logs.
 
+mod offer;
+
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -8,9 +10,11 @@ use std::sync::{Arc, Weak};
 
 use alluvium_log::hosting::{self, backoff_ms};
 use alluvium_log::{LogError, TaskKind};
+use alluvium_platform::reclaim::Offer;
 use alluvium_recovery::{FileAction, FileError, TopicPartition, removal, sync_directory};
 use alluvium_segment::{PartitionDirName, Segment, files};
 
+use self::offer::DeletedLog;
 use super::data_dir::DataDir;
 use super::scope::{Scope, ScopeGuard};
 use super::tasks::after;
@@ -27,12 +31,15 @@ pub(super) struct Deletion {
     /// On the monotonic clock.
     due: i64,
     failures: u32,
+    /// Withdrawn when the removal starts.
+    offer: Option<Offer>,
 }
 
 impl LogManager {
     /// Closes a log and renames its directory to `-delete`.
     ///
-    /// The files are removed after `log.segment.delete.delay.ms`. Reads in progress continue.
+    /// The files are removed after `log.segment.delete.delay.ms`, or when a write finds the disk
+    /// full. Reads in progress continue.
     /// If the file system cannot rename the directory, as on overlayfs, they are removed at once.
     ///
     /// A topic's config is deleted with its last partition, except for the keys that
@@ -216,7 +223,14 @@ impl Shared {
         let due =
             after(self.clock.monotonic_ms(), self.config.log_defaults().file_delete_delay_ms());
         let dir = Arc::clone(dir);
-        self.deletions.lock().push(Deletion { dir, path, segments, due, failures: 0 });
+        let log = DeletedLog {
+            dir: Arc::clone(&dir),
+            path: path.clone(),
+            segments: segments.clone(),
+            io: self.pool.io().clone(),
+        };
+        let offer = Some(log.offer());
+        self.deletions.lock().push(Deletion { dir, path, segments, due, failures: 0, offer });
     }
 
     /// Removes the deleted logs in `dirs` that are due.
@@ -227,6 +241,7 @@ impl Shared {
         let due: Vec<_> = self.deletions.lock().extract_if(.., is_due).collect();
         let mut result = Ok(());
         for mut deletion in due.into_iter().filter(|it| it.dir.is_live()) {
+            drop(deletion.offer.take());
             // Hold the lock during removal, and skip directories that were already unlocked.
             let Some(_lock) = deletion.dir.lock() else { continue };
             let name = deletion.path.file_name().unwrap_or_default().to_string_lossy().into_owned();

@@ -1,15 +1,15 @@
 //! Log deletion concurrent with reads, flushes and shutdown.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::sync::Arc;
 
-use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, Scheduler};
+use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, NewLog, Scheduler};
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
-use crate::disk::{append, bytes_of, try_append};
+use crate::disk::{append, append_records, bytes_of, try_append};
 use crate::manager::{make, with_logs};
 
 #[test]
@@ -115,4 +115,24 @@ fn a_log_that_cannot_be_renamed_is_whole_or_deleted_after_a_failure_at_any_call(
         }
         assert!(limit < 200, "the deletion never succeeds");
     }
+}
+
+#[test]
+fn a_write_to_a_full_disk_takes_the_space_of_a_deleted_log() {
+    let test = "log_deletion::a_write_to_a_full_disk_takes_the_space_of_a_deleted_log";
+    if testkit::child::delegate_on("tmpfs", "size=2m", test) {
+        return;
+    }
+    let cluster = Cluster::new(1);
+    let (manager, _) = cluster.start();
+    let [deleted, kept] = [0, 1].map(|it| manager.get_or_create(&t(it), &NewLog::new()).unwrap());
+    let large = batch(&[(Some(&vec![7; 200_000]), NOW.get())]);
+    append(&deleted, &large);
+    manager.delete(&t(0)).unwrap();
+    let mut filler = std::fs::File::create(cluster.path("filler")).unwrap();
+    while filler.write_all(&[1; 4096]).is_ok() {}
+
+    append_records(&kept, 1);
+    assert!(testkit::names(deleted.dir().path()).is_empty());
+    assert!(manager.stop(None).unwrap().dirs[0].is_clean);
 }
