@@ -54,7 +54,8 @@ impl Log {
     /// for a held record at the first compaction after the hold. The log warns of a hold that has
     /// not advanced for that long.
     ///
-    /// The hold is not stored. After opening the log, set it again before compaction starts.
+    /// The hold is not stored. After opening the log, set it again before compaction starts. A
+    /// promoted future replica inherits it; make later calls on that log.
     ///
     /// # Examples
     ///
