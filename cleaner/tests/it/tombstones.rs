@@ -121,7 +121,7 @@ fn a_tombstone_gets_its_horizon_only_from_the_pass_that_applies_it() {
             from = report.next_dirty_offset.get();
         }
         assert_eq!(last_horizon(&fixture), Some(Timestamp::new(now + RETENTION)));
-        assert_eq!(offsets(&fixture.records()), Vec::from_iter(1..201));
+        assert_eq!(offsets(&fixture.records()), (1..201).collect::<Vec<_>>());
     }
 }
 

@@ -106,7 +106,9 @@ impl LogManager {
         caught_up()?;
         shared.settle(partition, &future, old.as_ref())?;
         let log = future.log.clone();
-        old.iter().for_each(|old| log.inherit_hold(&old.log));
+        if let Some(old) = &old {
+            log.inherit_hold(&old.log);
+        }
         log.hold_for_move(false);
         let hosted = Hosted { _cleaner_pause: None, ..future.clone() };
         shared.logs.insert(partition.clone(), hosted);

@@ -379,9 +379,9 @@ fn release_spare<T>(map: &mut HashMap<ProducerId, T>) {
 
 #[test]
 fn a_map_releases_its_memory_once_it_is_mostly_empty() {
-    let mut map: HashMap<_, _> = (0..10_000).map(|id| (ProducerId::new(id), ())).collect();
+    let mut map: HashMap<_, _> = (0..10_000).map(|id| (ProducerId::new(id), id)).collect();
     let mut capacity_with = |count| {
-        map.retain(|id, ()| id.get() < count);
+        map.retain(|_, id| *id < count);
         release_spare(&mut map);
         map.capacity()
     };

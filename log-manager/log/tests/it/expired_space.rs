@@ -30,7 +30,7 @@ fn every_kind_of_write_takes_the_expired_files_of_any_log_on_its_file_system() {
         |log| log.flush(true).unwrap(),
         |log| log.alter_config([("retention.ms", Some("5"))]).unwrap(),
         |log| {
-            drop(Log::open(log.dir().path().join("../../new/a-0"), LogConfig::default()).unwrap())
+            drop(Log::open(log.dir().path().join("../../new/a-0"), LogConfig::default()).unwrap());
         },
     ];
     for (index, write) in writes.into_iter().enumerate() {
