@@ -24,10 +24,7 @@ use crate::gate::CleanerPause;
 /// A partition directory scheduled for removal.
 #[derive(Debug)]
 pub(super) struct Deletion {
-    dir: Arc<DataDir>,
-    path: PathBuf,
-    /// The segments that a clone of the log may keep open.
-    segments: Vec<Weak<Segment>>,
+    log: Arc<DeletedLog>,
     /// On the monotonic clock.
     due: i64,
     failures: u32,
@@ -222,38 +219,35 @@ impl Shared {
     ) {
         let due =
             after(self.clock.monotonic_ms(), self.config.log_defaults().file_delete_delay_ms());
-        let dir = Arc::clone(dir);
-        let log = DeletedLog {
-            dir: Arc::clone(&dir),
-            path: path.clone(),
-            segments: segments.clone(),
-            io: self.pool.io().clone(),
-        };
+        let io = self.pool.io().clone();
+        let log = Arc::new(DeletedLog { dir: Arc::clone(dir), path, segments, io });
         let offer = Some(log.offer());
-        self.deletions.lock().push(Deletion { dir, path, segments, due, failures: 0, offer });
+        self.deletions.lock().push(Deletion { log, due, failures: 0, offer });
     }
 
     /// Removes the deleted logs in `dirs` that are due.
     pub(super) fn delete_due(&self, dirs: &[Arc<DataDir>]) -> Result<(), ManagerError> {
         let now = self.clock.monotonic_ms();
-        let is_due =
-            |it: &mut Deletion| it.due <= now && dirs.iter().any(|dir| Arc::ptr_eq(dir, &it.dir));
+        let is_due = |it: &mut Deletion| {
+            it.due <= now && dirs.iter().any(|dir| Arc::ptr_eq(dir, &it.log.dir))
+        };
         let due: Vec<_> = self.deletions.lock().extract_if(.., is_due).collect();
         let mut result = Ok(());
-        for mut deletion in due.into_iter().filter(|it| it.dir.is_live()) {
+        for mut deletion in due.into_iter().filter(|it| it.log.dir.is_live()) {
             drop(deletion.offer.take());
+            let DeletedLog { dir, path, .. } = &*deletion.log;
             // Hold the lock during removal, and skip directories that were already unlocked.
-            let Some(_lock) = deletion.dir.lock() else { continue };
-            let name = deletion.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let Err(error) = self.remove_files(&deletion) else {
+            let Some(_lock) = dir.lock() else { continue };
+            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let Err(error) = self.remove_files(&deletion.log) else {
                 self.tasks.succeeded(TaskKind::Deletion, &name, 1);
                 continue;
             };
             if !is_in_use(&error) {
                 self.tasks.failed(TaskKind::Deletion, &name, &error);
-                if !deletion.dir.health().tolerates(&error) {
-                    deletion.dir.fail(error);
-                    result = result.and(Err(deletion.dir.offline()));
+                if !dir.health().tolerates(&error) {
+                    dir.fail(error);
+                    result = result.and(Err(dir.offline()));
                     continue;
                 }
                 result = result.and(Err(ManagerError::Log { partition: name, source: error }));
@@ -265,8 +259,8 @@ impl Shared {
         result
     }
 
-    fn remove_files(&self, deletion: &Deletion) -> Result<(), LogError> {
-        let Deletion { dir, path, segments, .. } = deletion;
+    fn remove_files(&self, log: &DeletedLog) -> Result<(), LogError> {
+        let DeletedLog { dir, path, segments, .. } = log;
         let _span = tracing::info_span!("delete_log", dir = %path.display()).entered();
         dir.finish_removal(self.pool.io())?;
         // Otherwise a power failure could restore the log's name without some of its files.

@@ -234,8 +234,8 @@ impl Shared {
             self.retire(partition, future)?;
             self.futures.remove(partition);
         }
-        // The failure of the future replica's disk keeps the hold, because the replica can return
-        // at the next startup.
+        // Also without a future replica. If its disk failed, the hold has stayed until now, because
+        // the replica can return at the next startup.
         self.logs.get(partition).inspect(|it| it.log.hold_for_move(false));
         future.map_or(Ok(false), |it| self.commit_removal(&it.dir, None).map(|()| true))
     }

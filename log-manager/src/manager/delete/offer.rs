@@ -11,6 +11,7 @@ use alluvium_segment::{Io, Segment, files};
 use crate::manager::data_dir::DataDir;
 
 /// The files in a `-delete` directory. Its scheduled removal deletes the directory itself.
+#[derive(Debug)]
 pub(super) struct DeletedLog {
     pub(super) dir: Arc<DataDir>,
     pub(super) path: PathBuf,
@@ -20,8 +21,8 @@ pub(super) struct DeletedLog {
 }
 
 impl DeletedLog {
-    pub(super) fn offer(self) -> Offer {
-        Offer::new(Volume::of_dir(&self.path), Arc::new(self))
+    pub(super) fn offer(self: &Arc<Self>) -> Offer {
+        Offer::new(Volume::of_dir(&self.path), Arc::<Self>::clone(self))
     }
 }
 
