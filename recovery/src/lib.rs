@@ -13,6 +13,7 @@ pub mod checked_lines;
 mod checkpoint;
 mod clean_shutdown;
 mod damage;
+mod deleted_files;
 mod durable;
 mod epochs;
 mod error;
@@ -45,6 +46,8 @@ pub use alluvium_sparse_index::{self as sparse_index, BatchInfo};
 pub use checkpoint::{CheckpointKind, OffsetCheckpoint, RaisedStarts, TopicPartition};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};
+#[doc(hidden)]
+pub use deleted_files::offer_deleted_files;
 pub use durable::{replace_file, stage_file, sync_directory};
 pub use epochs::{
     EpochEntry, LeaderEpochCache, PendingEpochs, encode_epochs, parse_epochs, read_epochs,

@@ -145,7 +145,9 @@ impl ManagerOptions {
         let dirs = self.open_dirs(&io, &tasks)?;
         let node = self.read_node()?;
         identity::check(&dirs, &io, self.identity.as_ref())?;
+        let mut deleted_files = Vec::new();
         for dir in dirs.iter().filter(|dir| dir.is_live()) {
+            deleted_files.push(dir.offer_deleted_files(&io));
             self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
         }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
@@ -197,6 +199,7 @@ impl ManagerOptions {
         let shared = &manager.shared;
         shared.load_all(&mut report, self.on_progress.as_ref(), self.defer.as_deref())?;
         shared.finish_start(&mut report)?;
+        drop(deleted_files);
         *shared.all_offline.lock() = self.when_all_offline;
         Ok((manager, report))
     }

@@ -75,6 +75,7 @@ impl LogManager {
 
 impl Shared {
     fn stop_dir(&self, dir: &Arc<DataDir>, broker_epoch: Option<i64>) -> DirStop {
+        let _deleted_files = dir.is_live().then(|| dir.offer_deleted_files(self.pool.io()));
         let is_settled = self.settle_deferred();
         let logs: Vec<(TopicPartition, Log)> = [&self.logs, &self.futures]
             .into_iter()

@@ -129,10 +129,48 @@ fn a_write_to_a_full_disk_takes_the_space_of_a_deleted_log() {
     let large = batch(&[(Some(&vec![7; 200_000]), NOW.get())]);
     append(&deleted, &large);
     manager.delete(&t(0)).unwrap();
-    let mut filler = std::fs::File::create(cluster.path("filler")).unwrap();
-    while filler.write_all(&[1; 4096]).is_ok() {}
+    fill(&cluster);
 
     append_records(&kept, 1);
     assert!(testkit::names(deleted.dir().path()).is_empty());
     assert!(manager.stop(None).unwrap().dirs[0].is_clean);
+}
+
+/// The logs load in directory order, so each of them takes a turn at having the expired files.
+#[test]
+fn startup_and_shutdown_on_a_full_disk_take_the_expired_files_of_any_log() {
+    let test =
+        "log_deletion::startup_and_shutdown_on_a_full_disk_take_the_expired_files_of_any_log";
+    if testkit::child::delegate_on("tmpfs", "size=2m", test) {
+        return;
+    }
+    for (expired, is_crash) in [(0, true), (1, true), (0, false)] {
+        let (cluster, manager) = Cluster::started(1);
+        let logs = [0, 1].map(|it| manager.get_or_create(&t(it), &NewLog::new()).unwrap());
+        append(&logs[expired], &batch(&[(Some(&vec![7; 200_000]), NOW.get())]));
+        let start = logs[expired].roll().unwrap();
+        logs.iter().for_each(|log| append_records(log, 1));
+        logs[expired].advance_high_watermark().unwrap();
+        logs[expired].delete_records(Some(start)).unwrap();
+        logs[expired].delete_old_segments().unwrap();
+        let file = logs[expired].dir().path().join("00000000000000000000.log.deleted");
+        assert!(file.exists());
+        if !is_crash {
+            fill(&cluster);
+            assert!(manager.stop(None).unwrap().dirs[0].is_clean);
+        }
+        drop((logs, manager));
+        fill(&cluster);
+
+        let (manager, report) = cluster.start();
+        assert!(report.dirs[0].not_loaded.is_empty() && report.dirs[0].missing_offsets.is_empty());
+        assert_eq!(manager.log(&t(0)).unwrap().log_end_offset().get(), 2 - expired as i64);
+        assert!(!file.exists());
+    }
+}
+
+fn fill(cluster: &Cluster) {
+    let filler = std::fs::File::options().append(true).create(true).open(cluster.path("filler"));
+    let mut filler = filler.unwrap();
+    while filler.write_all(&[1; 4096]).is_ok() {}
 }

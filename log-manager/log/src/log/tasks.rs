@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use self::in_flight::InFlight;
 use self::pending_deletions::PendingDeletions;
+pub(super) use self::pending_deletions::offer_untracked;
 use self::periodic::Periodic;
 use self::retention_timer::RetentionTimer;
 use crate::hosting::Lease;

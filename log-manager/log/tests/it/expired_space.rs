@@ -105,7 +105,34 @@ fn a_close_on_a_full_disk_is_clean() {
     append_records(&log, 1);
     fill(root.path());
     assert!(log.close().unwrap().clean);
-    assert!(!has_expired_files(&log.dir().path()));
+    assert!(!testkit::names(log.dir().path()).iter().any(|name| name.ends_with(".log.deleted")));
+}
+
+/// A copy-on-write file system needs space even to overwrite the state file.
+#[test]
+fn an_open_on_a_full_disk_takes_the_files_that_a_crash_left() {
+    let disk = Disk::with(|it| it.retention_ms(None));
+    let log = open_with_segments(&disk, 2);
+    log.advance_high_watermark().unwrap();
+    log.flush(true).unwrap();
+    log.abandon();
+    drop(log);
+    // A deletion by offset was interrupted. Only the suffix tells it from a lost segment.
+    let first = disk.dir().join("00000000000000000000");
+    for kind in ["log", "index", "timeindex"] {
+        let deleted = first.with_extension(format!("{kind}.deleted"));
+        fs::rename(first.with_extension(kind), deleted).unwrap();
+    }
+    disk.faults.set(move |call| match call {
+        IoCall::Write { .. } if first.with_extension("log.deleted").exists() => {
+            IoVerdict::Fail(std::io::ErrorKind::StorageFull.into())
+        }
+        _ => IoVerdict::Proceed,
+    });
+    let log = disk.options().open(disk.dir()).unwrap();
+    assert_eq!((log.log_start_offset().get(), log.log_end_offset().get()), (2, 4));
+    assert_eq!(log.missing_offsets().unwrap(), []);
+    assert!(!has_expired_files(&disk.dir()));
 }
 
 fn fill(dir: &Path) {

@@ -1,14 +1,34 @@
-//! Gives the space of a deleted log to a write that finds the disk full.
+//! Gives the space of deleted logs and segments to a write that finds the disk full.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use alluvium_node::LogDir;
 use alluvium_platform::reclaim::{Expired, Offer, Volume};
-use alluvium_recovery::sync_directory;
+use alluvium_recovery::{offer_deleted_files, sync_directory};
 use alluvium_segment::{Io, Segment, files};
 
 use crate::manager::data_dir::DataDir;
+use crate::manager::loading::is_reserved_dir;
+
+impl DataDir {
+    /// Offers the `.deleted` files of all logs, for a startup or shutdown. A log that is not open
+    /// offers none itself.
+    pub(in crate::manager) fn offer_deleted_files(self: &Arc<Self>, io: &Io) -> Offer {
+        let dir = Arc::clone(self);
+        offer_deleted_files(io, self.path(), move || {
+            let listed = dir.is_live().then(|| LogDir::new(dir.path()).partitions().ok());
+            let paths = listed.flatten().into_iter().flatten().map(|it| it.path().to_path_buf());
+            // A symlink can lead into a log directory that another program has locked.
+            let is_own = |path: &PathBuf| {
+                !path.is_symlink()
+                    && !is_reserved_dir(&path.file_name().unwrap_or_default().to_string_lossy())
+            };
+            paths.filter(is_own).collect()
+        })
+    }
+}
 
 /// The files in a `-delete` directory. Its scheduled removal deletes the directory itself.
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::removal;
 use alluvium_segment::{Segment, SegmentError, ownership};
 
+use crate::log::tasks::offer_untracked;
 use crate::log::{InFlight, Log, LogError, Shared, offset_after};
 use crate::trace;
 
@@ -48,6 +49,7 @@ impl Log {
         self.shared.check_closable()?;
         // The caller may rename the directory next.
         self.shared.leave_journal()?.forever();
+        let _deleted_files = offer_untracked(self.shared.dir.io(), &self.shared.dir.path());
         self.finish_close(self.seal_for_close()?, false)
     }
 
@@ -69,7 +71,6 @@ impl Log {
         };
         shared.settle_layout();
         shared.note_log_start();
-        shared.make_room_for_close();
         shared.tasks.release_deletions();
         shared.resolve_commits();
         shared.tasks.in_flight().refuse_and_wait();

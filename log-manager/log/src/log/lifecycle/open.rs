@@ -19,6 +19,7 @@ use super::Lifecycle;
 use super::close::DropGuard;
 use super::health::DirHealth;
 use crate::log::compaction_lag::LagStart;
+use crate::log::tasks::offer_untracked;
 use crate::log::{
     Config, Effects, Flusher, Gaps, Layout, Log, LogError, LogOptions, LogState, OffsetStore,
     Shared, Tasks, Writer,
@@ -155,6 +156,7 @@ impl LogOptions {
             sync_directory(pool.io(), path.log_dir())?;
         }
         let partition = open_partition(path.path(), &lock, &pool)?;
+        let _deleted_files = offer_untracked(pool.io(), path.path());
         let is_untracked = self.is_first_host(&path)?;
         self.resolve_copies(pool.io(), &path)?;
         let config = self.resolve_config(pool.io(), &path)?;

@@ -3,23 +3,18 @@
 //! A write that finds the disk full unlinks them earlier. Closing the log releases them so that
 //! they do not hold the directory lock. The next open finds them by their suffix.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_platform::Shortage;
-use alluvium_platform::file::disk_space;
-use alluvium_platform::reclaim::{Expired, Offer, Volume, unlink_all};
-use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::{PartitionDir, Segment};
+use alluvium_platform::reclaim::{Expired, Offer};
+use alluvium_recovery::{FileAction, FileError, offer_deleted_files};
+use alluvium_segment::{Io, PartitionDir, Segment};
 
 use crate::log::{DirHealth, Log, LogError, Shared, bytes_of};
 use crate::sync::Mutex;
 use crate::{TaskKind, trace};
-
-/// The free space and inodes that the final writes of a shutdown may need.
-const SHUTDOWN_BYTES: u64 = 64 << 20;
-const SHUTDOWN_FILES: u64 = 1000;
 
 /// A log's pending deletions.
 #[derive(Debug, Default)]
@@ -120,6 +115,12 @@ impl Expired for Offered {
     }
 }
 
+/// Offers a partition's `.deleted` files while its log opens or closes, and so does not track them.
+pub(crate) fn offer_untracked(io: &Io, partition: &Path) -> Offer {
+    let path = partition.to_path_buf();
+    offer_deleted_files(io, partition, move || vec![path.clone()])
+}
+
 impl Log {
     /// Unlinks the files of deleted segments now, without waiting for `file.delete.delay.ms`.
     ///
@@ -158,21 +159,6 @@ impl Shared {
         let offer = Offer::new(self.dir.io().volumes(&self.dir.path()), Arc::new(offered));
         self.tasks.pending_deletions.keep(&files, offer);
         files
-    }
-
-    /// Unlinks the expired files of a nearly full disk. A close withdraws their offer, because they
-    /// keep the directory locked, and the last writes of the log and its manager follow that.
-    pub(crate) fn make_room_for_close(&self) {
-        if self.tasks.pending_deletions.0.lock().files.is_empty() {
-            return;
-        }
-        let dir = self.dir.path();
-        let is_low = disk_space(&dir).is_ok_and(|it| {
-            !it.has_room(SHUTDOWN_BYTES) || (it.total_files > 0 && it.free_files < SHUTDOWN_FILES)
-        });
-        if is_low {
-            Volume::of_dir(&dir).into_iter().for_each(unlink_all);
-        }
     }
 
     /// Unlinks `files`, or schedules a retry. The caller must not hold the log's locks.
