@@ -59,7 +59,10 @@ impl ActiveSegment {
         if size > 0 {
             let waited = self.waited_ms(input)?;
             // The age limit can be lower than when the jitter was chosen.
-            let jitter_ms = self.birth.roll_jitter_ms.checked_rem(input.max_age_ms).unwrap_or(0);
+            let jitter_ms = match self.birth.roll_jitter_ms {
+                chosen if chosen < input.max_age_ms => chosen,
+                chosen => chosen.checked_rem(input.max_age_ms).unwrap_or(0),
+            };
             if waited > input.max_age_ms.saturating_sub(jitter_ms) {
                 return Ok(Some(RollReason::Time));
             }
