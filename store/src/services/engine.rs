@@ -225,6 +225,8 @@ pub(crate) fn broker_config(path: &Path, options: &Options) -> Result<BrokerConf
         .recovery_budget_bytes(options.recovery_budget_bytes)
         .recovery_full_scan(options.full_scan)
         .initial_delay_ms(interval_ms)
+        // The maintenance pass runs the logs' periodic work. The flush check is off by default.
+        .producer_id_check_interval_ms(i32::MAX.unsigned_abs().into())
         // Write it once: opening the store moves each high watermark to the log end anyway.
         .high_watermark_interval_ms(0)
         .cleaner_backoff_ms(interval_ms);

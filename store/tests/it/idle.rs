@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_segment::files;
+use alluvium_store::log_manager::{Clock, ManualClock, SystemClock};
 use alluvium_store::{Config, ErrorKind, Log, Record, Store, read_partition};
 use tempfile::TempDir;
 
@@ -66,6 +68,25 @@ fn an_idle_log_wakes_for_an_acknowledgement_a_config_and_its_timers() {
     consumer.ack(1).unwrap();
     store.log_with("1", Config::new().retention_bytes(0)).unwrap();
     eventually(|| logs[..3].iter().all(|it| it.start_offset() == 2) && logs[3].size_bytes() < 80);
+}
+
+#[test]
+fn an_idle_log_releases_its_expired_producers() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::new(SystemClock.now()));
+    let options = Store::options().maintenance_interval(Duration::from_millis(20));
+    let store = options.clock(Arc::clone(&clock) as _).open(&dir).unwrap();
+    let log = store.log("log").unwrap();
+    let mut transaction = log.transaction();
+    transaction.append(numbered(0..1)).unwrap();
+    transaction.commit().unwrap();
+    eventually(|| {
+        clock.advance_ms(1000);
+        is_idle(&log)
+    });
+    assert_eq!(log.raw().producer_count(), 1);
+    clock.advance_ms(2 * 86_400_000);
+    eventually(|| log.raw().producer_count() == 0);
 }
 
 #[test]
