@@ -15,17 +15,21 @@ pub(super) struct Absence {
 }
 
 impl Absence {
+    /// Notes a response of any leader, before its batches are appended.
+    pub(super) fn note_fetch(&self, log: &Log) {
+        if log.log_start_offset() == log.log_end_offset() {
+            // An empty replica has no value for a tombstone to delete.
+            *self.counted_from.lock() = Some(log.now());
+        }
+    }
+
     /// Returns the length of the absence in milliseconds, if a leader that holds nothing can have
     /// removed a tombstone from `batches` meanwhile. Blocks on the disk.
     ///
-    /// Call this before the batches are appended.
+    /// Call this between [`note_fetch`](Self::note_fetch) and the append.
     pub(super) fn check(&self, log: &Log, batches: &[u8]) -> Option<u64> {
         let (config, now) = (log.config(), log.now());
         let mut counted_from = self.counted_from.lock();
-        if log.log_start_offset() == log.log_end_offset() {
-            // An empty replica has no value for a tombstone to delete.
-            *counted_from = Some(now);
-        }
         if !config.cleanup_policy().compacts() || !omits_offsets(batches, log.log_end_offset()) {
             return None;
         }
@@ -79,15 +83,17 @@ mod tests {
             builder.finish().unwrap().to_vec()
         };
         let absence = Absence::default();
+        let old = batch(5);
         clock.advance_ms(2 * 86_400_000);
-        assert_eq!(absence.check(&log, &batch(5)), None, "a new replica");
-        log.append_as_follower(&batch(5), LeaderEpoch::new(0)).unwrap();
+        absence.note_fetch(&log);
+        log.append_as_follower(&old, LeaderEpoch::new(0)).unwrap();
+        assert_eq!(absence.check(&log, &batch(9)), None, "a first copy of old records");
         clock.advance_ms(86_400_000);
         assert_eq!(absence.check(&log, &batch(9)), None, "within delete.retention.ms");
         clock.advance_ms(1);
         assert_eq!(absence.check(&log, &[batch(6), batch(7)].concat()), None, "no gap");
         assert_eq!(absence.check(&log, &[batch(6), batch(8)].concat()), Some(DAY_MS + 1));
         assert_eq!(absence.check(&log, &batch(9)), None, "already reported");
-        assert_eq!(Absence::default().check(&log, &batch(9)), Some(DAY_MS + 1), "a restart");
+        assert_eq!(Absence::default().check(&log, &batch(9)), Some(3 * DAY_MS + 1), "a restart");
     }
 }

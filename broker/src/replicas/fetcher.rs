@@ -218,6 +218,7 @@ impl Fetcher<'_> {
         let leader = self.leader;
         let is_java = self.cluster.image().broker(leader).is_some_and(|it| !it.is_alluvium());
         let calls = by_disk(items.collect(), None, move |(partition, sent, result)| {
+            partition.absence.note_fetch(&partition.log);
             if is_java {
                 warn_of_absence(&partition, leader, result.get());
             }
