@@ -25,6 +25,8 @@ struct Disk {
     free_files: u64,
     /// Bytes that appends take once a `.cleaned` file has data.
     appended_bytes: u64,
+    /// Whether retention expires those bytes at once.
+    do_appends_expire: bool,
     least_free_bytes: u64,
     written_bytes: u64,
 }
@@ -36,6 +38,7 @@ impl Disk {
             total_bytes: 0,
             free_files: 100,
             appended_bytes: 0,
+            do_appends_expire: false,
             least_free_bytes: bytes,
             written_bytes: 0,
         };
@@ -87,6 +90,9 @@ impl CleanHost for Disk {
     }
 
     fn reclaim_space(&mut self) {
+        if self.do_appends_expire && self.size_of(".log.cleaned") > 0 {
+            self.appended_bytes = 0;
+        }
         self.files(".deleted").iter().for_each(|path| fs::remove_file(path).unwrap());
     }
 }
@@ -175,7 +181,7 @@ fn a_skipped_segment_keeps_the_marker_that_aborts_its_records() {
 }
 
 #[test]
-fn a_group_is_given_up_when_appends_reach_the_headroom() {
+fn a_group_is_given_up_when_appends_reach_the_headroom_and_none_has_expired() {
     let keys: String = ('a'..='z').chain('α'..='ω').chain('а'..='я').collect();
     let (log, end) = log_of(&[&(keys + "a")]);
     let (before, mut disk) = (log.files(), Disk::with_free(&log, 1000 * KIB));
@@ -183,6 +189,10 @@ fn a_group_is_given_up_when_appends_reach_the_headroom() {
     assert_no_room(disk.clean(&log, &options(0, end)));
     assert_eq!(log.files(), before);
     assert!(disk.least_free_bytes > 0);
+
+    disk.do_appends_expire = true;
+    assert_eq!(disk.clean(&log, &options(0, end)).unwrap().next_dirty_offset.get(), end);
+    assert_eq!(disk.appended_bytes, 0);
 }
 
 #[test]
