@@ -91,6 +91,7 @@ pub(crate) fn rebuild<S: SnapshotStore>(
         return Ok(());
     }
     let was_empty = state.is_empty() && state.map_end_offset() >= end_offset;
+    let markers_end = state.markers_end;
     state.truncate_and_reload(snapshots, log_start_offset, end_offset, now)?;
     tracing::info!(
         from = state.map_end_offset().get(),
@@ -99,7 +100,9 @@ pub(crate) fn rebuild<S: SnapshotStore>(
     );
     // Kafka skips the replay if the state was empty. But its producers may only have expired: the
     // snapshot can precede a transaction's marker, and the truncation can have removed one.
-    if state.map_end_offset() < end_offset {
+    if was_empty && state.is_empty() && markers_end <= end_offset {
+        state.markers_end = markers_end;
+    } else if state.map_end_offset() < end_offset {
         for base in bases_between(bases, state.map_end_offset(), end_offset) {
             let start = state.map_end_offset().max(*base).max(log_start_offset);
             state.set_map_end_offset(start);

@@ -107,6 +107,9 @@ pub struct ProducerState {
     guards: u64,
     map_end_offset: Offset,
     snapshot_offset: Offset,
+    /// No transaction ends at or after this offset. A snapshot omits expired producers, so this is
+    /// at least the offset at which the state was loaded.
+    pub(crate) markers_end: Offset,
 }
 
 impl ProducerState {
@@ -137,6 +140,10 @@ impl ProducerState {
                 Some(entry) => entry.update(&update.entry),
                 None => drop(self.producers.insert(producer_id, update.entry)),
             }
+        }
+        for txn in &prepared.completed {
+            let end = Offset::new(txn.last_offset.get().saturating_add(1));
+            self.markers_end = self.markers_end.max(end);
         }
         prepared.completed
     }
@@ -177,6 +184,7 @@ impl ProducerState {
         self.producers.clear();
         self.txns.clear();
         self.snapshot_offset = Offset::new(0);
+        self.markers_end = offset;
         self.map_end_offset = offset;
     }
 

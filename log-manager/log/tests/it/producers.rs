@@ -1,6 +1,7 @@
 //! Idempotent and transactional producers.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_log::{Isolation, Log};
@@ -440,4 +441,35 @@ fn a_truncation_finds_the_transactions_of_expired_producers() {
             assert_eq!(log.last_stable_offset().get(), stable, "end {end}, rolls: {rolls}");
         }
     }
+}
+
+#[test]
+fn a_truncation_reads_the_log_only_if_it_may_remove_a_marker() {
+    let disk = Disk::with(|it| it.segment_index_bytes(1 << 20));
+    let log = disk.open_clean();
+    append(&log, &transactional(9, 0));
+    append_marker(&log, &marker(9, TxnOutcome::Commit)).unwrap();
+    (0..400).for_each(|ms| _ = append(&log, &batch(&[(Some(&[7; 5000]), NOW.get() + ms)])));
+    log.advance_high_watermark().unwrap();
+    disk.clock.advance_ms(7 * 86_400_000);
+    log.remove_expired_producers().unwrap();
+    let reads_middle = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&reads_middle);
+    disk.faults.watch(move |call| {
+        let is_middle = matches!(call, IoCall::Read { position: 100_000..1_500_000, .. });
+        seen.fetch_or(is_middle, Ordering::Relaxed);
+    });
+    let replays = |log: &Log, end| {
+        reads_middle.store(false, Ordering::Relaxed);
+        log.truncate_to(Offset::new(end)).unwrap();
+        reads_middle.load(Ordering::Relaxed)
+    };
+    assert_eq!([390, 380].map(|end| replays(&log, end)), [false; 2]);
+
+    // The snapshot of a shutdown does not show where the markers are.
+    let log = disk.reopen(log);
+    assert_eq!([370, 360].map(|end| replays(&log, end)), [true, false]);
+    log.truncate_to(Offset::new(1)).unwrap();
+    log.advance_high_watermark().unwrap();
+    assert_eq!(log.last_stable_offset().get(), 0);
 }
