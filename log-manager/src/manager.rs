@@ -41,7 +41,7 @@ use alluvium_node::{BrokerConfig, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{OffsetCheckpoint, ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
-use dashmap::DashMap;
+use dashmap::{DashMap, DashSet};
 use parking_lot::{Mutex, RwLock};
 
 use crate::CleaningGate;
@@ -125,6 +125,8 @@ struct Shared {
     logs: DashMap<TopicPartition, Hosted>,
     /// Future replicas, which are being moved between log directories.
     futures: DashMap<TopicPartition, Hosted>,
+    /// Partitions with a future replica on an offline disk. The next startup may adopt it.
+    offline_futures: DashSet<TopicPartition>,
     /// The partitions in `logs` and `futures` by topic, and possibly some that went offline or
     /// are being created.
     partitions_of: Arc<DashMap<String, BTreeSet<i32>>>,
@@ -326,7 +328,13 @@ impl Shared {
                 stays
             });
             // A future replica's current log is on another disk.
-            self.futures.retain(|_, hosted| stays(hosted));
+            self.futures.retain(|partition, hosted| {
+                let stays = stays(hosted);
+                if !stays {
+                    self.offline_futures.insert(partition.clone());
+                }
+                stays
+            });
             // Outside the map locks, because this waits for appends and resumes cleaning.
             for hosted in removed {
                 hosted.log.abandon_at_once();

@@ -7,6 +7,7 @@ use alluvium_log_manager::metrics::TOMBSTONE_HOLD_SECONDS;
 use alluvium_log_manager::{LeaderRequest, Log};
 use alluvium_record_format::{LeaderEpoch, Offset, TxnOutcome};
 use alluvium_segment::replace::Replacement;
+use alluvium_segment::{IoCall, IoVerdict};
 use testkit::Values;
 
 use crate::broker::{Broker, append_and_roll, compacted, consume, t, values};
@@ -123,6 +124,38 @@ fn the_holds_of_a_move_and_of_a_replica_are_independent() {
     assert_eq!(held_from(&log), Some(1));
     copy_to(&log, &start_move(), log.log_end_offset());
     assert_eq!(held_from(&broker.logs.promote_future(&t(0)).unwrap()), Some(1));
+}
+
+/// The next startup adopts the future replica, although its move was cancelled or overtaken.
+#[test]
+fn a_future_replica_on_a_failed_disk_keeps_its_hold() {
+    for moves_elsewhere in [false, true] {
+        let broker = Broker::new(3);
+        let (mut log, to) = (deleted_key(&broker), other_dir(&broker.logs));
+        let future = broker.logs.create_future(&t(0), &to).unwrap();
+        copy_to(&log, &future, Offset::new(1));
+        let failed = to.clone();
+        broker.faults.set(move |call| match call {
+            IoCall::Sync { path, .. } if path.starts_with(&failed) => {
+                IoVerdict::Fail(std::io::Error::other("bad sector"))
+            }
+            _ => IoVerdict::Proceed,
+        });
+        future.flush(true).unwrap_err();
+        assert!(!broker.logs.delete_future(&t(0)).unwrap());
+        if moves_elsewhere {
+            let third = broker.logs.create_future(&t(0), other_dir(&broker.logs)).unwrap();
+            copy_to(&log, &third, log.log_end_offset());
+            log = broker.logs.promote_future(&t(0)).unwrap();
+        }
+        assert!(after_days(&broker, &log, WAYS[0], 3, 2).contains(&1));
+
+        drop((log, future));
+        let broker = broker.restart();
+        let log = broker.logs.log(&t(0)).unwrap();
+        copy_to(&log, &broker.logs.create_future(&t(0), &to).unwrap(), log.log_end_offset());
+        assert!(!values(&broker.logs.promote_future(&t(0)).unwrap()).contains_key(&b"k"[..]));
+    }
 }
 
 #[test]

@@ -85,10 +85,17 @@ impl Shared {
             for entry in entries {
                 let name = entry.file_name().to_string_lossy().into_owned();
                 let parsed = PartitionDirName::parse(&name).filter(|_| !is_reserved_dir(&name));
-                let parsed = parsed.filter(|name| name.state == PartitionDirState::Current);
-                if let Some(name) = parsed {
-                    let partition = TopicPartition::new(name.topic, name.partition);
-                    self.offline.insert(partition, Arc::clone(dir));
+                let Some(name) = parsed else { continue };
+                let partition = TopicPartition::new(name.topic, name.partition);
+                match name.state {
+                    PartitionDirState::Current => {
+                        self.offline.insert(partition, Arc::clone(dir));
+                    }
+                    PartitionDirState::Future(_) => {
+                        self.offline_futures.insert(partition.clone());
+                        self.hold_if_moving(&partition);
+                    }
+                    _ => {}
                 }
             }
         }

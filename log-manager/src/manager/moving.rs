@@ -109,7 +109,7 @@ impl LogManager {
         if let Some(old) = &old {
             log.inherit_hold(&old.log);
         }
-        log.hold_for_move(false);
+        log.hold_for_move(shared.offline_futures.contains(partition));
         let hosted = Hosted { _cleaner_pause: None, ..future.clone() };
         shared.logs.insert(partition.clone(), hosted);
         shared.futures.remove(partition);
@@ -132,7 +132,9 @@ impl LogManager {
 
     /// Deletes a future replica and resumes cleaning. Returns whether one existed.
     ///
-    /// The files are removed after `log.segment.delete.delay.ms`.
+    /// The files are removed after `log.segment.delete.delay.ms`. A future replica on an offline
+    /// disk cannot be deleted, and the next startup may adopt it. The log therefore keeps its
+    /// tombstones until that startup.
     ///
     /// Source: `LogManager.asyncDelete` with `isFuture` in Kafka.
     ///
@@ -148,11 +150,13 @@ impl LogManager {
 }
 
 impl Shared {
-    /// Holds the tombstones of both logs, if the partition has a future replica.
+    /// Holds the tombstones of both logs, if the partition has a future replica on any disk.
     pub(super) fn hold_if_moving(&self, partition: &TopicPartition) {
-        let Some(future) = self.futures.get(partition).map(|it| it.log.clone()) else { return };
-        future.hold_for_move(true);
-        self.logs.get(partition).inspect(|it| it.log.hold_for_move(true));
+        let is_online =
+            self.futures.get(partition).inspect(|it| it.log.hold_for_move(true)).is_some();
+        if is_online || self.offline_futures.contains(partition) {
+            self.logs.get(partition).inspect(|it| it.log.hold_for_move(true));
+        }
     }
 
     /// Returns the partition's future replica, if it is online.
@@ -229,15 +233,16 @@ impl Shared {
     /// Deletes a future replica durably, so that a crash cannot attach it to a later log with the
     /// same name. Returns whether one existed.
     pub(super) fn drop_future(&self, partition: &TopicPartition) -> Result<bool, ManagerError> {
-        let future = self.future(partition);
-        if let Some(future) = &future {
-            self.retire(partition, future)?;
-            self.futures.remove(partition);
-        }
-        // Also without a future replica. If its disk failed, the hold has stayed until now, because
-        // the replica can return at the next startup.
-        self.logs.get(partition).inspect(|it| it.log.hold_for_move(false));
-        future.map_or(Ok(false), |it| self.commit_removal(&it.dir, None).map(|()| true))
+        let Some(future) = self.future(partition) else { return Ok(false) };
+        self.retire(partition, &future)?;
+        self.futures.remove(partition);
+        self.commit_removal(&future.dir, None).inspect_err(|_| {
+            // A power failure can restore the directory's name.
+            self.offline_futures.insert(partition.clone());
+        })?;
+        let is_held = self.offline_futures.contains(partition);
+        self.logs.get(partition).inspect(|it| it.log.hold_for_move(is_held));
+        Ok(true)
     }
 }
 

@@ -15,7 +15,7 @@ use alluvium_recovery::{
     removal, sync_directory,
 };
 use alluvium_segment::{DirLock, FilePool, Io, LockError, ownership};
-use dashmap::DashMap;
+use dashmap::{DashMap, DashSet};
 use parking_lot::{Mutex, RwLock};
 
 use super::configs::Topics;
@@ -175,6 +175,7 @@ impl ManagerOptions {
                 dirs,
                 logs: DashMap::new(),
                 futures: DashMap::new(),
+                offline_futures: DashSet::new(),
                 partitions_of: Arc::default(),
                 offline: DashMap::new(),
                 unloaded: DashMap::new(),

@@ -149,7 +149,9 @@ fn startup_and_shutdown_on_a_full_disk_take_the_expired_files_of_any_log() {
         let logs = [0, 1].map(|it| manager.get_or_create(&t(it), &NewLog::new()).unwrap());
         append(&logs[expired], &batch(&[(Some(&vec![7; 200_000]), NOW.get())]));
         let start = logs[expired].roll().unwrap();
-        logs.iter().for_each(|log| append_records(log, 1));
+        for log in &logs {
+            append_records(log, 1);
+        }
         logs[expired].advance_high_watermark().unwrap();
         logs[expired].delete_records(Some(start)).unwrap();
         logs[expired].delete_old_segments().unwrap();
@@ -164,7 +166,7 @@ fn startup_and_shutdown_on_a_full_disk_take_the_expired_files_of_any_log() {
 
         let (manager, report) = cluster.start();
         assert!(report.dirs[0].not_loaded.is_empty() && report.dirs[0].missing_offsets.is_empty());
-        assert_eq!(manager.log(&t(0)).unwrap().log_end_offset().get(), 2 - expired as i64);
+        assert_eq!(manager.log(&t(0)).unwrap().log_end_offset().get(), [2, 1][expired]);
         assert!(!file.exists());
     }
 }

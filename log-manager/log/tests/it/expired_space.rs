@@ -7,7 +7,7 @@ use std::path::Path;
 use alluvium_log::hosting::{DirHealth, ShortagePolicy};
 use alluvium_log::{Log, LogConfig, SimpleRecord};
 use alluvium_record_format::{BatchBuilder, BatchSettings, ProducerEpoch, Sequence};
-use alluvium_segment::{IoCall, IoVerdict};
+use alluvium_segment::{Io, IoCall, IoVerdict};
 
 use crate::disk::{Disk, append, append_records};
 use crate::own_records::{RECORD, open_with_segments};
@@ -121,7 +121,7 @@ fn an_open_on_a_full_disk_takes_the_files_that_a_crash_left() {
     let first = disk.dir().join("00000000000000000000");
     for kind in ["log", "index", "timeindex"] {
         let deleted = first.with_extension(format!("{kind}.deleted"));
-        fs::rename(first.with_extension(kind), deleted).unwrap();
+        Io::new().rename(&first.with_extension(kind), &deleted).unwrap();
     }
     disk.faults.set(move |call| match call {
         IoCall::Write { .. } if first.with_extension("log.deleted").exists() => {
