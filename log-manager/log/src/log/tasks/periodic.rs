@@ -15,12 +15,12 @@ const MAX_PRODUCER_INTERVAL_MS: i64 = 600_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PeriodicWork {
-    /// Deletes the segments that retention no longer keeps, and warns of a long
-    /// [hold](Log::hold_tombstones).
+    /// Deletes the segments that retention no longer keeps.
     Retention,
     /// Flushes if `flush.ms` has elapsed.
     Flush,
-    /// Forgets the producers that have been idle for `producer.id.expiration.ms`.
+    /// Forgets the producers that have been idle for `producer.id.expiration.ms`, and warns of a
+    /// long [hold](Log::hold_tombstones).
     Producers,
 }
 
@@ -50,12 +50,13 @@ impl Log {
     /// [`remove_expired_producers`](Self::remove_expired_producers).
     pub fn run_periodic(&self, work: PeriodicWork) -> Result<(), LogError> {
         match work {
-            PeriodicWork::Retention => {
-                self.warn_of_long_hold();
-                self.retain_unless_compacting().map(drop)
-            }
+            PeriodicWork::Retention => self.retain_unless_compacting().map(drop),
             PeriodicWork::Flush => self.flush_if_due().map(drop),
-            PeriodicWork::Producers => self.remove_expired_producers(),
+            PeriodicWork::Producers => {
+                // Not with retention, which a host may replace by its own.
+                self.warn_of_long_hold();
+                self.remove_expired_producers()
+            }
         }
     }
 
