@@ -135,6 +135,37 @@ fn an_open_on_a_full_disk_takes_the_files_that_a_crash_left() {
     assert!(!has_expired_files(&disk.dir()));
 }
 
+/// XFS refuses the roll's new files, and ext4 can refuse a longer name.
+#[test]
+fn retention_frees_a_full_disk_that_refuses_its_roll_or_a_later_rename() {
+    for refuses_roll in [true, false] {
+        let disk = Disk::with(|it| it.retention_ms(Some(1000)));
+        let health = DirHealth::with_policy(disk.dir(), ShortagePolicy::FailOver);
+        let log = disk.options().health(health.clone()).open(disk.dir()).unwrap();
+        for index in 0..3 {
+            if index > 0 {
+                log.roll().unwrap();
+            }
+            append_records(&log, 1);
+        }
+        log.advance_high_watermark().unwrap();
+        disk.clock.advance_ms(2000);
+        let is = |path: &Path, name: &str| path.ends_with(format!("0000000000000000000{name}"));
+        disk.faults.fail_all(std::io::ErrorKind::StorageFull, move |call| match call {
+            IoCall::Open { path, create: true, .. } => refuses_roll && is(path, "3.log"),
+            IoCall::Rename { from, .. } => !refuses_roll && is(from, "2.log"),
+            _ => false,
+        });
+        log.delete_old_segments().unwrap_err();
+        assert!(health.failure().is_none());
+        assert_eq!(crate::disk::bases(&log)[0], 2);
+
+        disk.faults.clear();
+        log.delete_old_segments().unwrap();
+        assert_eq!(crate::disk::bases(&log), [3]);
+    }
+}
+
 fn fill(dir: &Path) {
     let mut filler = fs::File::create(dir.join("filler")).unwrap();
     while filler.write_all(&[1; 4096]).is_ok() {}

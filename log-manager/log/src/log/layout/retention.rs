@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_node::LogConfig;
+use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
 use alluvium_recovery::SnapshotDir;
 use alluvium_segment::{Segment, SegmentError, Suffix};
@@ -36,9 +37,9 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed`, or `Segment` if timestamps cannot be read. A failed rename takes the log
-    /// directory `Offline`, unless the cause is a [`Shortage`](alluvium_platform::Shortage) that
-    /// the [`ShortagePolicy`](crate::ShortagePolicy) retries. Segments already deleted stay
-    /// deleted.
+    /// directory `Offline`, unless the cause is a [`Shortage`] that the
+    /// [`ShortagePolicy`](crate::ShortagePolicy) retries, or that the pass has relieved. Segments
+    /// already deleted stay deleted.
     pub fn delete_old_segments(&self) -> Result<usize, LogError> {
         let config = self.config();
         self.apply_retention(RetentionRule::of(&config), &config, None)
@@ -162,7 +163,7 @@ impl Shared {
                 match writer.roll(self, config, None, effects) {
                     Ok(_) => rolled = Some(Ok(())),
                     // Deleting the sealed segments frees the space for the next attempt.
-                    Err(error) if count > 1 && self.health.tolerates(&error) => {
+                    Err(error) if count > 1 && self.is_mere_shortage(&error) => {
                         (count, rolled) = (count - 1, Some(Err(error)));
                     }
                     Err(error) => return Err(error),
@@ -190,6 +191,11 @@ impl Shared {
         crate::metrics::segments_deleted(gone.len());
         effects.delete(config.file_delete_delay_ms(), gone.clone(), snapshots);
         removed.and(rolled.unwrap_or(Ok(()))).map(|()| gone)
+    }
+
+    /// Returns whether `error` is a shortage that has left the directory online, under any policy.
+    fn is_mere_shortage(&self, error: &LogError) -> bool {
+        Shortage::of(error).is_some() && self.health.failure().is_none()
     }
 
     /// Makes durable what must outlive `count` segments. Returns whether the log start offset is.
@@ -258,8 +264,12 @@ impl Shared {
                 // Order the renames on disk, so that a crash cannot leave a gap.
                 self.sync_names()?;
             }
-            let renamed = self.mark_deleted(oldest, &mut leaving.snapshots, snapshots);
-            renamed.map_err(|error| self.failed(error))?;
+            match self.mark_deleted(oldest, &mut leaving.snapshots, snapshots) {
+                // A longer name can need a directory block. The next write takes the space of the
+                // segments that are renamed, so the disk no longer counts as full.
+                Err(error) if gone > 0 && self.is_mere_shortage(&error) => return Err(error),
+                renamed => renamed.map_err(|error| self.failed(error))?,
+            }
             gone += 1;
             Ok(())
         });
