@@ -38,8 +38,13 @@ const ROWS: [Row; 4] = [
     }),
     ("unclean shutdown: a torn write zeroes only a batch's base offset", |case, segments| {
         let refused = case.kafka.as_ref().is_err_and(|why| why.contains("Split operation is only"));
+        // In a segment that starts at 0, Kafka keeps the batch.
+        let kept = case.kafka.as_ref().is_ok_and(|kafka| {
+            matches!(kafka.batches.strip_prefix(&*case.ours.batches), Some([(0, ..), ..]))
+        });
         let end = segments.iter().find_map(|it| it.end_before_misplaced);
-        !case.is_clean && refused && end.is_some_and(|end| case.ours.end == end.max(case.log_start))
+        let is_truncated_there = end.is_some_and(|end| case.ours.end == end.max(case.log_start));
+        !case.is_clean && (refused || kept) && is_truncated_there
     }),
 ];
 
@@ -57,7 +62,7 @@ struct Segment {
     valid: usize,
     /// Whether an index is missing or unusable, so that Kafka recovers the segment out of order.
     lacks_index: bool,
-    /// The end offset before a batch below the base offset, which Kafka takes for an overflow.
+    /// The end offset before a batch whose base offset is below the segment's, or is a second 0.
     end_before_misplaced: Option<i64>,
 }
 
@@ -112,7 +117,9 @@ fn base_offset(log: &Path) -> i64 {
 fn end_before_misplaced(bytes: &[u8], base: i64) -> Option<i64> {
     let mut batches = Vec::new();
     add_batches(bytes, &mut batches);
-    let misplaced = batches.iter().position(|(first, ..)| *first < base)?;
+    let is_misplaced =
+        |(at, &(first, ..)): (usize, &(i64, i64, u32))| first < base || (first == 0 && at > 0);
+    let misplaced = batches.iter().enumerate().position(is_misplaced)?;
     Some(batches[..misplaced].last().map_or(base, |(_, last, _)| last + 1))
 }
 
@@ -147,6 +154,27 @@ mod tests {
                 kafka: Err("Split operation is only permitted for segments with overflow".into()),
             };
             assert_eq!(row(&case).is_some(), is_explained, "{second}, {end}");
+        }
+    }
+
+    #[test]
+    fn kafka_may_keep_only_a_zeroed_base_offset_in_the_first_segment() {
+        for (third, kept, is_explained) in [(0, 2, true), (0, 1, false), (2, 2, false)] {
+            let log = [0, 1, third].map(|base| at_offset(one_record(), base)).concat();
+            let mut batches = Vec::new();
+            add_batches(&log, &mut batches);
+            let files = [("t-0/00000000000000000000.log".into(), log)].into();
+            let ours = batches[..kept].to_vec();
+            let case = Case {
+                state: &State { files, ..State::default() },
+                dir: Path::new("t-0"),
+                is_clean: false,
+                recovery_point: 0,
+                log_start: 0,
+                ours: Kept { start: 0, end: ours[kept - 1].1 + 1, batches: ours, rest: 0 },
+                kafka: Ok(Kept { start: 0, end: third + 1, batches, rest: 0 }),
+            };
+            assert_eq!(row(&case).is_some(), is_explained, "{third}, {kept}");
         }
     }
 }
