@@ -268,3 +268,21 @@ fn a_lost_or_corrupt_derived_file_keeps_the_disk_online() {
         assert!(manager.stop(None).unwrap().dirs[0].is_clean, "{name}");
     }
 }
+
+#[test]
+fn a_log_that_joins_a_compacted_topic_keeps_its_keys_under_the_manager() {
+    let cluster = Cluster::new(1);
+    let config = |key, value| LogConfig::from_properties([(key, value)]).unwrap();
+    let start = || cluster.options().topic("t", config("cleanup.policy", "compact")).start();
+    let manager = start().unwrap().0;
+    fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
+    manager.stop(None).unwrap();
+    drop(manager);
+    fs::write(cluster.path("d1/cleaner-offset-checkpoint"), "0\n1\nt 0 6\n").unwrap();
+
+    let log = Log::open(cluster.path("d1/t-1"), config("min.compaction.lag.ms", "5000")).unwrap();
+    assert!(!log.config().cleanup_policy().deletes());
+    fill(&log);
+    drop(log);
+    assert_eq!(start().unwrap().0.log(&t(1)).unwrap().config().min_compaction_lag_ms(), 5000);
+}

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig};
+use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig, UnknownConfig};
 use alluvium_segment::files::{META_PROPERTIES, is_managed};
 use alluvium_segment::{FileKind, Io, SegmentFileName};
 use arc_swap::Guard;
@@ -257,7 +257,11 @@ fn resolve(
     let found = found.with_keys(given)?;
     if let Some(reason) = found.unknown() {
         trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
-        return Ok((found.config().clone(), false));
+        // A sibling's config explains the compaction. The log can then store the caller's keys,
+        // which a manager would otherwise replace by the topic's.
+        if *reason != UnknownConfig::LooksCompacted {
+            return Ok((found.config().clone(), false));
+        }
     }
     let dir = partition.log_dir();
     if !given.is_complete()
@@ -270,7 +274,7 @@ fn resolve(
         let config = config.raised_to(&found.config().keeping(&sibling));
         return Ok((found.replaced_by(&given.layered_over(&config)?.complete()), true));
     }
-    Ok((found.config().clone(), true))
+    Ok((found.config().clone(), found.unknown().is_none()))
 }
 
 fn may_have_records(dir: &Path) -> bool {
