@@ -2,6 +2,7 @@
 
 mod handover;
 mod inline;
+mod tasks;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +12,8 @@ use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
 pub(crate) use self::handover::by_disk;
-pub(crate) use self::inline::{await_room, charged_to, has_room, is_crowded, with_disk_handoff};
+pub(crate) use self::inline::{await_room, charged_to, has_room, is_crowded};
+pub(crate) use self::tasks::{TaskSet, spawn};
 
 /// The limits on concurrent blocking work, by class of request.
 #[derive(Debug)]

@@ -13,9 +13,9 @@ use alluvium_recovery::FileError;
 use alluvium_tiered::Bucket;
 use tokio::net::TcpSocket;
 use tokio::sync::Notify;
-use tokio::task::{JoinSet, block_in_place};
+use tokio::task::block_in_place;
 
-use crate::blocking::{Permits, Usage};
+use crate::blocking::{Permits, TaskSet, Usage};
 use crate::cluster::{Cluster, Membership, Phase};
 use crate::groups::Coordinator;
 use crate::identity::{Identity, IdentityError};
@@ -59,7 +59,7 @@ pub struct Broker {
     membership: Option<Membership>,
     metrics: Option<observe::Endpoint>,
     /// Reloads the TLS stores.
-    tasks: JoinSet<()>,
+    tasks: TaskSet<()>,
 }
 
 /// An error during broker startup or shutdown.
@@ -155,7 +155,7 @@ impl Broker {
                 },
             );
         let servers: Vec<_> = servers.collect::<Result<_, _>>().map_err(socket_error("listen"))?;
-        let mut tasks = JoinSet::new();
+        let mut tasks = TaskSet::new();
         tasks.spawn(reload_stores(Arc::clone(&state)));
         Ok(Self {
             addr: state.settings.listeners[0].bind,

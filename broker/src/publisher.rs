@@ -14,10 +14,11 @@ use kafka_protocol::messages::AssignReplicasToDirsRequest;
 use kafka_protocol::messages::assign_replicas_to_dirs_request::{
     DirectoryData, PartitionData, TopicData,
 };
-use tokio::task::{JoinSet, block_in_place};
+use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use self::local_logs::{LocalLogs, Placements};
+use crate::blocking::TaskSet;
 use crate::cluster::{Cluster, Phase, check, wire_id};
 use crate::replicas::Replicas;
 use crate::state::BrokerState;
@@ -41,7 +42,7 @@ pub(crate) async fn run(
     // A deposed controller can serve old metadata. An image with this registration is current.
     cluster.reached(Phase::Registered).await;
     metadata.wait_for(|it| cluster.registration(&it.image).is_some()).await?;
-    let (mut is_recovered, mut reports) = (false, JoinSet::new());
+    let (mut is_recovered, mut reports) = (false, TaskSet::new());
     loop {
         let current = metadata.borrow_and_update().clone();
         let own = cluster.registration(&current.image);

@@ -28,7 +28,6 @@ use alluvium_replication::{Broker, FetchPosition, ManagedLog, PartitionState, Re
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 
 pub(crate) use self::changes::Changes;
 pub(crate) use self::commit::Commit;
@@ -46,7 +45,7 @@ pub(crate) use self::settings::ReplicaSettings;
 use self::throttle::{Quota, Sides};
 use self::transactions::Coordinators;
 pub(crate) use self::transactions::Transaction;
-use crate::blocking::with_disk_handoff;
+use crate::blocking::TaskSet;
 use crate::cluster::{Cluster, Metadata, configs};
 
 /// The tiered storage from which a follower rebuilds a replica.
@@ -76,7 +75,7 @@ pub(crate) struct Replicas {
     coordinators: Coordinators,
     /// By leader: the queue of partitions whose role the fetcher must check again.
     fetchers: Mutex<HashMap<i32, UnboundedSender<Arc<Partition>>>>,
-    tasks: Mutex<JoinSet<()>>,
+    tasks: Mutex<TaskSet<()>>,
     session_count: AtomicU32,
 }
 
@@ -260,7 +259,7 @@ impl Replicas {
     /// Runs `task` until the replicas stop.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let cluster = Arc::clone(&self.cluster);
-        self.tasks.lock().spawn(cluster.supervise(Box::pin(with_disk_handoff(task))));
+        self.tasks.lock().spawn(cluster.supervise(Box::pin(task)));
     }
 }
 

@@ -15,14 +15,14 @@ use std::time::Duration;
 use alluvium_metadata::Requester;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 pub(crate) use self::admission::Admission;
 use self::connection::serve;
 use self::login::Login;
 pub(crate) use self::reload::reload_stores;
-use crate::blocking::with_disk_handoff;
+use crate::blocking::{TaskSet, spawn};
 use crate::net::{Disconnect, ListenerSecurity, canonical};
 use crate::observe::Open;
 use crate::state::BrokerState;
@@ -44,7 +44,7 @@ impl Server {
     ) -> io::Result<Self> {
         let listener = socket.listen(BACKLOG)?;
         let (stop, stopping) = watch::channel(false);
-        let accepting = tokio::spawn(accept(state, security, admission, listener, stopping));
+        let accepting = spawn(accept(state, security, admission, listener, stopping));
         Ok(Self { stop, accepting })
     }
 
@@ -62,7 +62,7 @@ async fn accept(
     listener: TcpListener,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let mut connections = JoinSet::new();
+    let mut connections = TaskSet::new();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -87,9 +87,7 @@ async fn accept(
             (Arc::clone(&state), Arc::clone(&security), stopping.clone());
         connections.spawn(async move {
             let open = Open::count();
-            match with_disk_handoff(run_connection(state, &security, (socket, peer), stopping))
-                .await
-            {
+            match run_connection(state, &security, (socket, peer), stopping).await {
                 Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
                 Err(reason) => {
                     let error = &reason as &dyn std::error::Error;
@@ -107,7 +105,7 @@ async fn accept(
 ///
 /// A task in blocking code cannot be aborted. It is abandoned after a second timeout so that the
 /// logs can still be closed.
-async fn drain_connections(mut connections: JoinSet<()>, limit: Duration) {
+async fn drain_connections(mut connections: TaskSet<()>, limit: Duration) {
     let all_ended = async { while connections.join_next().await.is_some() {} };
     if timeout(limit, all_ended).await.is_ok() {
         return;
@@ -151,7 +149,7 @@ mod tests {
     async fn blocked_request_does_not_prevent_shutdown() {
         let (release, held) = std::sync::mpsc::channel::<()>();
         let (tell, mut began) = tokio::sync::oneshot::channel();
-        let mut connections = JoinSet::new();
+        let mut connections = TaskSet::new();
         connections.spawn(async move {
             tell.send(()).ok();
             block_in_place(|| held.recv().ok());

@@ -24,6 +24,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use self::clustered::TopicCatalog;
 use self::metadata_topic::MetadataTopic;
 pub(crate) use self::reads::{RemoteReads, Wanted};
+use crate::blocking::spawn;
 use crate::cluster::Cluster;
 use crate::replicas::Partition;
 use crate::settings::TieredSettings;
@@ -117,7 +118,7 @@ impl Tiering {
         let (wake, moved, retired) = Default::default();
         let entry = Arc::new(Entry { log, mode, wake, moved, retired });
         self.entries.write().insert(key, Arc::clone(&entry));
-        tokio::spawn(until_stopped(&self.stopping, Arc::clone(self).maintain(entry)));
+        spawn(until_stopped(&self.stopping, Arc::clone(self).maintain(entry)));
     }
 
     fn retire(&self, key: Key, disposal: Disposal) {

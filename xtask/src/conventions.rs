@@ -85,6 +85,7 @@ fn check_rust(path: &Path, text: &str, findings: &mut Vec<String>) {
         findings.push(format!("{shown}: opens without `//!`"));
     }
     check_unsafe(path, text, findings);
+    check_broker_tasks(path, text, findings);
     for (index, line) in text.lines().enumerate() {
         if line.trim_start().starts_with(concat!("#[", "ignore")) {
             findings.push(format!("{shown}:{}: ignored test", index + 1));
@@ -92,6 +93,20 @@ fn check_rust(path: &Path, text: &str, findings: &mut Vec<String>) {
         let is_comment = line.trim_start().starts_with("//") && !line.contains("https://");
         if is_comment && line.chars().count() > MAX_COLUMNS {
             findings.push(format!("{shown}:{}: comment exceeds {MAX_COLUMNS} columns", index + 1));
+        }
+    }
+}
+
+/// Checks that the broker starts every task with the handoff of its disk waits. Clippy cannot
+/// disallow a method in one crate only.
+fn check_broker_tasks(path: &Path, text: &str, findings: &mut Vec<String>) {
+    if !path.starts_with("broker/src") || path.ends_with("blocking/tasks.rs") {
+        return;
+    }
+    for (index, line) in text.lines().enumerate() {
+        if ["tokio::spawn", "task::spawn(", "JoinSet"].iter().any(|word| line.contains(word)) {
+            let shown = path.display();
+            findings.push(format!("{shown}:{}: use `blocking::spawn` or `TaskSet`", index + 1));
         }
     }
 }

@@ -14,7 +14,6 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::epoch::{self, Served};
@@ -22,6 +21,7 @@ use super::fetch::{MAX_WAIT, isolation};
 use super::lookup::{Local, by_disk};
 use super::{codes, decode, encode, schema_version};
 use crate::access::Access;
+use crate::blocking::TaskSet;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::TopicRef;
@@ -68,7 +68,7 @@ async fn search_tiered(
     request: &ListOffsetsRequest,
     searched: &mut HashMap<usize, Searched>,
 ) {
-    let (mut searches, mut keys) = (JoinSet::new(), HashSet::new());
+    let (mut searches, mut keys) = (TaskSet::new(), HashSet::new());
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().zip(repeat(topic)));
     for (position, (partition, topic)) in all.enumerate() {
         let (index, timestamp) = (partition.partition_index, partition.timestamp);

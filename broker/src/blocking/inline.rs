@@ -13,6 +13,7 @@ use std::thread::LocalKey;
 use alluvium_log_manager::Disk;
 use alluvium_platform::blocking;
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::block_in_place;
 
@@ -31,7 +32,7 @@ thread_local! {
 }
 
 /// Runs `task`. Before each of its disk waits, moves the thread's other tasks to another thread.
-pub(crate) fn with_disk_handoff<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
+pub(super) fn with_disk_handoff<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
     // An `async fn` would store the task twice: as its argument, and pinned.
     let mut task = Box::pin(task);
     poll_fn(move |context| blocking::with_handler(hand_off, || task.as_mut().poll(context)))
@@ -41,7 +42,9 @@ fn hand_off(wait: &mut dyn FnMut()) {
     let disk = DISK.get().map(|(device, index)| Disk::nth(device, index));
     let _counted = disk.map(|disk| (disk.track(), Wait::start(&disk)));
     drop(PERMIT.take());
-    block_in_place(wait);
+    // The control plane's runtime has only its own thread, and tokio would panic.
+    let is_alone = |it: Handle| it.runtime_flavor() == RuntimeFlavor::CurrentThread;
+    if Handle::try_current().is_ok_and(is_alone) { wait() } else { block_in_place(wait) }
 }
 
 /// Runs `work`, and counts its waits as pending operations of `disk`.

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, Topi
 
 use super::internal_topics::is_active;
 use super::{CLIENT_ID, Cluster, INTERNAL_TOPICS, java_brokers};
+use crate::blocking::spawn;
 use crate::topic::OFFSETS_TOPIC;
 
 const MAX_IN_FLIGHT: usize = 1000;
@@ -30,7 +31,7 @@ impl Cluster {
             return;
         }
         let (cluster, topic) = (Arc::clone(self), topic.to_owned());
-        tokio::spawn(async move {
+        spawn(async move {
             if let Err(error) = cluster.create(&topic, client).await {
                 tracing::warn!(topic, "cannot create the topic: {error:#}");
             }

@@ -17,12 +17,13 @@ use alluvium_record_format::Offset;
 use alluvium_segment::Io;
 use tokio::runtime::Builder;
 use tokio::sync::watch;
-use tokio::task::{JoinSet, block_in_place};
+use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use self::follower::Follower;
 use self::home::Home;
 use super::Cluster;
+use crate::blocking::TaskSet;
 use crate::settings::Settings;
 
 /// The time for which the copy may lack a change and still count as current.
@@ -41,7 +42,7 @@ struct Progress {
 pub(super) struct MetadataCopy {
     /// The offset at which the follower ends, once the broker shuts down.
     last: watch::Sender<Option<i64>>,
-    marking: JoinSet<()>,
+    marking: TaskSet<()>,
 }
 
 impl MetadataCopy {
@@ -56,7 +57,7 @@ impl MetadataCopy {
             manager: manager.clone(),
             dirs: manager.live_dirs().into_iter().map(|dir| (dir, Some(false))).collect(),
         };
-        let mut marking = JoinSet::new();
+        let mut marking = TaskSet::new();
         marking.spawn(markers.run(progress.subscribe(), last.subscribe()));
         let home = Home::new(settings, manager.clone());
         let follower = Follower::new(Arc::clone(cluster), home, progress, last.subscribe());

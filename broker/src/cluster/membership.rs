@@ -10,13 +10,14 @@ use anyhow::{Context, bail};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{oneshot, watch};
-use tokio::task::{JoinSet, block_in_place};
+use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use super::controller::Controller;
 use super::copy::MetadataCopy;
 use super::observer::Observer;
 use super::{Cluster, Phase, configs, disk, internal_topics, lifecycle};
+use crate::blocking::TaskSet;
 use crate::identity::random_uuid;
 use crate::security::ClientSecurity;
 use crate::settings::{ClusterSettings, Settings, is_security_key};
@@ -35,8 +36,8 @@ pub(crate) struct Membership {
     /// Runs the observer and the heartbeats on a thread that serves no request and no disk.
     control: Handle,
     _control_thread: oneshot::Sender<()>,
-    heartbeats: JoinSet<()>,
-    tasks: JoinSet<()>,
+    heartbeats: TaskSet<()>,
+    tasks: TaskSet<()>,
     copy: Option<MetadataCopy>,
 }
 
@@ -108,7 +109,7 @@ impl Membership {
             failure,
         });
         cluster.check_listeners()?;
-        let (heartbeats, tasks) = (JoinSet::new(), JoinSet::new());
+        let (heartbeats, tasks) = (TaskSet::new(), TaskSet::new());
         Ok(Self { cluster, control, _control_thread: guard, heartbeats, tasks, copy: None })
     }
 

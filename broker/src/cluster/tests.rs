@@ -139,7 +139,7 @@ fn a_reduced_replication_factor_and_a_missing_coordinator_are_reported() {
 async fn a_panic_in_a_supervised_task_fails_the_broker() {
     let failure = membership::Failure::default();
     let task = membership::supervise(failure.clone(), async { panic!("deliberate") });
-    assert!(tokio::spawn(task).await.is_err());
+    assert!(crate::blocking::spawn(task).await.is_err());
     assert!(failure.borrow().as_ref().unwrap().contains("panicked"));
 }
 

@@ -20,6 +20,7 @@ use super::load::{Replay, replicated};
 use super::partition::{Partition, now};
 use super::records::partition_for;
 use super::{Deferred, MAX_STRING_BYTES, Now, OffsetsLog, Outcome, Shard};
+use crate::blocking::spawn;
 use crate::settings::GroupSettings;
 
 /// The coordinator for the groups in the loaded partitions of `__consumer_offsets`.
@@ -76,7 +77,7 @@ impl Coordinator {
         let codec = self.limits.settings.codec;
         let reload = Arc::new(Notify::new());
         let is_outdated = Arc::clone(&reload);
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             loop {
                 // The previous shard's last append may still be running.
                 for lane in [Lane::Append, Lane::Commit] {

@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 
 use super::metadata_topic::MetadataTopic;
 use super::{Disposal, Mode, Tiering, until_stopped};
+use crate::blocking::spawn;
 use crate::error::chain;
 use crate::replicas::Partition;
 use crate::topic::{METADATA_TOPIC, REMOTE_STORAGE, is_internal};
@@ -101,7 +102,7 @@ impl Catalog for TopicCatalog {
     fn record(&self, segment: &RemoteSegment) -> Result<()> {
         let (topic, segment) = (Arc::clone(&self.topic), segment.clone());
         let write = async move { topic.record(&segment).await.map_err(failed("write to")) };
-        let task = tokio::spawn(until_stopped(&self.topic.stopping, write));
+        let task = spawn(until_stopped(&self.topic.stopping, write));
         Handle::current().block_on(task).ok().flatten().unwrap_or(Err(TieredError::Closed))
     }
 }

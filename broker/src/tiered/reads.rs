@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::{Entry, Key, Mode, Tiering, metrics};
+use crate::blocking::spawn;
 use crate::error::{ApiError, chain};
 use crate::replicas::{Client, FetchPartition, Found, Remote, diverging};
 
@@ -127,7 +128,7 @@ impl RemoteReads {
     fn start(&self, tiering: Arc<Tiering>, key: Key, query: Query) -> Pending {
         let outcome = Arc::new(Mutex::new(None));
         let (shared, finished) = (Arc::clone(&outcome), Arc::clone(&self.finished));
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let _slot = tiering.read_slots.acquire().await;
             let fetch = move |log: &TieredLog| log.fetch(query.0, query.1, query.2);
             let result = tiering.read(key, &tiering.readers, false, fetch).await;

@@ -10,6 +10,7 @@ use alluvium_segment::{Io, files};
 use alluvium_tiered::{LocalCatalog, PartitionId, Result, TieredLog};
 
 use super::{Disposal, Key, Mode, Tiering, until_stopped};
+use crate::blocking::spawn;
 use crate::topic::Topic;
 
 /// The catalog of a deleted partition, and its file.
@@ -64,7 +65,7 @@ impl Tiering {
             let disposal = Disposal::DeleteStandalone(Deletion(Arc::new(catalog), path));
             let tiering = Arc::clone(self);
             let task = async move { tiering.dispose(&name, &disposal).await };
-            tokio::spawn(until_stopped(&self.stopping, task));
+            spawn(until_stopped(&self.stopping, task));
         }
         Ok(())
     }

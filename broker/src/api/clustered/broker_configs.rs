@@ -14,11 +14,12 @@ use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use tokio::task::{JoinSet, block_in_place};
+use tokio::task::block_in_place;
 
 use super::configs::Altered;
 use crate::api::configs::check_broker;
 use crate::api::incremental_alter_configs::{DELETE, apply};
+use crate::blocking::TaskSet;
 use crate::cluster::{CallError, Cluster, java_brokers};
 use crate::error::{ApiError, code_name};
 use crate::groups::text;
@@ -141,7 +142,7 @@ async fn ask_java_brokers(
     let request = IncrementalAlterConfigsRequest::default()
         .with_validate_only(true)
         .with_resources(vec![resource]);
-    let (mut calls, mut is_confirmed) = (JoinSet::new(), false);
+    let (mut calls, mut is_confirmed) = (TaskSet::new(), false);
     for id in java_brokers(&cluster.image()).filter(|it| !it.fenced).map(|it| it.id) {
         let (cluster, request) = (Arc::clone(cluster), request.clone());
         calls.spawn(async move { (id, ask(&cluster, id, &request).await) });
