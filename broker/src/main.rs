@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use alluvium_broker::{Args, Broker, Settings};
 use alluvium_platform::seccomp::{self, OptionalCall};
@@ -35,7 +36,10 @@ fn start(args: &Args) -> anyhow::Result<()> {
     let queries = [OptionalCall::Mincore, OptionalCall::Cachestat];
     queries.into_iter().filter(|it| it.is_allowed()).for_each(OptionalCall::allow);
     raise_descriptor_limit();
-    let runtime = tokio::runtime::Runtime::new()?;
+    // If tokio has no spare thread and cannot start one, a disk wait panics. So one never exits.
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.enable_all().thread_keep_alive(Duration::MAX).build()?;
+    drop(runtime.spawn_blocking(|| ()));
     let ended = runtime.block_on(run(args));
     runtime.shutdown_background();
     ended
