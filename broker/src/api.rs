@@ -38,8 +38,8 @@ use kafka_protocol::protocol::{Encodable, Request};
 
 pub(crate) use self::fetch::handle as fetch;
 pub(crate) use self::fetch::session::Session;
-pub(crate) use self::produce::first_disk;
 pub(crate) use self::produce::pending::PendingProduce;
+pub(crate) use self::produce::predict_disks;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
 use crate::state::{BrokerState, Mode};

@@ -296,7 +296,8 @@ impl BrokerState {
         };
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
         let usage = Arc::new(Usage::new());
-        let budget = Budget::new(settings.max_in_flight_bytes).for_disks(&manager.disks());
+        let disks = manager.disks().into_iter().map(|(_, disk)| disk).collect();
+        let budget = Budget::new(settings.max_in_flight_bytes).for_disks(disks);
         Ok(Self {
             groups: Coordinator::new(settings.groups.clone()),
             permits: Permits::new(&usage),

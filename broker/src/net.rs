@@ -1,6 +1,6 @@
 //! The network layer: sockets, request framing, responses and resource limits.
 
-mod backlog;
+mod backpressure;
 mod budget;
 mod frame;
 mod listener;
@@ -10,7 +10,7 @@ mod reply;
 mod stream;
 mod tls;
 
-pub(crate) use backlog::{DiskShare, check_disks};
+pub(crate) use backpressure::UsedDisks;
 pub(crate) use budget::{Budget, Reservation};
 pub(crate) use frame::{Frame, FrameReader, Header, Timeouts};
 pub(crate) use listener::{ListenerSecurity, Offered};
@@ -42,8 +42,6 @@ pub(crate) enum Disconnect {
     SendTimeout,
     #[error("timed out waiting for request memory; see `queued.max.request.bytes`")]
     MemoryTimeout,
-    #[error("the disk of {partition} is stalled, and `queued.max.request.bytes` is nearly used up")]
-    Backlog { partition: String },
     #[error("unsupported request: API key {key}, version {version}")]
     Unsupported { key: i16, version: i16 },
     #[error("malformed request")]

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::lookup::Local;
 use crate::error::{ApiError, chain};
-use crate::net::Header;
+use crate::net::{Header, UsedDisks};
 use crate::replicas::TopicRef;
 use crate::state::BrokerState;
 use crate::topic::{is_internal, leader_epoch};
@@ -51,21 +51,30 @@ struct PartitionData {
     records: Option<Range<usize>>,
 }
 
-/// Returns the disk of the first partition, if `prefix` is the start of a Produce request.
-pub(crate) fn first_disk(state: &BrokerState, prefix: &[u8]) -> Option<Disk> {
+/// Returns the disks that a request may write to, given its start. Only its first partition is
+/// known, because the records precede the next one.
+pub(crate) fn predict_disks(state: &BrokerState, prefix: &[u8], used: &UsedDisks) -> Vec<Disk> {
+    let Some((topic, index, is_only)) = first_partition(prefix) else { return Vec::new() };
+    let first = Local::find(state, topic, index).map(|it| it.log().disk().clone());
+    let others = if is_only { &[] } else { used.predict(&state.budget) };
+    first.into_iter().chain(others.iter().cloned()).collect()
+}
+
+/// Returns the first partition of a Produce request, and whether the request has no other.
+fn first_partition(prefix: &[u8]) -> Option<(TopicRef<'_>, i32, bool)> {
     let header =
         Header::parse(prefix, super::supports).ok().filter(|it| it.key == ApiKey::Produce)?;
     let mut reader = Reader::new(prefix, header.version >= 9);
     reader.skip(header.len).ok()?;
     reader.string().ok()?; // transactional ID
     reader.skip(6).ok()?; // acks and timeout
-    reader.count().ok()?;
+    let topics = reader.count().ok()?;
     let topic = match header.version {
         13.. => TopicRef::Id(reader.uuid().ok()?),
         _ => TopicRef::Name(reader.string().ok()??),
     };
-    reader.count().ok()?;
-    Some(Local::find(state, topic, reader.i32().ok()?).ok()?.log().disk().clone())
+    let partitions = reader.count().ok()?;
+    Some((topic, reader.i32().ok()?, (topics, partitions) == (Some(1), Some(1))))
 }
 
 impl Request {

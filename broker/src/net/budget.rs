@@ -1,6 +1,5 @@
 //! Memory accounting and buffer pooling for in-flight requests.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_log_manager::Disk;
@@ -8,14 +7,13 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::backlog::{BEHIND, Backlog, DiskShare};
-
 /// Limits the total size of all large in-flight frames.
 #[derive(Debug)]
 pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
     max_bytes: usize,
-    backlogs: Vec<Backlog>,
+    /// The disks for which requests can wait while they hold memory.
+    pub(super) disks: Vec<Disk>,
     pool: Mutex<Vec<BytesMut>>,
 }
 
@@ -24,31 +22,19 @@ impl Budget {
         let max_bytes =
             usize::try_from(max_bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         let bytes = Arc::new(Semaphore::new(max_bytes));
-        Self { bytes, max_bytes, backlogs: Vec::new(), pool: Mutex::default() }
+        Self { bytes, max_bytes, disks: Vec::new(), pool: Mutex::default() }
     }
 
-    /// Divides three quarters of the budget among the backlogs of the disks.
-    pub(crate) fn for_disks(self, disks: &[(PathBuf, Disk)]) -> Self {
-        let backlog =
-            |disk: &Disk| Backlog::new(disk.clone(), self.max_bytes / 4 * 3 / disks.len());
-        Self { backlogs: disks.iter().map(|it| backlog(&it.1)).collect(), ..self }
+    pub(crate) fn for_disks(self, disks: Vec<Disk>) -> Self {
+        Self { disks, ..self }
     }
 
-    /// Waits until the backlog of `disk` has room for a request.
-    pub(super) async fn admit(&self, disk: &Disk, bytes: u32) -> Option<DiskShare> {
-        let backlog = self.backlogs.iter().find(|it| it.disk.id() == disk.id())?;
-        let share = backlog.admit(bytes).await;
-        // Oversized buffers, and requests that start on another disk, hold memory without a share.
-        let needed = backlog.max_bytes as usize + self.max_bytes / 8;
-        while self.bytes.available_permits() < needed && backlog.is_behind() {
-            tokio::time::sleep(BEHIND).await;
-        }
-        share
-    }
-
-    /// Returns whether `share` holds memory while less than an eighth of the budget is free.
-    pub(crate) fn is_short_for(&self, share: &Reservation) -> bool {
-        share.len() > 0 && self.bytes.available_permits() < self.max_bytes / 8
+    /// Grows `share` to `bytes` without waiting, unless less than half of the budget would be free.
+    pub(super) fn try_grow(&self, share: &mut Reservation, bytes: usize) -> bool {
+        let Some(missing) = share.missing(bytes) else { return true };
+        let more = Arc::clone(&self.bytes).try_acquire_many_owned(missing).ok();
+        let more = more.filter(|_| self.bytes.available_permits() >= self.max_bytes / 2);
+        more.map(|more| share.add(more)).is_some()
     }
 
     /// Returns an empty reservation.
@@ -59,7 +45,7 @@ impl Budget {
     /// Returns the initial buffer for a frame of `bytes`.
     ///
     /// A pooled buffer of similar size is reused only if its whole capacity can be charged to
-    /// `share` without waiting.
+    /// `share` while memory is plentiful.
     pub(crate) fn buffer(&self, bytes: usize, share: &mut Reservation) -> BytesMut {
         if bytes <= TINY {
             return BytesMut::with_capacity(bytes);
@@ -67,8 +53,9 @@ impl Budget {
         let most = bytes.saturating_mul(MAX_OVERSIZE_RATIO);
         let mut pool = self.pool.lock();
         let last = pool.iter().rposition(|buffer| buffer.capacity() <= most);
-        let fits = last
-            .filter(|at| pool.get(*at).is_some_and(|buffer| share.try_grow_to(buffer.capacity())));
+        let fits = last.filter(|at| {
+            pool.get(*at).is_some_and(|buffer| self.try_grow(share, buffer.capacity()))
+        });
         fits.map(|at| pool.swap_remove(at)).unwrap_or_default()
     }
 
@@ -102,13 +89,6 @@ impl Reservation {
         if let Ok(more) = more {
             self.add(more);
         }
-    }
-
-    /// Like [`Self::grow_to`], but returns `false` instead of waiting.
-    fn try_grow_to(&mut self, bytes: usize) -> bool {
-        let Some(missing) = self.missing(bytes) else { return true };
-        let more = Arc::clone(&self.bytes).try_acquire_many_owned(missing);
-        more.map(|more| self.add(more)).is_ok()
     }
 
     /// Returns the number of reserved bytes.
@@ -160,22 +140,6 @@ mod tests {
         assert!(!is_pending(&mut waiting).await);
     }
 
-    #[tokio::test]
-    async fn only_a_stalled_disk_waits_for_memory_that_no_backlog_counts() {
-        let disks = [0, 1].map(|it| (PathBuf::new(), Disk::nth(u64::MAX, it)));
-        let budget = Budget::new(1 << 20).for_disks(&disks);
-        let (release, held) = std::sync::mpsc::channel::<()>();
-        disks[0].1.spawn(alluvium_log_manager::Lane::Append, move || _ = held.recv());
-        tokio::time::sleep(BEHIND).await;
-        let mut uncounted = budget.share();
-        uncounted.grow_to(700_000).await;
-        let mut waiting = Box::pin(budget.admit(&disks[0].1, 30_000));
-        assert!(is_pending(&mut waiting).await);
-        assert!(budget.admit(&disks[1].1, 30_000).await.is_some());
-        drop(release);
-        assert!(waiting.await.is_some());
-    }
-
     #[test]
     fn small_frame_does_not_take_a_large_buffer() {
         let budget = Budget::new(8 << 20);
@@ -194,13 +158,13 @@ mod tests {
 
     #[tokio::test]
     async fn reused_buffer_is_charged_at_full_capacity() {
-        let budget = Budget::new(3 << 20);
+        let budget = Budget::new(5 << 20);
         let (mut first, mut second, mut third) = (budget.share(), budget.share(), budget.share());
         budget.recycle(BytesMut::with_capacity(HUGE));
         budget.recycle(BytesMut::with_capacity(HUGE));
         assert_eq!(budget.buffer(HUGE, &mut first).capacity(), HUGE);
         assert_eq!(budget.buffer(HUGE, &mut second).capacity(), 0, "no room for two");
-        let mut waiting = Box::pin(third.grow_to(HUGE));
+        let mut waiting = Box::pin(third.grow_to(2 * HUGE));
         assert!(is_pending(&mut waiting).await);
         drop(first);
         assert!(!is_pending(&mut waiting).await);

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
 use super::budget::{Budget, Reservation};
-use super::{Disconnect, DiskShare, budget};
+use super::{Disconnect, backpressure, budget};
 use crate::wire::Reader;
 
 /// A request frame without its length prefix.
@@ -20,8 +20,6 @@ pub(crate) struct Frame {
     pub(crate) bytes: BytesMut,
     /// The frame's reservation in the memory budget.
     pub(crate) share: Reservation,
-    /// Set for a large Produce request.
-    pub(crate) disk_share: Option<DiskShare>,
 }
 
 impl Frame {
@@ -64,8 +62,8 @@ pub(crate) struct FrameReader {
 impl FrameReader {
     /// Reads the next frame, or returns `None` if the client disconnected between frames.
     ///
-    /// Memory is reserved as bytes arrive, not from the declared length. Each chunk has a timeout,
-    /// so a slow client cannot hold memory indefinitely.
+    /// Until memory is short, it is reserved as bytes arrive, not from the declared length. Each
+    /// chunk has a timeout, so a slow client cannot hold memory indefinitely.
     pub(crate) async fn read<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -73,18 +71,18 @@ impl FrameReader {
         max_bytes: u32,
         timeouts: &Timeouts,
     ) -> Result<Option<Frame>, Disconnect> {
-        self.read_for_disk(stream, budget, max_bytes, timeouts, |_| None).await
+        self.read_for_disks(stream, budget, max_bytes, timeouts, |_| Vec::new()).await
     }
 
-    /// Like [`Self::read`], but a large frame first waits for room in the backlog of the disk that
-    /// `disk_of` finds in its first bytes.
-    pub(crate) async fn read_for_disk<S: AsyncRead + Unpin>(
+    /// Like [`Self::read`], but while memory is short, a large frame waits for the disks that
+    /// `disks_of` predicts from its first bytes.
+    pub(crate) async fn read_for_disks<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
         budget: &Budget,
         max_bytes: u32,
         timeouts: &Timeouts,
-        disk_of: impl FnOnce(&[u8]) -> Option<Disk>,
+        disks_of: impl Fn(&[u8]) -> Vec<Disk>,
     ) -> Result<Option<Frame>, Disconnect> {
         let stall = timeouts.stall;
         let Some(size) = self.read_length(stream, timeouts).await? else { return Ok(None) };
@@ -95,30 +93,25 @@ impl FrameReader {
             _ => return Err(Disconnect::FrameSize { size: i64::from(size), max: max_bytes }),
         };
         let wanted = usize::try_from(size).unwrap_or(usize::MAX);
-        let (mut prefix, mut disk_share) = (BytesMut::new(), None);
-        if wanted > budget::SMALL {
-            prefix.reserve(PREFIX_BYTES);
-            read_between(stream, &mut prefix, PREFIX_BYTES..=PREFIX_BYTES, stall).await?;
-            if let Some(disk) = disk_of(&prefix) {
-                disk_share = budget.admit(&disk, size).await;
-            }
-        }
         let mut share = budget.share();
         let mut bytes = budget.buffer(wanted, &mut share);
-        bytes.extend_from_slice(&prefix);
         let mut granted = wanted.min(budget::SMALL);
         while granted < wanted {
             bytes.reserve(granted - bytes.len());
             read_between(stream, &mut bytes, granted..=granted, stall).await?;
             granted = wanted.min(granted.saturating_mul(2).max(budget::SMALL_STEP));
-            let more = timeout(stall, share.grow_to(granted));
-            more.await.map_err(|_elapsed| Disconnect::MemoryTimeout)?;
+            if !budget.try_grow(&mut share, granted) {
+                let disks = disks_of(&bytes);
+                Box::pin(backpressure::reserve(budget, (&mut share, wanted), &disks, stall))
+                    .await?;
+                granted = wanted;
+            }
         }
         let with_next = wanted.saturating_add(LENGTH_LEN);
         bytes.reserve(with_next - bytes.len());
         read_between(stream, &mut bytes, wanted..=with_next, stall).await?;
         self.take_ahead(&mut bytes, wanted);
-        Ok(Some(Frame { bytes, share, disk_share }))
+        Ok(Some(Frame { bytes, share }))
     }
 
     /// Waits until the next frame begins. This method is cancel safe.
@@ -205,8 +198,6 @@ async fn read_between<S: AsyncRead + Unpin>(
 }
 
 const LENGTH_LEN: usize = 4;
-/// The start of a frame that is searched for its first partition.
-const PREFIX_BYTES: usize = 4 << 10;
 /// Bytes that must arrive within one stall timeout.
 const CHUNK_BYTES: usize = 1 << 20;
 

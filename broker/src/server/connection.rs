@@ -1,5 +1,6 @@
 //! The connection loop, which handles and answers requests in order.
 
+use std::mem::take;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,12 +90,13 @@ async fn serve_requests(
         }
         // Release only after sending, to apply backpressure to clients that do not read responses.
         drop(held.take());
-        let disk = |prefix: &[u8]| api::first_disk(state, prefix);
+        let used = take(&mut pipeline.disks);
+        let disks = |prefix: &[u8]| api::predict_disks(state, prefix, &used);
         let shared = SharedStream(Mutex::new(&mut *stream));
         let read = async {
             let (stream, budget) = (&mut &shared, &state.budget);
             tokio::select! {
-                next = reader.read_for_disk(stream, budget, max_bytes, &timeouts, disk) => next,
+                next = reader.read_for_disks(stream, budget, max_bytes, &timeouts, disks) => next,
                 _ = stop.wait_for(|stopping| *stopping) => Ok(None),
             }
         };
@@ -106,8 +108,8 @@ async fn serve_requests(
             }
             Ok(())
         };
-        let next = before_waiting(read, respond).await?;
-        let Some(frame) = next else { break };
+        let Some(frame) = before_waiting(read, respond).await? else { break };
+        pipeline.disks = used;
         let header = Header::parse(&frame.bytes, api::supports)?;
         while header.key != ApiKey::Produce && !pipeline.is_empty() {
             let quota = state.replicas().map(|it| it.limits.admit_frame(frame.share.len()));
@@ -162,7 +164,8 @@ async fn dispatch(
         Mode::Cluster { cluster, .. } if cluster.has_failed() => Err(Disconnect::Stopping),
         mode if header.key == ApiKey::Produce => {
             observe::requested(header.key);
-            let pending = PendingProduce::start(state, &peer.access, header, &mut frame).await?;
+            let (access, disks) = (&peer.access, &mut pipeline.disks);
+            let pending = PendingProduce::start(state, access, header, &mut frame, disks).await?;
             state.budget.recycle(frame.bytes);
             pipeline.push(pending);
             // A cluster member charges the request to its waiting quota instead.

@@ -12,7 +12,7 @@ use futures_util::future::poll_immediate;
 
 use crate::api::PendingProduce;
 use crate::cluster::java_brokers;
-use crate::net::{Disconnect, Reply};
+use crate::net::{Disconnect, Reply, UsedDisks};
 use crate::state::BrokerState;
 
 /// Waiting requests per connection. An idempotent producer sends at most five per partition.
@@ -27,6 +27,7 @@ pub(super) struct Pipeline {
     requests: VecDeque<PendingProduce>,
     /// The time of the oldest append that awaits a sync.
     unsynced_since: Option<Instant>,
+    pub(super) disks: UsedDisks,
 }
 
 impl Pipeline {

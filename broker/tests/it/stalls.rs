@@ -123,14 +123,22 @@ fn a_backlog_leaves_request_memory_for_other_disks() {
 }
 
 #[test]
-fn a_request_for_both_disks_cannot_keep_the_last_memory() {
-    if delegate("stalls::a_request_for_both_disks_cannot_keep_the_last_memory") {
+fn requests_for_both_disks_wait_in_their_sockets_and_none_is_dropped() {
+    if delegate("stalls::requests_for_both_disks_wait_in_their_sockets_and_none_is_dropped") {
         return;
     }
     let (dirs, broker, mut client) = start();
-    let (_stall, value) = (dirs.stall("t-0"), "v".repeat(500_000));
-    let mut both = broker.client();
-    both.send(9, &to_both(["good", "t"], &value));
-    assert!(both.is_closed());
-    assert_eq!(client.append("good", &[&value]), 0);
+    client.create("a", 1);
+    client.create("other", 1);
+    let (stall, value) = (dirs.stall("t-0"), "v".repeat(40_000));
+    let request = to_both(["other", "t"], &value).with_acks(0);
+    // The clients leave before the broker has read their requests.
+    for _ in 0..100 {
+        broker.client().send(9, &request);
+    }
+    for offset in 0..50 {
+        assert_eq!(client.append("good", &[&value]), offset);
+    }
+    drop(stall);
+    eventually(|| ["other", "t"].iter().all(|it| client.fetch(it, 0).high_watermark == 100));
 }

@@ -13,7 +13,7 @@ use super::sync::Unsynced;
 use super::{Failure, Request, accepted, append_sole};
 use crate::api::lookup::{Local, by_disk};
 use crate::error::ApiError;
-use crate::net::{DiskShare, Frame};
+use crate::net::Frame;
 use crate::replicas::{Commit, TopicRef};
 use crate::state::BrokerState;
 
@@ -29,8 +29,6 @@ struct Append {
     guard: Option<VerificationGuard>,
     /// Whether the batch would overtake a rejected one.
     is_early: bool,
-    /// Held by the disk's last append, so that another disk cannot delay its release.
-    share: Option<DiskShare>,
 }
 
 /// Runs the writes and returns their outcomes in order. Leaves the frame's buffer empty.
@@ -55,13 +53,8 @@ pub(super) async fn all(
             first_batches.push((at, *batch));
         }
         let Write { index, guard, .. } = *write;
-        let append = Append { index, records, acks, guard, is_early, share: None };
+        let append = Append { index, records, acks, guard, is_early };
         appends.push(write.target.clone().map(|local| (local, append)).map_err(Failure::from));
-    }
-    if let Some(share) = frame.disk_share.take()
-        && let Some(last) = appends.iter_mut().flatten().rfind(|it| share.is_of(it.0.log().disk()))
-    {
-        last.1.share = Some(share);
     }
     let mut outcomes = by_disk(state, appends, |_| Lane::Append, one).await;
     // Every part has been dropped, so this regains the buffer without allocating.

@@ -22,7 +22,7 @@ use crate::api::leader_hints::LeaderHints;
 use crate::api::lookup::{Local, admit_wait};
 use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
-use crate::net::{Disconnect, Frame, Header, ReplyBuilder, check_disks};
+use crate::net::{Disconnect, Frame, Header, ReplyBuilder, UsedDisks};
 use crate::replicas::{Commit, Share};
 use crate::state::BrokerState;
 
@@ -66,16 +66,14 @@ impl PendingProduce {
         access: &Access<'_>,
         header: &Header,
         frame: &mut Frame,
+        used: &mut UsedDisks,
     ) -> Result<Option<Self>, Disconnect> {
         let request = Request::read(header, &frame.bytes)?;
         if let Some(replicas) = state.replicas() {
             replicas.await_leadership(request.topics.iter().flat_map(TopicData::keys)).await;
         }
         let mut writes = plan(state, access, header, &request, &frame.bytes);
-        if state.budget.is_short_for(&frame.share) {
-            let logs: Vec<_> = writes.iter().filter_map(Write::log).collect();
-            Box::pin(check_disks(logs)).await?;
-        }
+        used.replace(writes.iter().filter_map(Write::log).map(Log::disk));
         if let Some(replicas) = state.replicas() {
             verify::transaction(state, replicas, header, &request, &frame.bytes, &mut writes).await;
         }
