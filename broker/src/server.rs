@@ -2,6 +2,7 @@
 
 mod admission;
 mod connection;
+mod departure;
 mod login;
 mod pipeline;
 mod reload;
@@ -19,6 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 pub(crate) use self::admission::Admission;
+use self::admission::Slot;
 use self::connection::serve;
 use self::login::Login;
 pub(crate) use self::reload::reload_stores;
@@ -87,14 +89,14 @@ async fn accept(
             (Arc::clone(&state), Arc::clone(&security), stopping.clone());
         connections.spawn(async move {
             let open = Open::count();
-            match run_connection(state, &security, (socket, peer), stopping).await {
+            match run_connection(state, &security, (socket, peer, slot), stopping).await {
                 Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
                 Err(reason) => {
                     let error = &reason as &dyn std::error::Error;
                     tracing::info!(%peer, error, "disconnected");
                 }
             }
-            drop((open, slot));
+            drop(open);
         });
     }
     drop(listener);
@@ -119,7 +121,7 @@ async fn drain_connections(mut connections: TaskSet<()>, limit: Duration) {
 async fn run_connection(
     state: Arc<BrokerState>,
     security: &ListenerSecurity,
-    (socket, peer): (TcpStream, SocketAddr),
+    (socket, peer, slot): (TcpStream, SocketAddr, Slot),
     mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     socket.set_nodelay(true).map_err(|source| Disconnect::Socket { source })?;
@@ -131,7 +133,7 @@ async fn run_connection(
         _ = stopping.wait_for(|stopping| *stopping) => return Ok(()),
     };
     let login = Login::new(Requester::user(&user, peer.ip()));
-    serve(state, (login, &security.mechanisms), stream, stopping).await
+    serve(state, (login, &security.mechanisms), stream, slot, stopping).await
 }
 
 /// Length of the accept queue.

@@ -42,6 +42,7 @@ pub(crate) struct Admission {
 }
 
 /// An admitted connection, which counts until this is dropped.
+#[derive(Debug)]
 pub(super) struct Slot(Arc<Mutex<Counts>>, [Scope; 3]);
 
 impl Admission {

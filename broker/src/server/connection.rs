@@ -11,11 +11,13 @@ use kafka_protocol::messages::ApiKey;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
+use super::admission::Slot;
+use super::departure::watching;
 use super::login::Login;
 use super::pipeline::Pipeline;
 use super::shared_stream::SharedStream;
 use crate::access::Access;
-use crate::api::{PendingProduce, Session, replicated};
+use crate::api::{Session, replicated};
 use crate::net::{
     Disconnect, Frame, FrameReader, Header, Offered, Peer, Readers, Reply, Reservation, Stream,
     Timeouts,
@@ -32,11 +34,12 @@ pub(super) async fn serve(
     state: Arc<BrokerState>,
     (mut login, mechanisms): (Login, &[Offered]),
     mut stream: Stream,
+    slot: Slot,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
     let local = crate::net::canonical(local);
-    let (mut reader, mut pipeline) = (FrameReader::default(), Pipeline::default());
+    let (mut reader, mut pipeline) = (FrameReader::default(), Pipeline::new(slot));
     let served = async {
         if !mechanisms.is_empty() {
             let link = (&mut stream, &mut reader);
@@ -50,7 +53,7 @@ pub(super) async fn serve(
     };
     let result = served.await;
     // The request for which a sync was put off has failed, or the broker is stopping.
-    if pipeline.sync(&state).await
+    if pipeline.sync(&state, &stream).await
         && let Ok(reply) = pipeline.take_settled(&state, local).await
     {
         send(&mut stream, &mut SocketSender::new(), reply, CLOSE_TIMEOUT).await.ok();
@@ -76,7 +79,7 @@ async fn serve_requests(
     loop {
         let puts_off_sync = pipeline.may_put_off_sync(state) && reader.has_begun(stream).await;
         while !puts_off_sync && !pipeline.is_empty() {
-            pipeline.sync(state).await;
+            pipeline.sync(state, stream).await;
             tokio::select! {
                 biased;
                 () = pipeline.settle_first() => {}
@@ -102,9 +105,10 @@ async fn serve_requests(
         };
         // A sync is put off only for a request that has arrived whole.
         let respond = async {
-            if pipeline.sync(state).await {
+            let mut stream = shared.0.lock().await;
+            if pipeline.sync(state, &stream).await {
                 let reply = pipeline.take_settled(state, local).await?;
-                send(*shared.0.lock().await, &mut sender, reply, stall).await?;
+                send(&mut stream, &mut sender, reply, stall).await?;
             }
             Ok(())
         };
@@ -114,7 +118,7 @@ async fn serve_requests(
         while header.key != ApiKey::Produce && !pipeline.is_empty() {
             let quota = state.replicas().map(|it| it.limits.admit_frame(frame.share.len()));
             let _share = quota.map(|it| it.ok_or(Disconnect::MemoryTimeout)).transpose()?;
-            pipeline.sync(state).await;
+            pipeline.sync(state, stream).await;
             tokio::select! {
                 biased;
                 () = pipeline.settle_first() => {}
@@ -164,10 +168,8 @@ async fn dispatch(
         Mode::Cluster { cluster, .. } if cluster.has_failed() => Err(Disconnect::Stopping),
         mode if header.key == ApiKey::Produce => {
             observe::requested(header.key);
-            let (access, disks) = (&peer.access, &mut pipeline.disks);
-            let pending = PendingProduce::start(state, access, header, &mut frame, disks).await?;
+            pipeline.append(state, peer, header, &mut frame).await?;
             state.budget.recycle(frame.bytes);
-            pipeline.push(pending);
             // A cluster member charges the request to its waiting quota instead.
             Ok((None, matches!(mode, Mode::Standalone(_)).then_some(frame.share)))
         }
@@ -177,10 +179,12 @@ async fn dispatch(
             Ok((Some(reply), share))
         }
         Mode::Cluster { replicas, .. } if replicated::handles(header.key) => {
-            Ok((Some(replicated::handle(state, replicas, peer, header, frame).await?), None))
+            let handled = replicated::handle(state, replicas, peer, header, frame);
+            Ok((Some(watching(peer.stream, &mut pipeline.slot, handled).await?), None))
         }
         _ => {
-            let reply = api::handle(state, peer, header, &mut frame.bytes).await?;
+            let handled = api::handle(state, peer, header, &mut frame.bytes);
+            let reply = watching(peer.stream, &mut pipeline.slot, handled).await?;
             state.budget.recycle(frame.bytes);
             Ok((Some(reply), Some(frame.share)))
         }

@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 use alluvium_zerocopy_net::Response;
 use futures_util::future::poll_immediate;
 
+use super::admission::Slot;
+use super::departure::watching;
 use crate::api::PendingProduce;
 use crate::cluster::java_brokers;
-use crate::net::{Disconnect, Reply, UsedDisks};
+use crate::net::{Disconnect, Frame, Header, Peer, Reply, Stream, UsedDisks};
 use crate::state::BrokerState;
 
 /// Waiting requests per connection. An idempotent producer sends at most five per partition.
@@ -22,20 +24,37 @@ const MAX_SYNC_DELAY: Duration = Duration::from_millis(10);
 /// The [weight](PendingProduce::weight) of the requests from which a sync is not put off.
 const MAX_UNSYNCED_WEIGHT: usize = 2000;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pipeline {
     requests: VecDeque<PendingProduce>,
     /// The time of the oldest append that awaits a sync.
     unsynced_since: Option<Instant>,
     pub(super) disks: UsedDisks,
+    /// `None` once the client has left.
+    pub(super) slot: Option<Slot>,
 }
 
 impl Pipeline {
-    pub(super) fn push(&mut self, request: Option<PendingProduce>) {
+    pub(super) fn new(slot: Slot) -> Self {
+        let (requests, disks) = Default::default();
+        Self { requests, unsynced_since: None, disks, slot: Some(slot) }
+    }
+
+    /// Appends the records of a request, and queues it for its response.
+    pub(super) async fn append(
+        &mut self,
+        state: &BrokerState,
+        peer: &Peer<'_>,
+        header: &Header,
+        frame: &mut Frame,
+    ) -> Result<(), Disconnect> {
+        let started = PendingProduce::start(state, &peer.access, header, frame, &mut self.disks);
+        let request = watching(peer.stream, &mut self.slot, started).await?;
         if request.as_ref().is_some_and(PendingProduce::awaits_sync) {
             self.unsynced_since.get_or_insert_with(Instant::now);
         }
         self.requests.extend(request);
+        Ok(())
     }
 
     /// Returns whether a sync is due, and may first wait for the append of another request.
@@ -46,10 +65,11 @@ impl Pipeline {
     }
 
     /// Runs the syncs that are due, and returns whether there were any.
-    pub(super) async fn sync(&mut self, state: &BrokerState) -> bool {
+    pub(super) async fn sync(&mut self, state: &BrokerState, stream: &Stream) -> bool {
         let is_due = self.unsynced_since.take().is_some();
         if is_due {
-            PendingProduce::sync_all(state, self.requests.make_contiguous()).await;
+            let synced = PendingProduce::sync_all(state, self.requests.make_contiguous());
+            watching(stream, &mut self.slot, synced).await;
         }
         is_due
     }

@@ -2,13 +2,15 @@
 //!
 //! A process shares its disks, so each test runs in its own.
 
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::{Sender, channel};
 
 use alluvium_log_manager::{Disk, Lane};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
-    FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest, ProduceRequest,
+    ApiVersionsRequest, FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest,
+    ProduceRequest,
 };
 use tempfile::TempDir;
 use testkit::child::delegate;
@@ -141,4 +143,35 @@ fn requests_for_both_disks_wait_in_their_sockets_and_none_is_dropped() {
     }
     drop(stall);
     eventually(|| ["other", "t"].iter().all(|it| client.fetch(it, 0).high_watermark == 100));
+}
+
+#[test]
+fn a_client_that_leaves_a_stalled_disk_frees_its_connection() {
+    if delegate("stalls::a_client_that_leaves_a_stalled_disk_frees_its_connection") {
+        return;
+    }
+    let dirs = Dirs::new();
+    let broker = TestBroker::start_with(dirs.list().as_ref(), |it| it.max_connections = 2);
+    let mut client = broker.client();
+    client.create("t", 1);
+    let stall = dirs.stall("t-0");
+    let request = produce("t", 1, batch(&["a"])).with_acks(0);
+    for _ in 0..3 {
+        let mut admitted = None;
+        eventually(|| {
+            let mut producer = broker.client();
+            let probe = producer.frame(0, &ApiVersionsRequest::default());
+            let is_served = producer.socket.write_all(&probe).is_ok()
+                && producer.socket.peek(&mut [0]).is_ok_and(|len| len > 0);
+            admitted = is_served.then_some(producer);
+            is_served
+        });
+        let mut producer = admitted.unwrap();
+        producer.receive_frame();
+        // The second request stays unread.
+        producer.send(9, &request);
+        producer.send(9, &request);
+    }
+    drop(stall);
+    eventually(|| client.fetch("t", 0).high_watermark == 6);
 }
