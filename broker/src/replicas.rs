@@ -31,6 +31,7 @@ use tokio::sync::{Notify, watch};
 
 pub(crate) use self::changes::Changes;
 pub(crate) use self::commit::Commit;
+use self::fetcher::Source;
 use self::isr::Proposals;
 use self::limits::Limits;
 pub(crate) use self::limits::Share;
@@ -167,13 +168,13 @@ impl Replicas {
                 .max_lag(self.settings.max_lag);
             let state = PartitionState::from(&hosted.state);
             let is_in_sync = hosted.state.isr.contains(&node_id);
+            let before = Source::of(partition);
             partition.set_throttled(&Sides::listed(image, &hosted.partition, node_id), is_in_sync);
-            let before = partition.followed();
             partition.apply(&state, config);
-            let after = partition.followed();
+            let after = Source::of(partition);
             if before != after {
-                let leaders = before.into_iter().chain(after);
-                moved.extend(leaders.map(|(leader, _)| (leader, Arc::clone(partition))));
+                let sources = before.into_iter().chain(after);
+                moved.extend(sources.map(|(source, _)| (source.leader, Arc::clone(partition))));
             }
         }
         let mut fetchers = self.fetchers.lock();

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::response::{Owned, Response};
 use self::router::Activity;
-pub(super) use self::router::run;
+pub(super) use self::router::{Source, run};
 use self::session::Session;
 use super::partition::Key;
 use super::throttle::Quota;
@@ -41,13 +41,13 @@ type Applied = Result<FetchOutcome, ReplicationError>;
 /// Fetches the partitions that `updates` delivers, until that channel closes.
 async fn replicate(
     replicas: Arc<Replicas>,
-    leader: i32,
+    source: Source,
     activity: Activity,
     updates: UnboundedReceiver<Arc<Partition>>,
 ) {
     let Replicas { cluster, manager, tiering, quotas, .. } = &*replicas;
     let settings = replicas.settings;
-    let session = Session::new(leader, settings);
+    let (leader, session) = (source.leader, Session::new(source, settings));
     let mut fetcher = Fetcher {
         cluster,
         quota: &quotas.follower,
@@ -197,7 +197,7 @@ impl Fetcher<'_> {
                 body = &mut response => return Ok(Some(body?)),
                 Some(partition) = self.updates.recv() => partition,
             };
-            let is_new = partition.followed().is_some_and(|(leader, _)| leader == self.leader);
+            let is_new = self.session.source.serves(&partition);
             self.received.push(partition);
             // The new partition's producers wait for this follower's first fetch.
             if is_new && self.is_idle {

@@ -11,6 +11,7 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use tokio::time::Instant;
 
+use super::Source;
 use crate::cluster::wire_id;
 use crate::replicas::partition::Key;
 use crate::replicas::throttle::Quota;
@@ -19,7 +20,7 @@ use crate::replicas::{Partition, ReplicaSettings, next_session_epoch};
 /// The partitions that follow one leader.
 #[doc(alias = "FetchSessionHandler")]
 pub(super) struct Session {
-    leader: i32,
+    pub(super) source: Source,
     settings: ReplicaSettings,
     id: i32,
     /// 0 if the next request is a full fetch.
@@ -55,10 +56,10 @@ impl Entry {
 }
 
 impl Session {
-    pub(super) fn new(leader: i32, settings: ReplicaSettings) -> Self {
+    pub(super) fn new(source: Source, settings: ReplicaSettings) -> Self {
         let (entries, changed, forgotten, delayed) = Default::default();
         Self {
-            leader,
+            source,
             settings,
             id: 0,
             epoch: 0,
@@ -74,7 +75,7 @@ impl Session {
     pub(super) fn update(&mut self, partition: Arc<Partition>) {
         let key = partition.key();
         self.remove(key);
-        if partition.followed().is_some_and(|(leader, _)| leader == self.leader) {
+        if self.source.serves(&partition) {
             self.entries.insert(
                 key,
                 Entry {
@@ -193,7 +194,7 @@ impl Session {
     fn position_to_send(&mut self, key: Key) -> Option<FetchPartition> {
         let entry = self.entries.get_mut(&key).filter(|entry| entry.retry_at.is_none())?;
         let next = entry.partition.replica.next_fetch();
-        let Some((_, position)) = next.filter(|(leader, _)| *leader == self.leader) else {
+        let Some((_, position)) = next.filter(|(leader, _)| *leader == self.source.leader) else {
             self.remove(key);
             return None;
         };

@@ -5,7 +5,7 @@ use kafka_protocol::messages::ProduceRequest;
 use testkit::child::delegate;
 use testkit::eventually;
 
-use super::fixture::{FOREVER_MS, Fixture, at, replicate, write};
+use super::fixture::{FOREVER_MS, Fixture, at, change, replicate, write};
 use super::follower::{positions, record, respond};
 use super::sessions::{listed, next};
 use crate::client::{batch, produce};
@@ -44,6 +44,31 @@ fn a_follower_keeps_fetching_for_its_other_disk() {
     }
     drop(stall);
     assert_eq!(positions(stalled).1, [(0, 1)]);
+}
+
+#[test]
+fn a_replica_that_catches_up_has_its_own_connection_until_it_is_in_sync() {
+    let (_dirs, cluster) = start(&[2, 1]);
+    let mut in_sync = cluster.accept();
+    while positions(&mut in_sync).1.len() < 2 {
+        in_sync = cluster.accept();
+    }
+    cluster.quorum.commit([change().with("Isr", vec![2])]);
+    // The leader does not answer this fetch, as if its disk had stalled.
+    let mut catching_up = cluster.accept();
+    assert_eq!(positions(&mut catching_up).1, [(0, 0)]);
+    let mut offset = 0;
+    let mut advance = || {
+        respond(&mut in_sync, vec![record(offset).with_partition_index(1)]);
+        offset += 1;
+        let asked = positions(&mut in_sync).1;
+        assert!(asked.contains(&(1, offset)), "{asked:?}");
+        asked.contains(&(0, 0))
+    };
+    assert_eq!([advance(), advance(), advance()], [false; 3]);
+
+    cluster.quorum.commit([change().with("Isr", vec![2, 1])]);
+    eventually(advance);
 }
 
 #[test]

@@ -57,14 +57,25 @@ fn a_follower_delays_only_its_throttled_partitions_until_the_rate_is_lifted() {
     let lagging = |index| Message::partition(ID, index, &[2, 1]).with("Isr", vec![2]);
     let partitions = [lagging(0), lagging(1), Message::partition(ID, 2, &[2, 1])];
     cluster.quorum.commit(throttle("follower", "0:1,2:1").into_iter().chain(partitions));
-    let leader = &mut cluster.accept();
-    let mut counts = [0; 3];
+    // The in-sync replica has its own connection. A fetcher reconnects if it gains a partition.
+    let (mut leaders, mut counts) = ([None, None], [0; 3]);
+    while leaders.iter().any(Option::is_none) {
+        let mut leader = cluster.accept();
+        let asked = positions(&mut leader).1;
+        let is_in_sync = asked.contains(&(2, 0));
+        if is_in_sync || asked.contains(&(1, 0)) {
+            leaders[usize::from(is_in_sync)] = Some((leader, asked));
+        }
+    }
     let mut serve = |counts: &mut [i64; 3]| {
-        let asked = positions(leader).1.into_iter().map(|(index, offset)| {
-            counts[usize::try_from(index).unwrap()] = offset + 1;
-            record(offset).with_partition_index(index).with_high_watermark(1000)
-        });
-        respond(leader, asked.collect());
+        for (leader, asked) in leaders.iter_mut().flatten() {
+            let served = asked.iter().map(|&(index, offset)| {
+                counts[usize::try_from(index).unwrap()] = offset + 1;
+                record(offset).with_partition_index(index).with_high_watermark(1000)
+            });
+            respond(leader, served.collect());
+            *asked = positions(leader).1;
+        }
     };
     while counts[1] < 20 || counts[2] < 20 {
         serve(&mut counts);
