@@ -76,7 +76,7 @@ mod tests {
             spawn(async move {
                 let mut others = TaskSet::new();
                 others.spawn(async move { release.send(()) });
-                blocking::run(|| held.recv_timeout(Duration::from_secs(60)))
+                blocking::run(|| held.recv_timeout(Duration::from_mins(1)))
             })
             .await
         });

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures_util::future::poll_immediate;
-use tokio::io::Interest;
+use tokio::io::{Interest, Ready};
 use tokio::time::sleep;
 
 use super::admission::Slot;
@@ -26,7 +26,7 @@ pub(super) async fn watching<T>(
         while slot.is_some() {
             sleep(CHECK_INTERVAL).await;
             let ready = poll_immediate(stream.socket().ready(Interest::READABLE)).await;
-            slot.take_if(|_| ready.is_some_and(|it| it.is_ok_and(|it| it.is_read_closed())));
+            slot.take_if(|_| ready.is_some_and(|it| it.is_ok_and(Ready::is_read_closed)));
         }
         std::future::pending().await
     };
