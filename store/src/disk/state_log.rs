@@ -112,9 +112,16 @@ impl StateLog {
         self.table.upgradable_read()
     }
 
-    /// Returns a number without waiting for a running write, as async callers must.
+    /// Reads the table without waiting for a running write, as async callers must.
+    ///
+    /// `read` must not block, because the end of a write waits for it.
+    pub(crate) fn peek<T>(&self, read: impl FnOnce(&Entries) -> T) -> T {
+        read(&self.table.read_recursive())
+    }
+
+    /// Returns a number, like [`peek`](Self::peek).
     pub(crate) fn peek_number(&self, key: &str) -> Option<u64> {
-        self.table.read_recursive().number(key)
+        self.peek(|entries| entries.number(key))
     }
 
     /// Returns whether the log exists. Its creation holds the table while it waits for the manager.

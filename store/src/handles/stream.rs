@@ -72,9 +72,9 @@ impl Reader {
         store.as_deref().map(Target::of).unwrap_or_default()
     }
 
-    fn read(&mut self, read_tail: fn(&mut Tail) -> Poll<Item>) -> Poll<Item> {
+    fn read(&mut self) -> Poll<Item> {
         match self {
-            Self::Tail(tail) => read_tail(tail),
+            Self::Tail(tail) => tail.read_or_pause(),
             Self::Records(records) => Poll::Ready(records.next()),
         }
     }
@@ -114,11 +114,13 @@ impl Stream for RecordStream {
     type Item = Result<StoredRecord>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Item> {
-        if let Some(reader) = &mut self.idle
-            && reader.cursor().is_ready()
-            && let Poll::Ready(item) = reader.read(Tail::read)
-        {
-            return Poll::Ready(item);
+        if let Some(cursor) = self.idle.as_mut().map(Reader::cursor) {
+            if cursor.is_finished() {
+                return Poll::Ready(None);
+            }
+            if let Some(record) = cursor.next_buffered() {
+                return Poll::Ready(Some(Ok(record)));
+            }
         }
         if let Some(reader) = self.idle.take() {
             self.fetch = Some(Box::pin(fetch(reader)));
@@ -143,15 +145,58 @@ async fn fetch(mut reader: Reader) -> Result<(Reader, Item)> {
     loop {
         let changed = reader.cursor().source.raw().map(|log| log.changed(log.version()));
         let polled;
-        (polled, reader) = unblock(reader.store(), OnDrop::Cancel, move || {
-            (reader.read(Tail::read_or_pause), reader)
-        })
-        .await?;
+        (polled, reader) =
+            unblock(reader.store(), OnDrop::Cancel, move || (reader.read(), reader)).await?;
         if let Poll::Ready(item) = polled {
             return Ok((reader, item));
         }
         if let Some(changed) = changed {
             changed.await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+
+    use super::*;
+    use crate::handles::store::Store;
+    use crate::values::record::Record;
+
+    /// Opens and polls a consumer's stream on another thread, while this one holds `stall`.
+    fn opens_during<G>(log: &Log, stall: impl FnOnce() -> G) {
+        log.append([Record::unkeyed("done"), Record::unkeyed("job")]).unwrap();
+        let worker = log.consumer("worker").unwrap();
+        worker.ack(0).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let (polled, was_polled) = mpsc::channel();
+        let stalled = stall();
+        let reader = thread::spawn(move || {
+            let mut stream = worker.stream();
+            runtime.block_on(poll_fn(|context| {
+                let item = Pin::new(&mut stream).poll_next(context);
+                polled.send(()).unwrap();
+                item
+            }))
+        });
+        testkit::eventually(|| was_polled.try_recv().is_ok());
+        drop(stalled);
+        assert_eq!(reader.join().unwrap().unwrap().unwrap().offset, 1);
+    }
+
+    #[test]
+    fn a_consumer_stream_does_not_wait_for_a_write_of_the_state_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Store::open(&dir).unwrap().log("jobs").unwrap();
+        opens_during(&log, || log.engine.disk.state.entries());
+    }
+
+    #[test]
+    fn a_consumer_stream_does_not_wait_for_the_markers_of_an_atomic_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Store::open(&dir).unwrap().log("jobs").unwrap();
+        opens_during(&log, || log.open.visibility.begin_publishing());
     }
 }

@@ -133,14 +133,17 @@ impl Subscription {
         }
     }
 
-    /// Returns a cursor that also returns later appends.
+    /// Returns a cursor that also returns later appends. Waits for no write, because
+    /// `Consumer::stream` calls this on a runtime thread.
     pub(crate) fn follow(&self) -> Cursor {
-        let (stored, position) = self.positions();
+        // An atomic write moves all its positions at once, before its records appear. The cursor's
+        // first read waits for those records.
+        let (stored, position) = self.log.disk.state.peek(|entries| self.positions_in(entries));
         self.deliver(self.log.follow(position), stored)
     }
 
     fn deliver(&self, cursor: Cursor, stored: u64) -> Cursor {
-        let missed = self.log.disk.state.entries().number(&key::missed_delete(&self.key));
+        let missed = self.log.disk.state.peek_number(&key::missed_delete(&self.key));
         let missed = missed.map(|offset| {
             let (name, log) = (name_in(&self.key), self.log.name());
             let message = format!(
@@ -195,10 +198,13 @@ impl Subscription {
     /// Returns the stored position, and the position after any deleted offsets without a record.
     fn positions(&self) -> (u64, u64) {
         self.log.visibility.await_atomic_write();
-        let entries = self.log.disk.state.entries();
+        self.positions_in(&self.log.disk.state.entries())
+    }
+
+    fn positions_in(&self, entries: &Entries) -> (u64, u64) {
         let start = start_offset(&self.log.raw);
         let stored = entries.number(&self.key).unwrap_or(start);
-        (stored, skip(&entries, self.log.name(), stored, start))
+        (stored, skip(entries, self.log.name(), stored, start))
     }
 }
 

@@ -141,13 +141,7 @@ impl Cursor {
                     Err(error) => error,
                 },
                 _ if self.is_overtaken() => self.overtaken(),
-                Some(Ok(record)) => {
-                    let record = StoredRecord::new(record);
-                    self.next = Some(record.offset + 1);
-                    self.hold.iter().for_each(|it| it.advance(record.offset + 1));
-                    self.delivered.iter_mut().for_each(|it| it.note(self.epoch, record.offset));
-                    return Some(Ok(record));
-                }
+                Some(Ok(record)) => return Some(Ok(self.pass(StoredRecord::new(record)))),
                 Some(Err(error)) if error.kind() == ErrorKind::OutOfRange && self.resume() => {
                     continue;
                 }
@@ -157,6 +151,26 @@ impl Cursor {
             return Some(Err(self.fail(error)));
         }
         None
+    }
+
+    /// Returns the next record if it is in memory and still valid. Never waits, whereas
+    /// [`next`](Self::next) waits for a truncation that begins after [`is_ready`](Self::is_ready).
+    #[cfg(feature = "tokio")]
+    pub(crate) fn next_buffered(&mut self) -> Option<StoredRecord> {
+        if self.is_finished || self.is_outdated() || self.is_overtaken() {
+            return None;
+        }
+        let record = self.records.as_mut().filter(|it| it.buffered() > 0)?.next()?.ok()?;
+        Some(self.pass(StoredRecord::new(record)))
+    }
+
+    /// Moves the cursor past a record that it returns.
+    #[inline]
+    fn pass(&mut self, record: StoredRecord) -> StoredRecord {
+        self.next = Some(record.offset + 1);
+        self.hold.iter().for_each(|it| it.advance(record.offset + 1));
+        self.delivered.iter_mut().for_each(|it| it.note(self.epoch, record.offset));
+        record
     }
 
     /// Passes the records to `visit` without copying them, until it breaks.
