@@ -1,4 +1,6 @@
-//! Block allocation, writeback, locks and file system queries.
+//! Opening, block allocation, writeback, locks and file system queries.
+
+mod open;
 
 use std::fs::File;
 use std::io;
@@ -6,6 +8,7 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+pub use self::open::{OpenMode, open_without_atime};
 use crate::file_system::FileSystem;
 pub use crate::sys::lock_owner;
 use crate::{return_on_linux, sys};
@@ -122,7 +125,7 @@ pub fn write_back(file: &File, position: u64, len: u64) -> io::Result<()> {
     return_on_linux!(if FileSystem::of(file) == FileSystem::Overlay {
         // The overlay's own inode has no pages. A mapping reaches those of the real file, but
         // `msync` ignores the mapping of a read-only descriptor.
-        let writable = File::options().read(true).write(true).open(path_of(file))?;
+        let writable = open_without_atime(path_of(file).as_ref(), OpenMode::ReadWrite, 0)?;
         let end = if len == 0 { u64::MAX } else { position.saturating_add(len) };
         let start = position - position % crate::cache::page_bytes();
         sys::msync(&writable, start..end.min(file.metadata()?.len()))

@@ -13,14 +13,14 @@ mod durable;
 mod hook;
 
 use std::fmt;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_platform::blocking;
 use alluvium_platform::cache::{Advice, advise};
+use alluvium_platform::file::{OpenMode, open_without_atime};
 use alluvium_platform::reclaim::{Volume, retry_at, retry_if_full};
 use alluvium_platform::shortage::failed_sync;
 use alluvium_platform::sync::{sync_data, sync_dir};
@@ -88,15 +88,15 @@ impl Io {
 
     /// Opens an existing file for reading, and for writing if `write` is set.
     ///
-    /// Does not block if the path is a FIFO.
+    /// Does not block if the path is a FIFO. Reads [keep the access time](open_without_atime).
     ///
     /// # Errors
     ///
     /// Returns the error from `open`.
     pub fn open(&self, path: &Path, write: bool) -> io::Result<File> {
         self.ask(|| IoCall::Open { path, create: false })?;
-        let flags = OFlags::NONBLOCK.bits().cast_signed();
-        let file = OpenOptions::new().read(true).write(write).custom_flags(flags).open(path)?;
+        let mode = if write { OpenMode::ReadWrite } else { OpenMode::Read };
+        let file = open_without_atime(path, mode, OFlags::NONBLOCK.bits().cast_signed())?;
         if self.uncached {
             // Pages that were read ahead would look cached and stay. The hint is optional.
             let _ = advise(&file, 0, None, Advice::Random);

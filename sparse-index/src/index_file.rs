@@ -5,16 +5,18 @@ mod open;
 mod padding;
 
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, Metadata};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use alluvium_platform::blocking;
 use alluvium_platform::cache::page_bytes;
-use alluvium_platform::file::{MappedWrites, allocate, write_back_mappings};
+use alluvium_platform::file::{
+    MappedWrites, OpenMode, allocate, open_without_atime, write_back_mappings,
+};
 use alluvium_platform::reclaim::retry_at;
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{CorruptKind, Corruption, Position};
@@ -365,16 +367,13 @@ fn reserve(file: &File, from: u64, len: u64) -> io::Result<()> {
 }
 
 fn open_existing(path: &Path) -> Result<File, IndexError> {
-    OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(path)
+    open_without_atime(path, OpenMode::ReadWrite, 0)
         .map_err(|source| IndexError::io("open", path, 0, source))
 }
 
 /// Opens a file read-only, without blocking if it is a FIFO.
 pub(crate) fn open_to_read(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path)
+    open_without_atime(path, OpenMode::Read, OFlags::NONBLOCK.bits().cast_signed())
 }
 
 fn metadata_of(path: &Path, file: &File) -> Result<Metadata, IndexError> {

@@ -19,6 +19,8 @@
 //! A change that the process is not permitted to make, or that the file system does not support,
 //! is skipped. ACLs and extended attributes are not copied.
 //!
+//! Reads through the returned descriptors [keep the access time](open_without_atime).
+//!
 //! # Examples
 //!
 //! ```
@@ -39,6 +41,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use alluvium_platform::file::{OpenMode, open_without_atime};
 use alluvium_platform::reclaim::retry_at;
 use rustix::fs::{Mode, OFlags};
 
@@ -50,7 +53,7 @@ use rustix::fs::{Mode, OFlags};
 /// cannot be set, for example because the owner's quota is exhausted, the file is removed.
 pub fn create_new(path: &Path) -> io::Result<File> {
     retry_at(path, || {
-        let file = File::create_new(path)?;
+        let file = open_without_atime(path, OpenMode::CreateNew, 0)?;
         adopt_file(path, &file).inspect_err(|_| drop(fs::remove_file(path)))?;
         Ok(file)
     })
@@ -64,7 +67,7 @@ pub fn create_new(path: &Path) -> io::Result<File> {
 ///
 /// Returns `NotFound` for a dangling symlink, and otherwise the operating system's error.
 pub fn open_or_create(path: &Path) -> io::Result<File> {
-    let open = || File::options().read(true).write(true).open(path);
+    let open = || open_without_atime(path, OpenMode::ReadWrite, 0);
     match open() {
         Err(error) if error.kind() == ErrorKind::NotFound => match create_new(path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => open(),

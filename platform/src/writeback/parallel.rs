@@ -10,6 +10,7 @@ use memmap2::MmapMut;
 use rustix::param::page_size;
 
 use super::direct::{self, OnDisk};
+use crate::file::{OpenMode, open_without_atime, path_of};
 
 const THREADS: usize = 4;
 /// The size of one read. Both copies fit a core's cache.
@@ -32,7 +33,7 @@ pub(super) fn clear_stored(file: &File, start: u64, suspects: &mut [bool]) {
     let next = || steps.lock().ok()?.next();
     let compare = || -> io::Result<()> {
         // Each thread sets `O_DIRECT`, which a duplicated descriptor would share.
-        let file = File::open(crate::file::path_of(file))?;
+        let file = open_without_atime(path_of(file).as_ref(), OpenMode::Read, 0)?;
         let mut memory = MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?;
         // A device fills contiguous memory faster: a virtio disk nearly three times as fast.
         #[cfg(target_os = "linux")]

@@ -1,5 +1,6 @@
 //! One binary for all integration tests of the crate.
 
+mod access_time;
 mod append;
 mod corruption;
 mod cost;
