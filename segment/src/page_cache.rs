@@ -105,13 +105,16 @@ pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
 ///
 /// See [`residency`].
 pub fn is_resident(file: &File, bytes: Range<u64>) -> io::Result<bool> {
-    let pages = pages_of(&bytes, page_bytes())?;
-    if pages.is_empty() {
+    if pages_of(&bytes, page_bytes())?.is_empty() {
         return Ok(true);
     }
-    if let Some(stat) = cache::stat(file, bytes.start, bytes.end - bytes.start) {
-        return Ok(stat.cached >= pages.end - pages.start);
-    }
+    cache::has_all_pages(file, bytes.start, bytes.end - bytes.start)
+        .map_or_else(|| is_resident_by_mincore(file, &bytes), Ok)
+}
+
+/// Like [`is_resident`], for a non-empty range that `cachestat` cannot count.
+pub(crate) fn is_resident_by_mincore(file: &File, bytes: &Range<u64>) -> io::Result<bool> {
+    let pages = pages_of(bytes, page_bytes())?;
     cache::check_mincore(file)?;
     Ok(resident_runs(file, pages.clone())? == [pages])
 }
