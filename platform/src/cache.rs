@@ -31,18 +31,6 @@ pub fn stat(file: &File, position: u64, len: u64) -> Option<CacheStat> {
     None
 }
 
-/// Returns whether each page of a byte range is cached or being read, or `None` if [`stat`] does.
-///
-/// Submits no read. Pages past the end of the file count as uncached.
-#[must_use]
-pub fn has_all_pages(file: &File, position: u64, len: u64) -> Option<bool> {
-    if len == 0 {
-        return Some(true);
-    }
-    let pages = position.saturating_add(len).div_ceil(page_bytes()) - position / page_bytes();
-    stat(file, position, len).map(|it| it.cached >= pages)
-}
-
 /// Checks that [`mincore`] reports the real state of this file.
 ///
 /// Linux reports every page as cached unless the caller owns the file or may write to it. This
@@ -69,9 +57,6 @@ pub fn read_may_block(file: &File, position: u64) -> bool {
 /// Reads without waiting for the disk (`RWF_NOWAIT`). Returns `None` if that is unsupported.
 ///
 /// The read fails with `WouldBlock` if the first page is uncached or still being loaded.
-///
-/// A miss submits read-ahead, which waits if the device's queue is full. On a runtime thread, ask
-/// [`has_all_pages`] first.
 #[must_use]
 pub fn try_read_cached(file: &File, buffer: &mut [u8], position: u64) -> Option<io::Result<usize>> {
     return_on_linux!({

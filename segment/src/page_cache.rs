@@ -105,16 +105,13 @@ pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
 ///
 /// See [`residency`].
 pub fn is_resident(file: &File, bytes: Range<u64>) -> io::Result<bool> {
-    if pages_of(&bytes, page_bytes())?.is_empty() {
+    let pages = pages_of(&bytes, page_bytes())?;
+    if pages.is_empty() {
         return Ok(true);
     }
-    cache::has_all_pages(file, bytes.start, bytes.end - bytes.start)
-        .map_or_else(|| is_resident_by_mincore(file, &bytes), Ok)
-}
-
-/// Like [`is_resident`], for a non-empty range that `cachestat` cannot count.
-pub(crate) fn is_resident_by_mincore(file: &File, bytes: &Range<u64>) -> io::Result<bool> {
-    let pages = pages_of(bytes, page_bytes())?;
+    if let Some(stat) = cache::stat(file, bytes.start, bytes.end - bytes.start) {
+        return Ok(stat.cached >= pages.end - pages.start);
+    }
     cache::check_mincore(file)?;
     Ok(resident_runs(file, pages.clone())? == [pages])
 }

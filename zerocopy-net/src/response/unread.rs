@@ -156,13 +156,9 @@ impl Unread {
         Ok(count)
     }
 
-    /// Checks and reads a small slice with two system calls.
+    /// Checks and reads a small slice with one system call.
     fn read_small(&self, buffer: &mut [u8]) -> Option<usize> {
         if !self.is_small || self.is_loading() {
-            return None;
-        }
-        // A miss of `try_read_cached` can wait for the device's queue.
-        if has_pages_by_count(self.slice.file(), &self.slice.bytes()) == Some(false) {
             return None;
         }
         let buffer = limited(buffer, self.slice.len());
@@ -197,28 +193,4 @@ pub(super) enum Check {
 fn limited(buffer: &mut [u8], max_bytes: u64) -> &mut [u8] {
     let len = usize::try_from(max_bytes).map_or(buffer.len(), |it| it.min(buffer.len()));
     &mut buffer[..len]
-}
-
-/// Submitting a read waits if the device's queue is full.
-#[test]
-#[cfg(feature = "tokio")]
-fn checking_a_cold_slice_submits_no_read() {
-    use alluvium_platform::blocking::with_handler;
-    use alluvium_platform::cache::{Advice, advise, stat};
-
-    alluvium_platform::seccomp::allow_cache_queries();
-    // Use the build directory, because tmpfs never evicts pages.
-    let program = std::env::current_exe().unwrap();
-    let file = Arc::new(tempfile::tempfile_in(program.parent().unwrap()).unwrap());
-    file.write_all_at(&[7; 100], 0).unwrap();
-    file.sync_all().unwrap();
-    advise(&file, 0, None, Advice::DontNeed).unwrap();
-    let cached_pages = || stat(&file, 0, 100).map(|it| it.cached);
-    if cached_pages() != Some(0) {
-        return testkit::skip_without("cachestat", "cachestat shows no eviction here");
-    }
-    let mut unread = Unread::new(FileSlice::new(Arc::clone(&file), 0, 100));
-    assert_eq!(unread.read(&mut [0; 100], OnCold::Wait).unwrap(), 0);
-    assert_eq!(cached_pages(), Some(0));
-    assert_eq!(with_handler(|wait| wait(), || read_checked(&file, 0, cached_pages)), Some(0));
 }
