@@ -47,12 +47,11 @@ async fn replicate(
 ) {
     let Replicas { cluster, manager, tiering, quotas, .. } = &*replicas;
     let settings = replicas.settings;
-    let (leader, session) = (source.leader, Session::new(source, settings));
+    let session = Session::new(source, settings);
     let mut fetcher = Fetcher {
         cluster,
         quota: &quotas.follower,
         tiering: tiering.as_deref(),
-        leader,
         activity: &activity,
         settings,
         updates,
@@ -81,6 +80,7 @@ async fn replicate(
                 failures = failures.saturating_add(1);
                 metrics::fetch_failed();
                 if failures.is_power_of_two() {
+                    let leader = source.leader;
                     tracing::warn!(leader, failures, "cannot fetch from the leader: {error:#}");
                 }
                 let retry = Instant::now() + settings.backoff(failures);
@@ -94,7 +94,6 @@ struct Fetcher<'a> {
     cluster: &'a Cluster,
     quota: &'a Quota,
     tiering: Option<&'a dyn RemoteTier>,
-    leader: i32,
     activity: &'a Activity,
     settings: ReplicaSettings,
     updates: UnboundedReceiver<Arc<Partition>>,
@@ -166,7 +165,7 @@ impl Fetcher<'_> {
         self.session.restart();
         let address = self
             .cluster
-            .inter_broker_address(self.leader)
+            .inter_broker_address(self.session.source.leader)
             .context("the leader has no inter-broker listener")?;
         let client_id = format!("broker-{}-fetcher", self.cluster.node_id);
         Ok(self.cluster.connect(&address, &client_id).await?)
@@ -215,7 +214,7 @@ impl Fetcher<'_> {
             let lane = if is_append { Lane::Append } else { Lane::Commit };
             Ok((partition.log.disk().clone(), lane, (partition, sent, Owned::new(body, result))))
         });
-        let leader = self.leader;
+        let leader = self.session.source.leader;
         let is_java = self.cluster.image().broker(leader).is_some_and(|it| !it.is_alluvium());
         let calls = by_disk(items.collect(), None, move |(partition, sent, result)| {
             partition.absence.note_fetch(&partition.log);
