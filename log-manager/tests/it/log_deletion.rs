@@ -1,6 +1,6 @@
 //! Log deletion concurrent with reads, flushes and shutdown.
 
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, NewLog, Scheduler};
@@ -129,7 +129,7 @@ fn a_write_to_a_full_disk_takes_the_space_of_a_deleted_log() {
     let large = batch(&[(Some(&vec![7; 200_000]), NOW.get())]);
     append(&deleted, &large);
     manager.delete(&t(0)).unwrap();
-    fill(&cluster);
+    testkit::fill_disk(&cluster.path("filler"));
 
     append_records(&kept, 1);
     assert!(testkit::names(deleted.dir().path()).is_empty());
@@ -158,21 +158,15 @@ fn startup_and_shutdown_on_a_full_disk_take_the_expired_files_of_any_log() {
         let file = logs[expired].dir().path().join("00000000000000000000.log.deleted");
         assert!(file.exists());
         if !is_crash {
-            fill(&cluster);
+            testkit::fill_disk(&cluster.path("filler"));
             assert!(manager.stop(None).unwrap().dirs[0].is_clean);
         }
         drop((logs, manager));
-        fill(&cluster);
+        testkit::fill_disk(&cluster.path("filler"));
 
         let (manager, report) = cluster.start();
         assert!(report.dirs[0].not_loaded.is_empty() && report.dirs[0].missing_offsets.is_empty());
         assert_eq!(manager.log(&t(0)).unwrap().log_end_offset().get(), [2, 1][expired]);
         assert!(!file.exists());
     }
-}
-
-fn fill(cluster: &Cluster) {
-    let filler = std::fs::File::options().append(true).create(true).open(cluster.path("filler"));
-    let mut filler = filler.unwrap();
-    while filler.write_all(&[1; 4096]).is_ok() {}
 }

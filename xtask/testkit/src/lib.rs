@@ -108,6 +108,12 @@ pub fn flip_last(path: &Path) {
     flip(path, usize::try_from(fs::metadata(path).unwrap().len()).unwrap() - 1, 1);
 }
 
+/// Appends to the file `path` until its file system is full. Use it only on a test's own mount.
+pub fn fill_disk(path: &Path) {
+    let mut filler = fs::File::options().append(true).create(true).open(path).unwrap();
+    while std::io::Write::write_all(&mut filler, &[1; 4096]).is_ok() {}
+}
+
 /// Returns how many of this process's descriptors refer to files below `dir`.
 pub fn open_files(dir: &Path) -> usize {
     let links = fs::read_dir("/proc/self/fd").unwrap().map(|it| fs::read_link(it.unwrap().path()));

@@ -1,7 +1,5 @@
 //! A write that finds the disk full takes the space of expired files.
 
-use std::fs;
-use std::io::Write;
 use std::path::Path;
 
 use alluvium_log::hosting::{DirHealth, ShortagePolicy};
@@ -46,7 +44,7 @@ fn every_kind_of_write_takes_the_expired_files_of_any_log_on_its_file_system() {
         if index > 0 {
             append_large(&log);
         }
-        fill(root.path());
+        testkit::fill_disk(&root.path().join("filler"));
 
         write(&log);
         assert!(!has_expired_files(&expired.dir().path()), "write {index}");
@@ -103,7 +101,7 @@ fn a_close_on_a_full_disk_is_clean() {
     append_large(&log);
     assert_eq!(log.delete_old_segments().unwrap(), 1);
     append_records(&log, 1);
-    fill(root.path());
+    testkit::fill_disk(&root.path().join("filler"));
     assert!(log.close().unwrap().clean);
     assert!(!testkit::names(log.dir().path()).iter().any(|name| name.ends_with(".log.deleted")));
 }
@@ -164,9 +162,4 @@ fn retention_frees_a_full_disk_that_refuses_its_roll_or_a_later_rename() {
         log.delete_old_segments().unwrap();
         assert_eq!(crate::disk::bases(&log), [3]);
     }
-}
-
-fn fill(dir: &Path) {
-    let mut filler = fs::File::create(dir.join("filler")).unwrap();
-    while filler.write_all(&[1; 4096]).is_ok() {}
 }
