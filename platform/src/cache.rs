@@ -1,12 +1,14 @@
 //! Page cache queries, hints and uncached I/O.
 
 mod loader;
+pub(crate) mod resident;
 
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 
 pub use self::loader::Loader;
+pub use self::resident::try_read_resident;
 use crate::return_on_linux;
 pub use crate::sys::{CacheStat, is_memory_resident, mincore, prefetch};
 
@@ -56,7 +58,8 @@ pub fn read_may_block(file: &File, position: u64) -> bool {
 
 /// Reads without waiting for the disk (`RWF_NOWAIT`). Returns `None` if that is unsupported.
 ///
-/// The read fails with `WouldBlock` if the first page is uncached or still being loaded.
+/// The read fails with `WouldBlock` if the first page is uncached or still being loaded. Such a
+/// miss submits read-ahead, so a runtime thread calls [`try_read_resident`] instead.
 #[must_use]
 pub fn try_read_cached(file: &File, buffer: &mut [u8], position: u64) -> Option<io::Result<usize>> {
     return_on_linux!({
@@ -100,6 +103,9 @@ pub fn advise(
     len: Option<NonZeroU64>,
     advice: Advice,
 ) -> io::Result<()> {
+    if advice == Advice::DontNeed {
+        resident::forget(file);
+    }
     return_on_linux!({
         let advice = match advice {
             Advice::WillNeed => rustix::fs::Advice::WillNeed,

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use crate::cache::resident;
 use crate::return_on_linux;
 
 /// How [`open_without_atime`] opens a file.
@@ -33,7 +34,7 @@ pub enum OpenMode {
 pub fn open_without_atime(path: &Path, mode: OpenMode, flags: i32) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).write(mode != OpenMode::Read).create_new(mode == OpenMode::CreateNew);
-    let mut open = |flags| options.custom_flags(flags).open(path);
+    let mut open = |flags| options.custom_flags(flags).open(path).inspect(resident::forget);
     return_on_linux!(if mode == OpenMode::CreateNew {
         use rustix::fs::{OFlags, fcntl_setfl};
 

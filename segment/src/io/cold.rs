@@ -5,7 +5,7 @@ use std::io;
 use std::num::NonZeroU64;
 
 use alluvium_platform::blocking;
-use alluvium_platform::cache::{Advice, advise, try_read_cached};
+use alluvium_platform::cache::{Advice, advise, try_read_cached, try_read_resident};
 
 use super::{len_u64, read_at};
 use crate::page_cache::is_resident;
@@ -22,7 +22,9 @@ pub(super) fn read_cached_or(
     extent: u32,
 ) -> io::Result<usize> {
     let bytes = position..position.saturating_add(len_u64(buffer.len()));
-    match try_read_cached(file, buffer, position) {
+    // Only a runtime thread must not wait for the device's queue.
+    let try_read = if blocking::has_handler() { try_read_resident } else { try_read_cached };
+    match try_read(file, buffer, position) {
         // Linux 5.9 and 5.10 can return 0 before the end of the file.
         Some(Ok(count @ 1..)) => Ok(count),
         None if !blocking::has_handler() || is_resident(file, bytes).unwrap_or(false) => {

@@ -1,13 +1,16 @@
 //! Page cache residency. The files are in the build directory because tmpfs never evicts pages.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
+use alluvium_platform::{blocking, cache};
 use alluvium_record_format::Position;
 use alluvium_segment::page_cache::{
     drop_pages, is_resident, read_uncached, residency, will_need, write_uncached,
 };
-use alluvium_segment::{FileKind, SegmentError};
+use alluvium_segment::{FileKind, Io, SegmentError};
 use rustix::fs::{Advice, fadvise};
 use testkit::one_record;
 
@@ -167,4 +170,32 @@ fn an_uncached_walk_and_append_leave_the_log_out_of_memory() {
     let entry = walker.next_entry().unwrap().unwrap();
     assert_eq!(entry.bytes(), one_record());
     assert_eq!(segment.residency().unwrap().resident_count(), 0);
+}
+
+/// Submitting a read waits if the device's queue is full.
+#[test]
+fn a_cache_miss_submits_no_read_before_it_reaches_the_blocking_handler() {
+    thread_local! {
+        static FILE: File = cold();
+        static CACHED_AT_HANDOFF: Cell<Option<u64>> = const { Cell::new(None) };
+    }
+    fn cached_pages() -> Option<u64> {
+        FILE.with(|file| cache::stat(file, 0, PAGES * page())).map(|it| it.cached)
+    }
+    let handler = |wait: &mut dyn FnMut()| {
+        CACHED_AT_HANDOFF.set(cached_pages());
+        wait();
+    };
+    let read = |position| {
+        let read = |file: &File| Io::new().read_full(file, &PathBuf::new, &mut [0; 2], position);
+        assert_eq!(blocking::with_handler(handler, || FILE.with(read)).unwrap(), 2);
+        CACHED_AT_HANDOFF.take()
+    };
+    if cached_pages().is_none() {
+        return testkit::skip_without("cachestat", "cachestat is unusable here");
+    }
+    assert_eq!(read(0), Some(0));
+    assert_eq!(read(0), None);
+    // Only the first of the two pages is cached.
+    assert_eq!(read(page() - 1), Some(1));
 }

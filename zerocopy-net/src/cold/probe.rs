@@ -8,7 +8,7 @@ use std::fs::File;
 use std::ops::Range;
 
 use alluvium_platform::blocking;
-use alluvium_platform::cache::{page_bytes, stat, try_read_cached};
+use alluvium_platform::cache::{page_bytes, stat, try_read_cached, try_read_resident};
 use alluvium_segment::page_cache;
 
 /// Returns whether a range can be read without waiting, or `None` if the kernel does not tell.
@@ -41,7 +41,8 @@ pub(crate) fn has_pages_by_count(file: &File, bytes: &Range<u64>) -> Option<bool
 ///
 /// On XFS, even a cached read takes the inode lock, which a stalled writer holds.
 pub(crate) fn read_checked<T>(file: &File, position: u64, read: impl FnOnce() -> T) -> T {
-    let waits = blocking::has_handler() && has_byte(file, position) == Some(false);
+    let waits = blocking::has_handler()
+        && try_read_resident(file, &mut [0], position).is_some_and(|read| read.is_err());
     if waits { blocking::run(read) } else { read() }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use alluvium_platform::cache::try_read_cached;
+use alluvium_platform::cache::try_read_resident;
 
 use super::len_u64;
 use crate::cold::{
@@ -163,7 +163,8 @@ impl Unread {
         }
         let buffer = limited(buffer, self.slice.len());
         // Linux 5.9 and 5.10 can return 0 before the end of the file.
-        try_read_cached(self.slice.file(), buffer, self.slice.position())?.ok().filter(|it| *it > 0)
+        let read = try_read_resident(self.slice.file(), buffer, self.slice.position());
+        read?.ok().filter(|it| *it > 0)
     }
 
     fn read_ready(&self, buffer: &mut [u8]) -> Result<usize, SendError> {
@@ -193,4 +194,28 @@ pub(super) enum Check {
 fn limited(buffer: &mut [u8], max_bytes: u64) -> &mut [u8] {
     let len = usize::try_from(max_bytes).map_or(buffer.len(), |it| it.min(buffer.len()));
     &mut buffer[..len]
+}
+
+/// Submitting a read waits if the device's queue is full.
+#[test]
+#[cfg(feature = "tokio")]
+fn checking_a_cold_slice_submits_no_read() {
+    use alluvium_platform::blocking::with_handler;
+    use alluvium_platform::cache::{Advice, advise, stat};
+
+    alluvium_platform::seccomp::allow_cache_queries();
+    // Use the build directory, because tmpfs never evicts pages.
+    let program = std::env::current_exe().unwrap();
+    let file = Arc::new(tempfile::tempfile_in(program.parent().unwrap()).unwrap());
+    file.write_all_at(&[7; 100], 0).unwrap();
+    file.sync_all().unwrap();
+    advise(&file, 0, None, Advice::DontNeed).unwrap();
+    let cached_pages = || stat(&file, 0, 100).map(|it| it.cached);
+    if cached_pages() != Some(0) {
+        return testkit::skip_without("cachestat", "cachestat shows no eviction here");
+    }
+    let mut unread = Unread::new(FileSlice::new(Arc::clone(&file), 0, 100));
+    assert_eq!(unread.read(&mut [0; 100], OnCold::Wait).unwrap(), 0);
+    assert_eq!(cached_pages(), Some(0));
+    assert_eq!(with_handler(|wait| wait(), || read_checked(&file, 0, cached_pages)), Some(0));
 }
