@@ -37,7 +37,10 @@ pub(crate) fn run(flags: &flags::Handover) -> Result<()> {
     let home = workspace::root().join(workspace::scratch()).join("handover");
     compare(flags, &home.join("upgrades"))?;
     if !flags.release {
-        return workspace::run(test(flags).args(["--test=it", "--", "prop_handover::"]));
+        workspace::run(test(flags).args(["--test=it", "--", "prop_handover::"]))?;
+        let [seed, count] = seed_and_count(flags);
+        println!("handover: {count} histories from seed {seed} pass");
+        return Ok(());
     }
     for (commit, dir, faults) in FAULTY {
         let (tree, mut test) = (home.join(commit), test(flags));

@@ -20,7 +20,7 @@ pub enum ManagerError {
         /// The underlying error.
         source: LockError,
     },
-    /// Two of the log directories are the same.
+    /// Two of the log directories are the same, or a move's destination is its source.
     #[error("duplicate log directory {}", path.display())]
     #[non_exhaustive]
     SameDir {

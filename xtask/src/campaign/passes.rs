@@ -72,14 +72,7 @@ impl Passes {
     ) {
         let stage = |it: &Outcome| {
             // The last line of a stage has its counts. Paths would be specific to this machine.
-            // A filtered test run can end with executables that have no matching test.
-            let is_empty = |line: &str| {
-                line.contains(" 0 passed; 0 failed")
-                    || line == "running 0 tests"
-                    || line.starts_with("Running ")
-            };
-            let last = it.tail.iter().map(|line| line.trim()).rfind(|line| !is_empty(line));
-            let result = last.filter(|line| !line.contains('/'));
+            let result = it.tail.back().filter(|line| !line.contains('/')).map(|line| line.trim());
             json!({ "command": it.task, "result": result, "seconds": it.seconds })
         };
         let pass = json!({
