@@ -1,4 +1,4 @@
-//! Runs brokers, clusters and JVMs for the checks and the benchmarks.
+//! Runs brokers, clusters, JVMs and simulated disks for the checks and the benchmarks.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::exhaustive_enums,
@@ -14,6 +14,7 @@
 
 pub mod broker;
 pub mod cluster;
+pub mod device;
 pub mod kafka;
 pub mod port;
 pub mod process;

@@ -4,7 +4,7 @@ use std::io::{BufReader, Read};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 /// Opens a connection with a read timeout.
 pub fn connect(address: &str) -> Result<BufReader<TcpStream>> {
@@ -27,4 +27,9 @@ pub fn read_frame(socket: &mut impl Read, frame: &mut Vec<u8>) -> Result<()> {
     socket.read_exact(&mut size)?;
     frame.resize(u32::from_be_bytes(size).try_into()?, 0);
     Ok(socket.read_exact(frame)?)
+}
+
+/// Returns the `N` bytes at a position.
+pub fn field<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N]> {
+    bytes.get(at..).and_then(<[u8]>::first_chunk).copied().context("the frame is too short")
 }

@@ -5,9 +5,9 @@ use std::net::TcpStream;
 
 use anyhow::{Result, ensure};
 use xtask_rig::wait::eventually;
-use xtask_rig::wire::{connect, request};
+use xtask_rig::wire::{connect, field, request};
 
-use super::protocol::{self, PARTITION_HEAD, Wanted, batch_at, field, topic_head};
+use super::protocol::{self, PARTITION_HEAD, Wanted, batch_at, topic_head};
 
 /// The size of a partition in a Produce v3 response.
 const PRODUCED_BYTES: usize = 22;

@@ -5,9 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use xtask_rig::device::Device;
 
 use super::client::Client;
-use super::slow_disk::device::Device;
 use crate::broker::client::current_batches;
 use crate::clients::{Harness, Running, Side};
 use crate::contest::Contest;

@@ -1,7 +1,7 @@
 //! The layout of Fetch v4 for one topic, for the client and the servers in this process.
 
-use anyhow::{Context, Result};
-use xtask_rig::wire::request;
+use anyhow::Result;
+use xtask_rig::wire::{field, request};
 
 /// The clients' default for `fetch.max.bytes`.
 pub(super) const MAX_RESPONSE_BYTES: u32 = 50 << 20;
@@ -76,8 +76,4 @@ pub(super) fn batch_at(bytes: &[u8]) -> Option<(i64, i64, usize)> {
     let base = i64::from_be_bytes(*bytes.first_chunk()?);
     let number = |at: usize| Some(u32::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
     Some((base, base + i64::from(number(23)?) + 1, number(8)? as usize + 12))
-}
-
-pub(super) fn field<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N]> {
-    bytes.get(at..).and_then(<[u8]>::first_chunk).copied().context("the frame is too short")
 }

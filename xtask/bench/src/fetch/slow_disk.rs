@@ -1,13 +1,11 @@
 //! The broker compared with a Kafka broker on a simulated hard disk, with its seeks and flushes.
 
-pub(super) mod device;
-
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use xtask_rig::device::{Device, Work};
 
-use self::device::{Device, Work};
 use super::client::Client;
 use super::workload::{MIB, Server, TWELVE, Topic, WIDE, Workload};
 use crate::clients::{Harness, Running, Side};

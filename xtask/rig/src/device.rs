@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 use xtask::workspace;
 
-use crate::fetch::protocol::field;
+use crate::wire::field;
 
 const BYTES: u64 = 16 << 30;
 const SEEK: Duration = Duration::from_millis(8);
@@ -29,13 +29,13 @@ const MAX_REQUEST_BYTES: u32 = 1 << 20;
 
 /// What the device has done.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Work {
-    pub(super) seeks: u32,
-    pub(super) flushes: u32,
-    pub(super) busy: Duration,
+pub struct Work {
+    pub seeks: u32,
+    pub flushes: u32,
+    pub busy: Duration,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Model {
     work: Work,
     head: u64,
@@ -44,7 +44,8 @@ struct Model {
 }
 
 /// A mounted device. Dropping it unmounts it.
-pub(crate) struct Device {
+#[derive(Debug)]
+pub struct Device {
     model: Arc<Mutex<Model>>,
     /// The commands that undo the setup, in its order.
     undo: Vec<Command>,
@@ -52,7 +53,7 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    pub(crate) fn mount() -> Result<Self> {
+    pub fn mount() -> Result<Self> {
         let mut it = Self { model: Arc::default(), undo: Vec::new(), dir: tempfile::tempdir()? };
         let (image, root) = (it.dir.path().join("image"), it.root());
         fs::write(&image, "").and_then(|()| fs::create_dir(&root))?;
@@ -84,16 +85,16 @@ impl Device {
         Ok(it)
     }
 
-    pub(crate) fn root(&self) -> PathBuf {
+    pub fn root(&self) -> PathBuf {
         self.dir.path().join("root")
     }
 
-    pub(super) fn sync(&self) -> Result<()> {
+    pub fn sync(&self) -> Result<()> {
         Ok(rustix::fs::syncfs(File::open(self.root())?)?)
     }
 
     /// Runs `task` while the file system is frozen, so that every write to it waits.
-    pub(crate) fn frozen<T>(&self, task: impl FnOnce() -> T) -> Result<T> {
+    pub fn frozen<T>(&self, task: impl FnOnce() -> T) -> Result<T> {
         let root = self.root().display().to_string();
         workspace::run(&mut command(&["fsfreeze", "--freeze", &root]))?;
         let result = catch_unwind(AssertUnwindSafe(task));
@@ -102,7 +103,7 @@ impl Device {
     }
 
     /// Runs `task` while requests take their time.
-    pub(super) fn slowly<T>(&self, task: impl FnOnce() -> Result<T>) -> Result<(T, Work)> {
+    pub fn slowly<T>(&self, task: impl FnOnce() -> Result<T>) -> Result<(T, Work)> {
         *lock(&self.model) = Model { free_at: Some(Instant::now()), ..Model::default() };
         let result = task();
         let work = std::mem::take(&mut *lock(&self.model)).work;
@@ -113,7 +114,7 @@ impl Device {
 impl Drop for Device {
     fn drop(&mut self) {
         for error in self.undo.iter_mut().rev().filter_map(|it| workspace::run(it).err()) {
-            eprintln!("cannot remove the simulated disk: {error:#}");
+            println!("cannot remove the simulated disk: {error:#}");
         }
     }
 }
