@@ -1,4 +1,4 @@
-//! A simulated hard disk: ext4 on a loop device, whose image a FUSE thread serves from memory.
+//! A simulated hard disk: a loop device, whose image a FUSE thread serves from memory.
 //!
 //! Source: `fuse(4)` and `linux/fuse.h`, protocol 7.31.
 #![expect(clippy::host_endian_bytes, reason = "the kernel uses its own byte order")]
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rustix::io::Errno;
 use tempfile::TempDir;
 use xtask::workspace;
@@ -53,7 +53,18 @@ pub struct Device {
 }
 
 impl Device {
+    /// Mounts ext4 without access times, for a benchmark.
     pub fn mount() -> Result<Self> {
+        Self::mount_with("ext4", "noatime")
+    }
+
+    /// Formats the device as `ext4` or `xfs`, and mounts it with `mount_options`.
+    pub fn mount_with(file_system: &str, mount_options: &str) -> Result<Self> {
+        let [mkfs, no_discard] = match file_system {
+            "ext4" => ["mkfs.ext4", "-Enodiscard,assume_storage_prezeroed=1"],
+            "xfs" => ["mkfs.xfs", "-K"],
+            _ => bail!("a simulated disk supports ext4 and xfs, not {file_system}"),
+        };
         let mut it = Self { model: Arc::default(), undo: Vec::new(), dir: tempfile::tempdir()? };
         let (image, root) = (it.dir.path().join("image"), it.root());
         fs::write(&image, "").and_then(|()| fs::create_dir(&root))?;
@@ -76,8 +87,8 @@ impl Device {
         it.undo.push(command(&["blockdev", "--setra", str::from_utf8(&sectors)?.trim(), device]));
         for words in [
             ["blockdev", "--setra", "256", device],
-            ["mkfs.ext4", "-q", "-Enodiscard,assume_storage_prezeroed=1", device],
-            ["mount", "-onoatime", device, &root],
+            [mkfs, "-q", no_discard, device],
+            ["mount", &format!("-o{mount_options}"), device, &root],
         ] {
             workspace::run(&mut command(&words))?;
         }
@@ -100,6 +111,13 @@ impl Device {
         let result = catch_unwind(AssertUnwindSafe(task));
         workspace::run(&mut command(&["fsfreeze", "--unfreeze", &root]))?;
         Ok(result.unwrap_or_else(|panic| resume_unwind(panic)))
+    }
+
+    /// Runs `task` while the device completes no read, write or flush.
+    pub fn paused<T>(&self, task: impl FnOnce() -> T) -> T {
+        // The FUSE thread needs this lock for each request.
+        let _model = lock(&self.model);
+        task()
     }
 
     /// Runs `task` while requests take their time.
