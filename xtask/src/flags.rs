@@ -421,8 +421,7 @@ xflags::xflags! {
             /// Internal: appends in this directory until killed.
             optional --append-to dir: PathBuf
         }
-        /// Shuts down ext4 and XFS on a loop device under a busy store, and checks each recovery.
-        /// Needs root.
+        /// Shuts down ext4 and XFS under a busy store, and checks each recovery. Needs root.
         cmd power-cut {
             /// Seconds; default 45.
             optional --budget seconds: u64
@@ -437,13 +436,14 @@ xflags::xflags! {
             /// Internal: makes the writer create the logs.
             optional --create
         }
-        /// Runs one store scenario on seven file systems, and fails syncs on a thin volume. Needs
-        /// root.
+        /// Runs a store on seven file systems, and fails syncs on a thin volume. Needs root.
         cmd file-systems {
             /// One of ext4, xfs, btrfs, tmpfs, overlayfs, fuse and exfat.
             optional --only name: String
-            /// Instead freezes one of a broker's two disks under 200 producers, on ext4 and XFS.
+            /// Instead freezes and pauses one of a broker's two disks under load, on ext4 and XFS.
             optional --stall
+            /// With `--stall`: uses this `alluvium-broker` executable instead of building one.
+            optional --broker path: PathBuf
             /// Internal: runs in the private namespaces.
             optional --in-namespace
             /// Internal: appends to this store until killed.

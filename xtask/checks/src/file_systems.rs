@@ -5,7 +5,7 @@ mod scenario;
 mod stall;
 mod thin_volume;
 
-use std::env;
+use std::{env, path};
 
 use anyhow::{Context, Result, bail, ensure};
 use xtask::tools::Tool;
@@ -23,10 +23,11 @@ pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
     let only = flags.only.as_deref();
     let names = if flags.stall { &FREEZABLE[..] } else { &NAMES };
     ensure!(only.is_none_or(|it| names.contains(&it)), "`--only` takes one of {names:?}");
+    ensure!(flags.stall || flags.broker.is_none(), "`--broker` requires `--stall`");
     if let Some(name) = only.filter(|_| flags.in_namespace) {
         ensure!(std::process::id() == 1, "the namespace is shared; run without `--in-namespace`");
         if flags.stall {
-            return stall::run(name);
+            return stall::run(name, flags.broker.as_deref());
         }
         scenario::run(name)?;
         println!("{name}: caps, compaction, deletion, backup, a full disk and a kill pass");
@@ -48,11 +49,12 @@ pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
         let mut command = workspace::command("timeout");
         command.args(["--foreground", "--signal=KILL", "600", "unshare", "--pid", "--kill-child"]);
         command.arg("--mount-proc").arg(env::current_exe().context("cannot find this program")?);
-        if let Err(error) = workspace::run(
-            command
-                .args(["file-systems", "--in-namespace", "--only", name])
-                .args(flags.stall.then_some("--stall")),
-        ) {
+        command.args(["file-systems", "--in-namespace", "--only", name]);
+        command.args(flags.stall.then_some("--stall"));
+        if let Some(broker) = &flags.broker {
+            command.arg("--broker").arg(path::absolute(broker)?);
+        }
+        if let Err(error) = workspace::run(&mut command) {
             failed.push(format!("{name}: {error:#}"));
         }
     }

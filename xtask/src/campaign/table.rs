@@ -98,7 +98,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
                 "cluster --oldest --only replication,admin,configs,disks,native,quorum",
                 KAFKA,
             ),
-            stage("stall", "file-systems --stall", &[FileSystems]),
+            stage("stall", "file-systems --stall", &[FileSystems, Java, Maven]),
             stage("strace", "strace", &[Strace]),
         ],
         inputs: &[
