@@ -108,7 +108,7 @@ impl Disk {
         lane: Lane,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> DiskCall<T> {
-        DiskCall::start(self.pool(lane), None, work)
+        DiskCall::start(self.pool(lane), |pool, job| pool.submit(None, job), work)
     }
 
     /// Like [`run`](Self::run), but the calls with one `key` and lane run in order, one at a time.
@@ -119,7 +119,18 @@ impl Disk {
         key: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> DiskCall<T> {
-        DiskCall::start(self.pool(lane), Some(key), work)
+        DiskCall::start(self.pool(lane), |pool, job| pool.submit(Some(key), job), work)
+    }
+
+    /// Like [`run_in_order`](Self::run_in_order), but blocks to run `work` on the calling thread if
+    /// the lane has no other work. A job of another lane can so continue without a thread switch.
+    pub fn run_in_order_or_block<T: Send + 'static>(
+        &self,
+        lane: Lane,
+        key: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> DiskCall<T> {
+        DiskCall::start(self.pool(lane), |pool, job| pool.submit_or_run(Some(key), job), work)
     }
 
     /// Runs `work` on the calling thread if the lane has no other work, or else returns `None`.

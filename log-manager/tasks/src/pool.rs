@@ -37,6 +37,10 @@ struct State {
     running: Vec<Ticket>,
     tickets: u64,
     threads: usize,
+    /// The threads that wait for work.
+    sleeping: usize,
+    /// Whether a sleeping thread has been notified, and has not run yet.
+    is_waking: bool,
 }
 
 impl Pool {
@@ -50,23 +54,27 @@ impl Pool {
     /// While the pool has no thread and cannot start one, the calling thread serves the queue.
     pub(crate) fn submit(self: &Arc<Self>, key: Option<usize>, work: Work) -> Ticket {
         let mut state = self.state.lock();
-        let ticket = state.ticket(key);
-        if let Some(held) = key.and_then(|key| state.held.get_mut(&key)) {
-            held.insert(ticket, work);
-            return ticket;
+        let ticket = state.push(key, work);
+        self.staff(state);
+        ticket
+    }
+
+    /// Like [`Self::submit`], but the calling thread makes the first call if the pool is idle.
+    pub(crate) fn submit_or_run(self: &Arc<Self>, key: Option<usize>, work: Work) -> Ticket {
+        let mut state = self.state.lock();
+        let is_idle = state.is_idle();
+        let ticket = state.push(key, work);
+        if is_idle {
+            Self::run_next(&mut state);
         }
-        state.held.extend(key.map(|key| (key, BTreeMap::new())));
-        state.ready.insert(ticket, work);
-        while !self.find_thread(&mut state) && Self::run_next(&mut state) {}
-        drop(state);
-        self.has_work.notify_one();
+        self.staff(state);
         ticket
     }
 
     /// Runs `work` on the calling thread as the pool's job, unless the pool has another.
     pub(crate) fn run_if_idle<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let mut state = self.state.lock();
-        if !(state.running.is_empty() && state.ready.is_empty()) {
+        if !state.is_idle() {
             return None;
         }
         let ticket = state.ticket(None);
@@ -94,6 +102,18 @@ impl Pool {
         self.state.lock().threads
     }
 
+    /// Makes sure that a thread will take the ready jobs.
+    fn staff(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        while !state.ready.is_empty() && !self.find_thread(&mut state) {
+            Self::run_next(&mut state);
+        }
+        let wakes = !state.ready.is_empty() && state.claim_sleeper();
+        drop(state);
+        if wakes {
+            self.has_work.notify_one();
+        }
+    }
+
     /// Starts a thread if all are busy. Returns whether the pool has any.
     fn find_thread(self: &Arc<Self>, state: &mut State) -> bool {
         if state.threads < self.max_threads.min(state.running.len() + state.ready.len()) {
@@ -107,8 +127,18 @@ impl Pool {
     fn work(&self) {
         let mut state = self.state.lock();
         loop {
-            self.has_work.wait_while_for(&mut state, |it| it.ready.is_empty(), self.keep_alive);
-            if !Self::run_next(&mut state) {
+            let mut has_expired = false;
+            if state.ready.is_empty() {
+                state.sleeping += 1;
+                has_expired = self.has_work.wait_for(&mut state, self.keep_alive).timed_out();
+                state.sleeping -= 1;
+                state.is_waking = false;
+            }
+            // This thread's job can block, so the others need a thread too.
+            if state.ready.len() > 1 && state.claim_sleeper() {
+                self.has_work.notify_one();
+            }
+            if !Self::run_next(&mut state) && has_expired {
                 break;
             }
         }
@@ -134,6 +164,29 @@ impl Pool {
 }
 
 impl State {
+    fn is_idle(&self) -> bool {
+        self.running.is_empty() && self.ready.is_empty()
+    }
+
+    fn push(&mut self, key: Option<usize>, work: Work) -> Ticket {
+        let ticket = self.ticket(key);
+        if let Some(held) = key.and_then(|key| self.held.get_mut(&key)) {
+            held.insert(ticket, work);
+        } else {
+            self.held.extend(key.map(|key| (key, BTreeMap::new())));
+            self.ready.insert(ticket, work);
+        }
+        ticket
+    }
+
+    /// Returns whether the caller must notify a thread. One wakes at a time, because it usually
+    /// finishes a burst of short jobs before a second one could start.
+    const fn claim_sleeper(&mut self) -> bool {
+        let wakes = self.sleeping > 0 && !self.is_waking;
+        self.is_waking |= wakes;
+        wakes
+    }
+
     fn ticket(&mut self, key: Option<usize>) -> Ticket {
         self.tickets += 1;
         Ticket { number: self.tickets, since: Instant::now(), key }

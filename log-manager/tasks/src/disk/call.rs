@@ -9,7 +9,7 @@ use std::{fmt, thread};
 use parking_lot::Mutex;
 
 use super::once;
-use crate::pool::{Pool, Ticket};
+use crate::pool::{Pool, Ticket, Work};
 
 /// The future that [`Disk::run`](crate::Disk::run) returns. It works on any runtime.
 ///
@@ -32,7 +32,7 @@ struct Reply<T> {
 impl<T: Send + 'static> DiskCall<T> {
     pub(super) fn start(
         pool: &Arc<Pool>,
-        key: Option<usize>,
+        submit: impl FnOnce(&Arc<Pool>, Work) -> Ticket,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Self {
         let reply = Arc::new(Mutex::new(Reply { result: None, waker: None }));
@@ -48,7 +48,7 @@ impl<T: Send + 'static> DiskCall<T> {
                 waker.wake();
             }
         });
-        Self { reply, queued: Some((Arc::clone(pool), pool.submit(key, job))) }
+        Self { reply, queued: Some((Arc::clone(pool), submit(pool, job))) }
     }
 
     /// Makes the work run even if the future is dropped first.

@@ -81,3 +81,28 @@ fn only_one_caller_runs_in_place_and_it_counts_as_pending() {
     });
     assert_eq!((seen, disk.oldest_pending()), (Some((true, None)), None));
 }
+
+#[test]
+fn a_burst_of_blocking_calls_wakes_a_thread_for_each() {
+    let disk = Disk::of(120);
+    // The first round starts the threads, and the later ones find them asleep.
+    for _ in 0..50 {
+        let all = Arc::new(std::sync::Barrier::new(8));
+        let calls =
+            [(); 8].map(|()| Arc::clone(&all)).map(|it| disk.run(Lane::Read, move || it.wait()));
+        assert_eq!(calls.map(block_on).iter().filter(|it| it.is_leader()).count(), 1);
+    }
+}
+
+#[test]
+fn a_caller_runs_its_call_only_on_an_idle_lane_and_later_calls_follow_it() {
+    let (disk, own) = (Disk::of(121), thread::current().id());
+    let inner = disk.clone();
+    let call = disk.run_in_order_or_block(Lane::Commit, 7, move || {
+        let next = inner.run_in_order_or_block(Lane::Commit, 7, || thread::current().id());
+        (thread::current().id(), next)
+    });
+    let (first, next) = block_on(call);
+    assert_eq!(first, own);
+    assert_ne!(block_on(next), own);
+}
