@@ -2,11 +2,11 @@
 
 use std::error::Error;
 use std::fmt;
-use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use alluvium_metadata::{ImageBuilder, MetadataImage};
+use alluvium_platform::file::{OpenMode, open_without_atime};
 use alluvium_record_format::{
     Batch, BatchHeader, ControlRecord, Corruption, Decompressor, Entry, Offset, Position, Prefix,
 };
@@ -282,7 +282,8 @@ fn quarantined_tail(dir: &Path, base: Offset, last_segment: &Path) -> Option<Met
 
 /// Returns the rest of the file, unless it is unreadable or longer than a batch.
 fn read_tail(tail: &MetadataProblem) -> Option<Vec<u8>> {
-    let (mut file, mut bytes) = (File::open(&tail.path).ok()?, Vec::new());
+    let (mut file, mut bytes) =
+        (open_without_atime(&tail.path, OpenMode::Read, 0).ok()?, Vec::new());
     file.seek(SeekFrom::Start(tail.position.get().into())).ok()?;
     let len = file.take(MAX_BATCH_BYTES as u64).read_to_end(&mut bytes).ok()?;
     (len < MAX_BATCH_BYTES).then_some(bytes)
