@@ -2,11 +2,10 @@
 
 mod admission;
 mod connection;
-mod departure;
+mod intake;
 mod login;
 mod pipeline;
 mod reload;
-mod shared_stream;
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,7 +1,11 @@
 //! Produce: appends records directly from the request buffer, without copying.
+//!
+//! A request is first planned, then queued on the threads of its disks, and then pending until its
+//! syncs and its replication have ended.
 
-mod append;
+pub(super) mod append;
 pub(super) mod pending;
+pub(super) mod plan;
 mod sync;
 mod verify;
 
@@ -185,6 +189,7 @@ fn first_batch(records: &[u8]) -> FirstBatch {
 }
 
 /// An append error with its per-record errors.
+#[derive(Debug)]
 struct Failure {
     api_error: ApiError,
     records: Vec<BatchIndexAndErrorMessage>,

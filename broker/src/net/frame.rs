@@ -1,11 +1,11 @@
 //! Request framing: length prefix, request header and body.
 
+use std::io::ErrorKind;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use alluvium_log_manager::Disk;
 use bytes::BytesMut;
-use futures_util::future::poll_immediate;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
@@ -48,7 +48,7 @@ pub(crate) struct Header {
     pub(crate) len: usize,
 }
 
-/// Reads each frame directly into its own buffer.
+/// Reads each frame directly into its own buffer. Every method is cancel safe.
 ///
 /// If the client pipelines requests, the last read of a frame also takes the next length prefix,
 /// which saves a system call.
@@ -57,13 +57,29 @@ pub(crate) struct FrameReader {
     /// The bytes of the next length prefix that have already been read.
     ahead: [u8; LENGTH_LEN],
     ahead_len: usize,
+    partial: Option<Partial>,
+}
+
+/// A frame whose length is known.
+#[derive(Debug)]
+struct Partial {
+    frame: Frame,
+    len: usize,
+    /// The length up to which the frame may be read.
+    granted: usize,
+}
+
+/// The result of [`FrameReader::advance`].
+#[derive(Debug)]
+pub(crate) enum Progress {
+    /// A frame, or `None` if the client disconnected between frames.
+    Done(Option<Frame>),
+    /// The frame cannot continue before [`FrameReader::reserve`].
+    NeedsMemory,
 }
 
 impl FrameReader {
     /// Reads the next frame, or returns `None` if the client disconnected between frames.
-    ///
-    /// Until memory is short, it is reserved as bytes arrive, not from the declared length. Each
-    /// chunk has a timeout, so a slow client cannot hold memory indefinitely.
     pub(crate) async fn read<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -71,66 +87,72 @@ impl FrameReader {
         max_bytes: u32,
         timeouts: &Timeouts,
     ) -> Result<Option<Frame>, Disconnect> {
-        self.read_for_disks(stream, budget, max_bytes, timeouts, |_| Vec::new()).await
+        loop {
+            match self.advance(stream, budget, max_bytes, timeouts).await? {
+                Progress::Done(frame) => return Ok(frame),
+                Progress::NeedsMemory => {
+                    self.reserve(budget, timeouts.stall, |_| Vec::new()).await?;
+                }
+            }
+        }
     }
 
-    /// Like [`Self::read`], but while memory is short, a large frame waits for the disks that
-    /// `disks_of` predicts from its first bytes.
-    pub(crate) async fn read_for_disks<S: AsyncRead + Unpin>(
+    /// Reads until the frame ends or memory is short.
+    ///
+    /// Memory is reserved as bytes arrive, not from the declared length. Each chunk has a timeout,
+    /// so a slow client cannot hold memory indefinitely.
+    pub(crate) async fn advance<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
         budget: &Budget,
         max_bytes: u32,
         timeouts: &Timeouts,
-        disks_of: impl Fn(&[u8]) -> Vec<Disk>,
-    ) -> Result<Option<Frame>, Disconnect> {
-        let stall = timeouts.stall;
-        let Some(size) = self.read_length(stream, timeouts).await? else { return Ok(None) };
-        let size = match u32::try_from(size) {
-            Ok(size) if size <= max_bytes => size,
-            // The header of a TLS handshake record.
-            Ok(size) if size >> 16 == 0x1603 => return Err(Disconnect::UnexpectedTls),
-            _ => return Err(Disconnect::FrameSize { size: i64::from(size), max: max_bytes }),
+    ) -> Result<Progress, Disconnect> {
+        let Partial { frame: Frame { bytes, share }, len, granted } = match &mut self.partial {
+            Some(partial) => partial,
+            None => match self.read_length(stream, timeouts).await? {
+                Some(size) => self.partial.insert(Partial::new(size, budget, max_bytes)?),
+                None => return Ok(Progress::Done(None)),
+            },
         };
-        let wanted = usize::try_from(size).unwrap_or(usize::MAX);
-        let mut share = budget.share();
-        let mut bytes = budget.buffer(wanted, &mut share);
-        let mut granted = wanted.min(budget::SMALL);
-        while granted < wanted {
-            bytes.reserve(granted - bytes.len());
-            read_between(stream, &mut bytes, granted..=granted, stall).await?;
-            granted = wanted.min(granted.saturating_mul(2).max(budget::SMALL_STEP));
-            if !budget.try_grow(&mut share, granted) {
-                let disks = disks_of(&bytes);
-                Box::pin(backpressure::reserve(budget, (&mut share, wanted), &disks, stall))
-                    .await?;
-                granted = wanted;
+        while granted < len {
+            bytes.reserve(*granted - bytes.len());
+            read_between(stream, bytes, *granted..=*granted, timeouts.stall).await?;
+            let next = granted.saturating_mul(2).max(budget::SMALL_STEP).min(*len);
+            if !budget.try_grow(share, next) {
+                return Ok(Progress::NeedsMemory);
             }
+            *granted = next;
         }
-        let with_next = wanted.saturating_add(LENGTH_LEN);
+        let with_next = len.saturating_add(LENGTH_LEN);
         bytes.reserve(with_next - bytes.len());
-        read_between(stream, &mut bytes, wanted..=with_next, stall).await?;
-        self.take_ahead(&mut bytes, wanted);
-        Ok(Some(Frame { bytes, share }))
+        read_between(stream, bytes, *len..=with_next, timeouts.stall).await?;
+        let excess = &bytes[*len..];
+        self.ahead[..excess.len()].copy_from_slice(excess);
+        self.ahead_len = excess.len();
+        bytes.truncate(*len);
+        Ok(Progress::Done(self.partial.take().map(|it| it.frame)))
     }
 
-    /// Waits until the next frame begins. This method is cancel safe.
-    pub(crate) async fn begins<S: AsyncRead + Unpin>(
+    /// Reserves the rest of the frame, after the pending work of the disks that `disks_of`
+    /// predicts from its first bytes.
+    pub(crate) async fn reserve(
         &mut self,
-        stream: &mut S,
+        budget: &Budget,
+        stall: Duration,
+        disks_of: impl FnOnce(&[u8]) -> Vec<Disk>,
     ) -> Result<(), Disconnect> {
-        if self.ahead_len == 0 {
-            self.ahead_len = stream
-                .read(&mut self.ahead)
-                .await
-                .map_err(|source| Disconnect::Socket { source })?;
+        if let Some(Partial { frame, len, granted }) = &mut self.partial {
+            let disks = disks_of(&frame.bytes);
+            backpressure::reserve(budget, (&mut frame.share, *len), &disks, stall).await?;
+            *granted = *len;
         }
-        if self.ahead_len == 0 { Err(Disconnect::Gone) } else { Ok(()) }
+        Ok(())
     }
 
-    /// Returns whether the next frame has begun, without waiting. The next read reports an error.
-    pub(crate) async fn has_begun<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> bool {
-        poll_immediate(self.begins(stream)).await.is_some_and(|begun| begun.is_ok())
+    /// Returns whether a part of the next frame has been read.
+    pub(crate) const fn has_begun(&self) -> bool {
+        self.ahead_len > 0 || self.partial.is_some()
     }
 
     /// Reads the rest of the next length prefix.
@@ -139,35 +161,39 @@ impl FrameReader {
         stream: &mut S,
         timeouts: &Timeouts,
     ) -> Result<Option<i32>, Disconnect> {
-        let socket = |source| Disconnect::Socket { source };
-        let mut length = std::mem::take(&mut self.ahead);
-        let mut here = std::mem::take(&mut self.ahead_len);
-        if here == 0 {
-            let first = timeout(timeouts.idle, stream.read(&mut length)).await;
-            here = match first.map_err(|_elapsed| Disconnect::Idle)? {
-                // Many TLS clients close without `close_notify`, which is harmless between frames.
-                Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => 0,
-                read => read.map_err(socket)?,
+        while self.ahead_len < LENGTH_LEN {
+            let has_begun = self.ahead_len > 0;
+            let limit = if has_begun { timeouts.stall } else { timeouts.idle };
+            let read = match timeout(limit, stream.read(&mut self.ahead[self.ahead_len..])).await {
+                Ok(Ok(0)) => Err(ErrorKind::UnexpectedEof.into()),
+                Ok(read) => read,
+                Err(_elapsed) if has_begun => return Err(Disconnect::Stalled),
+                Err(_elapsed) => return Err(Disconnect::Idle),
             };
-            if here == 0 {
-                return Ok(None);
-            }
+            self.ahead_len += match read {
+                // Many TLS clients close without `close_notify`, which is harmless between frames.
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof && !has_begun => {
+                    return Ok(None);
+                }
+                read => read.map_err(|source| Disconnect::Socket { source })?,
+            };
         }
-        if let Some(rest @ [_, ..]) = length.get_mut(here..) {
-            let rest = timeout(timeouts.stall, stream.read_exact(rest)).await;
-            rest.map_err(|_elapsed| Disconnect::Stalled)?.map_err(socket)?;
-        }
-        Ok(Some(i32::from_be_bytes(length)))
+        self.ahead_len = 0;
+        Ok(Some(i32::from_be_bytes(self.ahead)))
     }
+}
 
-    /// Saves the bytes read past the end of the frame.
-    fn take_ahead(&mut self, bytes: &mut BytesMut, frame_len: usize) {
-        let excess = bytes.get(frame_len..).unwrap_or_default();
-        for (kept, byte) in self.ahead.iter_mut().zip(excess) {
-            *kept = *byte;
-        }
-        self.ahead_len = excess.len().min(LENGTH_LEN);
-        bytes.truncate(frame_len);
+impl Partial {
+    fn new(size: i32, budget: &Budget, max_bytes: u32) -> Result<Self, Disconnect> {
+        let len = match u32::try_from(size) {
+            Ok(size) if size <= max_bytes => usize::try_from(size).unwrap_or(usize::MAX),
+            // The header of a TLS handshake record.
+            Ok(size) if size >> 16 == 0x1603 => return Err(Disconnect::UnexpectedTls),
+            _ => return Err(Disconnect::FrameSize { size: i64::from(size), max: max_bytes }),
+        };
+        let mut share = budget.share();
+        let bytes = budget.buffer(len.saturating_add(LENGTH_LEN), &mut share);
+        Ok(Self { frame: Frame { bytes, share }, len, granted: len.min(budget::SMALL) })
     }
 }
 

@@ -1,112 +1,156 @@
-//! A connection's produce requests that are appended and await a sync or replication.
+//! A connection's produce requests that await their appends, a sync or replication.
 //!
-//! The connection appends the next request meanwhile, so that one sync or follower fetch covers
-//! several. Responses keep the request order.
+//! The connection reads the next request meanwhile, so that one handover, sync or follower fetch
+//! covers several. Appends and responses keep the request order.
 
 use std::collections::VecDeque;
+use std::future::pending;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 use alluvium_zerocopy_net::Response;
 use futures_util::future::poll_immediate;
 
-use super::admission::Slot;
-use super::departure::watching;
-use crate::api::PendingProduce;
+use crate::api::{AppendQueue, PendingProduce, PlannedProduce};
 use crate::cluster::java_brokers;
-use crate::net::{Disconnect, Frame, Header, Peer, Reply, Stream, UsedDisks};
+use crate::net::{Disconnect, Reply, Reservation, SMALL};
 use crate::state::BrokerState;
 
-/// Waiting requests per connection. An idempotent producer sends at most five per partition.
+/// Requests per connection. An idempotent producer sends at most five per partition.
 const MAX_DEPTH: usize = 64;
-/// How long a sync is put off for requests that have already arrived.
-const MAX_SYNC_DELAY: Duration = Duration::from_millis(10);
-/// The [weight](PendingProduce::weight) of the requests from which a sync is not put off.
-const MAX_UNSYNCED_WEIGHT: usize = 2000;
+/// Bounds the [weight](PendingProduce::weight) on a standalone broker, which has no waiting quota.
+const MAX_WEIGHT: usize = 2000;
 
-#[derive(Debug)]
+/// Whether a pipeline has requests, and room for another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Load {
+    Empty,
+    Partial,
+    Full,
+}
+
+#[derive(Debug, Default)]
 pub(super) struct Pipeline {
-    requests: VecDeque<PendingProduce>,
-    /// The time of the oldest append that awaits a sync.
-    unsynced_since: Option<Instant>,
-    pub(super) disks: UsedDisks,
-    /// `None` once the client has left.
-    pub(super) slot: Option<Slot>,
+    /// The requests that are appended. They precede those in `queue`.
+    appended: VecDeque<PendingProduce>,
+    queue: AppendQueue,
+    /// The number of requests that shared the last syncs.
+    last_group: usize,
+}
+
+/// The responses that are ready, as one write.
+#[derive(Debug)]
+pub(super) struct Answers {
+    pub(super) reply: Reply,
+    /// Held until the write ends, as backpressure on a client that reads no responses.
+    pub(super) _memory: Vec<Reservation>,
+    /// Closes the connection after the write.
+    pub(super) result: Result<(), Disconnect>,
 }
 
 impl Pipeline {
-    pub(super) fn new(slot: Slot) -> Self {
-        let (requests, disks) = Default::default();
-        Self { requests, unsynced_since: None, disks, slot: Some(slot) }
-    }
-
-    /// Appends the records of a request, and queues it for its response.
-    pub(super) async fn append(
-        &mut self,
-        state: &BrokerState,
-        peer: &Peer<'_>,
-        header: &Header,
-        frame: &mut Frame,
-    ) -> Result<(), Disconnect> {
-        let started = PendingProduce::start(state, &peer.access, header, frame, &mut self.disks);
-        let request = watching(peer.stream, &mut self.slot, started).await?;
-        if request.as_ref().is_some_and(PendingProduce::awaits_sync) {
-            self.unsynced_since.get_or_insert_with(Instant::now);
+    pub(super) async fn push(&mut self, state: &BrokerState, request: PlannedProduce) {
+        if request.depends_on_earlier_appends(state) {
+            self.finish_appends(state).await;
         }
-        self.requests.extend(request);
-        Ok(())
+        self.queue.push(state, request).await;
     }
 
-    /// Returns whether a sync is due, and may first wait for the append of another request.
-    pub(super) fn may_put_off_sync(&self, state: &BrokerState) -> bool {
-        self.unsynced_since.is_some_and(|it| it.elapsed() < MAX_SYNC_DELAY)
-            && self.has_room(state)
-            && self.requests.iter().map(PendingProduce::weight).sum::<usize>() < MAX_UNSYNCED_WEIGHT
-    }
-
-    /// Runs the syncs that are due, and returns whether there were any.
-    pub(super) async fn sync(&mut self, state: &BrokerState, stream: &Stream) -> bool {
-        let is_due = self.unsynced_since.take().is_some();
-        if is_due {
-            let synced = PendingProduce::sync_all(state, self.requests.make_contiguous());
-            watching(stream, &mut self.slot, synced).await;
+    pub(super) fn load(&self, state: &BrokerState) -> Load {
+        let depth = self.appended.len() + self.queue.len();
+        if depth == 0 {
+            return Load::Empty;
         }
-        is_due
+        let may_wait = match state.cluster() {
+            // A restarted Java broker deduplicates only a producer's last batch, so it must not
+            // replicate several that the producer may still retry.
+            Some(cluster) if java_brokers(&cluster.image()).next().is_some() => false,
+            Some(_) => !self.appended.back().is_some_and(PendingProduce::is_over_quota),
+            None => self.appended.iter().map(PendingProduce::weight).sum::<usize>() < MAX_WEIGHT,
+        };
+        let has_room = may_wait
+            && depth < MAX_DEPTH
+            // Small frames are not charged to the memory budget.
+            && self.queue.waiting_bytes() < SMALL
+            // Requests that arrive during a sync share the next one with those that its responses
+            // prompt. Reading them now would split a producer's window into two groups for good.
+            && !self.appended.iter().any(PendingProduce::is_syncing);
+        if has_room { Load::Partial } else { Load::Full }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.requests.is_empty()
+    /// Returns whether [`Self::start`] has work.
+    pub(super) fn can_start(&self) -> bool {
+        !self.queue.is_running() && (self.queue.len() > 0 || self.has_due_syncs())
     }
 
-    /// Returns whether the connection may append another request before the earlier ones commit.
-    pub(super) fn has_room(&self, state: &BrokerState) -> bool {
-        // A restarted Java broker deduplicates only a producer's last batch, so it must not
-        // replicate several that the producer may still retry.
-        state.cluster().is_none_or(|it| java_brokers(&it.image()).next().is_none())
-            && self.requests.len() < MAX_DEPTH
-            && !self.requests.back().is_some_and(PendingProduce::is_over_quota)
+    /// Hands over the queued appends or, once they have all ended, the syncs that they owe.
+    ///
+    /// A handover that is as large as the last group probably has the producer's whole window. Its
+    /// job starts the syncs itself, which saves a trip.
+    pub(super) fn start(&mut self, state: &BrokerState, is_followed: bool) {
+        if !self.can_start() {
+            return;
+        }
+        let queued = self.queue.len();
+        if queued == 0 {
+            self.last_group = self.appended.iter().filter(|it| it.has_due_syncs()).count();
+            return self.appended.iter_mut().for_each(|it| it.start_syncs(state));
+        }
+        let is_whole = queued >= self.last_group && !is_followed && !self.has_due_syncs();
+        if is_whole {
+            self.last_group = queued;
+        }
+        self.queue.start(state, is_whole);
     }
 
-    /// Waits until the oldest request can be answered. This method is cancel safe.
-    pub(super) async fn settle_first(&mut self) {
-        match self.requests.front_mut() {
-            Some(first) if !first.awaits_sync() => first.settle().await,
-            _ => std::future::pending().await,
+    /// Waits until a handover ends or a request can be answered. This method is cancel safe.
+    pub(super) async fn progress(&mut self, state: &BrokerState) {
+        let first = self.appended.front_mut();
+        let settled = async {
+            first?.settle(state).await;
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            Some(()) = settled => {}
+            Some(()) = self.queue.wait() => self.appended.extend(self.queue.take(state)),
+            else => pending().await,
         }
     }
 
-    /// Removes the leading requests that can be answered, and returns their responses as one write.
-    pub(super) async fn take_settled(
-        &mut self,
-        state: &BrokerState,
-        local: SocketAddr,
-    ) -> Result<Reply, Disconnect> {
+    /// Runs every append and sync, but does not wait for replication.
+    pub(super) async fn finish_writes(&mut self, state: &BrokerState) {
+        self.finish_appends(state).await;
+        self.start(state, false);
+        for request in &mut self.appended {
+            request.synced(state).await;
+        }
+    }
+
+    /// Removes the leading requests that can be answered. Never waits.
+    pub(super) async fn answer(&mut self, state: &BrokerState, local: SocketAddr) -> Answers {
         let mut responses = Response::new();
-        while poll_immediate(self.settle_first()).await.is_some()
-            && let Some(settled) = self.requests.pop_front()
+        let mut memory = Vec::new();
+        let mut result = Ok(());
+        while result.is_ok()
+            && let Some(first) = self.appended.front_mut()
+            && poll_immediate(first.settle(state)).await.is_some()
+            && let Some(mut settled) = self.appended.pop_front()
         {
-            responses.push_bytes(settled.respond(state, local)?.into_frame());
+            memory.extend(settled.memory.take());
+            result = settled.respond(state, local, &mut responses);
         }
-        Ok(Reply(responses))
+        Answers { reply: Reply(responses), _memory: memory, result }
+    }
+
+    async fn finish_appends(&mut self, state: &BrokerState) {
+        while self.queue.len() > 0 {
+            self.queue.start(state, false);
+            self.queue.wait().await;
+            self.appended.extend(self.queue.take(state));
+        }
+    }
+
+    fn has_due_syncs(&self) -> bool {
+        self.appended.iter().any(PendingProduce::has_due_syncs)
     }
 }

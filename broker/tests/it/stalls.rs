@@ -10,8 +10,9 @@ use alluvium_log_manager::{Disk, Lane};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
     ApiVersionsRequest, FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest,
-    ProduceRequest,
+    ProduceRequest, ProduceResponse, ResponseHeader,
 };
+use kafka_protocol::protocol::Decodable;
 use tempfile::TempDir;
 use testkit::child::delegate;
 use testkit::eventually;
@@ -174,4 +175,30 @@ fn a_client_that_leaves_a_stalled_disk_frees_its_connection() {
     }
     drop(stall);
     eventually(|| client.fetch("t", 0).high_watermark == 6);
+}
+
+#[test]
+fn pipelined_requests_keep_their_order_on_each_disk() {
+    if delegate("stalls::pipelined_requests_keep_their_order_on_each_disk") {
+        return;
+    }
+    let (dirs, broker, mut client) = start();
+    assert_eq!(client.set_config("good", "flush.messages", "1"), 0);
+    let (stall, mut producer) = (dirs.stall("t-0"), broker.client());
+    // The sizes fill a handover with many requests, and with one.
+    let values = (0..200).map(|it| "v".repeat(if it % 50 == 7 { 30_000 } else { 1 }));
+    let frames: Vec<_> = values.map(|it| producer.frame(9, &to_both(["t", "good"], &it))).collect();
+    let mut socket = producer.socket.try_clone().unwrap();
+    let sender = std::thread::spawn(move || socket.write_all(&frames.concat()).unwrap());
+    assert_eq!(client.metadata("t").error_code, 0);
+    drop(stall);
+    for offset in 0..200 {
+        let mut frame = producer.receive_frame();
+        ResponseHeader::decode(&mut frame, 1).unwrap();
+        let topics = ProduceResponse::decode(&mut frame, 9).unwrap().responses;
+        let offsets: Vec<_> =
+            topics.iter().map(|it| it.partition_responses[0].base_offset).collect();
+        assert_eq!(offsets, [offset; 2]);
+    }
+    sender.join().unwrap();
 }

@@ -1,5 +1,8 @@
 //! Appends the records of a Produce request on the threads of their disks.
 
+use std::mem::take;
+use std::sync::Arc;
+
 use alluvium_log_manager::{Lane, LeaderRequest};
 use alluvium_record_format::{BatchHeader, Position};
 use alluvium_recovery::VerificationGuard;
@@ -8,19 +11,23 @@ use bytes::{Buf, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 
-use super::pending::Write;
-use super::sync::Unsynced;
-use super::{Failure, Request, accepted, append_sole};
-use crate::api::lookup::{Local, by_disk};
+use super::pending::PendingProduce;
+use super::plan::{PlannedProduce, Write};
+use super::sync::{PendingSync, start_on_disk};
+use super::{Failure, Request, accepted, append_sole, verify};
+use crate::api::lookup::Local;
+use crate::blocking::{DiskWork, Handover, Usage};
 use crate::error::ApiError;
 use crate::net::Frame;
 use crate::replicas::{Commit, TopicRef};
 use crate::state::BrokerState;
 
 /// A partition's response, and the replication and the sync that it must wait for.
-type Outcome = Result<(PartitionProduceResponse, Option<Commit>, Option<Unsynced>), Failure>;
+pub(super) type Outcome =
+    Result<(PartitionProduceResponse, Option<Commit>, Option<PendingSync>), Failure>;
 
 /// The part of a [`Write`] that moves to a disk's thread.
+#[derive(Debug)]
 struct Append {
     index: i32,
     /// A part of the request's buffer.
@@ -31,63 +38,145 @@ struct Append {
     is_early: bool,
 }
 
-/// Runs the writes and returns their outcomes in order. Leaves the frame's buffer empty.
-pub(super) async fn all(
-    state: &BrokerState,
-    request: &Request,
-    writes: &[Write],
-    frame: &mut Frame,
-) -> Vec<Outcome> {
-    let acks = if request.acks == -1 { Acks::All } else { Acks::Leader };
-    let (capacity, len) = (frame.bytes.capacity(), frame.bytes.len());
-    let (mut appends, mut first_batches) = (Vec::with_capacity(writes.len()), Vec::new());
-    for (at, write) in writes.iter().enumerate() {
-        frame.bytes.advance(write.records.start.saturating_sub(len - frame.bytes.len()));
-        let records = frame.bytes.split_to(write.records.len());
-        let mut is_early = false;
-        if let Some(replicas) = state.replicas()
-            && write.log().is_none_or(|it| it.log_end_offset().get() == 0)
-            && let Ok(batch) = BatchHeader::parse(&records, Position::new(0))
-        {
-            is_early = replicas.rejections.precedes(key(request, write), batch);
-            first_batches.push((at, *batch));
+/// A connection's requests whose appends have not ended. Dropping it withdraws the queued appends.
+///
+/// One handover runs at a time, which keeps the order. It carries every request received so far.
+#[derive(Debug, Default)]
+pub(crate) struct AppendQueue {
+    waiting: Vec<Queued>,
+    appends: DiskWork<(Local, Append), Outcome>,
+    running: Option<(Vec<Queued>, Handover<Outcome>)>,
+}
+
+#[derive(Debug)]
+struct Queued {
+    /// Its frame is empty, because the appends have the records.
+    plan: PlannedProduce,
+    frame_len: usize,
+    capacity: usize,
+    /// The batches that can be the first of a replica, with their positions in the writes.
+    first_batches: Vec<(usize, BatchHeader)>,
+}
+
+impl AppendQueue {
+    /// Adds a request to the next handover.
+    pub(crate) async fn push(&mut self, state: &BrokerState, mut plan: PlannedProduce) {
+        let PlannedProduce { header, request, frame: Frame { bytes, .. }, writes } = &mut plan;
+        if let Some(replicas) = state.replicas() {
+            verify::transaction(state, replicas, header, request, bytes, writes).await;
         }
-        let Write { index, guard, .. } = *write;
-        let append = Append { index, records, acks, guard, is_early };
-        appends.push(write.target.clone().map(|local| (local, append)).map_err(Failure::from));
+        let acks = if request.acks == -1 { Acks::All } else { Acks::Leader };
+        let (capacity, frame_len) = (bytes.capacity(), bytes.len());
+        let mut first_batches = Vec::new();
+        self.appends.reserve(writes.len());
+        for (at, write) in writes.iter().enumerate() {
+            bytes.advance(write.records.start.saturating_sub(frame_len - bytes.len()));
+            let records = bytes.split_to(write.records.len());
+            let mut is_early = false;
+            if let Some(replicas) = state.replicas()
+                && write.can_be_first()
+                && let Ok(batch) = BatchHeader::parse(&records, Position::new(0))
+            {
+                is_early = replicas.rejections.precedes(key(request, write), batch);
+                first_batches.push((at, *batch));
+            }
+            let Write { index, guard, .. } = *write;
+            let append = Append { index, records, acks, guard, is_early };
+            match &write.target {
+                Ok(it) => self.appends.add(it.log().disk(), Lane::Append, (it.clone(), append)),
+                Err(error) => self.appends.add_result(Err(error.clone().into())),
+            }
+        }
+        self.waiting.reserve_exact(1);
+        self.waiting.push(Queued { plan, frame_len, capacity, first_batches });
     }
-    let mut outcomes = by_disk(state, appends, |_| Lane::Append, one).await;
-    // Every part has been dropped, so this regains the buffer without allocating.
-    frame.bytes.clear();
-    frame.bytes.reserve(capacity);
-    for (at, batch) in first_batches {
-        if let (Some(replicas), Err(failure)) = (state.replicas(), &outcomes[at])
-            && ResponseError::try_from_code(failure.api_error.code)
-                .is_some_and(|it| it.is_retriable())
-        {
-            replicas.rejections.add(key(request, &writes[at]), &batch);
+
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len() + self.running.as_ref().map_or(0, |it| it.0.len())
+    }
+
+    pub(crate) const fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Returns the size of the frames that wait for the next handover.
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting.iter().map(|it| it.frame_len).sum()
+    }
+
+    /// Hands the waiting requests to their disks, unless a handover is running.
+    pub(crate) fn start(&mut self, state: &BrokerState, starts_syncs: bool) {
+        if self.running.is_none() && !self.waiting.is_empty() {
+            let usage = starts_syncs.then(|| Arc::clone(&state.usage));
+            let work = move |appends| all(appends, usage.as_ref());
+            let handover = take(&mut self.appends).start(Some(&state.usage), work);
+            self.running = Some((take(&mut self.waiting), handover));
         }
     }
-    for (write, outcome) in writes.iter().zip(&mut outcomes) {
-        if let (Ok(local), Err(Failure { api_error, .. })) = (&write.target, outcome) {
-            *api_error = local.unless_deleted(state, key(request, write).0, api_error.clone());
-        }
+
+    /// Waits for the running handover, if there is one. This method is cancel safe.
+    pub(crate) async fn wait(&mut self) -> Option<()> {
+        self.running.as_mut()?.1.wait().await;
+        Some(())
     }
-    outcomes
+
+    /// Removes the requests of the handover, after [`Self::wait`].
+    pub(crate) fn take(&mut self, state: &BrokerState) -> impl Iterator<Item = PendingProduce> {
+        let (requests, handover) = self.running.take().expect("a handover has ended");
+        let mut outcomes = handover.into_results().into_iter();
+        requests.into_iter().map(move |request| {
+            let own = outcomes.by_ref().take(request.plan.writes.len()).collect();
+            request.finish(state, own)
+        })
+    }
+}
+
+impl Queued {
+    fn finish(mut self, state: &BrokerState, mut outcomes: Vec<Outcome>) -> PendingProduce {
+        let PlannedProduce { request, frame, writes, .. } = &mut self.plan;
+        // Every part has been dropped, so this regains the buffer without allocating.
+        frame.bytes.clear();
+        frame.bytes.reserve(self.capacity);
+        for (at, batch) in self.first_batches {
+            if let (Some(replicas), Err(failure)) = (state.replicas(), &outcomes[at])
+                && ResponseError::try_from_code(failure.api_error.code)
+                    .is_some_and(|it| it.is_retriable())
+            {
+                replicas.rejections.add(key(request, &writes[at]), &batch);
+            }
+        }
+        for (write, outcome) in writes.iter().zip(&mut outcomes) {
+            if let (Ok(local), Err(Failure { api_error, .. })) = (&write.target, outcome) {
+                *api_error = local.unless_deleted(state, key(request, write).0, api_error.clone());
+            }
+        }
+        PendingProduce::new(state, self.plan, outcomes)
+    }
 }
 
 fn key<'a>(request: &'a Request, write: &Write) -> (TopicRef<'a>, i32) {
     (request.topics[write.topic].as_ref(), write.index)
 }
 
-fn one(local: Local, mut append: Append) -> Outcome {
+/// Runs one disk's appends. With `usage`, then starts their syncs, which would otherwise compete
+/// with the appends for descriptors.
+fn all(appends: Vec<(Local, Append)>, usage: Option<&Arc<Usage>>) -> Vec<Outcome> {
+    let mut outcomes: Vec<_> = appends.into_iter().map(one).collect();
+    if let Some(usage) = usage {
+        let syncs = outcomes.iter_mut().flatten().filter_map(|it| it.2.as_mut());
+        start_on_disk(syncs.collect(), usage);
+    }
+    outcomes
+}
+
+fn one((local, mut append): (Local, Append)) -> Outcome {
     let Append { index, acks, guard, .. } = append;
     let partition = match &local {
         Local::Sole(..) => {
             let log = local.log();
             let appended = append_sole(log, &mut append.records)?;
             let response = accepted(index, &appended, log);
-            return Ok((response, None, Unsynced::of(local, appended.last_offset)?));
+            return Ok((response, None, PendingSync::of(local, appended.last_offset)?));
         }
         Local::Replica(partition) => partition,
     };
@@ -104,7 +193,7 @@ fn one(local: Local, mut append: Append) -> Outcome {
         Ok((appended, commit)) => {
             let response = accepted(index, &appended, &partition.log);
             let commit = (acks == Acks::All).then_some(commit);
-            Ok((response, commit, Unsynced::of(local, appended.last_offset)?))
+            Ok((response, commit, PendingSync::of(local, appended.last_offset)?))
         }
         Err(ReplicationError::Append(error)) => Err(Failure::of_append(&error, &partition.log)),
         Err(other) => Err(ApiError::from(other).into()),

@@ -1,12 +1,9 @@
-//! Appends the records of a Produce request, and responds once they are synced and replicated.
+//! Responds to a Produce request once its records are synced and replicated.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::ops::Range;
 
-use alluvium_log_manager::Log;
-use alluvium_record_format::{BatchHeader, Position};
-use alluvium_recovery::VerificationGuard;
-use kafka_protocol::ResponseError;
+use alluvium_zerocopy_net::Response;
 use kafka_protocol::messages::produce_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
 };
@@ -14,15 +11,15 @@ use kafka_protocol::messages::{BrokerId, ProduceResponse};
 use kafka_protocol::protocol::Encodable;
 use tokio::time::Instant;
 
-use super::sync::{self, Unsynced};
-use super::{Failure, Request, TopicData, append, check_records, check_topic, verify};
-use crate::access::Access;
+use super::append::Outcome;
+use super::plan::PlannedProduce;
+use super::sync::{PendingSync, Synced};
+use super::{Failure, Request};
 use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
-use crate::api::lookup::{Local, admit_wait};
+use crate::api::lookup::admit_wait;
 use crate::api::replicated::deadline_after;
-use crate::error::ApiError;
-use crate::net::{Disconnect, Frame, Header, ReplyBuilder, UsedDisks};
+use crate::net::{Disconnect, Header, ReplyBuilder, Reservation};
 use crate::replicas::{Commit, Share};
 use crate::state::BrokerState;
 
@@ -31,107 +28,50 @@ use crate::state::BrokerState;
 #[derive(Debug)]
 pub(crate) struct PendingProduce {
     header: Header,
-    topics: Vec<TopicData>,
+    request: Request,
     /// One entry per partition, in request order.
     results: Vec<PartitionProduceResponse>,
     /// The unfinished commits, with their positions in `results`.
     commits: Vec<(usize, Commit)>,
-    /// The appends that await a sync, with their positions in `results` and `topics`.
-    unsynced: Vec<(usize, usize, Unsynced)>,
+    /// The unfinished syncs, with their positions in `results` and in the request's topics.
+    syncs: VecDeque<(usize, usize, PendingSync)>,
     deadline: Instant,
     weight: usize,
     share: Option<Share>,
-}
-
-/// One partition's append.
-pub(super) struct Write {
-    /// The topic's position in the request.
-    pub(super) topic: usize,
-    pub(super) index: i32,
-    pub(super) records: Range<usize>,
-    pub(super) target: Result<Local, ApiError>,
-    pub(super) guard: Option<VerificationGuard>,
-}
-
-impl Write {
-    pub(super) fn log(&self) -> Option<&Log> {
-        self.target.as_ref().ok().map(Local::log)
-    }
+    /// The frame's reservation. A cluster member charges the request to its waiting quota instead.
+    pub(crate) memory: Option<Reservation>,
 }
 
 impl PendingProduce {
-    /// Appends the request's records. Returns `None` if the client expects no response.
-    pub(crate) async fn start(
-        state: &BrokerState,
-        access: &Access<'_>,
-        header: &Header,
-        frame: &mut Frame,
-        used: &mut UsedDisks,
-    ) -> Result<Option<Self>, Disconnect> {
-        let request = Request::read(header, &frame.bytes)?;
-        if let Some(replicas) = state.replicas() {
-            replicas.await_leadership(request.topics.iter().flat_map(TopicData::keys)).await;
-        }
-        let mut writes = plan(state, access, header, &request, &frame.bytes);
-        used.replace(writes.iter().filter_map(Write::log).map(Log::disk));
-        if let Some(replicas) = state.replicas() {
-            verify::transaction(state, replicas, header, &request, &frame.bytes, &mut writes).await;
-        }
-        let outcomes = append::all(state, &request, &writes, frame).await;
+    pub(super) fn new(state: &BrokerState, plan: PlannedProduce, outcomes: Vec<Outcome>) -> Self {
+        let PlannedProduce { header, request, frame, writes, .. } = plan;
+        state.budget.recycle(frame.bytes);
         // Unknown topic names are kept for the response, so long ones count too.
         let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
         let weight = writes.len() + names / 256;
         let share = admit_wait(state, weight);
         let mut pending = Self {
-            header: *header,
-            topics: request.topics,
+            header,
+            deadline: deadline_after(if share.is_some() { request.timeout_ms } else { 0 }),
+            request,
             results: Vec::with_capacity(writes.len()),
             commits: Vec::new(),
-            unsynced: Vec::new(),
-            deadline: deadline_after(if share.is_some() { request.timeout_ms } else { 0 }),
+            syncs: VecDeque::new(),
             weight,
             share,
+            memory: state.replicas().is_none().then_some(frame.share),
         };
-        for (Write { topic, index, .. }, outcome) in writes.into_iter().zip(outcomes) {
-            let (result, commit, unsynced) = outcome.unwrap_or_else(|failure| {
-                let topic = &pending.topics[topic].name;
+        for (at, (write, outcome)) in writes.into_iter().zip(outcomes).enumerate() {
+            let (result, commit, sync) = outcome.unwrap_or_else(|failure| {
+                let (topic, index) = (&pending.request.topics[write.topic].name, write.index);
                 tracing::debug!(topic, index, error = ?failure.api_error, "append rejected");
                 (failure.response(index), None, None)
             });
-            pending.commits.extend(commit.map(|it| (pending.results.len(), it)));
-            pending.unsynced.extend(unsynced.map(|it| (pending.results.len(), topic, it)));
+            pending.commits.extend(commit.map(|it| (at, it)));
+            pending.syncs.extend(sync.map(|it| (at, write.topic, it)));
             pending.results.push(result);
         }
-        if request.acks != 0 {
-            return Ok(Some(pending));
-        }
-        Self::sync_all(state, std::slice::from_mut(&mut pending)).await;
-        match pending.results.iter().find(|result| result.error_code != codes::NONE) {
-            Some(failed) => Err(Disconnect::Unacknowledged { code: failed.error_code }),
-            None => Ok(None),
-        }
-    }
-
-    /// Runs the syncs that must precede the responses. A failure reaches each append to that log.
-    pub(crate) async fn sync_all(state: &BrokerState, requests: &mut [Self]) {
-        let appends: Vec<_> = requests.iter().flat_map(|it| &it.unsynced).map(|it| &it.2).collect();
-        if appends.is_empty() {
-            return;
-        }
-        let errors = Box::pin(sync::all(state, appends)).await;
-        for Self { topics, results, commits, unsynced, .. } in requests {
-            for (at, topic, append) in unsynced.drain(..) {
-                let Some(error) = errors.get(&append.key()).cloned() else { continue };
-                let error = append.local.unless_deleted(state, topics[topic].as_ref(), error);
-                results[at] = Failure::from(error).response(results[at].index);
-                commits.retain(|it| it.0 != at);
-            }
-        }
-    }
-
-    /// Returns whether the response must follow [`Self::sync_all`].
-    pub(crate) const fn awaits_sync(&self) -> bool {
-        !self.unsynced.is_empty()
+        pending
     }
 
     /// Returns the memory that the request holds, in units of one partition.
@@ -144,10 +84,40 @@ impl PendingProduce {
         self.share.is_none()
     }
 
-    /// Waits until every append is committed, has failed or has timed out.
+    pub(crate) fn has_due_syncs(&self) -> bool {
+        self.syncs.front().is_some_and(|it| it.2.is_due())
+    }
+
+    pub(crate) fn is_syncing(&self) -> bool {
+        !self.syncs.is_empty() && !self.has_due_syncs()
+    }
+
+    pub(crate) fn start_syncs(&mut self, state: &BrokerState) {
+        self.syncs.iter_mut().for_each(|it| it.2.start(&state.usage));
+    }
+
+    /// Waits for the syncs that must precede the response. This method is cancel safe.
+    pub(crate) async fn synced(&mut self, state: &BrokerState) {
+        while let Some((at, topic, sync)) = self.syncs.front_mut() {
+            let Synced::Done(result) = sync.wait(&state.usage).await else {
+                self.syncs.rotate_left(1);
+                continue;
+            };
+            if let Err(error) = result {
+                let topic = self.request.topics[*topic].as_ref();
+                let error = sync.local.unless_deleted(state, topic, error);
+                self.results[*at] = Failure::from(error).response(self.results[*at].index);
+                self.commits.retain(|it| it.0 != *at);
+            }
+            self.syncs.pop_front();
+        }
+    }
+
+    /// Waits until every append is synced and committed, has failed or has timed out.
     ///
     /// This method is cancel safe.
-    pub(crate) async fn settle(&mut self) {
+    pub(crate) async fn settle(&mut self, state: &BrokerState) {
+        self.synced(state).await;
         while let Some((at, commit)) = self.commits.last() {
             if let Err(error) = commit.wait(self.deadline).await {
                 self.results[*at] = Failure::from(error).response(self.results[*at].index);
@@ -156,16 +126,23 @@ impl PendingProduce {
         }
     }
 
-    /// Encodes the response frame of a settled request.
+    /// Adds the response of a settled request. With `acks=0`, a failure closes the connection.
     pub(crate) fn respond(
         self,
         state: &BrokerState,
         local: SocketAddr,
-    ) -> Result<ReplyBuilder, Disconnect> {
+        responses: &mut Response,
+    ) -> Result<(), Disconnect> {
+        debug_assert!(self.syncs.is_empty() && self.commits.is_empty(), "the request is unsettled");
+        if self.request.acks == 0 {
+            let failed = self.results.iter().find(|result| result.error_code != codes::NONE);
+            return failed
+                .map_or(Ok(()), |it| Err(Disconnect::Unacknowledged { code: it.error_code }));
+        }
         let Header { key, version, .. } = self.header;
         let mut hints = LeaderHints::new(state, local);
         let mut results = self.results.into_iter();
-        let topics = self.topics.iter().map(|topic| {
+        let topics = self.request.topics.iter().map(|topic| {
             let mut results: Vec<_> = results.by_ref().take(topic.partitions.len()).collect();
             for result in results.iter_mut().filter(|_| version >= 10) {
                 if let Some((id, epoch)) =
@@ -191,53 +168,7 @@ impl PendingProduce {
             .with_node_endpoints(endpoints.collect())
             .encode(&mut reply.bytes, version)
             .map_err(|source| Disconnect::Encode { key, source })?;
-        Ok(reply)
+        responses.push_bytes(reply.into_frame());
+        Ok(())
     }
-}
-
-/// Resolves the partitions and runs the checks that precede an append.
-fn plan(
-    state: &BrokerState,
-    access: &Access<'_>,
-    header: &Header,
-    request: &Request,
-    frame: &[u8],
-) -> Vec<Write> {
-    // Transactional records without an ID are rejected during verification.
-    let id = request.transactional_id.as_ref().filter(|_| is_transactional(request, frame));
-    let transaction = id.map_or(Ok(()), |id| access.transaction(id));
-    let mut last = None;
-    let mut check =
-        |topic: &TopicData, allowed: Result<(), ResponseError>, index, records: &[u8]| {
-            allowed?;
-            request.check_acks()?;
-            let partition = Local::find_after(&mut last, state, topic.as_ref(), index)?;
-            if request.transactional_id.is_some() && matches!(partition, Local::Sole(..)) {
-                return Err(ApiError::new(
-                    ResponseError::InvalidTxnState,
-                    "transactions are not supported",
-                ));
-            }
-            check_topic(partition.topic().0)?;
-            check_records(header.version, records).map(|()| partition)
-        };
-    let mut writes = Vec::with_capacity(request.topics.iter().map(|it| it.partitions.len()).sum());
-    for (position, topic) in request.topics.iter().enumerate() {
-        let allowed = transaction.and_then(|()| access.topic_ref(topic.as_ref()));
-        writes.extend(topic.partitions.iter().map(|data| {
-            let records = data.records.clone().unwrap_or_default();
-            let target = check(topic, allowed, data.index, &frame[records.clone()]);
-            Write { topic: position, index: data.index, records, target, guard: None }
-        }));
-    }
-    writes
-}
-
-fn is_transactional(request: &Request, frame: &[u8]) -> bool {
-    let mut records =
-        request.topics.iter().flat_map(|it| &it.partitions).filter_map(|it| it.records.clone());
-    records.any(|range| {
-        BatchHeader::parse(&frame[range], Position::new(0))
-            .is_ok_and(|it| it.attributes().is_transactional())
-    })
 }

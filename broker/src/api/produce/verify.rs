@@ -11,7 +11,7 @@ use alluvium_recovery::{VerificationGuard, VerificationRequest};
 use kafka_protocol::ResponseError;
 
 use super::Request;
-use super::pending::Write;
+use super::plan::Write;
 use crate::api::lookup::{Local, by_disk};
 use crate::error::ApiError;
 use crate::net::Header;
