@@ -184,18 +184,20 @@ impl Fetcher<'_> {
         if self.updates.is_closed() {
             return Ok(None);
         }
-        self.activity.idle(self.send(connection)).await
+        self.activity.fetching(self.settings.fetch_wait, self.send(connection)).await
     }
 
     async fn send(&mut self, connection: &mut Connection) -> anyhow::Result<Option<Bytes>> {
         let limit = self.settings.socket_timeout + self.settings.fetch_wait;
         let mut response = pin!(connection.exchange(ApiKey::Fetch, VERSION, &self.request, limit));
         loop {
-            let partition = tokio::select! {
+            let update = tokio::select! {
                 biased;
                 body = &mut response => return Ok(Some(body?)),
-                Some(partition) = self.updates.recv() => partition,
+                update = self.updates.recv() => update,
             };
+            // Other fetchers have taken over.
+            let Some(partition) = update else { return Ok(None) };
             let is_new = self.session.source.serves(&partition);
             self.received.push(partition);
             // The new partition's producers wait for this follower's first fetch.

@@ -1,6 +1,9 @@
 //! Partition 1 replicates while the disk of partition 0 is stalled.
 
+use std::collections::BTreeMap;
+
 use alluvium_log_manager::Lane;
+use alluvium_record_format::Uuid;
 use kafka_protocol::messages::ProduceRequest;
 use testkit::child::delegate;
 use testkit::eventually;
@@ -69,6 +72,28 @@ fn a_replica_that_catches_up_has_its_own_connection_until_it_is_in_sync() {
 
     cluster.quorum.commit([change().with("Isr", vec![2, 1])]);
     eventually(advance);
+}
+
+#[test]
+fn a_follower_opens_a_connection_for_each_disk_of_a_leader_that_is_late() {
+    let (_dirs, cluster) = start(&[2, 1]);
+    let mut shared = cluster.accept();
+    while positions(&mut shared).1.len() < 2 {
+        shared = cluster.accept();
+    }
+    // The leader never answers that fetch, as if it were reading from a stalled disk.
+    let dirs = vec![Uuid::from_bytes([9; 16]); 2];
+    cluster.quorum.commit([change().with("Directories", dirs)]);
+    let mut asked = BTreeMap::new();
+    while !(asked.contains_key(&[(0, 0)][..]) && asked.contains_key(&[(1, 0)][..])) {
+        let mut leader = cluster.accept();
+        asked.insert(positions(&mut leader).1, leader);
+    }
+    let healthy = asked.get_mut(&[(1, 0)][..]).unwrap();
+    for offset in 0..3 {
+        respond(healthy, vec![record(offset).with_partition_index(1)]);
+        assert_eq!(positions(healthy).1, [(1, offset + 1)]);
+    }
 }
 
 #[test]
