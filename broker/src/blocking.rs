@@ -2,6 +2,7 @@
 
 mod handover;
 mod inline;
+mod lookup;
 mod tasks;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use tokio::task::block_in_place;
 
 pub(crate) use self::handover::{DiskWork, Handover};
 pub(crate) use self::inline::{await_room, charged_to, has_room, is_crowded};
+pub(crate) use self::lookup::lookup_host;
 pub(crate) use self::tasks::{TaskSet, spawn};
 
 /// The limits on concurrent blocking work, by class of request.

@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::blocking::lookup_host;
 use crate::security::{ClientSecurity, TLS_READ_BYTES};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -189,7 +190,7 @@ async fn connect(
     security: &ClientSecurity,
     address: &str,
 ) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
-    let socket = TcpStream::connect(address).await?;
+    let socket = TcpStream::connect(&*lookup_host(address.to_owned()).await?).await?;
     socket.set_nodelay(true)?;
     rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
     let local = socket.local_addr()?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use crate::blocking::lookup_host;
 use crate::settings::connections::{DEFAULT_MAX, MAX, OVERRIDES, PER_IP, RATE, overrides};
 use crate::state::BrokerState;
 
@@ -130,8 +131,8 @@ impl Drop for Slot {
 async fn resolve(text: &str) -> HashMap<IpAddr, u32> {
     let (mut limits, entries) = (HashMap::new(), overrides(text).flatten().collect::<Vec<_>>());
     for (host, count) in entries {
-        match tokio::net::lookup_host((host, 0)).await {
-            Ok(found) => limits.extend(found.map(|it| (it.ip().to_canonical(), count))),
+        match lookup_host((host.to_owned(), 0)).await {
+            Ok(found) => limits.extend(found.iter().map(|it| (it.ip().to_canonical(), count))),
             Err(error) => tracing::warn!(host, %error, "ignoring an entry of `{OVERRIDES}`"),
         }
     }
