@@ -38,7 +38,7 @@ use kafka_protocol::protocol::{Encodable, Request};
 
 pub(crate) use self::fetch::handle as fetch;
 pub(crate) use self::fetch::session::Session;
-pub(crate) use self::produce::append::AppendQueue;
+pub(crate) use self::produce::append::append_all;
 pub(crate) use self::produce::pending::PendingProduce;
 pub(crate) use self::produce::plan::PlannedProduce;
 pub(crate) use self::produce::predict_disks;

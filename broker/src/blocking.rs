@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
-pub(crate) use self::handover::{DiskWork, Handover};
+pub(crate) use self::handover::by_disk;
 pub(crate) use self::inline::{await_room, charged_to, has_room, is_crowded};
 pub(crate) use self::lookup::lookup_host;
 pub(crate) use self::tasks::{TaskSet, spawn};

@@ -11,7 +11,7 @@ mod stream;
 mod tls;
 
 pub(crate) use backpressure::UsedDisks;
-pub(crate) use budget::{Budget, Reservation, SMALL};
+pub(crate) use budget::{Budget, Reservation};
 pub(crate) use frame::{Frame, FrameReader, Header, Progress, Timeouts};
 pub(crate) use listener::{ListenerSecurity, Offered};
 pub(crate) use peer::Peer;

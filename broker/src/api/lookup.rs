@@ -6,7 +6,7 @@ use alluvium_log_manager::{Lane, Log};
 use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 
-use crate::blocking::DiskWork;
+use crate::blocking;
 use crate::error::ApiError;
 use crate::replicas::{Partition, Share, TopicRef};
 use crate::state::{BrokerState, Mode};
@@ -102,23 +102,17 @@ pub(super) fn find(topics: &Topics, topic: TopicRef<'_>) -> Result<Arc<Topic>, R
     found.ok_or_else(|| topic.unknown())
 }
 
-/// Runs `work` on each partition that is not an error, on the threads of its disk.
+/// Runs `work` on each partition that is not an error; see [`blocking::by_disk`].
 pub(super) async fn by_disk<I: Send + 'static, T: Send + 'static, E: Send + 'static>(
     state: &BrokerState,
     partitions: Vec<Result<(Local, I), E>>,
     lane: fn(&Log) -> Lane,
     work: impl Fn(Local, I) -> Result<T, E> + Copy + Send + 'static,
 ) -> Vec<Result<T, E>> {
-    let mut inputs = DiskWork::default();
-    for partition in partitions {
-        match partition {
-            Ok((local, input)) => {
-                inputs.add(local.log().disk(), lane(local.log()), (local.clone(), input));
-            }
-            Err(error) => inputs.add_result(Err(error)),
-        }
-    }
-    inputs.run(Some(&state.usage), move |(local, input)| work(local, input)).await
+    let place = |it: (Local, I)| (it.0.log().disk().clone(), lane(it.0.log()), it);
+    let inputs = partitions.into_iter().map(|it| it.map(place).map_err(Err)).collect();
+    let all = move |all: Vec<_>| all.into_iter().map(|(local, it)| work(local, it)).collect();
+    blocking::by_disk(inputs, Some(&state.usage), all).await
 }
 
 /// Allows a request to wait. A standalone broker needs no quota, because the request keeps its

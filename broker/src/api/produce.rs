@@ -1,7 +1,7 @@
 //! Produce: appends records directly from the request buffer, without copying.
 //!
-//! A request is first planned, then queued on the threads of its disks, and then pending until its
-//! syncs and its replication have ended.
+//! A request is first planned, then appended on the threads of its disks, and then pending until
+//! its syncs and its replication have ended.
 
 pub(super) mod append;
 pub(super) mod pending;

@@ -2,19 +2,11 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Disk, DiskCall, Lane};
+use alluvium_log_manager::{Disk, Lane};
 
 use super::Usage;
 
-/// Collects inputs by disk. Each disk gets one call, which keeps the order of its inputs.
-#[derive(Debug)]
-pub(crate) struct DiskWork<I, T> {
-    results: Vec<Option<T>>,
-    parts: Vec<Part<I>>,
-}
-
 /// One disk's part of the work.
-#[derive(Debug)]
 struct Part<I> {
     disk: Disk,
     lane: Lane,
@@ -23,86 +15,37 @@ struct Part<I> {
     positions: Vec<usize>,
 }
 
-/// Work that its disks run concurrently. Dropping it withdraws the calls that have not started.
-#[derive(Debug)]
-pub(crate) struct Handover<T> {
-    results: Vec<Option<T>>,
-    /// Each call with the positions of its results.
-    calls: Vec<(DiskCall<Vec<T>>, Vec<usize>)>,
-}
-
-impl<I, T> Default for DiskWork<I, T> {
-    fn default() -> Self {
-        Self { results: Vec::new(), parts: Vec::new() }
-    }
-}
-
-impl<I: Send + 'static, T: Send + 'static> DiskWork<I, T> {
-    /// Avoids the minimum capacity of a vector, which is a slow size for `malloc`.
-    pub(crate) fn reserve(&mut self, inputs: usize) {
-        self.results.reserve_exact(inputs);
-    }
-
-    /// Adds an input. A disk's call runs on [`Lane::Commit`] if any of its inputs needs that lane.
-    pub(crate) fn add(&mut self, disk: &Disk, lane: Lane, input: I) {
-        let found = self.parts.iter().position(|it| it.disk.id() == disk.id());
-        let at = found.unwrap_or_else(|| {
-            let disk = disk.clone();
-            self.parts.push(Part { disk, lane, inputs: Vec::new(), positions: Vec::new() });
-            self.parts.len() - 1
-        });
-        let part = &mut self.parts[at];
-        part.lane = if lane == Lane::Commit { lane } else { part.lane };
-        part.inputs.push(input);
-        part.positions.push(self.results.len());
-        self.results.push(None);
-    }
-
-    /// Adds a result that needs no work.
-    pub(crate) fn add_result(&mut self, result: T) {
-        self.results.push(Some(result));
-    }
-
-    /// Runs `work` on each input, and returns the results in order.
-    pub(crate) async fn run(
-        self,
-        usage: Option<&Arc<Usage>>,
-        work: impl Fn(I) -> T + Copy + Send + 'static,
-    ) -> Vec<T> {
-        let mut handover = self.start(usage, move |all| all.into_iter().map(work).collect());
-        handover.wait().await;
-        handover.into_results()
-    }
-
-    /// Queues `work` for the inputs of each disk. It must return one result per input.
-    pub(crate) fn start(
-        self,
-        usage: Option<&Arc<Usage>>,
-        work: impl FnOnce(Vec<I>) -> Vec<T> + Clone + Send + 'static,
-    ) -> Handover<T> {
-        let start = |Part { disk, lane, inputs, positions }| {
-            let (usage, work) = (usage.cloned(), work.clone());
-            let all = move || work(inputs);
-            let run = move || if let Some(usage) = usage { usage.busy(all) } else { all() };
-            (disk.run(lane, run), positions)
+/// Runs `work` on the inputs of each disk, and returns one result per input, in order. An `Err`
+/// already has its result.
+///
+/// The disks work concurrently. A call runs on [`Lane::Commit`] if any of its inputs needs that.
+pub(crate) async fn by_disk<I: Send + 'static, T: Send + 'static>(
+    inputs: Vec<Result<(Disk, Lane, I), T>>,
+    usage: Option<&Arc<Usage>>,
+    work: impl FnOnce(Vec<I>) -> Vec<T> + Clone + Send + 'static,
+) -> Vec<T> {
+    let (mut results, mut parts) = (Vec::with_capacity(inputs.len()), Vec::<Part<I>>::new());
+    for (at, input) in inputs.into_iter().enumerate() {
+        let queue = |(disk, lane, input): (Disk, _, _)| {
+            let Some(part) = parts.iter_mut().find(|it| it.disk.id() == disk.id()) else {
+                return parts.push(Part { disk, lane, inputs: vec![input], positions: vec![at] });
+            };
+            part.lane = if lane == Lane::Commit { lane } else { part.lane };
+            part.inputs.push(input);
+            part.positions.push(at);
         };
-        Handover { results: self.results, calls: self.parts.into_iter().map(start).collect() }
+        results.push(input.map(queue).err());
     }
-}
-
-impl<T> Handover<T> {
-    /// Waits for every disk. This method is cancel safe.
-    pub(crate) async fn wait(&mut self) {
-        while let Some((call, positions)) = self.calls.last_mut() {
-            for (result, at) in call.await.into_iter().zip(positions) {
-                self.results[*at] = Some(result);
-            }
-            self.calls.pop();
+    let start = |Part { disk, lane, inputs, positions }| {
+        let (usage, work) = (usage.cloned(), work.clone());
+        let all = move || work(inputs);
+        let run = move || if let Some(usage) = usage { usage.busy(all) } else { all() };
+        (disk.run(lane, run), positions)
+    };
+    for (call, positions) in parts.into_iter().map(start).collect::<Vec<_>>() {
+        for (result, at) in call.await.into_iter().zip(positions) {
+            results[at] = Some(result);
         }
     }
-
-    /// Returns the results in the order of the inputs, after [`Self::wait`].
-    pub(crate) fn into_results(self) -> Vec<T> {
-        self.results.into_iter().map(|it| it.expect("every call has ended")).collect()
-    }
+    results.into_iter().map(|it| it.expect("the work returns a result per input")).collect()
 }

@@ -3,34 +3,41 @@
 //! There is one rule. While half of the request memory is in use, a large request is read only
 //! after the appends and syncs that are already pending on its disks.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use alluvium_log_manager::{Disk, Lane};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{Budget, Disconnect, Reservation};
 
 /// The longest time between two checks of a stalled disk.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The age of a write from which its disk is not expected to release memory soon.
+const STALLED: Duration = Duration::from_millis(200);
 
 /// The disks of a connection's last Produce request, which predict those of its next one.
 #[derive(Debug, Default)]
 pub(crate) struct UsedDisks(Vec<Disk>);
 
 impl UsedDisks {
-    pub(crate) fn replace<'a>(&mut self, disks: impl Iterator<Item = &'a Disk>) {
-        self.0.clear();
+    /// Returns whether the disks have changed.
+    pub(crate) fn replace<'a>(&mut self, disks: impl Iterator<Item = &'a Disk>) -> bool {
+        let mut used: Vec<&Disk> = Vec::new();
         for disk in disks {
-            if self.0.iter().all(|it| it.id() != disk.id()) {
-                self.0.push(disk.clone());
-            }
+            used.extend(used.iter().all(|it| it.id() != disk.id()).then_some(disk));
         }
+        used.sort_unstable_by_key(|it| it.id());
+        let has_changed = !used.iter().map(|it| it.id()).eq(self.0.iter().map(Disk::id));
+        if has_changed {
+            self.0 = used.into_iter().cloned().collect();
+        }
+        has_changed
     }
 
-    /// Returns the disks that the next request may use. A first request may use any.
+    /// Returns the disks that the next request may use. A first request may use any, and wrong
+    /// predictions must not take the last of the memory.
     pub(crate) fn predict<'a>(&'a self, budget: &'a Budget) -> &'a [Disk] {
-        if self.0.is_empty() { &budget.disks } else { &self.0 }
+        if self.0.is_empty() || budget.is_nearly_used() { &budget.disks } else { &self.0 }
     }
 }
 
@@ -41,25 +48,28 @@ impl UsedDisks {
 pub(super) async fn reserve(
     budget: &Budget,
     (share, bytes): (&mut Reservation, usize),
-    disks: &[Disk],
+    disks: impl Fn() -> Vec<Disk>,
     stall: Duration,
 ) -> Result<(), Disconnect> {
     let arrived = Instant::now();
+    let stalled = || async {
+        while oldest_write(&budget.disks).is_none_or(|age| age < STALLED.min(stall / 2)) {
+            sleep(MAX_POLL_INTERVAL).await;
+        }
+    };
     loop {
         let waited = arrived.elapsed();
-        if oldest_write(disks).is_none_or(|age| age <= waited) {
-            break;
+        if oldest_write(&disks()).is_none_or(|age| age <= waited) {
+            tokio::select! {
+                biased;
+                () = share.grow_to(bytes) => return Ok(()),
+                // That disk keeps its memory, so leave the queue to the requests that fit.
+                () = stalled() => {}
+                () = sleep(stall) => return Err(Disconnect::MemoryTimeout),
+            }
         }
         sleep(waited.min(MAX_POLL_INTERVAL)).await;
     }
-    let mut reserved = pin!(share.grow_to(bytes));
-    while timeout(stall, &mut reserved).await.is_err() {
-        // The requests of a stalled disk release their memory when it resumes.
-        if oldest_write(&budget.disks).is_none_or(|age| age < stall / 2) {
-            return Err(Disconnect::MemoryTimeout);
-        }
-    }
-    Ok(())
 }
 
 /// Returns the age of the oldest unfinished append or sync on `disks`.
@@ -70,7 +80,10 @@ fn oldest_write(disks: &[Disk]) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use futures_util::future::poll_immediate;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -84,11 +97,15 @@ mod tests {
         disks[0].spawn(Lane::Commit, move || _ = held.recv());
         sleep(STALL).await;
         let [mut stalled, mut healthy, mut last] = [(); 3].map(|()| budget.share());
-        let mut stalled = pin!(reserve(&budget, (&mut stalled, 30_000), &disks, STALL));
+        let mut stalled = pin!(reserve(&budget, (&mut stalled, 30_000), || disks.to_vec(), STALL));
         assert!(poll_immediate(&mut stalled).await.is_none());
-        reserve(&budget, (&mut healthy, 70_000), &disks[1..], STALL).await.unwrap();
-        let mut last = pin!(reserve(&budget, (&mut last, 80_000), &disks[1..], STALL));
+        reserve(&budget, (&mut healthy, 70_000), || disks[1..].to_vec(), STALL).await.unwrap();
+        let mut last = pin!(reserve(&budget, (&mut last, 80_000), || disks[1..].to_vec(), STALL));
         timeout(STALL * 3, &mut last).await.unwrap_err();
+        let mut small = budget.share();
+        let fits = reserve(&budget, (&mut small, 25_000), Vec::new, STALL);
+        assert!(poll_immediate(fits).await.is_some_and(|it| it.is_ok()));
+        drop(small);
 
         drop(release);
         assert!(matches!(last.await, Err(Disconnect::MemoryTimeout)));

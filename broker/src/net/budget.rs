@@ -37,6 +37,10 @@ impl Budget {
         more.map(|more| share.add(more)).is_some()
     }
 
+    pub(super) fn is_nearly_used(&self) -> bool {
+        self.bytes.available_permits() < self.max_bytes / 4
+    }
+
     /// Returns an empty reservation.
     pub(crate) fn share(&self) -> Reservation {
         Reservation { bytes: Arc::clone(&self.bytes), permit: None }

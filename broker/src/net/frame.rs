@@ -140,11 +140,11 @@ impl FrameReader {
         &mut self,
         budget: &Budget,
         stall: Duration,
-        disks_of: impl FnOnce(&[u8]) -> Vec<Disk>,
+        disks_of: impl Fn(&[u8]) -> Vec<Disk>,
     ) -> Result<(), Disconnect> {
         if let Some(Partial { frame, len, granted }) = &mut self.partial {
-            let disks = disks_of(&frame.bytes);
-            backpressure::reserve(budget, (&mut frame.share, *len), &disks, stall).await?;
+            let disks = || disks_of(&frame.bytes);
+            backpressure::reserve(budget, (&mut frame.share, *len), disks, stall).await?;
             *granted = *len;
         }
         Ok(())

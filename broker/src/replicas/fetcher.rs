@@ -27,7 +27,7 @@ use self::session::Session;
 use super::partition::Key;
 use super::throttle::Quota;
 use super::{Partition, RemoteTier, ReplicaSettings, Replicas, metrics};
-use crate::blocking::DiskWork;
+use crate::blocking::by_disk;
 use crate::cluster::{Cluster, Connection, check};
 use crate::error::code_name;
 
@@ -209,28 +209,23 @@ impl Fetcher<'_> {
 
     /// Applies the results on the threads of their disks. Any records must be a part of `body`.
     async fn apply(&self, body: &Bytes, results: &[(Key, FetchResponse<'_>)]) -> Vec<Applied> {
-        let mut items = DiskWork::default();
-        for &(key, result) in results {
-            let Some((partition, sent)) = self.session.sent(key) else {
-                items.add_result(Ok(FetchOutcome::Stale));
-                continue;
-            };
+        let items = results.iter().map(|&(key, result)| {
+            let (partition, sent) = self.session.sent(key).ok_or(Ok(FetchOutcome::Stale))?;
             // A truncation syncs.
             let is_append = matches!(result, FetchResponse::Records { .. });
             let lane = if is_append { Lane::Append } else { Lane::Commit };
-            let item = (Arc::clone(&partition), sent, Owned::new(body, result));
-            items.add(partition.log.disk(), lane, item);
-        }
+            Ok((partition.log.disk().clone(), lane, (partition, sent, Owned::new(body, result))))
+        });
         let leader = self.session.source.leader;
         let is_java = self.cluster.image().broker(leader).is_some_and(|it| !it.is_alluvium());
-        let calls = items.run(None, move |(partition, sent, result)| {
+        let one = move |(partition, sent, result): (Arc<Partition>, _, Owned)| {
             partition.absence.note_fetch(&partition.log);
             if is_java {
                 warn_of_absence(&partition, leader, result.get());
             }
             apply(&partition, &sent, &result)
-        });
-        calls.await
+        };
+        by_disk(items.collect(), None, move |all| all.into_iter().map(one).collect()).await
     }
 
     /// Schedules a partition's next fetch, after its result was applied.

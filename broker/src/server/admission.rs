@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
 use tokio::time::{Instant, sleep_until};
 
 use crate::blocking::lookup_host;
@@ -13,6 +14,8 @@ use crate::settings::connections::{DEFAULT_MAX, MAX, OVERRIDES, PER_IP, RATE, ov
 use crate::state::BrokerState;
 
 const RATE_WINDOW: Duration = Duration::from_secs(1);
+/// Bounds the memory of the requests whose clients have left.
+const MAX_DEPARTED: u64 = 4096;
 
 /// What a limit counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -20,6 +23,8 @@ enum Scope {
     Broker,
     Listener(usize),
     Address(IpAddr),
+    /// The connections that their clients have closed, and whose requests still wait.
+    Departed,
 }
 
 #[derive(Debug, Default)]
@@ -44,7 +49,7 @@ pub(crate) struct Admission {
 
 /// An admitted connection, which counts until this is dropped.
 #[derive(Debug)]
-pub(super) struct Slot(Arc<Mutex<Counts>>, [Scope; 3]);
+pub(super) struct Slot(Arc<Mutex<Counts>>, Vec<Scope>);
 
 impl Admission {
     /// Returns one for each listener, in order.
@@ -96,7 +101,7 @@ impl Admission {
         for (scope, ..) in limits {
             *counts.open.entry(scope).or_default() += 1;
         }
-        Some(Slot(Arc::clone(&self.counts), limits.map(|it| it.0)))
+        Some(Slot(Arc::clone(&self.counts), limits.map(|it| it.0).into()))
     }
 
     /// Waits for the first window with room. As in Kafka, each window admits at least one.
@@ -117,10 +122,25 @@ impl Admission {
     }
 }
 
+impl Slot {
+    /// Stops counting towards the configured limits, unless too many clients have left already.
+    pub(super) fn depart(&mut self) {
+        // Their sockets stay open, and must leave descriptors for the healthy disks.
+        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let mut counts = self.0.lock();
+        let departed = counts.open.entry(Scope::Departed).or_default();
+        if self.1 != [Scope::Departed] && u64::from(*departed) < MAX_DEPARTED.min(descriptors / 8) {
+            *departed += 1;
+            drop(counts);
+            *self = Self(Arc::clone(&self.0), vec![Scope::Departed]);
+        }
+    }
+}
+
 impl Drop for Slot {
     fn drop(&mut self) {
         let open = &mut self.0.lock().open;
-        for scope in self.1 {
+        for scope in self.1.drain(..) {
             if let Some(count @ 2..) = open.remove(&scope) {
                 open.insert(scope, count - 1);
             }

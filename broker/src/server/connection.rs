@@ -1,12 +1,13 @@
 //! The connection loop, which handles and answers requests in order.
 
 use std::future::ready;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_zerocopy_net::SocketSender;
+use alluvium_zerocopy_net::{SendError, SocketSender};
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 use super::admission::Slot;
 use super::intake::{Intake, watching};
 use super::login::Login;
-use super::pipeline::{Answers, Load, Pipeline};
+use super::pipeline::Pipeline;
 use crate::access::Access;
 use crate::api::{PlannedProduce, Session, replicated};
 use crate::net::{Disconnect, Frame, Header, Offered, Peer, Readers, Reply, Reservation, Stream};
@@ -49,12 +50,12 @@ pub(super) async fn serve(
         serve_requests(&state, (login, mechanisms), link, &mut pipeline, stopping).await
     };
     let result = served.await;
-    // Dropping the pipeline would withdraw appends, which a client with `acks=0` never repeats.
+    // A client with `acks=0` never repeats its requests.
     watching(&stream, &mut intake.slot, pipeline.finish_writes(&state)).await;
     // No response may follow a part of another.
     if !matches!(result, Err(Disconnect::Send { .. } | Disconnect::SendTimeout)) {
-        let answers = pipeline.answer(&state, local).await;
-        send_answers(&mut stream, &mut SocketSender::new(), answers, CLOSE_TIMEOUT).await.ok();
+        let link = (&mut stream, &mut SocketSender::new(), local);
+        pipeline.respond(&state, link, CLOSE_TIMEOUT).await.ok();
     }
     // Sends the TLS `close_notify`. The client may be gone, so a failure is harmless.
     timeout(CLOSE_TIMEOUT, stream.shutdown()).await.ok();
@@ -74,33 +75,34 @@ async fn serve_requests(
     let mut session = None;
     let mut stopped = pin!(async { stopping.clone().wait_for(|stopping| *stopping).await.is_ok() });
     loop {
-        let (load, can_start) = (pipeline.load(state), pipeline.can_start());
+        let is_idle = pipeline.is_empty();
         let frame = tokio::select! {
             biased;
             _ = &mut stopped => return Ok(()),
-            () = pipeline.progress(state) => {
-                send_answers(stream, &mut sender, pipeline.answer(state, local).await, stall).await?;
+            () = pipeline.settle_first() => {
+                pipeline.respond(state, (stream, &mut sender, local), stall).await?;
                 continue;
             }
-            next = intake.next(state, stream, load) => next?,
-            // No further request has arrived that could share the handover or the syncs.
-            () = ready(()), if can_start => {
-                pipeline.start(state, intake.reader.has_begun());
+            next = intake.next(state, stream, is_idle), if pipeline.has_room(state) => next?,
+            // No further request can share the handover or the syncs.
+            () = ready(()), if pipeline.has_writes() => {
+                let written = pipeline.write(state, !intake.reader.has_begun());
+                watching(stream, &mut intake.slot, written).await;
                 continue;
             }
         };
         let Some(frame) = frame else { return Ok(()) };
         let header = Header::parse(&frame.bytes, api::supports)?;
-        while header.key != ApiKey::Produce && pipeline.load(state) != Load::Empty {
-            pipeline.start(state, false);
+        while header.key != ApiKey::Produce && !pipeline.is_empty() {
             let quota = state.replicas().map(|it| it.limits.admit_frame(frame.share.len()));
             let _share = quota.map(|it| it.ok_or(Disconnect::MemoryTimeout)).transpose()?;
+            watching(stream, &mut intake.slot, pipeline.finish_writes(state)).await;
             tokio::select! {
                 biased;
+                () = pipeline.settle_first() => {}
                 _ = &mut stopped => return Ok(()),
-                () = watching(stream, &mut intake.slot, pipeline.progress(state)) => {}
             }
-            send_answers(stream, &mut sender, pipeline.answer(state, local).await, stall).await?;
+            pipeline.respond(state, (stream, &mut sender, local), stall).await?;
         }
         if login.is_renewed_by(header.key)? {
             let link = (&mut *stream, &mut intake.reader);
@@ -114,8 +116,14 @@ async fn serve_requests(
         if header.key == ApiKey::Produce {
             observe::requested(header.key);
             let request = PlannedProduce::new(state, &access, header, frame).await?;
-            intake.disks.replace(request.disks());
-            watching(stream, &mut intake.slot, pipeline.push(state, request)).await;
+            // A handover ends as a whole, so earlier requests must not share it with another disk.
+            let is_apart = intake.disks.replace(request.disks());
+            if (is_apart || request.depends_on_earlier_appends(state))
+                && !pipeline.planned.is_empty()
+            {
+                watching(stream, &mut intake.slot, pipeline.write(state, false)).await;
+            }
+            pipeline.planned.push(request);
             continue;
         }
         let peer = Peer { stream, local, access, stopping: stopping.clone(), readers, remote };
@@ -132,7 +140,7 @@ async fn dispatch(
     peer: &Peer<'_>,
     header: &Header,
     mut frame: Frame,
-    slot: &mut Option<Slot>,
+    slot: &mut Slot,
     session: &mut Option<Session>,
 ) -> Result<(Reply, Option<Reservation>), Disconnect> {
     match &state.mode {
@@ -153,18 +161,6 @@ async fn dispatch(
     }
 }
 
-async fn send_answers(
-    stream: &mut Stream,
-    sender: &mut SocketSender,
-    answers: Answers,
-    stall: Duration,
-) -> Result<(), Disconnect> {
-    if !answers.reply.0.is_done() {
-        send(stream, sender, answers.reply, stall).await?;
-    }
-    answers.result
-}
-
 /// Sends a response. Fails if no bytes can be sent for the duration of `stall`.
 pub(super) async fn send(
     stream: &mut Stream,
@@ -175,6 +171,12 @@ pub(super) async fn send(
     loop {
         let before = reply.0.sent();
         match timeout(stall, stream.send(sender, &mut reply)).await {
+            // The client has left. Its unread `acks=0` requests must still be appended.
+            Ok(Err(SendError::Socket { source, .. }))
+                if matches!(source.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) =>
+            {
+                return Ok(());
+            }
             Ok(sent) => return sent.map_err(|source| Disconnect::Send { source }),
             Err(_elapsed) if reply.0.sent() == before => return Err(Disconnect::SendTimeout),
             Err(_elapsed) => {}

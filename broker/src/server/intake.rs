@@ -1,9 +1,7 @@
 //! Reads a connection's requests, and frees its slot if the client leaves while they wait.
 //!
-//! The connection continues, because the client's `acks=0` requests must still be appended, and a
-//! client that has closed only its sending side still expects the responses.
+//! The connection continues, because the client's `acks=0` requests must still be appended.
 
-use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::poll_immediate;
@@ -11,7 +9,6 @@ use tokio::io::{Interest, Ready};
 use tokio::time::sleep;
 
 use super::admission::Slot;
-use super::pipeline::Load;
 use crate::api::predict_disks;
 use crate::net::{Disconnect, Frame, FrameReader, Progress, Stream, Timeouts, UsedDisks};
 use crate::state::BrokerState;
@@ -25,28 +22,25 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Intake {
     pub(super) reader: FrameReader,
     pub(super) disks: UsedDisks,
-    /// `None` once the client has left.
-    pub(super) slot: Option<Slot>,
+    pub(super) slot: Slot,
 }
 
 impl Intake {
     pub(super) fn new(slot: Slot) -> Self {
-        Self { reader: FrameReader::default(), disks: UsedDisks::default(), slot: Some(slot) }
+        Self { reader: FrameReader::default(), disks: UsedDisks::default(), slot }
     }
 
-    /// Reads the next request, or returns `None` if the client has closed the connection. Never
-    /// returns under [`Load::Full`]. This method is cancel safe.
+    /// Reads the next request, or returns `None` if the client has closed the connection.
+    ///
+    /// This method is cancel safe.
     pub(super) async fn next(
         &mut self,
         state: &BrokerState,
         stream: &mut Stream,
-        load: Load,
+        is_idle: bool,
     ) -> Result<Option<Frame>, Disconnect> {
-        let idle = match load {
-            Load::Empty => Duration::from_millis(state.settings.max_idle_ms),
-            Load::Partial => Duration::MAX,
-            Load::Full => watching(stream, &mut self.slot, pending()).await,
-        };
+        let idle =
+            Duration::from_millis(if is_idle { state.settings.max_idle_ms } else { u64::MAX });
         let timeouts = Timeouts { idle, stall: Duration::from_millis(state.settings.stall_ms) };
         let (budget, max_bytes) = (&state.budget, state.settings.max_request_bytes);
         loop {
@@ -65,16 +59,17 @@ impl Intake {
 /// Runs `work`, and releases `slot` if the client closes its connection meanwhile.
 pub(super) async fn watching<T>(
     stream: &Stream,
-    slot: &mut Option<Slot>,
+    slot: &mut Slot,
     work: impl Future<Output = T>,
 ) -> T {
     let watch = async {
-        while slot.is_some() {
+        loop {
             sleep(CHECK_INTERVAL).await;
             let ready = poll_immediate(stream.socket().ready(Interest::READABLE)).await;
-            slot.take_if(|_| ready.is_some_and(|it| it.is_ok_and(Ready::is_read_closed)));
+            if ready.is_some_and(|it| it.is_ok_and(Ready::is_read_closed)) {
+                slot.depart();
+            }
         }
-        pending().await
     };
     tokio::select! {
         biased;

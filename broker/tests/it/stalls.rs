@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
     ProduceRequest, ProduceResponse, ResponseHeader,
 };
 use kafka_protocol::protocol::Decodable;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use testkit::child::delegate;
 use testkit::eventually;
@@ -201,4 +202,82 @@ fn pipelined_requests_keep_their_order_on_each_disk() {
         assert_eq!(offsets, [offset; 2]);
     }
     sender.join().unwrap();
+}
+
+#[test]
+fn a_later_request_for_a_stalled_disk_delays_no_earlier_response() {
+    if delegate("stalls::a_later_request_for_a_stalled_disk_delays_no_earlier_response") {
+        return;
+    }
+    let (dirs, _broker, mut client) = start();
+    let _stall = dirs.stall("t-0");
+    let frames = ["good", "t"].map(|it| client.frame(9, &produce(it, 1, batch(&["a"]))));
+    client.socket.write_all(&frames.concat()).unwrap();
+    let mut frame = client.receive_frame();
+    ResponseHeader::decode(&mut frame, 1).unwrap();
+    assert_eq!(ProduceResponse::decode(&mut frame, 9).unwrap().responses[0].name, name("good"));
+}
+
+#[test]
+fn a_response_to_a_client_that_has_left_drops_none_of_its_requests() {
+    if delegate("stalls::a_response_to_a_client_that_has_left_drops_none_of_its_requests") {
+        return;
+    }
+    let (dirs, broker, mut client) = start();
+    let (stall, mut producer) = (dirs.stall("t-0"), broker.client());
+    for _ in 0..30 {
+        producer.send(9, &produce("t", 0, batch(&["a"])));
+        producer.send(0, &ApiVersionsRequest::default());
+    }
+    drop((producer, stall));
+    eventually(|| client.fetch("t", 0).high_watermark == 30);
+}
+
+#[test]
+fn requests_that_change_to_a_stalled_disk_leave_memory_for_the_other() {
+    if delegate("stalls::requests_that_change_to_a_stalled_disk_leave_memory_for_the_other") {
+        return;
+    }
+    let (dirs, broker, mut client) = start();
+    client.create("a", 1);
+    client.create("other", 1);
+    let mut producers = [(); 60].map(|()| broker.client());
+    for producer in &mut producers {
+        producer.append("other", &["a"]);
+    }
+    let (_stall, value) = (dirs.stall("t-0"), "v".repeat(20_000));
+    for (offset, producer) in (0..).zip(&mut producers) {
+        producer.send(9, &to_both(["other", "t"], &value));
+        assert_eq!(client.append("good", &[&value, &value, &value]), offset * 3);
+    }
+}
+
+#[test]
+fn clients_that_have_left_keep_only_a_part_of_the_descriptors() {
+    if delegate("stalls::clients_that_have_left_keep_only_a_part_of_the_descriptors") {
+        return;
+    }
+    let dirs = Dirs::new();
+    let broker = TestBroker::start_with(dirs.list().as_ref(), |it| it.max_connections = 20);
+    broker.client().create("t", 1);
+    let limit = Rlimit { current: Some(256), ..getrlimit(Resource::Nofile) };
+    setrlimit(Resource::Nofile, limit).unwrap();
+    let _stall = dirs.stall("t-0");
+    let mut admitted = 0;
+    let mut try_one = || {
+        let mut producer = broker.client();
+        let probe = producer.frame(0, &ApiVersionsRequest::default());
+        if producer.socket.write_all(&probe).is_ok()
+            && producer.socket.peek(&mut [0]).is_ok_and(|len| len > 0)
+        {
+            producer.receive_frame();
+            producer.send(9, &produce("t", 1, batch(&["a"])));
+            admitted += 1;
+        }
+        admitted
+    };
+    eventually(|| try_one() == 20 + 256 / 8);
+    // Longer than the interval in which the broker looks for clients that have left.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    assert_eq!(try_one(), 20 + 256 / 8);
 }

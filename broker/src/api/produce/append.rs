@@ -1,9 +1,8 @@
 //! Appends the records of a Produce request on the threads of their disks.
 
-use std::mem::take;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Lane, LeaderRequest};
+use alluvium_log_manager::{Disk, Lane, LeaderRequest};
 use alluvium_record_format::{BatchHeader, Position};
 use alluvium_recovery::VerificationGuard;
 use alluvium_replication::{Acks, ReplicationError};
@@ -13,13 +12,13 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 
 use super::pending::PendingProduce;
 use super::plan::{PlannedProduce, Write};
-use super::sync::{PendingSync, start_on_disk};
-use super::{Failure, Request, accepted, append_sole, verify};
+use super::sync::{Attempt, PendingSync};
+use super::{Failure, accepted, append_sole, verify};
 use crate::api::lookup::Local;
-use crate::blocking::{DiskWork, Handover, Usage};
+use crate::blocking::by_disk;
 use crate::error::ApiError;
 use crate::net::Frame;
-use crate::replicas::{Commit, TopicRef};
+use crate::replicas::Commit;
 use crate::state::BrokerState;
 
 /// A partition's response, and the replication and the sync that it must wait for.
@@ -27,8 +26,8 @@ pub(super) type Outcome =
     Result<(PartitionProduceResponse, Option<Commit>, Option<PendingSync>), Failure>;
 
 /// The part of a [`Write`] that moves to a disk's thread.
-#[derive(Debug)]
 struct Append {
+    local: Local,
     index: i32,
     /// A part of the request's buffer.
     records: BytesMut,
@@ -38,149 +37,73 @@ struct Append {
     is_early: bool,
 }
 
-/// A connection's requests whose appends have not ended. Dropping it withdraws the queued appends.
-///
-/// One handover runs at a time, which keeps the order. It carries every request received so far.
-#[derive(Debug, Default)]
-pub(crate) struct AppendQueue {
-    waiting: Vec<Queued>,
-    appends: DiskWork<(Local, Append), Outcome>,
-    running: Option<(Vec<Queued>, Handover<Outcome>)>,
-}
-
-#[derive(Debug)]
-struct Queued {
-    /// Its frame is empty, because the appends have the records.
-    plan: PlannedProduce,
-    frame_len: usize,
-    capacity: usize,
-    /// The batches that can be the first of a replica, with their positions in the writes.
-    first_batches: Vec<(usize, BatchHeader)>,
-}
-
-impl AppendQueue {
-    /// Adds a request to the next handover.
-    pub(crate) async fn push(&mut self, state: &BrokerState, mut plan: PlannedProduce) {
-        let PlannedProduce { header, request, frame: Frame { bytes, .. }, writes } = &mut plan;
-        if let Some(replicas) = state.replicas() {
-            verify::transaction(state, replicas, header, request, bytes, writes).await;
-        }
-        let acks = if request.acks == -1 { Acks::All } else { Acks::Leader };
-        let (capacity, frame_len) = (bytes.capacity(), bytes.len());
-        let mut first_batches = Vec::new();
-        self.appends.reserve(writes.len());
-        for (at, write) in writes.iter().enumerate() {
-            bytes.advance(write.records.start.saturating_sub(frame_len - bytes.len()));
-            let records = bytes.split_to(write.records.len());
-            let mut is_early = false;
-            if let Some(replicas) = state.replicas()
-                && write.can_be_first()
-                && let Ok(batch) = BatchHeader::parse(&records, Position::new(0))
-            {
-                is_early = replicas.rejections.precedes(key(request, write), batch);
-                first_batches.push((at, *batch));
-            }
-            let Write { index, guard, .. } = *write;
-            let append = Append { index, records, acks, guard, is_early };
-            match &write.target {
-                Ok(it) => self.appends.add(it.log().disk(), Lane::Append, (it.clone(), append)),
-                Err(error) => self.appends.add_result(Err(error.clone().into())),
-            }
-        }
-        self.waiting.reserve_exact(1);
-        self.waiting.push(Queued { plan, frame_len, capacity, first_batches });
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + self.running.as_ref().map_or(0, |it| it.0.len())
-    }
-
-    pub(crate) const fn is_running(&self) -> bool {
-        self.running.is_some()
-    }
-
-    /// Returns the size of the frames that wait for the next handover.
-    pub(crate) fn waiting_bytes(&self) -> usize {
-        self.waiting.iter().map(|it| it.frame_len).sum()
-    }
-
-    /// Hands the waiting requests to their disks, unless a handover is running.
-    pub(crate) fn start(&mut self, state: &BrokerState, starts_syncs: bool) {
-        if self.running.is_none() && !self.waiting.is_empty() {
-            let usage = starts_syncs.then(|| Arc::clone(&state.usage));
-            let work = move |appends| all(appends, usage.as_ref());
-            let handover = take(&mut self.appends).start(Some(&state.usage), work);
-            self.running = Some((take(&mut self.waiting), handover));
+/// Appends the requests in order, with one job for each disk. Each job can start its syncs.
+pub(crate) async fn append_all(
+    state: &BrokerState,
+    mut plans: Vec<PlannedProduce>,
+    starts_syncs: bool,
+) -> impl Iterator<Item = PendingProduce> {
+    let mut appends = Vec::with_capacity(plans.iter().map(|it| it.writes.len()).sum());
+    for plan in &mut plans {
+        verify::transaction(state, plan).await;
+        for append in split(state, plan) {
+            appends.push(append.map_err(|error| Err(error.into())));
         }
     }
-
-    /// Waits for the running handover, if there is one. This method is cancel safe.
-    pub(crate) async fn wait(&mut self) -> Option<()> {
-        self.running.as_mut()?.1.wait().await;
-        Some(())
-    }
-
-    /// Removes the requests of the handover, after [`Self::wait`].
-    pub(crate) fn take(&mut self, state: &BrokerState) -> impl Iterator<Item = PendingProduce> {
-        let (requests, handover) = self.running.take().expect("a handover has ended");
-        let mut outcomes = handover.into_results().into_iter();
-        requests.into_iter().map(move |request| {
-            let own = outcomes.by_ref().take(request.plan.writes.len()).collect();
-            request.finish(state, own)
-        })
-    }
-}
-
-impl Queued {
-    fn finish(mut self, state: &BrokerState, mut outcomes: Vec<Outcome>) -> PendingProduce {
-        let PlannedProduce { request, frame, writes, .. } = &mut self.plan;
-        // Every part has been dropped, so this regains the buffer without allocating.
-        frame.bytes.clear();
-        frame.bytes.reserve(self.capacity);
-        for (at, batch) in self.first_batches {
-            if let (Some(replicas), Err(failure)) = (state.replicas(), &outcomes[at])
-                && ResponseError::try_from_code(failure.api_error.code)
-                    .is_some_and(|it| it.is_retriable())
-            {
-                replicas.rejections.add(key(request, &writes[at]), &batch);
-            }
-        }
-        for (write, outcome) in writes.iter().zip(&mut outcomes) {
-            if let (Ok(local), Err(Failure { api_error, .. })) = (&write.target, outcome) {
-                *api_error = local.unless_deleted(state, key(request, write).0, api_error.clone());
-            }
-        }
-        PendingProduce::new(state, self.plan, outcomes)
-    }
-}
-
-fn key<'a>(request: &'a Request, write: &Write) -> (TopicRef<'a>, i32) {
-    (request.topics[write.topic].as_ref(), write.index)
-}
-
-/// Runs one disk's appends. With `usage`, then starts their syncs, which would otherwise compete
-/// with the appends for descriptors.
-fn all(appends: Vec<(Local, Append)>, usage: Option<&Arc<Usage>>) -> Vec<Outcome> {
-    let mut outcomes: Vec<_> = appends.into_iter().map(one).collect();
-    if let Some(usage) = usage {
+    let usage = Arc::clone(&state.usage);
+    let work = move |appends: Vec<Append>| {
+        let mut outcomes: Vec<_> = appends.into_iter().map(one).collect();
+        // An earlier start would compete with the appends for descriptors.
         let syncs = outcomes.iter_mut().flatten().filter_map(|it| it.2.as_mut());
-        start_on_disk(syncs.collect(), usage);
-    }
-    outcomes
+        let syncs: Vec<_> = syncs.filter(|_| starts_syncs).collect();
+        // The syncs of several logs must run concurrently.
+        let is_one_log = syncs.iter().all(|it| it.key() == syncs[0].key());
+        for sync in syncs {
+            sync.start(&usage, if is_one_log { Attempt::FirstInPlace } else { Attempt::First });
+        }
+        outcomes
+    };
+    let mut outcomes = by_disk(appends, Some(&state.usage), work).await.into_iter();
+    plans.into_iter().map(move |plan| PendingProduce::new(state, plan, &mut outcomes))
 }
 
-fn one((local, mut append): (Local, Append)) -> Outcome {
-    let Append { index, acks, guard, .. } = append;
+/// Moves the records out of the frame.
+fn split(
+    state: &BrokerState,
+    PlannedProduce { request, frame: Frame { bytes, .. }, writes, .. }: &mut PlannedProduce,
+) -> impl Iterator<Item = Result<(Disk, Lane, Append), ApiError>> {
+    let acks = if request.acks == -1 { Acks::All } else { Acks::Leader };
+    let len = bytes.len();
+    writes.iter_mut().map(move |write| {
+        bytes.advance(write.records.start.saturating_sub(len - bytes.len()));
+        let records = bytes.split_to(write.records.len());
+        let mut is_early = false;
+        if let Some(replicas) = state.replicas().filter(|_| write.can_be_first())
+            && let Ok(batch) = BatchHeader::parse(&records, Position::new(0))
+        {
+            let partition = (request.topics[write.topic].as_ref(), write.index);
+            is_early = replicas.rejections.precedes(partition, batch);
+            write.first_batch = Some(Box::new(*batch));
+        }
+        let local = write.target.clone()?;
+        let Write { index, guard, .. } = *write;
+        let disk = local.log().disk().clone();
+        Ok((disk, Lane::Append, Append { local, index, records, acks, guard, is_early }))
+    })
+}
+
+fn one(append: Append) -> Outcome {
+    let Append { local, index, mut records, acks, guard, is_early } = append;
     let partition = match &local {
         Local::Sole(..) => {
             let log = local.log();
-            let appended = append_sole(log, &mut append.records)?;
+            let appended = append_sole(log, &mut records)?;
             let response = accepted(index, &appended, log);
             return Ok((response, None, PendingSync::of(local, appended.last_offset)?));
         }
         Local::Replica(partition) => partition,
     };
-    if append.is_early {
+    if is_early {
         partition.leader(-1).map_err(ApiError::from)?;
         let message = "an earlier batch was rejected, and must be sent again first";
         return Err(ApiError::new(ResponseError::OutOfOrderSequenceNumber, message).into());
@@ -189,7 +112,7 @@ fn one((local, mut append): (Local, Append)) -> Outcome {
         let request = LeaderRequest::new(epoch).ignore_partial_batch();
         guard.map_or(request, |guard| request.verification_guard(guard))
     };
-    match partition.append_unsynced(&mut append.records, acks, request) {
+    match partition.append_unsynced(&mut records, acks, request) {
         Ok((appended, commit)) => {
             let response = accepted(index, &appended, &partition.log);
             let commit = (acks == Acks::All).then_some(commit);

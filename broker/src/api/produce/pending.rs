@@ -1,9 +1,10 @@
 //! Responds to a Produce request once its records are synced and replicated.
 
-use std::collections::VecDeque;
+use std::mem::take;
 use std::net::SocketAddr;
 
 use alluvium_zerocopy_net::Response;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
 };
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 
 use super::append::Outcome;
 use super::plan::PlannedProduce;
-use super::sync::{PendingSync, Synced};
+use super::sync::{Attempt, PendingSync};
 use super::{Failure, Request};
 use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
@@ -34,7 +35,7 @@ pub(crate) struct PendingProduce {
     /// The unfinished commits, with their positions in `results`.
     commits: Vec<(usize, Commit)>,
     /// The unfinished syncs, with their positions in `results` and in the request's topics.
-    syncs: VecDeque<(usize, usize, PendingSync)>,
+    syncs: Vec<(usize, usize, PendingSync)>,
     deadline: Instant,
     weight: usize,
     share: Option<Share>,
@@ -43,8 +44,15 @@ pub(crate) struct PendingProduce {
 }
 
 impl PendingProduce {
-    pub(super) fn new(state: &BrokerState, plan: PlannedProduce, outcomes: Vec<Outcome>) -> Self {
-        let PlannedProduce { header, request, frame, writes, .. } = plan;
+    /// Takes an outcome for each write of `plan`.
+    pub(super) fn new(
+        state: &BrokerState,
+        PlannedProduce { header, request, mut frame, capacity, writes }: PlannedProduce,
+        outcomes: impl Iterator<Item = Outcome>,
+    ) -> Self {
+        // Every part has been dropped, so this regains the buffer without allocating.
+        frame.bytes.clear();
+        frame.bytes.reserve(capacity);
         state.budget.recycle(frame.bytes);
         // Unknown topic names are kept for the response, so long ones count too.
         let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
@@ -56,15 +64,24 @@ impl PendingProduce {
             request,
             results: Vec::with_capacity(writes.len()),
             commits: Vec::new(),
-            syncs: VecDeque::new(),
+            syncs: Vec::new(),
             weight,
             share,
             memory: state.replicas().is_none().then_some(frame.share),
         };
         for (at, (write, outcome)) in writes.into_iter().zip(outcomes).enumerate() {
-            let (result, commit, sync) = outcome.unwrap_or_else(|failure| {
-                let (topic, index) = (&pending.request.topics[write.topic].name, write.index);
-                tracing::debug!(topic, index, error = ?failure.api_error, "append rejected");
+            let (result, commit, sync) = outcome.unwrap_or_else(|mut failure| {
+                let (topic, index) = (pending.request.topics[write.topic].as_ref(), write.index);
+                let error = ResponseError::try_from_code(failure.api_error.code);
+                if let (Some(replicas), Some(batch)) = (state.replicas(), &write.first_batch)
+                    && error.is_some_and(|it| it.is_retriable())
+                {
+                    replicas.rejections.add((topic, index), batch);
+                }
+                if let Ok(local) = &write.target {
+                    failure.api_error = local.unless_deleted(state, topic, failure.api_error);
+                }
+                tracing::debug!(?topic, index, error = ?failure.api_error, "append rejected");
                 (failure.response(index), None, None)
             });
             pending.commits.extend(commit.map(|it| (at, it)));
@@ -84,40 +101,47 @@ impl PendingProduce {
         self.share.is_none()
     }
 
-    pub(crate) fn has_due_syncs(&self) -> bool {
-        self.syncs.front().is_some_and(|it| it.2.is_due())
+    /// Returns whether the response must follow [`Self::sync_all`].
+    pub(crate) const fn awaits_sync(&self) -> bool {
+        !self.syncs.is_empty()
     }
 
-    pub(crate) fn is_syncing(&self) -> bool {
-        !self.syncs.is_empty() && !self.has_due_syncs()
-    }
-
-    pub(crate) fn start_syncs(&mut self, state: &BrokerState) {
-        self.syncs.iter_mut().for_each(|it| it.2.start(&state.usage));
-    }
-
-    /// Waits for the syncs that must precede the response. This method is cancel safe.
-    pub(crate) async fn synced(&mut self, state: &BrokerState) {
-        while let Some((at, topic, sync)) = self.syncs.front_mut() {
-            let Synced::Done(result) = sync.wait(&state.usage).await else {
-                self.syncs.rotate_left(1);
-                continue;
-            };
-            if let Err(error) = result {
-                let topic = self.request.topics[*topic].as_ref();
-                let error = sync.local.unless_deleted(state, topic, error);
-                self.results[*at] = Failure::from(error).response(self.results[*at].index);
-                self.commits.retain(|it| it.0 != *at);
+    /// Runs the syncs that must precede the responses. A failure reaches each append to that log.
+    pub(crate) async fn sync_all(state: &BrokerState, requests: &mut [Self]) {
+        for (.., sync) in requests.iter_mut().flat_map(|it| &mut it.syncs) {
+            sync.start(&state.usage, Attempt::First);
+        }
+        // The last attempts run one at a time.
+        for attempt in [Attempt::First, Attempt::Last] {
+            for request in requests.iter_mut() {
+                request.await_syncs(state, attempt).await;
             }
-            self.syncs.pop_front();
         }
     }
 
-    /// Waits until every append is synced and committed, has failed or has timed out.
+    /// Keeps the syncs that need another attempt.
+    async fn await_syncs(&mut self, state: &BrokerState, attempt: Attempt) {
+        for (at, topic, mut sync) in take(&mut self.syncs) {
+            match sync.start(&state.usage, attempt).await {
+                Some(Ok(())) => {}
+                Some(Err(error)) => {
+                    let topic = self.request.topics[topic].as_ref();
+                    let error = sync.local.unless_deleted(state, topic, error);
+                    self.results[at] = Failure::from(error).response(self.results[at].index);
+                    self.commits.retain(|it| it.0 != at);
+                }
+                None => {
+                    sync.call = None;
+                    self.syncs.push((at, topic, sync));
+                }
+            }
+        }
+    }
+
+    /// Waits until every append is committed, has failed or has timed out.
     ///
     /// This method is cancel safe.
-    pub(crate) async fn settle(&mut self, state: &BrokerState) {
-        self.synced(state).await;
+    pub(crate) async fn settle(&mut self) {
         while let Some((at, commit)) = self.commits.last() {
             if let Err(error) = commit.wait(self.deadline).await {
                 self.results[*at] = Failure::from(error).response(self.results[*at].index);

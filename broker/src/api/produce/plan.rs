@@ -19,7 +19,9 @@ use crate::state::BrokerState;
 pub(crate) struct PlannedProduce {
     pub(super) header: Header,
     pub(super) request: Request,
-    pub(super) frame: Frame,
+    pub(crate) frame: Frame,
+    /// The capacity of the frame's buffer before the appends take their parts.
+    pub(super) capacity: usize,
     pub(super) writes: Vec<Write>,
 }
 
@@ -32,6 +34,8 @@ pub(super) struct Write {
     pub(super) records: Range<usize>,
     pub(super) target: Result<Local, ApiError>,
     pub(super) guard: Option<VerificationGuard>,
+    /// The batch, if it can be the first of a replica.
+    pub(super) first_batch: Option<Box<BatchHeader>>,
 }
 
 impl Write {
@@ -57,14 +61,14 @@ impl PlannedProduce {
             replicas.await_leadership(request.topics.iter().flat_map(TopicData::keys)).await;
         }
         let writes = plan(state, access, &header, &request, &frame.bytes);
-        Ok(Self { header, request, frame, writes })
+        Ok(Self { header, request, capacity: frame.bytes.capacity(), frame, writes })
     }
 
-    pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> {
+    pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> + Clone {
         self.writes.iter().filter_map(Write::log).map(Log::disk)
     }
 
-    /// Returns whether queueing the request needs the results of the connection's earlier appends:
+    /// Returns whether the appends need the results of the connection's earlier appends:
     /// whether they have started the transaction, or were rejected by a new partition.
     pub(crate) fn depends_on_earlier_appends(&self, state: &BrokerState) -> bool {
         state.replicas().is_some()
@@ -105,7 +109,8 @@ fn plan(
         writes.extend(topic.partitions.iter().map(|data| {
             let records = data.records.clone().unwrap_or_default();
             let target = check(topic, allowed, data.index, &frame[records.clone()]);
-            Write { topic: position, index: data.index, records, target, guard: None }
+            let index = data.index;
+            Write { topic: position, index, records, target, guard: None, first_batch: None }
         }));
     }
     writes

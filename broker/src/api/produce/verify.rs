@@ -10,23 +10,17 @@ use alluvium_record_format::{BatchHeader, Position, Sequence};
 use alluvium_recovery::{VerificationGuard, VerificationRequest};
 use kafka_protocol::ResponseError;
 
-use super::Request;
-use super::plan::Write;
+use super::plan::PlannedProduce;
 use crate::api::lookup::{Local, by_disk};
 use crate::error::ApiError;
-use crate::net::Header;
-use crate::replicas::{Partition, Replicas, Transaction};
+use crate::net::Frame;
+use crate::replicas::{Partition, Transaction};
 use crate::state::BrokerState;
 
 /// Gives each write that starts a transaction a verification guard or an error.
-pub(super) async fn transaction(
-    state: &BrokerState,
-    replicas: &Replicas,
-    header: &Header,
-    request: &Request,
-    frame: &[u8],
-    writes: &mut [Write],
-) {
+pub(super) async fn transaction(state: &BrokerState, plan: &mut PlannedProduce) {
+    let Some(replicas) = state.replicas() else { return };
+    let PlannedProduce { header, request, frame: Frame { bytes: frame, .. }, writes, .. } = plan;
     let mut transaction = None;
     let (mut positions, mut requests) = (Vec::new(), Vec::new());
     for (at, write) in writes.iter_mut().enumerate() {
