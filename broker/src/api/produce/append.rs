@@ -1,4 +1,4 @@
-//! Appends the records of a Produce request on the threads of their disks.
+//! Appends the records of Produce requests on the threads of their disks.
 
 use std::sync::Arc;
 
