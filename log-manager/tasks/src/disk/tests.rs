@@ -84,7 +84,7 @@ fn only_one_caller_runs_in_place_and_it_counts_as_pending() {
 
 #[test]
 fn a_burst_of_blocking_calls_wakes_a_thread_for_each() {
-    let disk = Disk::of(120);
+    let disk = Disk::of(122);
     // The first round starts the threads, and the later ones find them asleep.
     for _ in 0..50 {
         let all = Arc::new(std::sync::Barrier::new(8));
