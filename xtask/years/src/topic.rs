@@ -63,8 +63,8 @@ impl Topic {
         TopicPartition::new(self.name, 0)
     }
 
-    /// Returns the age that no record may reach. Retention deletes whole segments, and compaction
-    /// merges older segments into newer ones.
+    /// Returns the age that a record may reach only in a segment that compaction keeps renewing.
+    /// Retention deletes whole segments.
     pub fn max_age_ms(&self) -> Option<i64> {
         self.retention_ms.map(|ms| 3 * ms)
     }

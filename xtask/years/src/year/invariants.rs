@@ -91,7 +91,7 @@ impl Year<'_> {
             self.report.violation(*fault, Some(topic), format_args!("on node {node}, {detail}"));
         }
         let age_ms = table.oldest_ms.map_or(0, |oldest| log.now().get() - oldest);
-        if topic.max_age_ms().is_some_and(|limit| age_ms > limit) {
+        if topic.max_age_ms().is_some_and(|limit| age_ms > limit) && !is_renewed(topic, log)? {
             let detail = format!("node {node} has a record of {} days ago", age_ms / DAY_MS);
             self.report.violation(Fault::RetentionStopped, Some(topic), detail);
         }
@@ -161,4 +161,25 @@ impl Year<'_> {
         let node = &self.host.nodes[node];
         node.log(topic).filter(|_| node.corrupt != Some(topic)).cloned()
     }
+}
+
+/// Returns whether compaction has merged the oldest records with some that retention must keep.
+///
+/// As in Kafka, that can repeat until the segment is full, so it puts no limit on their age.
+fn is_renewed(topic: &Topic, log: &Log) -> Result<bool> {
+    let Some(retention_ms) = topic.retention_ms.filter(|_| topic.compacts()) else {
+        return Ok(false);
+    };
+    // Retention runs once a day, at any step.
+    Ok(first_segment_age_ms(log)?.is_some_and(|it| it < retention_ms + 2 * DAY_MS))
+}
+
+/// Returns the age of the newest record in the first segment, if that is sealed and has records.
+fn first_segment_age_ms(log: &Log) -> Result<Option<i64>> {
+    let Some(&(end, _)) = log.segments().get(1) else { return Ok(None) };
+    let mut newest = None;
+    for record in log.reader(ReadOptions::new().offsets(..end).control_records(true)) {
+        newest = newest.max(record?.timestamp);
+    }
+    Ok(newest.map(|it| log.now().get() - it.get()))
 }
