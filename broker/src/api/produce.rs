@@ -189,7 +189,6 @@ fn first_batch(records: &[u8]) -> FirstBatch {
 }
 
 /// An append error with its per-record errors.
-#[derive(Debug)]
 struct Failure {
     api_error: ApiError,
     records: Vec<BatchIndexAndErrorMessage>,

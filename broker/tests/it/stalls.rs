@@ -71,6 +71,23 @@ fn to_both(topics: [&str; 2], value: &str) -> ProduceRequest {
     first
 }
 
+/// Returns a new connection, unless a connection limit has closed it.
+fn try_connect(broker: &TestBroker) -> Option<Client> {
+    let mut client = broker.client();
+    let probe = client.frame(0, &ApiVersionsRequest::default());
+    client.socket.write_all(&probe).ok()?;
+    client.socket.peek(&mut [0]).ok().filter(|len| *len > 0)?;
+    client.receive_frame();
+    Some(client)
+}
+
+/// Receives the response to a pipelined request, which need not be the client's last one.
+fn receive_produce(client: &mut Client) -> ProduceResponse {
+    let mut frame = client.receive_frame();
+    ResponseHeader::decode(&mut frame, 1).unwrap();
+    ProduceResponse::decode(&mut frame, 9).unwrap()
+}
+
 #[test]
 fn requests_for_a_stalled_disk_delay_no_others() {
     if delegate("stalls::requests_for_a_stalled_disk_delay_no_others") {
@@ -161,15 +178,10 @@ fn a_client_that_leaves_a_stalled_disk_frees_its_connection() {
     for _ in 0..3 {
         let mut admitted = None;
         eventually(|| {
-            let mut producer = broker.client();
-            let probe = producer.frame(0, &ApiVersionsRequest::default());
-            let is_served = producer.socket.write_all(&probe).is_ok()
-                && producer.socket.peek(&mut [0]).is_ok_and(|len| len > 0);
-            admitted = is_served.then_some(producer);
-            is_served
+            admitted = try_connect(&broker);
+            admitted.is_some()
         });
         let mut producer = admitted.unwrap();
-        producer.receive_frame();
         // The second request stays unread.
         producer.send(9, &request);
         producer.send(9, &request);
@@ -194,9 +206,7 @@ fn pipelined_requests_keep_their_order_on_each_disk() {
     assert_eq!(client.metadata("t").error_code, 0);
     drop(stall);
     for offset in 0..200 {
-        let mut frame = producer.receive_frame();
-        ResponseHeader::decode(&mut frame, 1).unwrap();
-        let topics = ProduceResponse::decode(&mut frame, 9).unwrap().responses;
+        let topics = receive_produce(&mut producer).responses;
         let offsets: Vec<_> =
             topics.iter().map(|it| it.partition_responses[0].base_offset).collect();
         assert_eq!(offsets, [offset; 2]);
@@ -213,9 +223,7 @@ fn a_later_request_for_a_stalled_disk_delays_no_earlier_response() {
     let _stall = dirs.stall("t-0");
     let frames = ["good", "t"].map(|it| client.frame(9, &produce(it, 1, batch(&["a"]))));
     client.socket.write_all(&frames.concat()).unwrap();
-    let mut frame = client.receive_frame();
-    ResponseHeader::decode(&mut frame, 1).unwrap();
-    assert_eq!(ProduceResponse::decode(&mut frame, 9).unwrap().responses[0].name, name("good"));
+    assert_eq!(receive_produce(&mut client).responses[0].name, name("good"));
 }
 
 #[test]
@@ -265,12 +273,7 @@ fn clients_that_have_left_keep_only_a_part_of_the_descriptors() {
     let _stall = dirs.stall("t-0");
     let mut admitted = 0;
     let mut try_one = || {
-        let mut producer = broker.client();
-        let probe = producer.frame(0, &ApiVersionsRequest::default());
-        if producer.socket.write_all(&probe).is_ok()
-            && producer.socket.peek(&mut [0]).is_ok_and(|len| len > 0)
-        {
-            producer.receive_frame();
+        if let Some(mut producer) = try_connect(&broker) {
             producer.send(9, &produce("t", 1, batch(&["a"])));
             admitted += 1;
         }
