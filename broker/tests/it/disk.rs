@@ -120,6 +120,16 @@ pub(crate) fn stderr_lines(child: &mut Child) -> impl Iterator<Item = String> + 
     BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap)
 }
 
+/// A child process that is killed on drop.
+pub(crate) struct Killed(pub(crate) Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
 /// Reads the log up to the next line with `field`, and returns the field's value.
 pub(crate) fn logged<T: FromStr>(log: &mut impl Iterator<Item = String>, field: &str) -> T {
     let value = log.find_map(|line| line.split_once(field)?.1.split(' ').next()?.parse().ok());

@@ -3,21 +3,21 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use alluvium_record_format::{BatchSettings, Offset};
 
 use crate::client::{Client, TestBroker, encode_batch, record};
-use crate::disk::{logged, stderr_lines};
+use crate::disk::{Killed, logged, stderr_lines};
 
 const RULES: &str = include_str!("../../../docs/alerts/rules.yml");
 const RELEASED: &str = include_str!("../../../xtask/golden/alluvium-0.1.0/metrics.txt");
 
 /// A broker in its own process, so that its metrics are not mixed with those of other tests.
 struct Process {
-    child: Child,
+    _child: Killed,
     log: Box<dyn Iterator<Item = String>>,
 }
 
@@ -28,18 +28,11 @@ impl Process {
         command.args(flags).env("RUST_LOG", "info").stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let log = stderr_lines(&mut child);
-        Self { child, log: Box::new(log) }
+        Self { _child: Killed(child), log: Box::new(log) }
     }
 
     fn logged_address(&mut self, field: &str) -> SocketAddr {
         logged(&mut self.log, field)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
     }
 }
 

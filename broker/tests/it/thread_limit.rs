@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 
 use alluvium_metadata::Message;
@@ -14,16 +14,7 @@ use testkit::eventually;
 use crate::client::{Client, batch, produce};
 use crate::cluster::configs;
 use crate::controller::Quorum;
-use crate::disk::{logged, stderr_lines};
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
+use crate::disk::{Killed, logged, stderr_lines};
 
 /// Returns a command that the limit applies to. Linux exempts root.
 fn unprivileged(program: &Path) -> Command {

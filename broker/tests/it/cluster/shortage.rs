@@ -1,7 +1,7 @@
 //! Metadata changes while the broker has no free file descriptor.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use alluvium_metadata::Message;
 use alluvium_record_format::Uuid;
@@ -13,12 +13,12 @@ use testkit::eventually;
 
 use super::{configs, id, is_placed, logs, topic};
 use crate::controller::Quorum;
-use crate::disk::stderr_lines;
+use crate::disk::{Killed, stderr_lines};
 
 const LOST: Uuid = Uuid::from_bytes(2_u128.to_be_bytes());
 
 /// A broker process that starts with a low soft limit, and its log.
-struct Process(Child, Box<dyn Iterator<Item = String>>);
+struct Process(Killed, Box<dyn Iterator<Item = String>>);
 
 impl Process {
     fn start(quorum: &Quorum, dir: &Path) -> Self {
@@ -31,7 +31,7 @@ impl Process {
             .spawn()
             .unwrap();
         let log = Box::new(stderr_lines(&mut child));
-        let mut process = Self(child, log);
+        let mut process = Self(Killed(child), log);
         process.await_log("listening=");
         process
     }
@@ -43,14 +43,7 @@ impl Process {
     /// Sets the soft limit, and returns the previous one.
     fn limit(&self, current: Option<u64>) -> Option<u64> {
         let limit = Rlimit { current, ..getrlimit(Resource::Nofile) };
-        prlimit(Some(Pid::from_child(&self.0)), Resource::Nofile, limit).unwrap().current
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
+        prlimit(Some(Pid::from_child(&self.0.0)), Resource::Nofile, limit).unwrap().current
     }
 }
 
