@@ -21,17 +21,19 @@ pub(crate) struct UsedDisks(Vec<Disk>);
 
 impl UsedDisks {
     /// Returns whether the disks have changed.
-    pub(crate) fn replace<'a>(&mut self, disks: impl Iterator<Item = &'a Disk>) -> bool {
-        let mut used: Vec<&Disk> = Vec::new();
-        for disk in disks {
-            used.extend(used.iter().all(|it| it.id() != disk.id()).then_some(disk));
+    pub(crate) fn replace<'a>(&mut self, disks: impl Iterator<Item = &'a Disk> + Clone) -> bool {
+        let has = |list: &[Disk], disk: &Disk| list.iter().any(|it| it.id() == disk.id());
+        let is_same = disks.clone().all(|disk| has(&self.0, disk))
+            && self.0.iter().all(|old| disks.clone().any(|it| it.id() == old.id()));
+        if !is_same {
+            self.0.clear();
+            for disk in disks {
+                if !has(&self.0, disk) {
+                    self.0.push(disk.clone());
+                }
+            }
         }
-        used.sort_unstable_by_key(|it| it.id());
-        let has_changed = !used.iter().map(|it| it.id()).eq(self.0.iter().map(Disk::id));
-        if has_changed {
-            self.0 = used.into_iter().cloned().collect();
-        }
-        has_changed
+        !is_same
     }
 
     /// Returns the disks that the next request may use. A first request may use any, and wrong

@@ -64,7 +64,7 @@ impl PlannedProduce {
         Ok(Self { header, request, capacity: frame.bytes.capacity(), frame, writes })
     }
 
-    pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> {
+    pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> + Clone {
         self.writes.iter().filter_map(Write::log).map(Log::disk)
     }
 

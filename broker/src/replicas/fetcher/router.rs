@@ -125,10 +125,12 @@ impl Router {
         if self.members.len() == self.members.capacity() {
             self.members.retain(|_, it| it.0.strong_count() > 0);
         }
-        let member = (Arc::downgrade(partition), self.group_of(partition, &self.split));
-        let (_, group) = self.members.entry(Arc::as_ptr(partition).addr()).or_insert(member);
+        let address = Arc::as_ptr(partition).addr();
+        let known = self.members.get(&address).map(|it| it.1);
+        let group = known.unwrap_or_else(|| self.group_of(partition, &self.split));
+        self.members.entry(address).or_insert_with(|| (Arc::downgrade(partition), group));
         let start = || Fetchers::start(&self.replicas, self.leader);
-        self.fetchers.entry(*group).or_insert_with(start).update(partition);
+        self.fetchers.entry(group).or_insert_with(start).update(partition);
     }
 
     fn group_of(&self, partition: &Partition, split: &[Side]) -> Group {
