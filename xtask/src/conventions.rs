@@ -97,6 +97,15 @@ fn check_rust(path: &Path, text: &str, findings: &mut Vec<String>) {
     }
 }
 
+const PLAIN_SPAWNS: [&str; 6] = [
+    "tokio::spawn",
+    "task::spawn(",
+    "JoinSet",
+    "Handle::spawn",
+    "current().spawn(",
+    "handle.spawn(",
+];
+
 /// Checks that the broker starts every task with the handoff of its disk waits. Clippy cannot
 /// disallow a method in one crate only.
 fn check_broker_tasks(path: &Path, text: &str, findings: &mut Vec<String>) {
@@ -104,7 +113,7 @@ fn check_broker_tasks(path: &Path, text: &str, findings: &mut Vec<String>) {
         return;
     }
     for (index, line) in text.lines().enumerate() {
-        if ["tokio::spawn", "task::spawn(", "JoinSet"].iter().any(|word| line.contains(word)) {
+        if PLAIN_SPAWNS.iter().any(|word| line.contains(word)) {
             let shown = path.display();
             findings.push(format!("{shown}:{}: use `blocking::spawn` or `TaskSet`", index + 1));
         }

@@ -71,8 +71,12 @@ impl Passes {
         outcomes: &[Outcome],
     ) {
         let stage = |it: &Outcome| {
-            // The last line of a stage has its counts. Paths would be specific to this machine.
-            let result = it.tail.back().filter(|line| !line.contains('/')).map(|line| line.trim());
+            // The last line of a stage has its counts, unless a filter matched no test of the last
+            // test binary. Paths would be specific to this machine.
+            let counted = it.tail.iter().rfind(|line| is_test_count(line));
+            let last = it.tail.back();
+            let last = counted.filter(|_| last.is_some_and(|it| it.contains(NO_TESTS))).or(last);
+            let result = last.filter(|line| !line.contains('/')).map(|line| line.trim());
             json!({ "command": it.task, "result": result, "seconds": it.seconds })
         };
         let pass = json!({
@@ -102,6 +106,12 @@ impl Passes {
     fn of(&self, name: &str) -> impl Iterator<Item = &Value> {
         self.0.iter().filter(move |line| line["campaign"] == name)
     }
+}
+
+const NO_TESTS: &str = " 0 passed";
+
+fn is_test_count(line: &str) -> bool {
+    line.starts_with("test result:") && !line.contains(NO_TESTS)
 }
 
 /// Returns the abbreviated commit that the working tree is based on.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::{error, fmt};
 
 use alluvium_log_manager::{Clock, SystemClock};
-use alluvium_record_format::{Codec, Entry, Position};
+use alluvium_record_format::{Codec, CorruptClass, Entries, Entry, Position};
 use anyhow::{Context, Result, bail};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -248,11 +248,14 @@ fn string(text: &str) -> Result<Vec<u8>> {
 }
 
 /// Verifies the batches of a Fetch response, and returns their records.
-fn decode(mut records: &[u8]) -> Result<Vec<Found>> {
+fn decode(records: &[u8]) -> Result<Vec<Found>> {
     let mut found = Vec::new();
-    // A response may end with part of a batch.
-    while let Some((bytes, rest)) = split_batch(records) {
-        let entry = Entry::parse(bytes, Position::new(0))?;
+    for entry in Entries::new(records, Position::new(0)) {
+        let entry = match entry {
+            // A response may end with part of a batch.
+            Err(error) if error.class() == CorruptClass::Incomplete => break,
+            entry => entry?,
+        };
         entry.verify_crc()?;
         let Entry::Batch(batch) = entry else { bail!("a fetch returned a legacy message") };
         for record in batch.records()? {
@@ -264,12 +267,6 @@ fn decode(mut records: &[u8]) -> Result<Vec<Found>> {
             };
             found.push(Found { offset: record.offset().get(), stamp });
         }
-        records = rest;
     }
     Ok(found)
-}
-
-fn split_batch(records: &[u8]) -> Option<(&[u8], &[u8])> {
-    let length = u32::from_be_bytes(field(records, 8).ok()?);
-    records.split_at_checked(12 + usize::try_from(length).ok()?)
 }
