@@ -76,10 +76,16 @@ impl TimeSkip {
     ) -> Option<Offset> {
         let mut batches = batches.into_iter().peekable();
         batches.peek().filter(|(last, _)| *last <= self.check_from.offset)?;
-        let (_, time) = batches
-            .take_while(|(last, time)| *last > self.end || *time <= Some(self.bound))
-            .find(|(last, _)| *last >= self.next.offset)?;
-        (time == Some(self.next.timestamp)).then_some(self.end)
+        // An older broker's entry can be inside a batch, whose earlier records can then match.
+        let mut checked_until = None;
+        for (last, time) in batches {
+            if last <= self.end {
+                checked_until = Some((time <= Some(self.bound)).then_some(last)?);
+            } else if last >= self.next.offset {
+                return checked_until.filter(|_| time == Some(self.next.timestamp));
+            }
+        }
+        None
     }
 }
 
