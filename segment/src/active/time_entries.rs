@@ -35,7 +35,7 @@ impl ActiveSegment {
             rule.on_batch(BatchInfo::new(head.last_offset, head.position, 0, time));
             if let Some(entry) = rule.max_timestamp().filter(|it| Some(*it) != last)
                 && offsets.lookup_pair(head.last_offset).0.map(|it| it.offset)
-                    == Some(head.last_offset)
+                    >= Some(head.base_offset)
                 && let Some(index) = self.indexes()?.time.mapped()
             {
                 index.maybe_append(entry).map_err(SegmentError::index)?;

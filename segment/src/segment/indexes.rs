@@ -367,9 +367,9 @@ impl Segment {
             return Ok(true);
         }
         // Either the entry is wrong, or an old broker wrote it for a whole append call. In that
-        // case its position is the call's first batch and its offset is the call's last.
+        // case its position is the call's first batch and its offset is in the call's last.
         if self.index_style.load(Ordering::Acquire) == style::UNKNOWN
-            && self.every_entry_ends_a_batch()?
+            && self.every_entry_is_in_its_append()?
         {
             self.index_style.store(style::PER_APPEND, Ordering::Release);
         }

@@ -12,6 +12,7 @@ use alluvium_sparse_index::{
 };
 use arc_swap::Guard;
 
+use super::skipping::is_dense;
 use super::{Largest, OffsetHints, Segment};
 use crate::error::{IoOp, SegmentError};
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
@@ -197,8 +198,9 @@ impl Segment {
 
     /// Returns whether the offset index has one entry per append call, as old brokers wrote it.
     ///
-    /// Each entry must point at a batch and hold the last offset of a batch before the next entry.
-    pub(crate) fn every_entry_ends_a_batch(&self) -> Result<bool, SegmentError> {
+    /// Each entry must point at a batch and hold an offset of a batch before the next entry. That
+    /// need not be its last offset: `docs/format/offset-index.md#older-brokers`.
+    pub(crate) fn every_entry_is_in_its_append(&self) -> Result<bool, SegmentError> {
         let guard = self.offset_hints()?;
         let Some(hints) = guard.as_ref() else { return Ok(false) };
         let mut index = 0;
@@ -209,7 +211,7 @@ impl Segment {
             if let Some(entry) = next
                 && entry.position <= batch.position
             {
-                // A batch must have ended at the previous entry's offset by now.
+                // A batch must have contained the previous entry's offset by now.
                 valid &= open.is_none()
                     && entry.position == batch.position
                     && batch.base_offset <= entry.offset;
@@ -217,14 +219,19 @@ impl Segment {
                 next = hints.entry(index);
                 open = Some(entry.offset);
             }
-            if open == Some(batch.last_offset) {
-                open = None;
-            }
+            open.take_if(|offset| may_be_indexed(batch, *offset));
             valid
         })?;
         let whole = damage.is_none_or(|damage| damage.class() == CorruptClass::Incomplete);
         Ok(valid && whole && open.is_none() && next.is_none())
     }
+}
+
+/// Returns whether a broker can have indexed `batch` by `offset`. Only a batch that compaction has
+/// thinned can have its last record in the middle.
+fn may_be_indexed(batch: &BatchAt, offset: Offset) -> bool {
+    let is_inside = (batch.base_offset..batch.last_offset).contains(&offset);
+    offset == batch.last_offset || offset == batch.base_offset || (is_inside && !is_dense(batch))
 }
 
 /// The state of an index rebuild.

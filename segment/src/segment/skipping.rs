@@ -184,7 +184,7 @@ impl Segment {
 }
 
 /// Returns whether the record count confirms the last offset delta.
-fn is_dense(batch: &BatchAt) -> bool {
+pub(super) fn is_dense(batch: &BatchAt) -> bool {
     let count_of = |header: BatchHeader| header.last_offset_delta().checked_add(1);
     batch.header.is_some_and(|header| count_of(header) == Some(header.record_count()))
 }
