@@ -213,7 +213,10 @@ impl<'a> Scan<'a> {
         let meta = BatchMeta::of(&entry);
         let (first, last, end) = (meta.base_offset, meta.last_offset, self.segment.end_offset);
         let is_last = self.position + size == self.segment.size_bytes;
-        let is_in_place = if let Some(indexed) = self.indexed {
+        // Kafka 1.1 indexed the base offset, and the cleaner of 3.7 the last record that it kept.
+        let is_old_entry = |it| it == first || ((first..last).contains(&it) && is_sparse(&entry));
+        let has_old_entry = self.indexed.is_some_and(|it| it < last && is_old_entry(it));
+        let is_in_place = if let Some(indexed) = self.indexed.filter(|_| !has_old_entry) {
             // Old brokers indexed the first offset of a legacy message set.
             last == indexed || (last < indexed && !is_last) || meta.magic < 2
         } else if first > self.expected && !is_last {
@@ -259,4 +262,9 @@ impl<'a> Scan<'a> {
     fn corrupt(&self, reason: &str) -> Fault {
         Fault::Corrupt(format!("the batch at position {} {reason}", self.position))
     }
+}
+
+/// Returns whether compaction has removed records from a v2 batch.
+fn is_sparse(entry: &Entry<'_>) -> bool {
+    matches!(entry, Entry::Batch(it) if it.header().record_count() <= it.header().last_offset_delta())
 }

@@ -132,3 +132,33 @@ fn a_segment_that_the_catalog_lacks_is_an_error() {
     assert!(it.read_error().starts_with("offset 10 of my-topic-0 is neither"));
     assert!(it.tiered.offset_for(OffsetQuery::AtOrAfter(Timestamp::new(150))).is_err());
 }
+
+/// Kafka 1.1 indexes a batch's base offset, and the cleaner of Kafka 3.7 its last remaining record.
+#[test]
+fn a_segment_with_an_older_brokers_offset_index_is_read() {
+    for indexed_delta in [0, 1] {
+        let it = Fixture::new();
+        for base in (0..15).step_by(3) {
+            let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(base)));
+            for _ in 0..2 {
+                batch.append(&SimpleRecord::new().timestamp(5.into()).value(&[7; 3000])).unwrap();
+            }
+            batch.set_last_offset(Offset::new(base + 2)).unwrap();
+            it.log.append_as_follower(batch.finish().unwrap(), 0.into()).unwrap();
+        }
+        it.log.update_high_watermark(it.log.log_end_offset()).unwrap();
+        it.log.roll().unwrap();
+        let path = it.local.path().join("my-topic-0/00000000000000000000.index");
+        let mut index = std::fs::read(&path).unwrap();
+        assert_eq!(index.len(), 4 * 8);
+        index.chunks_mut(8).for_each(|entry| entry[3] -= 2 - indexed_delta);
+        std::fs::write(&path, &index).unwrap();
+        it.run();
+        assert!(std::fs::read(it.path(0, ObjectKind::Indexes)).unwrap().starts_with(&index));
+        for offset in 0..15 {
+            let batches = it.bucket.read(&it.segment(0), Offset::new(offset), 1).unwrap();
+            assert!(batches.next_offset.get() > offset);
+            assert_eq!(batches.bytes[..8], (offset - offset % 3).to_be_bytes());
+        }
+    }
+}
