@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::{
-    FileInfo, LogFile, Partition, RepairError, Scanner, SegmentFiles,
+    FileInfo, LogFile, Partition, PayloadReader, RepairError, Scanner, SegmentFiles,
 };
 use alluvium_log_manager::{OwnedRecord, RecordDecoder, RecordRef};
 use alluvium_record_format::{Corruption, Entry, Offset, Timestamp};
@@ -239,9 +239,19 @@ fn index_floor(
     let mut walker = log.walker(u64::MAX).headers_only();
     walker.seek(entry.position);
     let is_valid = entry.position.get() == 0
-        || matches!(walker.step()?, WalkStep::Entry(head)
-            if head.base_offset <= entry.offset && head.base_offset > segment.base);
+        || matches!(walker.step()?, WalkStep::Entry(head) if head.base_offset > segment.base
+            && (head.base_offset <= entry.offset || wrapper_starts_at(log, &head, entry.offset)?));
     Ok((entry, is_valid))
+}
+
+/// Returns whether `head` is a magic 0 or 1 wrapper whose first message has `offset`. Kafka 1.1
+/// indexes that offset, but the header has only the last one.
+fn wrapper_starts_at(log: &LogFile, head: &EntryHead, offset: Offset) -> Result<bool, CliError> {
+    let mut walk = Scanner::new(log, head.position.get().into());
+    let Ok(Entry::Legacy(wrapper)) = walk.entry(head)? else { return Ok(false) };
+    let mut payloads = PayloadReader::default();
+    let first = payloads.legacy_records(&wrapper).ok().and_then(|mut it| it.next()?.ok());
+    Ok(first.is_some_and(|it| it.offset() == offset))
 }
 
 /// Returns a segment's largest timestamp. Scans the batches from the last time index entry on,
