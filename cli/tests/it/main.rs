@@ -37,6 +37,7 @@ mod memory;
 mod missing;
 mod mutating_commands;
 mod odd_files;
+mod old_indexes;
 mod omissions;
 mod operations;
 mod pages;

@@ -119,7 +119,7 @@ kinds! {
         "A segment is larger than 2 GiB. Kafka cannot open it."
         "Stop the broker and restore the partition from another replica."
     IndexEntry "index-entry" Damage
-        "An offset index entry does not match the position and last offset of a batch."
+        "An offset index entry does not match the position and offsets of a batch."
         REINDEX
     IndexOld "index-old-style" Note
         "Index entries follow the convention of brokers before Kafka 4.1. Lookups work."

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_record_format::{
     Batch, BatchHeader, ControlRecord, CorruptKind, Corruption, Entry, LeaderEpoch, LegacyEntry,
-    Offset, OffsetRange, TxnOutcome,
+    LegacyRecord, Offset, OffsetRange, TxnOutcome,
 };
 use alluvium_recovery::EpochEntry;
 use alluvium_segment::{EntryHead, Resync};
@@ -122,6 +122,23 @@ pub(super) struct Content {
     pub(super) is_valid: bool,
     /// For a marker, how its transaction ended.
     pub(super) outcome: Option<TxnOutcome>,
+    /// The offset of the first message in a magic 0 or 1 entry, whose header has only the last.
+    first_message: Option<Offset>,
+    /// The offset of the last record, if known. Compaction can leave it below the batch's last.
+    last_record: Option<Offset>,
+}
+
+impl Content {
+    /// Returns the lowest offset of the batch.
+    pub(super) fn first_offset(self, head: &EntryHead) -> Offset {
+        self.first_message.unwrap_or(head.base_offset)
+    }
+
+    /// Returns whether `offset` is the batch's last offset, or can be that of its last record.
+    pub(super) fn may_end_at(self, head: &EntryHead, offset: Offset) -> bool {
+        let is_inside = (head.base_offset..head.last_offset).contains(&offset);
+        offset == head.last_offset || (is_inside && self.last_record.is_none_or(|it| it == offset))
+    }
 }
 
 impl SegmentCheck<'_, '_> {
@@ -200,8 +217,10 @@ impl SegmentCheck<'_, '_> {
         }
         if let Some(time_index) = &mut self.time_index {
             time_index.batch(head, content, self.findings)?;
-            if self.index.as_ref().is_some_and(|it| it.is_at(head.last_offset)) {
-                time_index.require_entry(head);
+            if let Some(below) =
+                self.index.as_ref().and_then(|it| it.unchecked_below(head, content))
+            {
+                time_index.require_entry(below);
             }
         }
         self.txn_index.batch(head, content, self.findings)
@@ -276,14 +295,18 @@ impl SegmentCheck<'_, '_> {
             let detail = format_args!("{bytes} payload bytes but 0 records; {}", Offsets(head));
             self.add(FindingKind::BatchCount, u64::from(head.position.get()) + COUNT_AT, detail);
         }
+        let mut last_record = None;
         match self.payloads.check(batch) {
-            Ok(Some(range)) => self.record_offsets(head, header, range),
+            Ok(Some(range)) => {
+                last_record = Some(range.max);
+                self.record_offsets(head, header, range);
+            }
             Ok(None) => {}
             Err(corruption) => self.payload(head, corruption),
         }
         let is_marker = header.attributes().is_control();
         let outcome = if is_marker { self.control_records(batch) } else { None };
-        Content { is_valid: true, outcome }
+        Content { is_valid: true, outcome, first_message: None, last_record }
     }
 
     fn record_offsets(&mut self, head: &EntryHead, header: &BatchHeader, range: OffsetRange) {
@@ -329,9 +352,11 @@ impl SegmentCheck<'_, '_> {
             return Content::default();
         }
         let mut count = 0;
+        let mut first_message = None;
         let failed = match self.payloads.legacy_records(entry) {
             Ok(mut records) => records.find_map(|record| {
                 count += 1;
+                first_message = first_message.or(record.as_ref().ok().map(LegacyRecord::offset));
                 record.err()
             }),
             Err(corruption) => Some(corruption),
@@ -340,7 +365,7 @@ impl SegmentCheck<'_, '_> {
         if let Some(corruption) = failed {
             self.payload(head, corruption);
         }
-        Content { is_valid: true, outcome: None }
+        Content { is_valid: true, first_message, ..Content::default() }
     }
 
     fn add(&mut self, kind: FindingKind, byte: u64, detail: impl fmt::Display) {

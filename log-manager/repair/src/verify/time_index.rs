@@ -1,8 +1,8 @@
 //! Checks a time index during the scan of its segment.
 
-use alluvium_record_format::{Offset, Timestamp};
+use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_segment::EntryHead;
-use alluvium_sparse_index::{TimeEntry, TimeIndex, TimeSkip};
+use alluvium_sparse_index::{TimeEntry, TimeIndex};
 
 use super::entries::{Entries, Slot};
 use super::finding::{FindingKind, Findings};
@@ -24,7 +24,7 @@ pub(super) struct TimeIndexCheck<'f> {
     in_doubt: bool,
     old_style: u64,
     /// The position and offset of the first batch that is newer than the previous entry.
-    unindexed: Option<(u32, Offset)>,
+    unindexed: Option<(Position, Offset)>,
     /// That offset, if a lookup can skip it.
     missing: Option<Offset>,
     /// The first slot is all zeros: padding, or the entry of a record from 1970 at the base offset.
@@ -69,7 +69,7 @@ impl<'f> TimeIndexCheck<'f> {
             && time.get() >= 0
         {
             self.largest = Some((time, head.last_offset));
-            self.unindexed.get_or_insert((head.position.get(), head.last_offset));
+            self.unindexed.get_or_insert((head.position, head.last_offset));
         }
         let zero = TimeEntry::new(Timestamp::new(0), self.base);
         if self.largest == Some((zero.timestamp, zero.offset))
@@ -82,16 +82,16 @@ impl<'f> TimeIndexCheck<'f> {
             && slot.entry.offset <= head.last_offset
         {
             self.order(slot, findings);
-            self.compare(slot, head, findings);
+            self.compare(slot, head, content, findings);
             self.read()?;
         }
         Ok(())
     }
 
     /// Notes that the last batch has an offset index entry, up to which a lookup can skip.
-    pub(super) fn require_entry(&mut self, head: &EntryHead) {
-        let checked_from = head.position.get().saturating_sub(TimeSkip::CHECKED_BYTES);
-        self.missing = self.unindexed.filter(|it| it.0 < checked_from).map(|it| it.1);
+    /// The lookup checks no batch below `unchecked_below`.
+    pub(super) fn require_entry(&mut self, unchecked_below: Position) {
+        self.missing = self.unindexed.filter(|it| it.0 < unchecked_below).map(|it| it.1);
     }
 
     /// Reports the entries that remain after the last batch.
@@ -130,7 +130,13 @@ impl<'f> TimeIndexCheck<'f> {
         Ok(())
     }
 
-    fn compare(&mut self, slot: Slot<TimeEntry>, head: &EntryHead, findings: &mut Findings) {
+    fn compare(
+        &mut self,
+        slot: Slot<TimeEntry>,
+        head: &EntryHead,
+        content: Content,
+        findings: &mut Findings,
+    ) {
         let TimeEntry { timestamp, offset, .. } = slot.entry;
         self.unindexed = None;
         if self.largest == Some((timestamp, head.last_offset)) {
@@ -142,7 +148,7 @@ impl<'f> TimeIndexCheck<'f> {
         }
         // Brokers before 4.0 indexed the record's offset instead of the batch's last offset.
         let is_old_style = self.largest == Some((timestamp, head.last_offset));
-        if is_old_style && offset >= head.base_offset {
+        if is_old_style && offset >= content.first_offset(head) {
             self.old_style += 1;
             return;
         }
