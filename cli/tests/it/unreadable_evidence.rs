@@ -1,8 +1,10 @@
 //! A file that cannot be read never counts as absent, and so never causes a deletion or a gap.
 
-use std::os::unix::fs::symlink;
+use std::fs::set_permissions;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
-use crate::fixture::{Host, STARTS, file};
+use crate::fixture::{EPOCHS, Host, STARTS, batch, file};
+use crate::process::run_unprivileged;
 
 #[test]
 fn retention_deletes_nothing_while_a_file_that_could_forbid_it_is_unreadable() {
@@ -67,4 +69,37 @@ fn copies_of_a_topic_config_must_agree() {
     host.write("e/alluvium-topics.properties", "t/retention.ms=1");
     host.write("broker", format!("log.dirs={}", host.path("e").display()));
     host.refuses("retain --config broker d/t-0", "disagree");
+}
+
+#[test]
+fn verify_checks_the_other_files_of_a_partition_with_an_unreadable_segment() {
+    for base in [6, 9] {
+        let host = Host::new();
+        host.write(&file(9, "log"), batch(9));
+        host.exits(0, "recover --all d/t-0");
+        host.exits(0, "verify d/t-0");
+        host.write(&file(10, "snapshot"), "corrupt");
+        host.write("d/t-0/partition.metadata", "corrupt");
+        host.write(EPOCHS, "0\n3\n1 0\n3 10\n2 10\n");
+        host.write("d/t-0/copy.log", "");
+        set_permissions(host.path(&file(base, "log")), PermissionsExt::from_mode(0o000)).unwrap();
+        for line in ["verify --json d", "verify --json d/t-0"] {
+            let run = run_unprivileged(host.0.path(), line).exits(2);
+            let objects = run.objects();
+            let kinds: Vec<_> = objects.iter().filter_map(|it| it["kind"].as_str()).collect();
+            assert_eq!(kinds, ["name", "snapshot", "metadata", "epoch-file"], "{base}: {line}");
+            assert_eq!(run.stderr.matches("Permission denied").count(), 1, "{}", run.stderr);
+        }
+    }
+}
+
+#[test]
+fn verify_reports_a_lost_segment_before_an_unreadable_last_one() {
+    let host = Host::new();
+    host.write(&file(9, "log"), batch(9));
+    host.exits(0, "recover --all d/t-0");
+    host.remove(&file(3, "log"));
+    host.exits(1, "verify d/t-0").assert_stdout("offsets-missing");
+    set_permissions(host.path(&file(9, "log")), PermissionsExt::from_mode(0o000)).unwrap();
+    run_unprivileged(host.0.path(), "verify d/t-0").exits(2).assert_stdout("offsets-missing");
 }

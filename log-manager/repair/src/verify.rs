@@ -21,14 +21,11 @@ use std::vec::IntoIter;
 
 use alluvium_record_format::Offset;
 
-use self::directory::Ends;
+use self::directory::{Ends, Scanned};
 use self::finding::Findings;
 use self::plan::{Group, Plan, Rest};
 use self::segment::{SegmentFacts, SegmentJob};
 use crate::{RepairError, run_ordered};
-
-/// The end of a partition whose last segment cannot be read.
-const UNKNOWN_END: Offset = Offset::new(-1);
 
 /// A notification from [`verify`].
 #[derive(Debug)]
@@ -108,7 +105,7 @@ pub fn verify<E>(
         summary: VerifySummary::default(),
         groups: groups.into_iter().peekable(),
         ends: Ends::new(),
-        end: None,
+        scanned: Scanned::EMPTY,
         listener,
     };
     for error in unplanned.into_iter().chain(failures) {
@@ -118,7 +115,7 @@ pub fn verify<E>(
     let work = |job: &SegmentJob| recheck::segment(job, &progress);
     run_ordered(jobs, &segments, work, |done| {
         if let Some((index, (facts, findings))) = done {
-            check.segment(facts, findings)?;
+            check.segment(segments[index].base, facts, findings)?;
             check.finish_groups(index + 1)?;
         }
         (check.listener)(VerifyEvent::Progress(progress.load(Ordering::Relaxed), bytes))
@@ -134,15 +131,16 @@ struct Check<'a, E> {
     groups: Peekable<IntoIter<Group>>,
     /// The log end offsets in the current log directory.
     ends: Ends,
-    /// The end offset of the current group's last segment.
-    end: Option<Offset>,
+    /// The result of the current group's segments so far.
+    scanned: Scanned,
     listener: &'a mut dyn FnMut(VerifyEvent) -> Result<(), E>,
 }
 
 impl<E> Check<'_, E> {
-    /// Records the result of one segment.
+    /// Records the result of the segment at `base`.
     fn segment(
         &mut self,
+        base: Offset,
         facts: Result<Option<SegmentFacts>, RepairError>,
         findings: Findings,
     ) -> Result<(), E> {
@@ -150,7 +148,7 @@ impl<E> Check<'_, E> {
         match facts {
             Ok(None) => Ok(()),
             Ok(Some(facts)) => {
-                self.end = Some(facts.end);
+                self.scanned.end = Some(facts.end);
                 self.summary.segments += 1;
                 self.summary.batches += facts.batches;
                 self.summary.records += facts.records;
@@ -158,7 +156,8 @@ impl<E> Check<'_, E> {
                 Ok(())
             }
             Err(error) => {
-                self.end = Some(UNKNOWN_END);
+                self.scanned.end = None;
+                self.scanned.first_unreadable.get_or_insert(base);
                 self.failure(error)
             }
         }
@@ -173,25 +172,20 @@ impl<E> Check<'_, E> {
     }
 
     fn finish_group(&mut self, group: Group) -> Result<(), E> {
-        let end = self.end.take().unwrap_or(Offset::new(0));
+        let scanned = std::mem::replace(&mut self.scanned, Scanned::EMPTY);
         let mut findings = group.findings;
         let checked = match group.rest {
             Rest::Nothing => Ok(()),
             Rest::File(path) => directory::file(&path, &mut findings),
-            // The other files are checked against the end, so the failure stands for them too.
-            Rest::Partition { .. } if end == UNKNOWN_END => {
-                self.summary.partitions += 1;
-                Ok(())
-            }
             Rest::Partition { partition, is_alone } => {
                 self.summary.partitions += 1;
-                if let Some(key) = partition.key() {
+                if let Some((key, end)) = partition.key().zip(scanned.end) {
                     self.ends.insert(key, (partition.path.clone(), end));
                 }
-                let (checked, found) = recheck::partition(&partition, end);
+                let (checked, found) = recheck::partition(&partition, scanned);
                 self.findings(std::mem::replace(&mut findings, found))?;
                 checked.map(|()| {
-                    if is_alone {
+                    if is_alone && let Some(end) = scanned.end {
                         directory::above(&partition, end, &mut findings);
                     }
                 })

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use alluvium_log::MissingOffsets;
 use alluvium_log::hosting::DirGaps;
 use alluvium_node::MetadataLog;
 use alluvium_record_format::Offset;
@@ -21,43 +22,71 @@ use crate::{LogFile, Partition, RepairError, SegmentFiles, is_live};
 /// The path and log end offset of each partition in a log directory.
 pub(super) type Ends = BTreeMap<TopicPartition, (PathBuf, Offset)>;
 
-/// Checks a partition directory, whose segments hold offsets below `end`.
+/// The result of scanning a partition's segments.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scanned {
+    /// The log end offset, or `None` if the last segment is unreadable.
+    pub(super) end: Option<Offset>,
+    /// The base offset of the first segment that has been reported as unreadable.
+    pub(super) first_unreadable: Option<Offset>,
+}
+
+impl Scanned {
+    /// The result for a partition without segments.
+    pub(super) const EMPTY: Self = Self { end: Some(Offset::new(0)), first_unreadable: None };
+}
+
+/// Checks a partition directory. Continues after an unreadable file, and returns the first failure.
 pub(super) fn partition(
     partition: &Partition,
-    end: Offset,
+    scanned: Scanned,
     findings: &mut Findings,
 ) -> Result<(), RepairError> {
+    let dir = &partition.path;
     names(partition, findings);
-    let inner =
-        DirGaps::new(partition.location.clone(), None).missing_batches(Offset::new(0)..end)?;
-    for missing in partition.missing_offsets(None)?.into_iter().chain(inner) {
-        let kind = match missing.was_flushed {
-            true => FindingKind::OffsetsMissing,
-            // A running broker records a follower's gaps when it flushes.
-            false if partition.is_live => continue,
-            false => FindingKind::OffsetsUnflushed,
-        };
-        findings.add(kind, &partition.path, None, missing);
-    }
+    // The search for gaps reads the segments again, so it can repeat their failure.
+    let mut checked = gaps(partition, scanned, findings)
+        .or_else(|error| if scanned.first_unreadable.is_some() { Ok(()) } else { Err(error) });
     if partition.is_metadata_log() {
-        metadata_log(&partition.path, findings)?;
+        checked = checked.and(metadata_log(dir, findings));
     }
+    let end = scanned.end.filter(|end| end.get() > 0);
     for (offset, file) in &partition.snapshots {
-        match read_snapshot(&Io::new(), &file.path) {
+        let read = match read_snapshot(&Io::new(), &file.path) {
             Err(error) if partition.is_live && error.is_not_found() => continue,
-            read => or_report(read, FindingKind::Snapshot, findings)?,
+            read => or_report(read, FindingKind::Snapshot, findings),
         };
-        if end.get() > 0 && is_past_end(&partition.path, *offset, end) {
+        checked = checked.and(read.map(drop));
+        if let Some(end) = end.filter(|end| is_past_end(dir, *offset, *end)) {
             let detail = format_args!("the log ends at offset {end}");
             findings.add(FindingKind::SnapshotAhead, &file.path, None, detail);
         }
     }
-    or_report(
-        PartitionMetadata::read(&Io::new(), &partition.path),
-        FindingKind::Metadata,
-        findings,
-    )?;
-    epochs(&partition.path, end, findings)
+    let metadata = PartitionMetadata::read(&Io::new(), dir);
+    checked = checked.and(or_report(metadata, FindingKind::Metadata, findings).map(drop));
+    checked.and(epochs(dir, end, findings))
+}
+
+/// Reports the lost offsets before the first unreadable segment.
+fn gaps(
+    partition: &Partition,
+    scanned: Scanned,
+    findings: &mut Findings,
+) -> Result<(), RepairError> {
+    let mut report = |missing: MissingOffsets| {
+        let kind = match missing.was_flushed {
+            true => FindingKind::OffsetsMissing,
+            // A running broker records a follower's gaps when it flushes.
+            false if partition.is_live => return,
+            false => FindingKind::OffsetsUnflushed,
+        };
+        findings.add(kind, &partition.path, None, missing);
+    };
+    partition.missing_before(None, scanned.first_unreadable)?.into_iter().for_each(&mut report);
+    let readable = Offset::new(0)..scanned.first_unreadable.or(scanned.end).unwrap_or_default();
+    let gaps = DirGaps::new(partition.location.clone(), None);
+    gaps.missing_batches(readable)?.into_iter().for_each(report);
+    Ok(())
 }
 
 /// Checks that the latest snapshot and the log together yield a complete metadata image.
@@ -136,8 +165,8 @@ fn is_unwritten(log: &Path) -> bool {
     LogFile::open(log).is_ok_and(|log| log.size_bytes() == 0)
 }
 
-/// Checks that epochs and their start offsets increase and stay within the log.
-fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), RepairError> {
+/// Checks that epochs and their start offsets increase and do not exceed `end`, if given.
+fn epochs(dir: &Path, end: Option<Offset>, findings: &mut Findings) -> Result<(), RepairError> {
     let path = dir.join(files::LEADER_EPOCHS);
     let entries = match read_epochs(&Io::new(), dir) {
         Ok(entries) => entries,
@@ -156,7 +185,7 @@ fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), Repair
         }
     }
     if let Some(last) = entries.last()
-        && end.get() > 0
+        && let Some(end) = end
         && is_past_end(dir, last.start_offset, end)
     {
         let detail = format_args!(
@@ -239,7 +268,7 @@ pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), RepairErr
         }
         files::LEADER_EPOCHS => {
             or_report(read_epochs(&Io::new(), dir), FindingKind::EpochFile, findings)?;
-            epochs(dir, Offset::MAX, findings)?;
+            epochs(dir, None, findings)?;
         }
         _ if name.ends_with(".snapshot") => {
             or_report(read_snapshot(&Io::new(), path), FindingKind::Snapshot, findings)?;

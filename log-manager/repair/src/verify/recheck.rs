@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicU64;
 use alluvium_log::{Clock, SystemClock};
 use alluvium_record_format::Offset;
 
+use super::directory::Scanned;
 use super::finding::Findings;
 use super::segment::{self, SegmentFacts, SegmentJob};
 use super::{directory, plan};
@@ -70,9 +71,12 @@ pub(super) fn segment(
 }
 
 /// Checks the names and state files of a partition.
-pub(super) fn partition(listed: &Partition, end: Offset) -> (Result<(), RepairError>, Findings) {
+pub(super) fn partition(
+    listed: &Partition,
+    scanned: Scanned,
+) -> (Result<(), RepairError>, Findings) {
     let mut findings = Findings::default();
-    let mut checked = directory::partition(listed, end, &mut findings);
+    let mut checked = directory::partition(listed, scanned, &mut findings);
     let mut pauses = rechecks();
     while listed.is_live && (checked.is_err() || findings.may_be_transient()) {
         if !listed.path.exists() {
@@ -83,7 +87,7 @@ pub(super) fn partition(listed: &Partition, end: Offset) -> (Result<(), RepairEr
         }
         let (earlier, was_complete) = (std::mem::take(&mut findings), checked.is_ok());
         checked = Partition::survey(&listed.path)
-            .and_then(|fresh| directory::partition(&fresh, end, &mut findings));
+            .and_then(|fresh| directory::partition(&fresh, scanned, &mut findings));
         if was_complete {
             findings.keep_common(&earlier);
         }
