@@ -288,6 +288,7 @@ impl ActiveSegment {
             self.indexes = Some(self.with_index_repair(|this| this.open_indexes())?);
             // An empty index in place of a lost one is correct but slow, so sealing rebuilds it.
             self.needs_reindex |= self.segment.take_index_created() && self.reopened_at > 0;
+            self.restore_lost_time_entries();
         }
         self.indexes
             .as_ref()

@@ -103,6 +103,7 @@ pub struct Segment {
     transaction_index: Arc<IndexSlot<TransactionIndexFile>>,
     key_index: OnceLock<Arc<PooledFile>>,
     index_style: AtomicU8,
+    pub(crate) time_index_watch: time::TimeIndexWatch,
     /// Set when a missing index of the active segment is created empty.
     index_created: AtomicBool,
     /// Serializes index rebuilds and changes to the transaction index.
@@ -197,6 +198,7 @@ impl Segment {
             transaction_index: Arc::default(),
             key_index: OnceLock::new(),
             index_style: AtomicU8::new(0),
+            time_index_watch: time::TimeIndexWatch::default(),
             index_created: AtomicBool::new(false),
             maintenance: Mutex::new(()),
             largest: Mutex::new(Largest::Unknown),

@@ -19,6 +19,19 @@ impl ActiveSegment {
         }
     }
 
+    /// Restores the entries that the time index has lost since this writer last had it open.
+    pub(super) fn restore_lost_time_entries(&mut self) {
+        if self.segment.time_index_watch.has_lost_entries()
+            && let Some(largest) = self.rule.max_timestamp()
+        {
+            match self.restore_time_entries(largest) {
+                Ok(()) => self.segment.time_index_watch.reset(),
+                // Lookups skip no batches until sealing has rebuilt the index.
+                Err(_) => self.needs_reindex = true,
+            }
+        }
+    }
+
     fn restore_time_entries(&mut self, largest: TimeEntry) -> Result<(), SegmentError> {
         let last = self.segment.time_hints()?.as_ref().and_then(|it| it.last_entry());
         if last.is_some_and(|it| it.timestamp >= largest.timestamp) {

@@ -319,6 +319,9 @@ impl Segment {
 
     /// Allows the pool to evict the indexes again.
     pub(crate) fn unpin_indexes(&self) {
+        if let Some(index) = self.time_index.opened() {
+            self.time_index_watch.released(index.len());
+        }
         self.offset_index.unpin(self.dir.pool());
         self.time_index.unpin(self.dir.pool());
     }

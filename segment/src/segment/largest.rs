@@ -10,7 +10,7 @@ use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
 use crate::walk::{BatchWalker, EntryHead};
 
-/// The number of offset index intervals that a lookup compares with the last time index entry.
+/// The number of offset index intervals that are compared with a loaded time index entry.
 /// Without a limit, one timestamp far ahead would make every startup scan the active segment.
 const RECENT_INTERVALS: usize = 16;
 
@@ -19,7 +19,9 @@ const RECENT_INTERVALS: usize = 16;
 pub(super) enum Largest {
     /// Not loaded from the time index yet.
     Unknown,
-    /// Loaded from the time index and compared with the last batches.
+    /// Loaded from the time index and compared with the last batches only.
+    Sampled(TimeEntry),
+    /// Loaded from the time index and compared with all batches from its offset on.
     Indexed(TimeEntry),
     /// Taken from the batches. `None` if no batch has a timestamp.
     Known(Option<TimeEntry>),
@@ -42,20 +44,48 @@ impl Segment {
         loop {
             match *self.largest.lock() {
                 Largest::Known(entry) => return Ok(entry),
-                Largest::Indexed(entry) => return Ok(Some(entry)),
+                Largest::Sampled(entry) | Largest::Indexed(entry) => return Ok(Some(entry)),
                 Largest::Unknown => {}
             }
             let indexed = self.time_hints()?.as_ref().and_then(|hints| hints.last_entry());
             let loaded = match indexed {
-                Some(entry) => Largest::Indexed(match self.check_recent(entry) {
+                Some(entry) => match self.check_recent(entry) {
                     // A lost log file must not fail the lookups in other segments.
-                    Err(SegmentError::Gone { .. }) => entry,
+                    Err(SegmentError::Gone { .. }) => Largest::Indexed(entry),
                     checked => checked?,
-                }),
+                },
                 None if self.size_bytes() == 0 => Largest::Known(None),
                 None => Largest::Known(self.largest_from(None)?),
             };
             self.replace_largest(Largest::Unknown, loaded);
+        }
+    }
+
+    /// Like [`max_timestamp`](Self::max_timestamp), but no valid batch after the last time index
+    /// entry is newer than the result. A lookup must use this before it passes the segment.
+    ///
+    /// Costs nothing more if that entry is within the last 16 offset index intervals, as it is with
+    /// increasing timestamps. Otherwise the headers after it are scanned once.
+    ///
+    /// # Errors
+    ///
+    /// Returns the failure to read the segment.
+    pub fn max_timestamp_for_lookup(&self) -> Result<Option<TimeEntry>, SegmentError> {
+        loop {
+            let cached = *self.largest.lock();
+            match cached {
+                Largest::Known(entry) => return Ok(entry),
+                Largest::Indexed(entry) => return Ok(Some(entry)),
+                Largest::Unknown => drop(self.max_timestamp()?),
+                Largest::Sampled(entry) => {
+                    let largest = match self.raise_from(entry.offset, entry) {
+                        // A lost log file must not fail the lookups in other segments.
+                        Err(SegmentError::Gone { .. }) => entry,
+                        raised => raised?,
+                    };
+                    self.replace_largest(cached, Largest::Indexed(largest));
+                }
+            }
         }
     }
 
@@ -79,7 +109,9 @@ impl Segment {
         let largest = self
             .search(from, |it| it.newest_after(indexed.timestamp, self.base))?
             .or(Some(indexed));
-        self.replace_largest(Largest::Indexed(indexed), Largest::Known(largest));
+        for unconfirmed in [Largest::Sampled(indexed), Largest::Indexed(indexed)] {
+            self.replace_largest(unconfirmed, Largest::Known(largest));
+        }
         Ok(largest)
     }
 
@@ -127,7 +159,7 @@ impl Segment {
     }
 
     /// Returns the last time index entry, corrected if one of the last batches exceeds it.
-    fn check_recent(&self, indexed: TimeEntry) -> Result<TimeEntry, SegmentError> {
+    fn check_recent(&self, indexed: TimeEntry) -> Result<Largest, SegmentError> {
         // Each offset index entry updates the time index, unless that is full.
         let count = self.time_hints()?.as_ref().map_or(0, |hints| hints.len());
         let is_full = (count + 2) * TimeIndex::ENTRY_LEN > self.config().max_index_bytes as usize;
@@ -137,9 +169,9 @@ impl Segment {
         if let Some(recent) = recent
             && self.raise_from(recent.offset, indexed)? == indexed
         {
-            return Ok(indexed);
+            return Ok(Largest::Sampled(indexed));
         }
-        self.raise_from(indexed.offset, indexed)
+        self.raise_from(indexed.offset, indexed).map(Largest::Indexed)
     }
 
     /// Raises `largest` by the batches from an index entry's `offset` on, or by all of them if

@@ -113,7 +113,11 @@ impl Segment {
             let index = self.or_create(opened, || {
                 TimeIndexFile::create_growing(&path, self.base, max_bytes, permit)
             });
-            return index.map(Hints::Mapped).map_err(SegmentError::index);
+            let index = index.map_err(SegmentError::index)?;
+            if self.is_active() {
+                self.time_index_watch.opened(index.len());
+            }
+            return Ok(Hints::Mapped(index));
         }
         let mut bytes = self.copy_index(&path, TimeIndex::ENTRY_LEN)?;
         let kept = TimeIndex::new(self.base, &bytes).without_padding().len();

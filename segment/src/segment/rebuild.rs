@@ -71,6 +71,7 @@ impl Segment {
         };
         self.mark_indexes_unsynced();
         self.defer_unless_written(built, written)?;
+        self.time_index_watch.reset();
         *self.largest.lock() = Largest::Unknown;
         Ok(())
     }
@@ -82,7 +83,9 @@ impl Segment {
         let built = Rebuild::new(self, None).run()?;
         let _truncation = self.begin_truncation();
         self.index_style.store(0, Ordering::Release);
-        self.defer_unless_written(&built, self.recreate_indexes(&built))
+        self.defer_unless_written(&built, self.recreate_indexes(&built))?;
+        self.time_index_watch.reset();
+        Ok(())
     }
 
     /// Returns whether a missing index was created empty since the last call.

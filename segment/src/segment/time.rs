@@ -2,6 +2,7 @@
 
 mod search;
 mod skip;
+mod watch;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_sparse_index::TimeEntry;
 
 use search::Search;
+pub(super) use watch::TimeIndexWatch;
 
 use super::Segment;
 use crate::error::SegmentError;
@@ -91,7 +93,7 @@ impl Segment {
         &self,
         max_record_bytes: usize,
     ) -> Result<Option<FoundRecord>, SegmentError> {
-        let Some(entry) = self.max_timestamp()? else { return Ok(None) };
+        let Some(entry) = self.max_timestamp_for_lookup()? else { return Ok(None) };
         Search {
             segment: self,
             max_record_bytes,

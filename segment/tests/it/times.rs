@@ -1,16 +1,17 @@
 //! Timestamp lookups.
 
 use std::fs::{File, FileTimes};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Codec, CorruptKind, LeaderEpoch, Offset, SimpleRecord, Timestamp,
 };
-use alluvium_segment::{Segment, SegmentError};
+use alluvium_segment::{ActiveSegment, Segment, SegmentError};
 use testkit::hex;
 use testkit::three_batches;
 
-use crate::support::{Fixture, LOG, batch_at, moved, recover};
+use crate::support::{Fixture, LOG, batch_at, every_batch, moved, recover};
 
 pub(crate) fn find(segment: &Segment, target: i64, start: i64) -> Option<(i64, i64)> {
     let found = segment.find_by_timestamp(Timestamp::new(target), Offset::new(start), usize::MAX);
@@ -159,4 +160,70 @@ fn a_set_time_is_that_of_the_log_and_both_indexes() {
         let since = modified.duration_since(SystemTime::UNIX_EPOCH).unwrap();
         assert_eq!(since, Duration::from_millis(1_600_000_000_123), "{name}");
     }
+}
+
+const TIME_INDEX: &str = "00000000000000000000.timeindex";
+
+/// Returns an active segment of 60 indexed batches at time 100, except for offset 10 at time 200.
+fn with_one_newer_batch() -> (Fixture, ActiveSegment) {
+    let (fixture, mut active) = Fixture::with_active();
+    for offset in 0..60 {
+        active.append(&batch_at(offset, &[if offset == 10 { 200 } else { 100 }], 5000)).unwrap();
+    }
+    (fixture, active)
+}
+
+fn truncate_time_index(fixture: &Fixture, len: u64) {
+    File::options().write(true).open(fixture.path(TIME_INDEX)).unwrap().set_len(len).unwrap();
+}
+
+/// Checks the lookups before and after newer batches.
+fn assert_finds_the_newer_batch(mut active: ActiveSegment) -> Arc<Segment> {
+    assert_eq!(find(active.segment(), 150, 0), Some((10, 200)));
+    for offset in 60..63 {
+        active.append(&batch_at(offset, &[240 + offset], 10)).unwrap();
+        assert_eq!(find(active.segment(), 150, 0), Some((10, 200)), "after {offset}");
+        assert_eq!(find(active.segment(), 250, 0), Some((60, 300)), "after {offset}");
+    }
+    let segment = active.seal().unwrap();
+    assert_eq!(find(&segment, 150, 0), Some((10, 200)));
+    segment
+}
+
+#[test]
+fn a_time_index_that_is_truncated_while_it_is_mapped_hides_no_record() {
+    for len in 1..24 {
+        let (fixture, active) = with_one_newer_batch();
+        truncate_time_index(&fixture, len);
+        drop(assert_finds_the_newer_batch(active));
+        assert_eq!(find(&fixture.open(0), 150, 0), Some((10, 200)), "{len}");
+    }
+}
+
+#[test]
+fn a_time_index_that_is_truncated_while_its_writer_is_idle_hides_no_record() {
+    for len in [0, 12] {
+        let (fixture, mut active) = with_one_newer_batch();
+        active.release_indexes().unwrap();
+        active.segment().close_files();
+        truncate_time_index(&fixture, len);
+        drop(assert_finds_the_newer_batch(active));
+        assert_eq!(find(&fixture.open(0), 150, 0), Some((10, 200)), "{len}");
+    }
+}
+
+/// The largest timestamp is in memory only, so the lookup takes it for the next entry.
+#[test]
+fn a_lookup_does_not_skip_to_an_unindexed_maximum_past_lost_entries() {
+    let fixture = Fixture::new();
+    let mut active = fixture.create(0, every_batch().index_interval_bytes(4096));
+    for offset in 0..60 {
+        active.append(&batch_at(offset, &[if offset == 10 { 200 } else { 100 }], 5000)).unwrap();
+    }
+    active.append(&batch_at(60, &[100], 10)).unwrap();
+    active.append(&batch_at(61, &[300], 10)).unwrap();
+    active.release_indexes().unwrap();
+    active.segment().close_files();
+    truncate_time_index(&fixture, 12);
+    assert_eq!(find(active.segment(), 150, 0), Some((10, 200)));
 }

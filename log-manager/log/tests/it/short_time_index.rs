@@ -48,6 +48,17 @@ fn lookups_find_the_records_after_the_last_entry() {
 }
 
 #[test]
+fn lookups_find_a_newer_record_that_is_followed_by_many_older_ones() {
+    for is_sealed in [true, false] {
+        for query in [OffsetQuery::AtOrAfter(NOW), OffsetQuery::MaxTimestamp] {
+            let (_disk, log) = shortened(&one_current(), is_sealed);
+            let found = log.offset_for(query).unwrap();
+            assert_eq!(found.map(|it| it.offset.get()), Some(10), "{is_sealed} {query:?}");
+        }
+    }
+}
+
+#[test]
 fn a_directory_reader_finds_the_records_after_the_last_entry() {
     let (disk, _log) = shortened(&one_current(), true);
     let reader = RecordReader::open(disk.dir(), ReadOptions::new().times(NOW..)).unwrap();

@@ -16,6 +16,9 @@ impl Segment {
         around @ (floor, next): (Option<TimeEntry>, Option<TimeEntry>),
         generation: u32,
     ) -> Option<Offset> {
+        if self.time_index_watch.has_lost_entries() {
+            return None;
+        }
         let offsets = self.offset_hints().ok()?;
         let offsets = offsets.as_ref()?;
         let next = next.or_else(|| {

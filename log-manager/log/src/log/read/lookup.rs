@@ -116,7 +116,8 @@ impl Log {
     ) -> Result<Option<FoundOffset>, LogError> {
         let (start, mut candidates) = (self.log_start_offset(), Vec::new());
         for segment in remaining(segments, start) {
-            candidates.extend(segment.max_timestamp()?.map(|it| (it.timestamp, segment)));
+            candidates
+                .extend(segment.max_timestamp_for_lookup()?.map(|it| (it.timestamp, segment)));
         }
         // A segment's largest timestamp is only an upper bound, because its record can be deleted.
         candidates.sort_by_key(|(largest, _)| Reverse(*largest));
@@ -140,7 +141,10 @@ impl Log {
     ) -> Result<Option<FoundOffset>, LogError> {
         let start = self.log_start_offset();
         for segment in remaining(segments, start) {
-            if segment.largest_timestamp()? >= target {
+            // The first value is cheaper, but too low if the time index has lost its last entries.
+            if segment.largest_timestamp()? >= target
+                || segment.max_timestamp_for_lookup()?.is_some_and(|it| it.timestamp >= target)
+            {
                 let found = segment.find_by_timestamp(target, start, self.max_record_bytes())?;
                 // As in Kafka, a segment without timestamps ends the search.
                 if found.is_some()
