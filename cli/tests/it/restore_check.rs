@@ -2,7 +2,7 @@
 
 use alluvium_record_format::Uuid;
 
-use crate::fixture::{Host, batch, batch_of, file};
+use crate::fixture::{Host, batch, batch_of, file, patched};
 use crate::install::{OLD, topic};
 use crate::restore_risks::{COMPACT, NEW, configured};
 
@@ -26,7 +26,7 @@ fn only_retention_and_compaction_explain_a_missing_record() {
         (COMPACT, |it| drop(it.exits(0, "compact d/t-0")), 0),
         (COMPACT, |it| it.write(&file(6, "log"), ""), 1),
         (expiring, |it| it.remove(&file(0, "log")), 0),
-        (expiring, |it| it.write(crate::fixture::STARTS, "0\n1\nt 0 9\n"), 1),
+        (expiring, |it| it.write(crate::fixture::STARTS, "0\n1\nt 0 9\n"), 0),
     ];
     for (config, change, code) in rows {
         let host = Host::with_topic(&[config]);
@@ -156,4 +156,59 @@ fn only_the_assignment_excuses_a_missing_commit_partition() {
         let output = host.exits(code, "diff b d --topic t");
         assert_eq!(output.stderr.contains("no commit for t-0"), code == 1);
     }
+}
+
+/// Replaces the only copy of `t-0` with an empty log that starts at `start`.
+fn empty_at(host: &Host, start: i64) {
+    host.remove("d/t-0");
+    host.write("d/t-0/partition.metadata", format!("version: 0\ntopic_id: {OLD}"));
+    host.write(&file(start, "log"), "");
+}
+
+#[test]
+fn an_only_copy_may_delete_the_records_that_had_expired_before_the_backup() {
+    let host = Host::with_topic(&[("retention.ms", "1000")]);
+    host.exits(0, "backup d b");
+    host.exits(0, "retain d/t-0");
+    host.exits(0, "diff b d").assert_stderr("offsets 0..9 have been deleted by retention");
+
+    let host = Host::with_topic(&[]);
+    host.write("server", "process.roles=broker\nnode.id=1\nlog.dirs=d\nlog.retention.ms=1000");
+    host.exits(0, "backup d b --config server");
+    empty_at(&host, 9);
+    host.exits(0, "diff b d --config server").assert_stderr("deleted by retention");
+}
+
+#[test]
+fn an_emptied_only_copy_fails_unless_the_backup_proves_the_expiry() {
+    let expiring = ("retention.ms", "1000");
+    let rows: [(&str, &[_], _, _); 5] = [
+        ("retention was shortened", &[("retention.ms", "9000000000000")], OLD, 9),
+        ("the broker's default was unknown", &[], OLD, 9),
+        ("the topic was compacted", &[expiring, COMPACT], OLD, 9),
+        ("the log ends too early", &[expiring], OLD, 0),
+        ("the topic is another one", &[expiring], NEW, 9),
+    ];
+    for (case, saved, id, start) in rows {
+        let host = Host::with_topic(saved);
+        host.exits(0, "backup d b");
+        empty_at(&host, start);
+        host.write("d/t-0/partition.metadata", format!("version: 0\ntopic_id: {id}"));
+        host.node("d", &configured(id, &[1], &[expiring]));
+        let run = host.run("diff b d --topic t");
+        assert!(run.code == Some(1) && run.stderr.contains("0..9"), "{case}: {}", run.stderr);
+    }
+}
+
+/// Kafka dates such a segment by its last write, which the backup does not record.
+#[test]
+fn records_without_timestamps_are_not_known_to_have_expired() {
+    let host = Host::with_topic(&[("retention.ms", "86400000")]);
+    host.remove("d/t-0");
+    host.write("d/t-0/partition.metadata", format!("version: 0\ntopic_id: {OLD}"));
+    let undated = (0..9).flat_map(|offset| patched(batch(offset), 27, &[0xff; 16]));
+    host.write(&file(0, "log"), undated.collect::<Vec<_>>());
+    host.exits(0, "backup d b");
+    empty_at(&host, 9);
+    host.exits(1, "diff b d").assert_stderr("offsets 0..9");
 }

@@ -62,8 +62,8 @@ impl Replica<'_> {
             let is_expected = if start < saved.end {
                 is_selected || (is_deleted && (self.has_peers || self.end > saved.end))
             } else {
-                // An only copy must not have been emptied by a shorter or an overdue retention.
-                let is_usual = self.has_peers || !is_selected || self.has_expired_since_backup();
+                // An only copy must not have been emptied by a shorter retention.
+                let is_usual = self.has_peers || !is_selected || self.has_provably_expired();
                 is_deleted && self.end >= saved.end && is_usual
             };
             let cause = if is_selected { " by retention" } else { "" };
@@ -73,13 +73,20 @@ impl Replica<'_> {
         Ok(local.max(saved.start))
     }
 
-    /// Returns whether the backup's `retention.ms` kept the last record then, and keeps none now.
-    fn has_expired_since_backup(&self) -> bool {
-        let config = self.log.retention().unwrap_or_else(|| self.config.config().clone());
-        let newest = self.log.extents().iter().map(|it| it.segment.max_timestamp.get()).max();
-        let expiry = newest.zip(config.retention_ms()).map(|it| it.0.saturating_add_unsigned(it.1));
+    /// Returns whether every saved record has exceeded the `retention.ms` of the backup's time.
+    fn has_provably_expired(&self) -> bool {
+        let saved = self.log.retention();
+        let is_limit_known = saved.is_some() && self.log.knows_config("retention.ms");
+        let config = saved.unwrap_or_else(|| self.config.config().clone());
+        let times = || self.log.extents().iter().map(|it| it.segment.max_timestamp.get());
+        // Kafka dates a segment without timestamps by its last write.
+        let is_dated = times().all(|it| it >= 0);
+        // An assumed limit that the backed-up records had already exceeded is probably too short.
+        let expiry = times().max().zip(config.retention_ms());
+        let expiry = expiry.map(|(newest, limit)| newest.saturating_add_unsigned(limit));
+        let was_kept = expiry >= self.log.generation().map(|it| it.1.get());
         self.log.expired_below(&config) >= self.log.offsets().end
-            && expiry >= self.log.generation().map(|it| it.1.get())
+            && (was_kept || (is_limit_known && is_dated))
     }
 
     /// Returns whether the topic's config allows a deletion. A new topic needs the backup's too.
