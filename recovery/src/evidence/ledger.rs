@@ -153,6 +153,23 @@ impl Ledger {
         parts.filter(|part| !part.is_empty())
     }
 
+    /// Returns whether a reader may skip the unreadable batches in `offsets`.
+    ///
+    /// The first range of a full ledger does not count. It can be the result of a merge, and then
+    /// covers records whose loss no caller has accepted.
+    #[must_use]
+    pub fn accepts_corruption(&self, offsets: Range<Offset>) -> bool {
+        let merged = self.accepted.first().filter(|_| self.accepted.len() >= MAX_RANGES);
+        merged.is_none_or(|it| it.end <= offsets.start)
+            && self.unaccepted_parts(offsets).next().is_none()
+    }
+
+    /// Returns the ranges in which gaps are valid, in order.
+    #[must_use]
+    pub fn accepted(&self) -> &[Range<Offset>] {
+        &self.accepted
+    }
+
     /// Returns the offset from which neither compaction nor an accepted range explains a gap.
     #[must_use]
     pub fn gapless_from(&self) -> Offset {
@@ -200,6 +217,8 @@ mod tests {
         gaps().for_each(|gap| ledger.accept(gap));
         assert_eq!(ledger.accepted.len(), MAX_RANGES);
         assert!(gaps().all(|gap| ledger.explains(gap)));
+        assert!(!ledger.accepts_corruption(range(5, 6)));
+        assert!(ledger.accepts_corruption(range(9990, 9993)));
         let wide = |at: i64| range((1 << 62) + (at << 31), (1 << 62) + ((at + 1) << 31));
         let entry = |at| crate::evidence::ManifestEntry::new(wide(at), u32::MAX, wide(at).end);
         ledger.manifest.add((0..2000).map(entry).collect());

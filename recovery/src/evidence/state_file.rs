@@ -8,7 +8,8 @@ use alluvium_segment::{Io, Segment, files};
 
 use super::checksummed::{self, Stored};
 use super::fingerprint::{Comparison, Fingerprint};
-use crate::{FileAction, FileError, replace_file};
+use crate::durable::exists;
+use crate::{Copies, FileAction, FileError, replace_file};
 
 const KEYS: [&str; 4] = ["recovery.point", "log.start.offset", "high.watermark", "clean"];
 const TARGET: &str = "alluvium_log_manager::log";
@@ -66,8 +67,9 @@ impl StateFile {
         }
     }
 
-    /// Reads the file in `dir`, and discards whatever the segments contradict. Returns `None` if it
-    /// is missing or corrupt.
+    /// Reads the file in `dir`. Returns `None` if it is missing or corrupt.
+    ///
+    /// Discards whatever the segments contradict, unless the log is the only copy.
     ///
     /// # Errors
     ///
@@ -87,6 +89,8 @@ impl StateFile {
         let valid_below = match tail.compare(io, dir)? {
             Comparison::Unchanged => return Ok(Some(file)),
             Comparison::Extended => Offset::MAX,
+            // As after a crash, the recovery point then shows the records that are lost.
+            _ if is_only_copy(dir)? => Offset::MAX,
             Comparison::Rewritten => tail.base_offset,
             Comparison::Missing => Offset::new(0),
         };
@@ -123,6 +127,13 @@ impl StateFile {
         let open = Self::new(offset(point)?, offset(start)?, offset(watermark)?);
         Some(Self { clean_tail: Fingerprint::parse(tail), ..open })
     }
+}
+
+/// Returns whether the log has no replica and has never had a broker. A broker would truncate the
+/// log without updating the state file.
+fn is_only_copy(dir: &Path) -> Result<bool, FileError> {
+    Ok(Copies::of_partition(dir)? == Some(Copies::Sole)
+        && !exists(&dir.join(files::PARTITION_METADATA))?)
 }
 
 fn overwrite(io: &Io, path: &Path, text: &str) -> io::Result<()> {

@@ -136,6 +136,7 @@ impl Loader<'_> {
             batch_count: found.batch_count,
             next_offset: found.next_offset,
             damage: found.damage,
+            has_gap: found.has_gap,
         });
         Ok(if ends_log { Recovered::Truncated } else { Recovered::Whole })
     }

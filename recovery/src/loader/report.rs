@@ -82,6 +82,9 @@ pub struct RecoveredSegment {
     pub next_offset: Offset,
     /// The first corruption found.
     pub damage: Option<Corruption>,
+    /// Whether a scanned batch skips offsets.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub has_gap: bool,
 }
 
 /// A problem found during a load.
