@@ -7,6 +7,7 @@ use alluvium_log_manager::PartitionPath;
 use alluvium_log_manager::hosting::{CompactionGuard, DirGaps};
 use alluvium_platform::file::DiskSpace;
 use alluvium_recovery::evidence::Ledger;
+use alluvium_segment::files::META_PROPERTIES;
 use alluvium_segment::replace::{FileStep, Replacement};
 use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 
@@ -68,7 +69,8 @@ pub trait CleanHost {
         let closed = segments.first().filter(|it| !it.dir().has_owner());
         let Some(gaps) = closed.map(|it| gaps_of(it)) else { return Ok(()) };
         let noted = gaps.begin_swap(segments).and_then(|()| gaps.finish_swap());
-        noted.map_err(|source| CleanError::Log { source })
+        noted.map_err(|source| CleanError::Log { source })?;
+        note_compaction(segments, segments)
     }
 
     /// Returns the capacity of the log's file system, so that the run leaves room for appends.
@@ -162,7 +164,8 @@ fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
     let gaps = old.first().map(|it| gaps_of(it));
     let checked =
         checked.and_then(|()| gaps.iter().try_for_each(|it| it.begin_swap(old)).map_err(failed));
-    checked.and_then(|()| note_gap(replacement)).inspect_err(|_| replacement.discard())?;
+    let noted = checked.and_then(|()| note_compaction(old, replacement.new_segments()));
+    noted.inspect_err(|_| replacement.discard())?;
     replacement.to_swap().map_err(CleanError::segment)?;
     replacement.retire().map_err(CleanError::segment)?;
     // After a failure, the next startup lists the new segments.
@@ -170,19 +173,23 @@ fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
     Ok(())
 }
 
-/// Records that compaction explains a gap after the new segments, which a log would take for a
-/// loss. A broker's directory has its cleaner checkpoint for that.
-fn note_gap(replacement: &Replacement) -> Result<(), CleanError> {
-    let ([.., old], [.., new]) = (replacement.old_segments(), replacement.new_segments()) else {
-        return Ok(());
-    };
+/// Records a log's first compaction, which keeps retention from guessing its config. Also records
+/// a gap after the new segments, which a log would take for a loss.
+///
+/// A broker's directory has its cleaner checkpoint for both.
+fn note_compaction(old: &[Arc<Segment>], new: &[Arc<Segment>]) -> Result<(), CleanError> {
+    let ([.., old], [.., new]) = (old, new) else { return Ok(()) };
     let (io, dir) = (old.dir().io(), old.dir().path());
-    let [end, new_end] = [old, new].map(|it| it.next_offset().map_err(CleanError::segment));
-    let end = end?;
-    if new_end? >= end || dir.parent().is_some_and(alluvium_segment::files::is_managed) {
+    if dir.with_file_name(META_PROPERTIES).exists() {
         return Ok(());
     }
+    let [end, new_end] = [old, new].map(|it| it.next_offset().map_err(CleanError::segment));
+    let end = end?;
+    let has_gap = new_end? < end;
     let written = Ledger::read(io, &dir).and_then(|mut ledger| {
+        if !has_gap && ledger.compacted_below.get() > 0 {
+            return Ok(());
+        }
         ledger.allow_compaction(end);
         ledger.write(io, &dir)
     });

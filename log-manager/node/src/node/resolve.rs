@@ -1,6 +1,7 @@
 //! Combines a node's config sources into the effective config of one topic.
 
 use alluvium_platform::Shortage;
+use alluvium_recovery::evidence::Ledger;
 use alluvium_recovery::{CheckpointKind, PartitionMetadata};
 use alluvium_segment::Io;
 
@@ -80,6 +81,10 @@ impl Node {
             |found: Result<bool, NodeError>| found.map_err(|it| errors.push(it)) != Ok(false);
         let has_catalog =
             partition.is_some_and(|it| checked(it.has_catalog().map_err(NodeError::file)));
+        let is_confirmed = in_metadata || is_stored;
+        // Only a manager's cleaner writes the cleaner checkpoint.
+        let was_compacted = was_compacted
+            || partition.is_some_and(|it| !is_confirmed && checked(has_been_compacted(it)));
         let is_stated = values.0.get(REMOTE_STORAGE).is_some_and(|it| it.value == "true");
         let starts_below_local = partition.is_some_and(|it| {
             !in_metadata && checked(self.starts_below_local(&probe, it, is_foreign, is_stated))
@@ -87,7 +92,7 @@ impl Node {
         errors.extend(probe.finish().err());
         let facts = Facts {
             unknown,
-            is_confirmed: in_metadata || is_stored,
+            is_confirmed,
             is_standalone: self.kind == NodeKind::Standalone,
             was_compacted,
             may_have_been_compacted: self.evidence.unreadable_cleaner.clone(),
@@ -295,6 +300,12 @@ impl TopicDefaults {
             errors,
         }
     }
+}
+
+/// Returns whether the partition's gap ledger records a compaction.
+fn has_been_compacted(partition: &PartitionPath) -> Result<bool, NodeError> {
+    let ledger = Ledger::read(&Io::new(), partition.path()).map_err(NodeError::file)?;
+    Ok(ledger.compacted_below.get() > 0)
 }
 
 /// Compares the values that control deletion, after normalizing their text.
