@@ -394,7 +394,11 @@ impl Shared {
 
     /// Applies and stores the caller's keys and the current defaults. A log that has no stored
     /// config first inherits that of another partition of its topic.
-    fn apply_config(&self, partition: &TopicPartition, log: &Log) -> Result<(), ManagerError> {
+    pub(super) fn apply_config(
+        &self,
+        partition: &TopicPartition,
+        log: &Log,
+    ) -> Result<(), ManagerError> {
         let Some(topic) = self.topics.read().get(partition.topic()) else { return Ok(()) };
         let sibling = topic.stored.as_ref().filter(|_| !StoredConfig::exists(&log.dir().path()));
         if let Some(sibling) = sibling {

@@ -118,6 +118,7 @@ impl LogManager {
         // Without the old log, its cleaner checkpoint does not apply.
         pause.checkpoint_moved(old.as_ref().map(|_| log.log_end_offset()));
         if let Some(old) = &old {
+            old.log.mark_replaced();
             match shared.retire(partition, old) {
                 // A failure takes the old disk offline.
                 Ok(()) => drop(shared.commit_removal(&old.dir, None)),

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_log::hosting::{parallel_map, sync_threads};
+use alluvium_log::hosting::{self, parallel_map, sync_threads};
 use alluvium_log::{Log, LogError};
 use alluvium_recovery::{CleanShutdown, TopicPartition};
 use dashmap::DashMap;
 
 use super::data_dir::DataDir;
+use super::scope::Scope;
 use super::{LogManager, ManagerError, Shared};
 
 /// The result of shutdown.
@@ -30,7 +31,7 @@ pub struct DirStop {
     pub path: PathBuf,
     /// Whether the next startup can skip recovery.
     pub is_clean: bool,
-    /// Logs that failed to close, with the reason.
+    /// Logs that failed to close or to store their config, with the reason.
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::by_partition"))]
     pub failed: Vec<(TopicPartition, LogError)>,
 }
@@ -83,6 +84,7 @@ impl Shared {
             .filter(|entry| Arc::ptr_eq(&entry.dir, dir))
             .map(|entry| (entry.key().clone(), entry.log.clone()))
             .collect();
+        let unstored = self.unstored_configs(dir, &logs);
         let (mut failed, mut all_clean) = (Vec::new(), is_settled && !self.has_unloaded(dir));
         let threads = sync_threads(logs.len(), &self.pool);
         let threads = threads.max(self.config.recovery_threads() as usize);
@@ -109,7 +111,28 @@ impl Shared {
             // Shortens the next recovery. A failure is recorded in the directory's health.
             drop(self.write_checkpoints(dir));
         }
+        failed.extend(unstored);
         DirStop { path: dir.path().to_path_buf(), is_clean, failed }
+    }
+
+    /// Returns the logs whose config even the last attempt cannot store. They still close cleanly.
+    fn unstored_configs(
+        &self,
+        dir: &DataDir,
+        logs: &[(TopicPartition, Log)],
+    ) -> Vec<(TopicPartition, LogError)> {
+        if !(dir.is_live() && dir.has_unstored_configs.load(Ordering::Acquire)) {
+            return Vec::new();
+        }
+        let failure = |(partition, log): &(TopicPartition, Log)| {
+            let _configuring = self.configuring.lock(Scope::partition(partition));
+            let error = match self.apply_config(partition, log).err()? {
+                ManagerError::File { source } => source.into(),
+                error => hosting::directory_error(log.dir().path(), std::io::Error::other(error)),
+            };
+            Some((partition.clone(), error))
+        };
+        logs.iter().filter_map(failure).collect()
     }
 
     /// Writes the checkpoints, then the clean-shutdown marker that vouches for them.

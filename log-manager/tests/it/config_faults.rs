@@ -24,3 +24,18 @@ fn creation_fails_until_the_config_is_stored() {
     drop(manager);
     assert_eq!(cluster.start().0.log(&t(0)).unwrap().config(), config);
 }
+
+#[test]
+fn a_shutdown_reports_a_config_that_it_cannot_store() {
+    let cluster = Cluster::new(1);
+    let (manager, _) = cluster.start();
+    let log = manager.get_or_create(&t(0), &NewLog::new()).unwrap();
+    cluster.faults.fail_all(ErrorKind::StorageFull, |call| {
+        let IoCall::Write { path, .. } = call else { return false };
+        path.to_string_lossy().contains(StoredConfig::FILE_NAME)
+    });
+    log.alter_config([("retention.ms", Some("-1"))]).unwrap_err();
+    let stopped = manager.stop(None).unwrap().dirs.remove(0);
+    assert_eq!(stopped.failed.into_iter().map(|it| it.0).collect::<Vec<_>>(), [t(0)]);
+    assert!(stopped.is_clean);
+}

@@ -20,6 +20,8 @@ pub(super) struct Config {
     current: ArcSwap<LogConfig>,
     /// Whether the log stores its own config. In a managed log directory, the broker owns it.
     is_stored: AtomicBool,
+    /// The config that was last written. Locked after the flush lock.
+    written: Mutex<Option<Arc<LogConfig>>>,
     /// Whether the log may create the file, because the caller does not keep its state.
     owns_state: bool,
     /// The caller's keys while a standalone log's config is unknown. The lock orders its changes.
@@ -75,7 +77,8 @@ impl Log {
     /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
     /// `Directory`, and changes nothing, if the directory's defaults cannot be read. Returns
     /// `Closed` or `Offline`, or the failure of the write. The config is then in effect regardless,
-    /// so that retention can free a full disk. A write that hit a shortage is retried.
+    /// so that retention can free a full disk. A write that hit a shortage is retried, and
+    /// [`close`](Self::close) fails if the config still cannot be stored.
     ///
     /// After its manager is dropped, a log can change only itself. It then returns `File` if
     /// the topic has other partitions.
@@ -219,6 +222,7 @@ impl LogOptions {
         Ok(Config {
             current: ArcSwap::from_pointee(config),
             is_stored: AtomicBool::new(must_store),
+            written: Mutex::new(None),
             owns_state: self.owns_state(),
             pending_keys: Mutex::new((!is_known).then_some(given)),
         })
@@ -231,10 +235,22 @@ impl Shared {
     /// A failure does not undo the change, because retention must remain configurable on a full
     /// disk.
     pub(super) fn store_config(&self) -> Result<(), LogError> {
+        self.write_config(|| self.check_open().is_ok())
+    }
+
+    /// Makes the last attempt to store the config of a sealed log.
+    pub(super) fn store_final_config(&self) -> Result<(), LogError> {
+        self.write_config(|| true)
+    }
+
+    fn write_config(&self, owns_dir: impl FnOnce() -> bool) -> Result<(), LogError> {
         if self.config.is_stored.load(Ordering::Acquire) {
             let _flushing = self.flusher.lock();
-            if self.check_open().is_ok() {
-                StoredConfig::write(self.dir.io(), &self.dir.path(), &self.config.load())?;
+            let mut written = self.config.written.lock();
+            let config = self.config.load_full();
+            if !written.as_ref().is_some_and(|it| Arc::ptr_eq(it, &config)) && owns_dir() {
+                StoredConfig::write(self.dir.io(), &self.dir.path(), &config)?;
+                *written = Some(config);
             }
         }
         Ok(())

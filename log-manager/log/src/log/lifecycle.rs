@@ -18,6 +18,8 @@ pub(super) struct Lifecycle {
     is_closed: AtomicBool,
     /// Whether the log was closed for a deletion or a failure, so that its files may be gone.
     is_abandoned: AtomicBool,
+    /// Whether the partition continues in another log, as after a move to another disk.
+    is_replaced: AtomicBool,
     /// Whether no further record can become visible.
     has_ended: AtomicBool,
     /// `None` once the log is closed.
@@ -37,6 +39,10 @@ impl Lifecycle {
 
     pub(super) fn require_recovery(&self) {
         self.needs_recovery.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Ordering::Acquire)
     }
 
     pub(super) fn has_ended(&self) -> bool {

@@ -112,3 +112,51 @@ fn a_retry_waits_for_the_sync_of_its_original() {
     let retry = send(&log);
     assert_eq!((retry.is_duplicate, retry.durable_offset.get(), log.owes_sync()), (true, 1, false));
 }
+
+#[test]
+fn an_append_that_has_written_its_batch_succeeds_across_a_close_a_drop_or_a_truncation() {
+    let ends: [fn(Log); 3] =
+        [|log| _ = log.close().unwrap(), drop, |log| _ = log.truncate_to(1.into()).unwrap()];
+    for (end, kept) in ends.into_iter().zip([3, 3, 1]) {
+        let disk = Disk::new();
+        let options = || disk.options().durability(Durability::GroupCommit);
+        let log = options().open(disk.dir()).unwrap();
+        block_on(append(&log)).unwrap();
+        let (release, blocked) = stall(&disk, |it| matches!(it, IoCall::Sync { .. }));
+        let first = append(&log);
+        blocked.recv().unwrap();
+        let second = append(&log);
+        eventually(|| log.log_end_offset().get() == 3);
+        let ending = std::thread::spawn(move || end(log));
+        drop(release);
+        ending.join().unwrap();
+        let offsets = [first, second].map(|it| block_on(it).unwrap().first_offset.unwrap().get());
+        assert_eq!(offsets, [1, 2]);
+        assert_eq!(options().open(disk.dir()).unwrap().log_end_offset().get(), kept);
+    }
+}
+
+#[test]
+fn the_log_has_exactly_the_appends_that_succeed_during_a_close() {
+    for delay in 0..40 {
+        let disk = Disk::new();
+        let log = disk.options().durability(Durability::GroupCommit).open(disk.dir()).unwrap();
+        let appends = [(); 40].map(|()| append(&log));
+        while log.log_end_offset().get() < delay {
+            std::thread::yield_now();
+        }
+        log.close().unwrap();
+        let succeeded = appends.into_iter().filter_map(|it| block_on(it).ok()).count();
+        assert_eq!(log.log_end_offset().get(), i64::try_from(succeeded).unwrap());
+    }
+}
+
+#[test]
+fn an_append_keeps_its_log_open_without_another_handle() {
+    let disk = Disk::new();
+    for offset in 0..20 {
+        let options = disk.options().durability(Durability::GroupCommit);
+        let appended = append(&options.open(disk.dir()).unwrap());
+        assert_eq!(block_on(appended).unwrap().durable_offset.get(), offset + 1);
+    }
+}

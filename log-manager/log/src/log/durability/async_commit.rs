@@ -85,8 +85,18 @@ impl Log {
     /// See [`append_as_leader_async`](Self::append_as_leader_async).
     #[doc(alias = "commit_async")]
     pub fn commit_through_async(&self, last: Offset) -> Committed {
+        self.start_commit(last, None)
+    }
+
+    /// Like [`commit_through_async`](Self::commit_through_async), for the append that wrote `last`.
+    /// As in a blocking append, the log stays open for the commit, and a close does not fail it.
+    pub(in crate::log) fn commit_append_async(&self, last: Offset) -> Committed {
+        self.start_commit(last, Some(self.clone()))
+    }
+
+    fn start_commit(&self, last: Offset, appender: Option<Self>) -> Committed {
         let (shared, reply) = (&self.shared, Arc::<Mutex<Reply>>::default());
-        let waiter = Waiter { last, reply: Arc::downgrade(&reply) };
+        let waiter = Waiter { last, reply: Arc::downgrade(&reply), appender };
         let future = Committed { last, log_start: shared.local_log_start(), reply };
         // Under the lock, a truncation or close is either visible here or finds the waiter.
         let mut waiters = shared.flusher.commits.waiters.lock();
@@ -137,6 +147,8 @@ impl Waiters {
 struct Waiter {
     last: Offset,
     reply: Weak<Mutex<Reply>>,
+    /// The handle of the append that waits, if any.
+    appender: Option<Log>,
 }
 
 impl Waiter {
@@ -151,6 +163,8 @@ impl Waiter {
             Some(Err(LogError::OffsetOutOfRange { offset: last, min, max }))
         } else if durable > last {
             Some(Ok(durable.min(shared.log_end())))
+        } else if self.appender.is_some() {
+            shared.health.check().err().map(Err)
         } else {
             shared.check_open().err().map(Err)
         }
@@ -158,6 +172,8 @@ impl Waiter {
 
     /// Resolves the future, unless it was dropped. The caller holds none of the log's locks.
     fn resolve(self, outcome: Outcome) {
+        // The task may reopen the log as soon as it has the outcome.
+        drop(self.appender);
         let Some(reply) = self.reply.upgrade() else { return };
         let mut reply = reply.lock();
         reply.outcome = Some(outcome);
@@ -170,6 +186,14 @@ impl Waiter {
 }
 
 impl Shared {
+    /// Runs the commit that async appends wait for, so that none holds the log after its close.
+    pub(crate) fn commit_async_appends(&self) {
+        if self.flusher.commits.waiters.lock().pending.iter().any(|it| it.appender.is_some()) {
+            // After a failure, the job tries again and reports it.
+            drop(self.commit(self.log_end()));
+        }
+    }
+
     /// Resolves the futures of a closed log without waiting for its job.
     pub(crate) fn resolve_commits(&self) {
         for (waiter, outcome) in self.take_finished(None) {
@@ -234,7 +258,12 @@ impl Job {
     fn give_up(&self) {
         let waiters = mem::take(&mut *self.waiters.lock());
         for waiter in waiters.pending {
-            waiter.resolve(Err(LogError::Closed { path: self.path.clone() }));
+            // A blocking append also commits after a concurrent close.
+            let appender = waiter.appender.as_ref().filter(|_| !std::thread::panicking());
+            let committed = appender.map(|it| it.shared.commit(offset_after(waiter.last, 1)));
+            waiter.resolve(
+                committed.unwrap_or_else(|| Err(LogError::Closed { path: self.path.clone() })),
+            );
         }
     }
 }

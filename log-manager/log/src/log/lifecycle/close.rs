@@ -45,6 +45,9 @@ impl Log {
     /// log is still closed and the next open recovers it. After a
     /// [`Shortage`](alluvium_platform::Shortage), the call succeeds if the records are durable, and
     /// the result is not [`Closed::clean`].
+    ///
+    /// Returns `File` if a [changed config](Self::alter_config) still cannot be stored. The log is
+    /// then closed and its records are durable, but the next open has the earlier config.
     pub fn close(&self) -> Result<Closed, LogError> {
         self.shared.check_closable()?;
         // The caller may rename the directory next.
@@ -72,6 +75,7 @@ impl Log {
         shared.settle_layout();
         shared.note_log_start();
         shared.tasks.release_deletions();
+        shared.commit_async_appends();
         shared.resolve_commits();
         shared.tasks.in_flight().refuse_and_wait();
         shared.notify_end();
@@ -87,6 +91,8 @@ impl Log {
         is_synced: bool,
     ) -> Result<Closed, LogError> {
         let shared = &*self.shared;
+        // First, because a later failure must not cost the config too.
+        let stored = shared.store_final_config();
         let clean = match sealed.and_then(|()| shared.write_final_state(is_synced)) {
             Err(error) if shared.health.tolerates(&error) => {
                 shared.commit(shared.log_end())?;
@@ -96,6 +102,7 @@ impl Log {
             }
             clean => clean?,
         };
+        stored?;
         Ok(Closed {
             recovery_point: shared.flusher.recovery_point(),
             log_start_offset: shared.log_start(),
@@ -112,6 +119,13 @@ impl Log {
         self.abandon_at_once();
         self.shared.settle_layout();
         self.shared.health.tasks().forget(self.name());
+    }
+
+    /// Records that the partition continues in another log, so that a [`tail`](Self::tail) does not
+    /// take the abandonment of this one for the end of the records.
+    #[doc(hidden)]
+    pub fn mark_replaced(&self) {
+        self.shared.lifecycle.is_replaced.store(true, Ordering::Release);
     }
 
     /// Renames the directory and abandons the log. If the rename fails, the log is unchanged.
@@ -245,6 +259,10 @@ impl Drop for DropGuard {
         if !std::thread::panicking() {
             // A failure is logged when it takes the directory offline.
             drop(self.0.save_state());
+            if let Err(error) = self.0.store_config() {
+                let error: &dyn std::error::Error = &error;
+                trace::warn!(log = self.0.name(), error, "cannot store the config");
+            }
         }
     }
 }

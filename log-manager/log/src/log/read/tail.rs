@@ -13,8 +13,7 @@ impl Log {
     /// It ends once it has returned every such record, and the log has been closed or its last
     /// clone dropped. The directory stays locked until the iterator ends or is dropped.
     ///
-    /// The iterator skips only compacted records and [accepted](Self::accept_missing) losses. A
-    /// compacted log needs [`track_start`](Self::track_start) to tell a lost segment from those.
+    /// The iterator skips only compacted records and [accepted](Self::accept_missing) losses.
     /// Startup raises the log start offset past a lost first segment, so a tail from that offset
     /// fails too until the loss is accepted.
     ///
@@ -29,8 +28,9 @@ impl Log {
     /// |---|---|
     /// | `OutOfRange` | The next record is deleted or only remote, or `from` is past the log end |
     /// | `Truncated` | A truncation has deleted a record that the iterator has fetched |
-    /// | `Missing`, `Corrupt` | The next record is lost |
-    /// | `Log` | A segment cannot be read, or the log was deleted or moved with unread records |
+    /// | `Missing`, `Corrupt` | The next record is lost; see [`ReadError::resume_offset`] |
+    /// | `Log` | A segment cannot be read, or the log was deleted with unread records |
+    /// | `Log(Closed)` | A manager has moved the log to another disk; get the new log from it |
     ///
     /// # Examples
     ///
@@ -90,6 +90,7 @@ impl Tail {
     }
 
     fn is_at_end(&self) -> bool {
-        self.records.next_offset() == Some(self.log.last_stable_offset())
+        !self.log.shared.lifecycle.is_replaced()
+            && self.records.next_offset() == Some(self.log.last_stable_offset())
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use alluvium_tasks::{Disk, DiskCall, Lane};
 
-use crate::log::{AppendError, Appended, LeaderRequest, Log};
+use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, offset_after};
 
 /// # Async calls
 impl Log {
@@ -16,7 +16,8 @@ impl Log {
     /// future also waits for a commit. Later appends continue meanwhile, and share the next one.
     ///
     /// The queue holds one batch for each live future, so limit the futures to limit the memory.
-    /// A queued append has a clone of the log. Dropping the last clone can wait for the disk.
+    /// An append has a clone of the log until its commit. Dropping the last clone can wait for the
+    /// disk.
     ///
     /// # Cancel safety
     ///
@@ -26,7 +27,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like `append_as_leader`.
+    /// Fails like `append_as_leader`. After `Closed`, the log has none of the records.
     ///
     /// # Examples
     ///
@@ -50,12 +51,17 @@ impl Log {
             let appended = log.deferring_syncs().append_as_leader(&mut batches, request)?;
             let unsynced = appended.last_offset.filter(|it| *it >= log.acknowledgeable_offset());
             let appended = Appended { durable_offset: log.durable_offset(), ..appended };
-            Ok::<_, AppendError>((appended, unsynced.map(|it| log.commit_through_async(it))))
+            Ok::<_, AppendError>((appended, unsynced.map(|it| log.commit_append_async(it))))
         });
         async move {
             let (mut appended, committed) = written.await?;
-            if let Some(committed) = committed {
-                appended.durable_offset = committed.await?;
+            let Some(committed) = committed else { return Ok(appended) };
+            match committed.await {
+                // A blocking append also succeeds if a truncation then deletes its records.
+                Err(LogError::OffsetOutOfRange { max, .. }) => {
+                    appended.durable_offset = appended.durable_offset.min(offset_after(max, 1));
+                }
+                durable => appended.durable_offset = durable?,
             }
             Ok(appended)
         }
