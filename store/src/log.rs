@@ -131,7 +131,6 @@ impl OpenLog {
         let is_decided = !producers.has_abandoned();
 
         sync(&self.raw, self.raw.log_end_offset())?;
-        self.raw.track_start();
         if is_decided {
             // A decision that remains is below the end offset, and matches no later transaction.
             drop(self.disk.state.write(&|entries| Ok(entries.removal(key::decision(name, "")))));

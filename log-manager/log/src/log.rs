@@ -37,6 +37,7 @@ pub use layout::replace::CleaningView;
 pub use layout::truncate::check_truncation;
 pub use lifecycle::close::Closed;
 pub use lifecycle::health::{DirHealth, ShortagePolicy};
+pub(crate) use loss::meaning::{Gap, Sign};
 pub use offsets::state::LogState;
 pub use options::LogOptions;
 pub use read::buffers::FetchedBytes;

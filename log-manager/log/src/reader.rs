@@ -2,6 +2,7 @@
 
 mod abort_filter;
 mod batch;
+mod corruption;
 mod decoder;
 mod dir;
 mod error;
@@ -13,6 +14,7 @@ mod owned;
 mod record;
 mod source;
 
+use std::mem;
 use std::ops::ControlFlow;
 use std::path::Path;
 
@@ -52,7 +54,8 @@ const FIRST_FETCH_BYTES: u32 = 16 << 10;
 /// and compaction are transparent. If retention deletes unread records, the next fetch returns
 /// [`ReadError::OutOfRange`]. If records already read are truncated, it returns
 /// [`ReadError::Truncated`]. If a lost or truncated segment file has left a gap, it returns
-/// [`ReadError::Missing`].
+/// [`ReadError::Missing`]. It skips lost and corrupt batches only once they are
+/// [accepted](Log::accept_missing).
 ///
 /// # Examples
 ///
@@ -98,6 +101,10 @@ pub struct RecordReader {
     meta: Option<BatchMeta>,
     /// The header of that entry, which each fetch compares with the log to detect truncation.
     anchor: Option<BatchHeader>,
+    /// The source's truncation count at the last successful fetch.
+    truncations: u64,
+    /// The offset of the last fetch, which a lookup by time can put past the position.
+    fetched_at: Offset,
 }
 
 impl std::fmt::Debug for RecordReader {
@@ -133,6 +140,8 @@ impl RecordReader {
             fetch_bytes: FIRST_FETCH_BYTES,
             meta: None,
             anchor: None,
+            truncations: 0,
+            fetched_at: Offset::default(),
             options,
         }
     }
@@ -171,7 +180,7 @@ impl RecordReader {
     pub fn seek(&mut self, offset: Offset) {
         (self.since, self.lookup, self.meta, self.anchor) = (None, None, None, None);
         (self.end, self.fetch_bytes) = (self.options.end, FIRST_FETCH_BYTES);
-        self.position = Some(offset);
+        (self.position, self.fetched_at) = (Some(offset), offset);
         self.chunk.bytes.clear();
     }
 
@@ -233,7 +242,17 @@ impl RecordReader {
     }
 
     /// Advances past the next visible batch. Returns its chunk index and first wanted offset.
+    #[inline]
     fn advance(&mut self) -> Result<Option<(usize, Offset)>, ReadError> {
+        loop {
+            match self.try_advance() {
+                Err(error) => self.pass_corruption(error)?,
+                found => return found,
+            }
+        }
+    }
+
+    fn try_advance(&mut self) -> Result<Option<(usize, Offset)>, ReadError> {
         while !self.is_finished() {
             if self.cursor >= self.chunk.bytes.len() && !self.fetch()? {
                 break;
@@ -308,8 +327,16 @@ impl RecordReader {
     /// Replaces the chunk. Returns whether it has data.
     fn fetch(&mut self) -> Result<bool, ReadError> {
         self.cursor = 0;
-        let fetched = self.fetch_from_start();
-        let result = match (self.check_anchor(), fetched) {
+        // The chunk must belong to one count, or a later truncation could pass for an earlier one.
+        let mut truncations = self.source.truncation_count();
+        let outcomes = loop {
+            let fetched = self.fetch_from_start();
+            let checked = self.check_anchor();
+            if mem::replace(&mut truncations, self.source.truncation_count()) == truncations {
+                break (checked, fetched);
+            }
+        };
+        let result = match outcomes {
             (Err(error @ ReadError::Truncated { .. }), _) | (Err(error), Ok(())) => Err(error),
             (_, Err(ReadError::OutOfRange { offset, start }))
                 if offset >= start && self.meta.is_some() =>
@@ -318,6 +345,9 @@ impl RecordReader {
             }
             (_, fetched) => fetched,
         };
+        if result.is_ok() {
+            self.truncations = truncations;
+        }
         if result.is_err() || self.is_finished() {
             self.chunk.bytes.clear();
         }
@@ -340,6 +370,7 @@ impl RecordReader {
         let ReadOptions { isolation, uncached, .. } = self.options;
         let fetched = loop {
             self.chunk.aborted.clear();
+            self.fetched_at = offset;
             (self.chunk.loss, self.chunk.gapless_from) = (None, None);
             let request = FetchRequest { offset, max_bytes, isolation, uncached };
             match self.source.fetch(request, &mut self.chunk) {
@@ -364,19 +395,25 @@ impl RecordReader {
 
     /// Fails if another batch has replaced the last one read.
     fn check_anchor(&mut self) -> Result<(), ReadError> {
-        let Some(old) = &self.anchor else { return Ok(()) };
-        let Some(new) = self.source.header_at(old.last_offset())? else { return Ok(()) };
-        let identity = |batch: &BatchHeader| {
-            (batch.base_offset(), batch.last_offset(), batch.leader_epoch(), batch.producer_id())
-        };
-        // Compaction removes a batch, removes some of its records or sets its delete horizon.
-        let is_removed = new.base_offset() > old.last_offset();
-        let is_cleaned =
-            new.record_count() < old.record_count() || new.delete_horizon() != old.delete_horizon();
-        if is_removed || (identity(&new) == identity(old) && (new.crc() == old.crc() || is_cleaned))
-        {
-            return Ok(());
+        let Some(last) = self.meta.as_ref().map(|it| it.last_offset) else { return Ok(()) };
+        let new = self.anchor.map(|_| self.source.header_at(last)).transpose()?.flatten();
+        let truncated = || ReadError::Truncated { offset: self.position.unwrap_or_default() };
+        if let Some((old, new)) = self.anchor.zip(new) {
+            let identity = |it: &BatchHeader| {
+                (it.base_offset(), it.last_offset(), it.leader_epoch(), it.producer_id())
+            };
+            let is_same = identity(&new) == identity(&old);
+            // A follower can fetch the same batches again after a truncation.
+            if is_same && new.crc() == old.crc() {
+                return Ok(());
+            }
+            // Compaction removes a batch, removes some of its records or sets its delete horizon.
+            let is_cleaned = new.record_count() < old.record_count()
+                || new.delete_horizon() != old.delete_horizon();
+            if new.base_offset() <= last && !(is_same && is_cleaned) {
+                return Err(truncated());
+            }
         }
-        Err(ReadError::Truncated { offset: self.position.unwrap_or_default() })
+        if self.source.was_truncated(last, self.truncations)? { Err(truncated()) } else { Ok(()) }
     }
 }

@@ -85,7 +85,6 @@ impl StateLog {
             let restored = this.manager.commit_topic_config(NAME, config()?);
             restored.map_err(Error::from).or_else(Error::unless_shortage)?;
         }
-        log.track_start();
         // The next rewrite retries a failure.
         drop(finish_interrupted_trim(&log));
         let (entries, has_loss) = Entries::read(&Source::Raw(log.clone()))?;
@@ -188,9 +187,7 @@ impl StateLog {
                  records to another one, and delete it"
             )));
         }
-        let log = create_partition(&self.manager, &self.partition, config()?)?;
-        log.track_start();
-        Ok(log)
+        create_partition(&self.manager, &self.partition, config()?)
     }
 }
 

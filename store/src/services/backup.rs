@@ -178,16 +178,13 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
     for (path, file) in start_files {
         file.store(&Io::new(), &path, true)?;
     }
-    record_evidence(logs, dir)
+    record_evidence(dir)
 }
 
 /// Opens the verified copy as a store does, which completes its start files and manifests.
-fn record_evidence(logs: &[Snapshot], dir: &Path) -> Result<()> {
+fn record_evidence(dir: &Path) -> Result<()> {
     let options =
         LogManager::options(broker_config(dir, &Options::default())?).keep_corruption(true);
     let (manager, _) = options.shortage_policy(ShortagePolicy::Retry).start()?;
-    for log in logs {
-        manager.log(&log.partition)?.track_start();
-    }
     stop_manager(&manager)
 }

@@ -1,5 +1,7 @@
 //! Reads records from both tiers.
 
+use std::ops::Range;
+
 use alluvium_log_manager::{
     BatchMeta, Chunk, FetchRequest, LogSource, MissingOffsets, ReadError, ReadOptions,
     RecordReader, RecordSource,
@@ -93,5 +95,17 @@ impl RecordSource for TieredSource {
 
     fn check_outcome(&mut self, batch: &BatchMeta) -> Result<(), ReadError> {
         self.local.check_outcome(batch)
+    }
+
+    fn is_accepted(&mut self, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        self.local.is_accepted(offsets)
+    }
+
+    fn truncation_count(&self) -> u64 {
+        self.local.truncation_count()
+    }
+
+    fn was_truncated(&mut self, offset: Offset, since: u64) -> Result<bool, ReadError> {
+        self.local.was_truncated(offset, since)
     }
 }

@@ -1,14 +1,15 @@
 //! Decides whether a gap is a loss. Readers, `verify`, `doctor` and backups all ask here.
 
 use std::ops::Range;
+use std::path::Path;
 
 use alluvium_node::{CleanupPolicy, LogConfig, LogDir, PartitionPath};
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, FileError, MetaProperties};
-use alluvium_segment::{Io, SegmentFileName, Suffix};
+use alluvium_recovery::{CheckpointKind, DurableOffset, FileError, MetaProperties};
+use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
 
 use super::{Evidence, Ledger, MissingOffsets, Scan};
-use crate::{LogError, LogState};
+use crate::{Copies, LogError, LogState};
 
 /// What a partition's files say about its gaps.
 pub(crate) struct GapCheck<'a> {
@@ -133,6 +134,7 @@ pub(crate) struct StartCheck<'a> {
     pub(crate) first_epoch: Option<Offset>,
     /// Whether the log start offset stays in place when local segments are deleted.
     pub(crate) is_tiered: bool,
+    pub(crate) copies: Copies,
     /// The files below the first segment, as they were before recovery.
     pub(crate) leftovers: Vec<SegmentFileName>,
 }
@@ -155,14 +157,18 @@ impl StartCheck<'_> {
             return Ok(lost.map(|lost| describe(self.partition, lost, Offset::MAX)));
         }
         let recorded = self.evidence.recorded_start();
-        let Some(start) = self.evidence.expected_start(checkpoint, self.first_epoch) else {
-            return Ok(None);
-        };
-        let Some(gap) = ledger.unaccepted(start..self.first, start) else { return Ok(None) };
         let has = |suffix| self.leftovers.iter().any(|name| name.suffix == suffix);
+        // Without its start file, an only copy still has the index of a lost segment.
+        let indexes = self.leftovers.iter().filter(|it| it.kind == FileKind::OffsetIndex);
+        let orphan = (indexes.map(|it| it.offset.max(checkpoint)).min())
+            .filter(|_| self.copies.is_sole() && recorded.is_none() && !has(Suffix::Deleted));
+        let expected =
+            orphan.or_else(|| self.evidence.expected_start(checkpoint, self.first_epoch));
+        let Some(start) = expected else { return Ok(None) };
+        let Some(gap) = ledger.unaccepted(start..self.first, start) else { return Ok(None) };
         let is_lost = match config()? {
             Some(config) if config.remote_storage() => recorded == Some(checkpoint),
-            _ if recorded.is_some() => true,
+            _ if recorded.or(orphan).is_some() => true,
             // A deletion by offset can be interrupted before the leader epochs are written.
             Some(config) if keeps_everything(&config) => self.state.clean || !has(Suffix::Deleted),
             // The leader epochs are written after retention, so a crash can leave them stale.
@@ -179,7 +185,12 @@ pub(crate) fn flushed_offset(
     partition: &PartitionPath,
     state: LogState,
 ) -> Offset {
-    if state.clean {
+    // An open only copy has this file from its first roll on, so the log was closed or lost it.
+    let is_unbounded = || {
+        evidence.start_file.is_some_and(|it| it.gapless_from.is_some())
+            && !has_durable_offset(partition.path())
+    };
+    if state.clean || is_unbounded() {
         return Offset::MAX;
     }
     let has_owner = || {
@@ -189,6 +200,10 @@ pub(crate) fn flushed_offset(
     let is_stored =
         state.recovery_point.get() > 0 || (state.high_watermark.is_some() && has_owner());
     evidence.flushed_offset(is_stored.then_some(state.recovery_point))
+}
+
+pub(super) fn has_durable_offset(dir: &Path) -> bool {
+    dir.join(DurableOffset::FILE_NAME).exists()
 }
 
 /// Returns a partition's first dirty offset, or 0 if it has none.

@@ -5,14 +5,15 @@ use std::sync::{Arc, OnceLock};
 
 use alluvium_node::{LogConfig, LogDir, Node, PartitionPath, TopicConfig};
 use alluvium_record_format::Offset;
-use alluvium_recovery::{FileAction, FileError, read_epochs};
+use alluvium_recovery::{FileAction, FileError, read_epochs, read_snapshot};
 use alluvium_segment::{FileKind, Io, Listing, Segment, SegmentFileName, Suffix};
 
+use super::decision::has_durable_offset;
 use super::{
     ALL, Evidence, GapCheck, Ledger, MissingOffsets, Scan, StartCheck, StartFile, flushed_offset,
     read_cleaner_checkpoint, sorted,
 };
-use crate::{LogError, LogState};
+use crate::{Copies, LogError, LogState};
 
 /// Finds the losses in a partition directory without opening its log.
 ///
@@ -140,18 +141,36 @@ impl DirGaps {
         Ok(Some((ledger, from)))
     }
 
-    /// Returns the synced offsets past the `end` of a store's log. The store leaves that gap when
-    /// it opens the log, whereas a broker reuses the offsets.
+    /// Returns an offset past which an only copy has no lost tail, or 0 for any other log.
+    pub(crate) fn tail_limit(&self, recovery_point: Offset) -> Result<Offset, FileError> {
+        if !self.may_be_only_copy()? {
+            return Ok(Offset::default());
+        }
+        let mut evidence = Evidence::read(&Io::new(), self.partition.path())?;
+        evidence.final_snapshot = self.final_snapshot()?;
+        Ok(evidence.synced_offset(recovery_point))
+    }
+
+    /// Returns the synced offsets past the `end` of an only copy. Opening the log leaves that gap,
+    /// whereas a broker reuses the offsets.
     pub fn missing_tail<E: From<FileError>>(
         &self,
         end: impl FnOnce() -> Result<Offset, E>,
     ) -> Result<Option<MissingOffsets>, E> {
         let (io, partition) = (Io::new(), &self.partition);
-        if !self.is_tracked() {
+        let may_be_only_copy = self.may_be_only_copy()?;
+        if !(self.is_tracked() || may_be_only_copy) {
             return Ok(None);
         }
         let recovery_point = self.state(&io)?.recovery_point;
-        let lost = Evidence::read(&io, partition.path())?.lost_tail(end()?, recovery_point);
+        let mut evidence = Evidence::read(&io, partition.path())?;
+        let snapshot = may_be_only_copy.then(|| self.final_snapshot()).transpose()?.flatten();
+        let end = end()?;
+        let path =
+            |it| partition.path().join(SegmentFileName::new(it, FileKind::Snapshot).to_string());
+        evidence.final_snapshot =
+            snapshot.filter(|it| *it > end && read_snapshot(&io, &path(*it)).is_ok());
+        let lost = evidence.lost_tail(end, recovery_point);
         Ok(lost.map(|lost| super::decision::describe(partition, lost, Offset::MAX)))
     }
 
@@ -177,6 +196,7 @@ impl DirGaps {
             first,
             first_epoch,
             is_tiered: partition.has_catalog()?,
+            copies: partition.copies()?.unwrap_or_default(),
             leftovers,
         };
         let missing = check.decide(|| {
@@ -233,6 +253,22 @@ impl DirGaps {
     /// Returns whether the ledger covers all compaction by this library.
     fn is_tracked(&self) -> bool {
         StartFile::exists(self.partition.path())
+    }
+
+    fn may_be_only_copy(&self) -> Result<bool, FileError> {
+        Ok(self.partition.copies()?.map_or_else(|| self.is_tracked(), Copies::is_sole))
+    }
+
+    /// Returns the offset of the newest producer snapshot, unless the log was left open. A power
+    /// failure can keep the snapshot of a roll and lose the records before it.
+    fn final_snapshot(&self) -> Result<Option<Offset>, FileError> {
+        if has_durable_offset(self.partition.path()) {
+            return Ok(None);
+        }
+        let names = self.files_below(Offset::MAX)?.into_iter();
+        let snapshots =
+            names.filter(|it| it.kind == FileKind::Snapshot && it.suffix == Suffix::None);
+        Ok(snapshots.map(|it| it.offset).max())
     }
 
     /// Passes the evidence and the checkpointed log start offset to `ask`.

@@ -65,16 +65,13 @@ impl GapCheck<'_> {
     ) -> Result<Vec<MissingOffsets>, LogError> {
         let offsets = offsets.start.max(self.ledger.compacted_below)..offsets.end;
         let mut found = Vec::new();
-        for index in scan.indexes(offsets.clone()) {
-            for gap in scan.inner_gaps(index, &offsets)? {
-                let is_explained = |ledger: &Ledger| {
-                    let mut others = ledger.clone();
-                    others.accept(gap.clone());
-                    Ok(has_had_broker(self.partition.path())
-                        || scan.is_sparse_near(&gap, &others)?)
-                };
-                found.extend(self.decide(gap.clone(), offsets.start, is_explained)?);
-            }
+        for gap in scan.all_inner_gaps(&offsets)? {
+            let is_explained = |ledger: &Ledger| {
+                let mut others = ledger.clone();
+                others.accept(gap.clone());
+                Ok(has_had_broker(self.partition.path()) || scan.is_sparse_near(&gap, &others)?)
+            };
+            found.extend(self.decide(gap.clone(), offsets.start, is_explained)?);
         }
         Ok(found)
     }

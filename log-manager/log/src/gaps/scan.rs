@@ -180,6 +180,18 @@ impl Scan<'_> {
         Ok(gaps)
     }
 
+    /// Returns the [inner gaps](Self::inner_gaps) of all segments of `offsets`.
+    pub(crate) fn all_inner_gaps(
+        &self,
+        offsets: &Range<Offset>,
+    ) -> Result<Vec<Range<Offset>>, LogError> {
+        let mut gaps = Vec::new();
+        for index in self.indexes(offsets.clone()) {
+            gaps.extend(self.inner_gaps(index, offsets)?);
+        }
+        Ok(gaps)
+    }
+
     /// Returns the offsets that a segment has past the base offset of its successor.
     pub(super) fn overlap(&self, index: usize) -> Result<Option<Range<Offset>>, LogError> {
         let Some(end) = self.end_of(index)?.filter(|end| *end > self.bases[index + 1]) else {

@@ -1,6 +1,9 @@
 //! Tells the lost records of an open log from its valid gaps.
 
+mod at_open;
 pub(super) mod gap_state;
 mod inventory;
+pub(super) mod meaning;
 mod missing;
+mod truncations;
 mod unreachable;

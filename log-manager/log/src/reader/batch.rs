@@ -73,7 +73,8 @@ impl<'a> ReadBatch<'a> {
     #[inline]
     pub fn records(self) -> Result<BatchRecords<'a>, ReadError> {
         let Self { entry, meta, path, selection, decoder } = self;
-        let decoded = decoder.decode(&entry, usize::MAX).map_err(ReadError::corrupt(path))?;
+        let decoded =
+            decoder.decode(&entry, usize::MAX).map_err(ReadError::undecodable(path, meta))?;
         Ok(BatchRecords { decoded, meta, path, selection })
     }
 
@@ -91,7 +92,7 @@ impl<'a> ReadBatch<'a> {
         let visited = self.decoder.visit_with(&self.entry, self.meta, |record| {
             if selection.contains(&record) { visit(record) } else { ControlFlow::Continue(()) }
         });
-        visited.map_err(ReadError::corrupt(self.path))
+        visited.map_err(ReadError::undecodable(self.path, self.meta))
     }
 }
 
@@ -133,7 +134,9 @@ impl<'a> Iterator for BatchRecords<'a> {
             match record {
                 Ok(record) if self.selection.contains(&record) => return Some(Ok(record)),
                 Ok(_) => {}
-                Err(corruption) => return Some(Err(ReadError::corrupt(self.path)(corruption))),
+                Err(corruption) => {
+                    return Some(Err(ReadError::undecodable(self.path, self.meta)(corruption)));
+                }
             }
         }
     }

@@ -4,16 +4,19 @@ pub(super) mod files;
 pub(super) mod index;
 mod segments;
 
+use std::ops::Range;
 use std::path::Path;
 
 use alluvium_node::{DirKind, PartitionPath};
 use alluvium_record_format::{BatchHeader, Entry, Offset, Timestamp};
+use alluvium_segment::Io;
 use segments::Segments;
 
 use super::error::ReadError;
 use super::markers::{Batches, Markers};
 use super::options::{ReadOptions, after};
 use super::source::{Chunk, FetchRequest, RecordSource};
+use crate::gaps::Ledger;
 use crate::{Isolation, MissingOffsets};
 
 /// Applies the isolation level to the batches in a directory.
@@ -103,6 +106,9 @@ impl RecordSource for DirSource {
         }
         self.segments.fetch(request.offset, request.max_bytes, chunk)?;
         self.segments.check(request.offset, chunk)?;
+        if chunk.bytes.is_empty() && chunk.loss.is_none() {
+            chunk.loss = self.segments.missing_tail(request.offset)?;
+        }
         if self.uses_checkpoint || request.isolation == Isolation::TxnCommitted {
             self.markers.revalidate(&mut self.segments, request.offset)?;
             self.isolate(request.isolation, chunk)?;
@@ -120,5 +126,9 @@ impl RecordSource for DirSource {
 
     fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
         self.segments.missing_at(offset)
+    }
+
+    fn is_accepted(&mut self, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        Ok(Ledger::read(&Io::new(), self.segments.path())?.accepts_corruption(offsets))
     }
 }

@@ -7,6 +7,7 @@ use alluvium_record_format::{Corruption, Offset};
 use alluvium_recovery::FileError;
 use alluvium_segment::SegmentError;
 
+use super::{BatchMeta, after};
 use crate::{LogError, MissingOffsets};
 
 /// An error from a [`RecordReader`](crate::RecordReader).
@@ -30,8 +31,13 @@ pub enum ReadError {
         /// The reader's position.
         offset: Offset,
     },
-    /// A batch is corrupt or exceeds the decompression limit.
-    #[error("cannot decode {}", path.display())]
+    /// A batch is corrupt or exceeds the decompression limit. Seek to the
+    /// [`resume_offset`](Self::resume_offset) to continue after it.
+    #[error(
+        "cannot decode {}{}",
+        path.display(),
+        source.resume_offset().map(|it| format!("; resume at offset {it}")).unwrap_or_default()
+    )]
     Corrupt {
         /// The segment file.
         path: PathBuf,
@@ -71,6 +77,52 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    /// Returns the offset at which reading can continue after lost records or a corrupt batch.
+    ///
+    /// To make every reader skip the records, pass the range from the reader's position to this
+    /// offset to [`Log::accept_missing`](crate::Log::accept_missing). Returns `None` for any other
+    /// error, and if no later batch can be reached.
+    #[must_use]
+    pub fn resume_offset(&self) -> Option<Offset> {
+        match self {
+            Self::Missing(missing) => Some(missing.offsets.end),
+            _ => self.corruption()?.1.resume_offset(),
+        }
+    }
+
+    /// Returns the corrupt file and its fault.
+    pub(super) fn corruption(&self) -> Option<(&Path, Corruption)> {
+        match self {
+            Self::Corrupt { path, source }
+            | Self::Segment(SegmentError::Corrupt { path, source, .. })
+            | Self::Log(LogError::Segment { source: SegmentError::Corrupt { path, source, .. } }) => {
+                Some((path, *source))
+            }
+            _ => None,
+        }
+    }
+
+    /// Adds the resume offset to a corruption.
+    pub(super) fn resuming_at(mut self, offset: Offset) -> Self {
+        if let Self::Corrupt { source, .. }
+        | Self::Segment(SegmentError::Corrupt { source, .. })
+        | Self::Log(LogError::Segment { source: SegmentError::Corrupt { source, .. } }) =
+            &mut self
+        {
+            *source = source.resuming_at(offset);
+        }
+        self
+    }
+
+    /// Returns the error for a batch with a valid CRC, whose records cannot be decoded.
+    #[inline]
+    pub(super) fn undecodable<'a>(
+        path: &'a Path,
+        batch: &'a BatchMeta,
+    ) -> impl Fn(Corruption) -> Self {
+        move |source| Self::corrupt(path)(source.resuming_at(after(batch.last_offset)))
+    }
+
     #[inline]
     pub(super) fn corrupt(path: &Path) -> impl Fn(Corruption) -> Self {
         move |source| Self::Corrupt { path: path.into(), source }

@@ -12,6 +12,7 @@ use super::markers::{Batches, Markers};
 use super::options::after;
 use super::record::BatchMeta;
 use super::source::{Chunk, FetchRequest, RecordSource};
+use crate::log::{Gap, Sign};
 use crate::{Fetched, Isolation, Log, LogError, MissingOffsets, OffsetQuery};
 
 /// The local segments of an open [`Log`], as a [`RecordSource`].
@@ -101,13 +102,9 @@ impl Local<'_> {
         let fetched = self.read(request.offset, request.max_bytes, request.isolation)?;
         let Some(slice) = fetched.slice else {
             chunk.bytes.clear();
-            return self.check_lengths(request.offset..fetched.position.offset);
+            return self.check_lengths(request.offset..fetched.position.offset, None);
         };
-        self.check_lengths(request.offset..slice.segment_base())?;
-        let gap = request.offset.max(slice.segment_base())..slice.base_offset();
-        if let Some((path, corruption)) = self.0.corrupt_length_in(gap)? {
-            return Err(ReadError::corrupt(&path)(corruption));
-        }
+        self.check_lengths(request.offset..slice.base_offset(), Some(&slice))?;
         let walker = self.walk(&slice, slice.len().into());
         let mut walker = if request.uncached { walker.uncached() } else { walker };
         (chunk.path, chunk.position) = (walker.path().into(), slice.position());
@@ -119,7 +116,7 @@ impl Local<'_> {
             WalkStep::End => {
                 chunk.bytes.clear();
                 if !slice.is_empty() {
-                    self.check_lengths(request.offset..after(slice.base_offset()))?;
+                    self.check_lengths(request.offset..after(slice.base_offset()), None)?;
                 }
                 Ok(())
             }
@@ -145,15 +142,22 @@ impl Local<'_> {
 
     /// Fails if a fetch has `skipped` offsets because their segment is shortened or corrupt.
     /// A gap that counts as lost is left to the reader, which may skip it or stop before it.
-    fn check_lengths(&self, skipped: Range<Offset>) -> Result<(), ReadError> {
-        if skipped.is_empty() {
+    fn check_lengths(
+        &self,
+        skipped: Range<Offset>,
+        found: Option<&SegmentSlice>,
+    ) -> Result<(), ReadError> {
+        let Some((path, fault)) = self.0.hidden_batch(skipped.clone(), found)? else {
+            return Ok(());
+        };
+        if self.missing_at(skipped.start)?.is_some() {
             return Ok(());
         }
-        let Some((path, tail)) = self.0.corruption_in(skipped.clone())? else { return Ok(()) };
-        if self.0.missing_at(skipped.start)?.is_some() {
-            return Ok(());
-        }
-        Err(ReadError::corrupt(&path)(tail))
+        Err(ReadError::corrupt(&path)(fault))
+    }
+
+    fn is_accepted(&self, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        Ok(matches!(self.0.gaps(offsets, Sign::Unreadable)?[..], [Gap::Accepted(_)]))
     }
 
     fn fetch_visible(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
@@ -162,9 +166,11 @@ impl Local<'_> {
             Err(ReadError::Corrupt { .. }) => self.try_fetch(request, chunk),
             fetched => fetched,
         };
-        fetch(request, chunk).or_else(|error| match self.0.accepted_gap_end(request.offset) {
-            Some(offset) => fetch(FetchRequest { offset, ..request }, chunk),
-            None => Err(error),
+        fetch(request, chunk).or_else(|error| match self.0.lost_tail_end(request.offset) {
+            Some(offset) if self.is_accepted(request.offset..offset)? => {
+                fetch(FetchRequest { offset, ..request }, chunk)
+            }
+            _ => Err(error),
         })
     }
 }
@@ -189,7 +195,7 @@ impl Batches for Local<'_> {
     }
 
     fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
-        Ok(self.0.missing_at(offset)?)
+        Ok(self.0.gaps(offset..after(offset), Sign::Skipped)?.into_iter().find_map(Gap::lost))
     }
 }
 
@@ -240,7 +246,20 @@ impl RecordSource for LogSource {
     }
 
     fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
-        Ok(self.log.missing_at(offset)?)
+        Local(&self.log).missing_at(offset)
+    }
+
+    fn is_accepted(&mut self, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        Local(&self.log).is_accepted(offsets)
+    }
+
+    fn truncation_count(&self) -> u64 {
+        self.log.truncation_count()
+    }
+
+    fn was_truncated(&mut self, offset: Offset, since: u64) -> Result<bool, ReadError> {
+        let gaps = self.log.gaps(offset..after(offset), Sign::Changed { truncations: since })?;
+        Ok(matches!(gaps[..], [Gap::Truncated]))
     }
 
     fn check_outcome(&mut self, batch: &BatchMeta) -> Result<(), ReadError> {

@@ -68,6 +68,35 @@ pub trait RecordSource: Debug + Send {
         let _ = batch;
         Ok(())
     }
+
+    /// Returns whether the reader must skip the corrupt batches in `offsets`, because their loss is
+    /// accepted. The default is `false`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn is_accepted(&mut self, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        let _ = offsets;
+        Ok(false)
+    }
+
+    /// Returns a number that changes with each truncation. The default is 0.
+    fn truncation_count(&self) -> u64 {
+        0
+    }
+
+    /// Returns whether a truncation has deleted `offset` since the count was `since`.
+    ///
+    /// Called for a batch that is gone or changed, which compaction can cause too. The default is
+    /// `false`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn was_truncated(&mut self, offset: Offset, since: u64) -> Result<bool, ReadError> {
+        let _ = (offset, since);
+        Ok(false)
+    }
 }
 
 /// The arguments of [`RecordSource::fetch`].

@@ -115,7 +115,9 @@ fn an_open_on_a_full_disk_takes_the_files_that_a_crash_left() {
     log.flush(true).unwrap();
     log.abandon();
     drop(log);
-    // A deletion by offset was interrupted. Only the suffix tells it from a lost segment.
+    // A deletion by offset was interrupted. Without a start file, only the suffix tells it from a
+    // lost segment.
+    std::fs::remove_file(disk.dir().join(alluvium_segment::files::FIRST_SEGMENT)).unwrap();
     let first = disk.dir().join("00000000000000000000");
     for kind in ["log", "index", "timeindex"] {
         let deleted = first.with_extension(format!("{kind}.deleted"));

@@ -177,7 +177,6 @@ fn a_length_that_ends_at_a_later_batch_hides_no_record() {
 fn a_tail_from_the_log_start_fails_until_a_lost_first_segment_is_accepted() {
     let disk = Disk::new();
     let log = open_with_segments(&disk, 2);
-    log.track_start();
     log.close().unwrap();
     drop(log);
     fs::remove_file(log_file(&disk, 0)).unwrap();

@@ -54,7 +54,6 @@ fn create_log(dir: &Path) -> (LogManager, Log, Arc<SideFiles>) {
         .unwrap();
     let partition = TopicPartition::new("log", 0);
     let log = create_partition(&manager, &partition, LogConfig::default()).unwrap();
-    log.track_start();
     (manager, log, side_files)
 }
 

@@ -165,7 +165,8 @@ impl LogOptions {
         let load_config = self.load_config(&config.load(), state).evidence(&evidence);
         let loaded = load(&partition, &load_config.untracked_syncs(is_untracked), progress)
             .map_err(|source| LogError::Load { source })?;
-        gaps.note_synced(loaded.synced_offset);
+        let synced = loaded.synced_offset;
+        gaps.note_synced(synced);
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
         // New appends must not land below the stored recovery point.
         if loaded.recovery_point < state.recovery_point
@@ -177,10 +178,14 @@ impl LogOptions {
             health.fail(&Arc::new(LogError::File { source }));
             health.check()?;
         }
+        let starts_tracking = evidence.start_file.is_none() && self.is_only_copy(&path)?;
         let disk = self.disk.take().unwrap_or_else(|| Disk::of(lock.device()));
         let opening = Opening { partition, disk, config, health, state, offsets, gaps };
         let log = self.start(opening, loaded)?;
-        log.shared.find_missing_at_open(state, evidence)?;
+        log.shared.find_missing_at_open(state, evidence, synced)?;
+        if starts_tracking {
+            log.track_start();
+        }
         log.finish_open(state.clean)?;
         let report = log.load_report().clone();
         for file in report.quarantined() {
@@ -210,6 +215,13 @@ impl LogOptions {
         Ok(self.owns_state()
             && !is_managed(partition.log_dir())
             && !dir.join(LogState::FILE_NAME).exists())
+    }
+
+    /// Returns whether the log has no replica. [`keep_corruption`](Self::keep_corruption) does not
+    /// make a replicated log an only copy, so it must leave no start file there.
+    fn is_only_copy(&self, partition: &PartitionPath) -> Result<bool, LogError> {
+        Ok(self.resolved_copies().is_sole()
+            && (self.records_copies || partition.copies()? == Some(Copies::Sole)))
     }
 
     fn resolve_copies(&mut self, io: &Io, partition: &PartitionPath) -> Result<(), LogError> {

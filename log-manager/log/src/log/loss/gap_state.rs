@@ -12,6 +12,7 @@ use alluvium_record_format::{Entries, Entry, Offset, Position};
 use alluvium_recovery::{FileError, read_epochs};
 use alluvium_segment::{FileKind, Io, Listing, Suffix};
 
+use super::truncations::Truncations;
 use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset};
 use crate::log::{LogOptions, LogState, Shared};
 use crate::reader::after;
@@ -48,6 +49,9 @@ pub(super) struct Current {
     pub(super) corrupt: Vec<Range<Offset>>,
     /// The result of the last search of the whole log.
     pub(super) known: Option<Arc<[MissingOffsets]>>,
+    /// Whether `corrupt` has the unreadable batches of all ranges that a caller has accepted.
+    pub(super) has_read_accepted: bool,
+    pub(super) truncations: Truncations,
 }
 
 impl Current {
@@ -172,6 +176,18 @@ impl Shared {
         ledger.map_or(Ok(()), |ledger| ledger.stage(self.dir.io(), &self.dir.path()))
     }
 
+    /// Allows gaps in all sealed segments, which another program may have compacted. That tells
+    /// nothing new about their tombstones.
+    pub(super) fn note_earlier_compaction(&self) {
+        let (end, kept) = (self.active_base(), self.tombstones_kept_from());
+        let current = &mut *self.gaps.current.lock();
+        if current.ledger.compacted_below < end {
+            current.ledger.allow_compaction(end);
+            current.ledger.tombstones_from = Some(kept);
+            current.known = None;
+        }
+    }
+
     pub(crate) fn tombstones_kept_from(&self) -> Offset {
         let compacts = self.config.load().cleanup_policy().compacts();
         let ledger = &self.gaps.current.lock().ledger;
@@ -252,6 +268,7 @@ impl Shared {
         let written = segments.active().next_offset().unwrap_or(end);
         let first = segments.first().base_offset();
         let current = &mut *self.gaps.current.lock();
+        current.truncations.push(end);
         current.ledger.truncate(end);
         current.ledger.accept(written..end);
         current.ledger.lost_start.take_if(|lost| lost.end != first);

@@ -19,7 +19,7 @@ impl Log {
     /// [`missing_offsets`](Self::missing_offsets) then report all of them.
     ///
     /// Reads each batch header that compaction has not reached. Finds nothing unless the log is the
-    /// only copy and [tracks its start](Self::track_start).
+    /// only copy.
     ///
     /// # Errors
     ///
@@ -203,7 +203,7 @@ impl Shared {
         // Swaps and truncations change the manifest first, and retention raises the start.
         found.retain(|it| Some(it.offsets.end) > current.start);
         if !found.is_empty() && before.is_same_version(&current.ledger.manifest) {
-            self.check_open()?;
+            self.check_not_abandoned()?;
             found.append(&mut current.found);
             (current.found, current.known) = (sorted(found), None);
         }

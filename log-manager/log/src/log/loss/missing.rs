@@ -7,16 +7,15 @@ use std::sync::Arc;
 
 use alluvium_node::PartitionPath;
 use alluvium_record_format::{Offset, ProducerId};
-use alluvium_recovery::Change;
-use alluvium_segment::{SegmentFileName, Suffix};
 
+use super::meaning::{Gap, Sign};
 use crate::gaps::{
-    ALL, Evidence, GapCheck, Ledger, Scan, StartCheck, StartFile, has_had_broker, has_sparse_batch,
+    ALL, GapCheck, Ledger, Scan, StartFile, has_had_broker, has_sparse_batch,
     read_cleaner_checkpoint, sorted,
 };
-use crate::log::{CleaningView, Log, LogError, LogState, Shared};
+use crate::log::{CleaningView, Log, LogError, Shared};
 use crate::reader::{after, overlap};
-use crate::{Copies, MissingOffsets, trace};
+use crate::{Copies, MissingOffsets};
 
 impl Log {
     /// Returns the ranges that were lost from the local segments, in order.
@@ -24,15 +23,20 @@ impl Log {
     /// Reads the end of every sealed segment. A [`RecordReader`](crate::RecordReader) fails at
     /// these ranges, whereas [`read`](Self::read) skips them, as Kafka does.
     ///
-    /// If `cleanup.policy` includes `compact`, a lost segment passes for compacted records unless
-    /// the log [tracks its start](Self::track_start).
+    /// In a replicated log whose `cleanup.policy` includes `compact`, a lost segment passes for
+    /// compacted records, unless the log [tracks its start](Self::track_start).
     ///
     /// # Errors
     ///
     /// Returns `Closed`, `Offline`, or the failure to read a file.
     pub fn missing_offsets(&self) -> Result<Vec<MissingOffsets>, LogError> {
+        self.shared.check_open()?;
+        Ok(self.gaps(ALL, Sign::Search)?.into_iter().filter_map(Gap::lost).collect())
+    }
+
+    /// Compares every sealed segment with the evidence, and returns all losses.
+    pub(super) fn search_losses(&self) -> Result<Vec<MissingOffsets>, LogError> {
         let shared = &*self.shared;
-        shared.check_open()?;
         let search = || {
             shared.with_evidence(Offset::MAX, |evidence, scan| {
                 evidence.missing_from(&shared.with_torn(scan), shared.log_start())
@@ -65,6 +69,7 @@ impl Log {
     }
 
     /// Durably accepts the loss of any records in `offsets`, so that readers and tools skip them.
+    /// Readers also skip a corrupt batch that is entirely in the range.
     ///
     /// Deletes nothing. Offsets past the log end offset are ignored.
     ///
@@ -85,6 +90,7 @@ impl Log {
         let mut current = shared.gaps.current.lock();
         current.ledger.accept(offsets);
         current.known = None;
+        current.has_read_accepted = false;
         Ok(())
     }
 
@@ -119,7 +125,7 @@ impl Log {
     }
 
     /// Starts recording the base offset of the first segment in the partition directory. The log
-    /// continues to do so whenever it is reopened.
+    /// continues to do so whenever it is reopened. An [only copy](Copies::Sole) needs no call.
     ///
     /// This reveals a lost first segment under any retention config, and lost segments that the
     /// cleaner has not reached. It costs one `fdatasync` per retention pass that deletes segments.
@@ -128,8 +134,8 @@ impl Log {
         let layout = shared.layout.lock();
         // A log with a start file has a ledger that covers all of its compaction.
         if shared.may_be_compacted() {
-            let noted = shared.note_compaction(shared.active_base());
-            if noted.and_then(|()| shared.try_save_gaps()).is_err() {
+            shared.note_earlier_compaction();
+            if shared.try_save_gaps().is_err() {
                 return;
             }
         }
@@ -197,7 +203,7 @@ impl Log {
     }
 
     /// Returns the loss in the gap that contains `offset`.
-    pub(crate) fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, LogError> {
+    pub(super) fn loss_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, LogError> {
         let shared = &*self.shared;
         if offset < shared.local_log_start() {
             return Ok(self.missing_start().filter(|lost| lost.offsets.contains(&offset)));
@@ -213,12 +219,11 @@ impl Log {
         search()?.map_or(Ok(None), |_| search())
     }
 
-    /// Returns the end of the gap that contains `offset`, if the rest of it has been accepted.
-    pub(crate) fn accepted_gap_end(&self, offset: Offset) -> Option<Offset> {
-        let (shared, accepted) = (&*self.shared, self.accepted_until(offset));
-        let gap = || shared.with_evidence(Offset::MAX, |_, it| shared.with_torn(it).gap_at(offset));
-        let gap = (accepted > offset).then(gap)?.ok()??;
-        (accepted >= gap.end).then_some(gap.end)
+    /// Returns the end of the lost or torn segment tail that contains `offset`.
+    pub(crate) fn lost_tail_end(&self, offset: Offset) -> Option<Offset> {
+        let shared = &*self.shared;
+        let gap = shared.with_evidence(Offset::MAX, |_, it| shared.with_torn(it).gap_at(offset));
+        Some(gap.ok()??.end)
     }
 
     /// Returns the base offset after the segment at `base`, if that one ends by `position`.
@@ -241,14 +246,14 @@ impl Log {
         Ok(self.known_between()?.iter().find(|missing| missing.offsets.start > offset).cloned())
     }
 
-    /// Returns a loss that overlaps `offsets`. Searches the log only on the first call.
-    pub(crate) fn missing_in(
+    /// Returns the losses that overlap `offsets`. Searches the log only on the first call.
+    pub(super) fn losses_in(
         &self,
-        offsets: Range<Offset>,
-    ) -> Result<Option<MissingOffsets>, LogError> {
+        offsets: &Range<Offset>,
+    ) -> Result<Vec<MissingOffsets>, LogError> {
         let (between, inside) = (self.known_between()?, self.known_loss(offsets.clone()));
-        let mut all = self.missing_start().into_iter().chain(between.iter().cloned()).chain(inside);
-        Ok(all.find(|it| overlap(&it.offsets, &offsets)))
+        let all = self.missing_start().into_iter().chain(between.iter().cloned()).chain(inside);
+        Ok(all.filter(|it| overlap(&it.offsets, offsets)).collect())
     }
 
     fn known_between(&self) -> Result<Arc<[MissingOffsets]>, LogError> {
@@ -266,129 +271,6 @@ impl Log {
 }
 
 impl Shared {
-    /// Reports the losses that recovery has revealed, and accepts those of unflushed records.
-    pub(crate) fn find_missing_at_open(
-        &self,
-        state: LogState,
-        mut evidence: Evidence,
-    ) -> Result<(), LogError> {
-        let (partition, segments) = (self.partition_path(), self.owned_segments());
-        let (first, file) = (segments.first().base_offset(), evidence.start_file);
-        evidence.ledger.truncate(self.log_end());
-        let recovered_epoch = self.epochs().entries().first().map(|it| it.start_offset);
-        let check = StartCheck {
-            partition: &partition,
-            evidence: &evidence,
-            flushed: self.gaps.flushed,
-            state,
-            first,
-            first_epoch: if file.is_some() { self.gaps.first_epoch } else { recovered_epoch },
-            is_tiered: self.is_tiered(),
-            leftovers: self.removed_files().filter(|name| name.offset < first).collect(),
-        };
-        let start = check.decide(|| Ok(Some((**self.config.load()).clone())))?;
-        let mut ledger = evidence.ledger;
-        ledger.lost_start = start.as_ref().filter(|it| it.was_flushed).map(|it| it.offsets.clone());
-        let mut found = Vec::from_iter(start.filter(|it| it.offsets.end == self.log_start()));
-        if let Some(stale) = recovered_epoch.filter(|it| *it < first && !state.clean)
-            && ledger.lost_start.is_none()
-            && !self.is_tiered()
-        {
-            // The crash interrupted retention. After a clean shutdown this would look like a loss.
-            ledger.accept(stale..first);
-        }
-        // An offline truncation can have made a listed segment the active one.
-        ledger.manifest.remove(self.active_base()..Offset::MAX);
-        self.gaps.current.lock().ledger = ledger;
-        if let Some(file) = file {
-            self.track(file.gapless_from);
-            self.take_inventory(if state.clean { Offset::MAX } else { state.recovery_point })?;
-        }
-        let suspects = self.suspects();
-        if !suspects.is_empty() && !self.may_be_compacted() {
-            self.with_evidence(self.gaps.flushed, |evidence, scan| {
-                evidence.add_missing_at(scan, &suspects, &mut found)
-            })?;
-        }
-        for offsets in self.load_report.unreadable() {
-            self.note_unreadable(offsets, &found)?;
-        }
-        let found = sorted([found, self.known_losses(ALL)].concat());
-        let mut current = self.gaps.current.lock();
-        for missing in &found {
-            trace::warn!(log = self.name(), "{missing}");
-            if !missing.was_flushed {
-                current.ledger.accept(missing.offsets.clone());
-            }
-        }
-        drop(current);
-        self.gaps.found_at_open.get_or_init(|| found);
-        self.gaps.end_at_open.get_or_init(|| self.log_end());
-        self.save_gaps();
-        Ok(())
-    }
-
-    /// Remembers a range that recovery cannot read, so that it agrees with the reported losses.
-    ///
-    /// Recovery counts a lost tail from the last batch, including a gap that compaction left.
-    fn note_unreadable(
-        &self,
-        mut offsets: Range<Offset>,
-        found: &[MissingOffsets],
-    ) -> Result<(), LogError> {
-        let Range { start, end } = offsets;
-        let starts_in_compacted_gap = self.with_evidence(Offset::MAX, |check, scan| {
-            let is_compacted = start < check.ledger.compacted_below || self.may_be_compacted();
-            Ok(is_compacted && scan.gap_at(start)?.is_some())
-        })?;
-        let current = &mut *self.gaps.current.lock();
-        if starts_in_compacted_gap {
-            if end < current.ledger.manifest.cleaned_below {
-                // A corruption marker outlives the swap that gives its segment this valid gap.
-                return Ok(());
-            }
-            let mut known = current.ledger.clone();
-            found.iter().chain(&current.found).for_each(|it| known.accept(it.offsets.clone()));
-            // A part before a known loss is such a gap. Only recovery notices the other parts.
-            let mut parts = known.unaccepted_parts(start..end).peekable();
-            offsets.start =
-                parts.next_if(|it| it.start == start && it.end < end).map_or(start, |it| it.end);
-            let lost = parts.map(|it| MissingOffsets::new(self.name(), it));
-            current.found = sorted(lost.chain(current.found.clone()).collect());
-        }
-        current.corrupt.push(offsets);
-        Ok(())
-    }
-
-    /// Returns the sorted offsets at which the load suggests a gap.
-    fn suspects(&self) -> Vec<Offset> {
-        let (segments, report) = (self.segments(), &self.load_report);
-        let active = segments.active().base_offset();
-        let empty = segments.all().filter(|it| it.size_bytes() == 0).map(|it| it.base_offset());
-        let ends = report
-            .recovered
-            .iter()
-            .map(|it| it.next_offset)
-            .filter(|it| segments.at(*it).is_none());
-        // Recovery can continue a log after a lost tail.
-        let tail = report.warnings.first().map(|_| Offset::new(active.get().saturating_sub(1)));
-        let removed =
-            self.removed_files().filter(|it| it.suffix == Suffix::None).map(|it| it.offset);
-        let mut suspects: Vec<_> = empty.chain(ends).chain(tail).chain(removed).collect();
-        suspects.retain(|offset| (self.local_log_start()..active).contains(offset));
-        suspects.sort_unstable();
-        suspects.dedup();
-        suspects
-    }
-
-    /// Returns the files that the load deleted, such as orphaned indexes and producer snapshots.
-    fn removed_files(&self) -> impl Iterator<Item = SegmentFileName> {
-        self.load_report.steps.iter().filter_map(|step| match step.change {
-            Change::Remove(name) | Change::MarkDeleted(name) => Some(name),
-            _ => None,
-        })
-    }
-
     fn missing_between(&self) -> Result<Arc<[MissingOffsets]>, LogError> {
         if self.may_be_compacted() {
             return Ok(Arc::default());
@@ -453,7 +335,7 @@ impl Shared {
         let Some(_layout) = self.layout.try_lock() else { return false };
         let segments = self.segments();
         let segment = segments.at(base);
-        segment.is_some_and(|it| it.missing_file().is_some()) && self.check_open().is_ok()
+        segment.is_some_and(|it| it.missing_file().is_some()) && self.check_not_abandoned().is_ok()
     }
 
     /// Returns whether compaction can have left gaps that the ledger does not cover.

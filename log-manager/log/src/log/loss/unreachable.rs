@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use alluvium_record_format::{Corruption, Offset, Position};
-use alluvium_segment::{FileKind, Segment, SegmentError, WalkStep};
+use alluvium_segment::{FileKind, Segment, SegmentError, SegmentSlice, WalkStep};
 
 use crate::log::{Log, LogError};
 
@@ -20,22 +20,22 @@ impl Log {
             .find_map(|it| it.missing_tail().map(|tail| (it.path(FileKind::Log), tail)))
     }
 
-    /// Returns the corruption, if any, because of which a lookup has passed the end of a segment.
-    pub(crate) fn corruption_in(&self, skipped: Range<Offset>) -> Result<Option<Fault>, LogError> {
-        let shortened = self.shortened_in(skipped.clone());
-        shortened.map_or_else(|| self.corrupt_length_in(skipped), |found| Ok(Some(found)))
-    }
-
-    /// Returns the corrupt batch, if any, because of which a lookup has found none in `skipped`.
+    /// Returns the corruption, if any, because of which a lookup has found no batch in `skipped`.
+    /// `found` is the result of that lookup.
     ///
-    /// As in Kafka, a lookup passes the batches that a corrupt length covers. It ends at a batch
-    /// whose length exceeds the rest of its segment.
-    pub(crate) fn corrupt_length_in(
+    /// As in Kafka, a lookup passes the end of a shortened file, and the batches that a corrupt
+    /// length covers. It ends at a batch whose length exceeds the rest of its segment.
+    pub(crate) fn hidden_batch(
         &self,
         skipped: Range<Offset>,
+        found: Option<&SegmentSlice>,
     ) -> Result<Option<Fault>, LogError> {
         if skipped.is_empty() {
             return Ok(None);
+        }
+        let passed = skipped.start..found.map_or(skipped.end, SegmentSlice::segment_base);
+        if let Some(shortened) = self.shortened_in(passed) {
+            return Ok(Some(shortened));
         }
         self.shared.with_segments(|segments| {
             let rest = segments.reaching(skipped.start);

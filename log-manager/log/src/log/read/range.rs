@@ -1,13 +1,14 @@
 //! The file slices of an offset range, across segments.
 
-use std::ops::{Range, RangeBounds};
+use std::ops::{ControlFlow, Range, RangeBounds};
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{Segment, SegmentSlice};
 
 use super::segments::SegmentList;
-use crate::log::{Log, LogError, offset_after};
-use crate::reader::{bounds_of, overlap};
+use crate::log::{Gap, Log, LogError, Sign, offset_after};
+use crate::reader::bounds_of;
+use crate::{Isolation, ReadOptions};
 
 impl Log {
     /// Returns the batches of an offset range as file slices in offset order, ready for `sendfile`.
@@ -60,8 +61,7 @@ impl Log {
             // A truncation lowers the log end offset first, then the count and the high watermark.
             let end = self.log_end_offset().min(shared.high_watermark_position()?.offset);
             let start = self.log_start_offset();
-            let slices = self.check_range(bounds, start..end).and_then(|offsets| {
-                let parts = self.without_corruption(offsets)?;
+            let slices = self.readable_parts(bounds, start..end).and_then(|parts| {
                 shared.with_segments(|segments| self.slices_in(segments, &parts))
             });
             let is_outdated = end > self.log_end_offset()
@@ -77,43 +77,40 @@ impl Log {
         }
     }
 
-    /// Returns the offsets that `bounds` names, unless some are out of range or lost.
-    fn check_range(
+    /// Returns the offsets that `bounds` names, without the unreadable ones whose loss is accepted.
+    /// Fails if any others are out of range or lost.
+    fn readable_parts(
         &self,
         (start, end): (Option<Offset>, Option<Offset>),
         Range { start: min, end: max }: Range<Offset>,
-    ) -> Result<Range<Offset>, LogError> {
+    ) -> Result<Vec<Range<Offset>>, LogError> {
         // A log start offset inside a batch is above the aligned high watermark.
         let max = max.max(min);
         let first = self.missing_start().map_or(min, |lost| lost.offsets.start);
         let (start, end) = (start.unwrap_or(first), end.unwrap_or(max));
-        if let Some(lost) = self.missing_in(start..end)? {
-            return Err(LogError::Missing { source: Box::new(lost) });
+        let (mut parts, mut next, mut corrupt) = (Vec::new(), start, None);
+        for gap in self.gaps(start..end, Sign::Unread)? {
+            match gap {
+                Gap::Lost(lost) => return Err(LogError::Missing { source: Box::new(lost) }),
+                Gap::Corrupt(offsets) => _ = corrupt.get_or_insert(offsets),
+                Gap::Accepted(offsets) => {
+                    parts.push(next..offsets.start);
+                    next = next.max(offsets.end);
+                }
+                Gap::Truncated => debug_assert!(false, "only a changed batch shows a truncation"),
+            }
         }
+        parts.push(next..end);
         if let Some(offset) = [start, end].into_iter().find(|it| !(min..=max).contains(it)) {
             return Err(LogError::OffsetOutOfRange { offset, min, max });
         }
         if end < start {
             return Err(LogError::IllegalOffset { offset: end, min: start, max });
         }
-        Ok(start..end)
-    }
-
-    /// Splits `offsets` at the corruption that recovery has kept. Fails unless it is accepted.
-    fn without_corruption(&self, offsets: Range<Offset>) -> Result<Vec<Range<Offset>>, LogError> {
-        let (mut corrupt, mut parts, mut next) =
-            (self.corrupt_offsets(), Vec::new(), offsets.start);
-        corrupt.retain(|it| overlap(it, &offsets));
-        corrupt.sort_unstable_by_key(|it| it.start);
-        for Range { start, end } in corrupt {
-            if !self.is_gap_accepted(start..end) {
-                return Err(self.corrupt(None, format!("offsets {start}..{end} are corrupt")));
-            }
-            parts.push(next..start);
-            next = next.max(end);
-        }
-        parts.push(next..offsets.end);
-        Ok(parts)
+        corrupt.map_or(Ok(parts), |Range { start, end }| {
+            let cause = format!("offsets {start}..{end} are corrupt; resume at offset {end}");
+            Err(self.corrupt(None, cause))
+        })
     }
 
     fn slices_in(
@@ -140,17 +137,10 @@ impl Log {
         Range { start, end }: Range<Offset>,
         limit: Option<Offset>,
     ) -> Result<Option<SegmentSlice>, LogError> {
-        if self.accepted_gap_end(start).is_some() {
-            return Ok(None);
-        }
         let (last, size) = (offset_after(end, -1), Position::new(segment.size_bytes()));
-        let base = Some(segment.base_offset());
-        let corrupt =
-            || self.corrupt(base, format!("a batch in {start}..{end} is corrupt or lost"));
-        // An accepted loss can have left a partial batch at the end.
-        let has_lost_end = self.accepted_gap_end(last).is_some();
-        let until = match (!has_lost_end).then(|| segment.batch_of(last)).transpose()?.flatten() {
-            None if has_lost_end || self.corruption_in(last..end)?.is_none() => size,
+        let corrupt = || self.corrupt_batch_in(segment, start..end);
+        let until = match segment.batch_of(last)? {
+            None if self.hidden_batch(last..end, None)?.is_none() => size,
             // No CRC covers the offset.
             Some(batch) if batch.last_offset < limit.unwrap_or_else(|| self.log_end_offset()) => {
                 // Magic 0 and 1 store no first offset.
@@ -159,17 +149,25 @@ impl Log {
             }
             _ => return Err(corrupt()),
         };
-        let Some(mut slice) = segment.read(start, u32::MAX, Some(until), true)? else {
-            return self.corruption_in(start..end)?.map_or(Ok(None), |_| Err(corrupt()));
-        };
-        if self.corrupt_length_in(start..slice.base_offset())?.is_some() {
+        let slice = segment.read(start, u32::MAX, Some(until), true)?;
+        let skipped = start..slice.as_ref().map_or(end, SegmentSlice::base_offset);
+        let is_short =
+            slice.as_ref().is_some_and(|it| it.position().get() + it.len() < until.get());
+        if is_short || self.hidden_batch(skipped, slice.as_ref())?.is_some() {
             return Err(corrupt());
         }
-        if has_lost_end {
-            slice.trim_incomplete_batch()?;
-        } else if slice.position().get() + slice.len() < until.get() {
-            return Err(corrupt());
-        }
-        Ok(Some(slice).filter(|it| !it.is_empty()))
+        Ok(slice.filter(|it| !it.is_empty()))
+    }
+
+    /// Returns the error for a corrupt batch in `offsets`. A reader finds where it ends.
+    fn corrupt_batch_in(&self, segment: &Segment, offsets: Range<Offset>) -> LogError {
+        let Range { start, end } = offsets;
+        let mut reader =
+            self.reader(ReadOptions::new().offsets(offsets).isolation(Isolation::LogEnd));
+        let failure = reader.visit(|_| ControlFlow::<()>::Continue(())).err();
+        let resume = failure.and_then(|it| it.resume_offset()).unwrap_or(end);
+        let cause =
+            format!("a batch in {start}..{end} is corrupt or lost; resume at offset {resume}");
+        self.corrupt(Some(segment.base_offset()), cause)
     }
 }

@@ -43,6 +43,8 @@ pub(super) struct Segments {
     gaps: DirGaps,
     /// See [`DirGaps::inventory`].
     inventory: Option<(Ledger, Offset)>,
+    /// The offset below which an only copy was synced when the reader opened it.
+    synced: Offset,
 }
 
 /// A buffer for the batches found, and its size limit.
@@ -64,9 +66,19 @@ impl Segments {
         let (files, state) = (list(partition.path())?, LogState::default());
         let (hints, gaps) = (Vec::new(), DirGaps::new(partition.clone(), None));
         let inventory = gaps.inventory()?;
-        let mut segments =
-            Self { partition, uncached, files, state, hints, preallocated: None, gaps, inventory };
+        let mut segments = Self {
+            partition,
+            uncached,
+            files,
+            state,
+            hints,
+            preallocated: None,
+            gaps,
+            inventory,
+            synced: Offset::default(),
+        };
         segments.read_checkpoints()?;
+        segments.synced = segments.gaps.tail_limit(segments.state.recovery_point)?;
         // A listing can miss a file that is being renamed, which would raise the start offset.
         for _ in 0..MAX_ATTEMPTS {
             if segments.relist(1)? {
@@ -111,7 +123,28 @@ impl Segments {
         Ok(self.gaps.missing_at(bases, offset)?.filter(|missing| missing.was_flushed))
     }
 
-    /// Notes in `chunk` the loss that its fetch at `offset` has met in a store's log.
+    /// Returns the synced records that an only copy has lost after `offset`, where its files end.
+    pub(super) fn missing_tail(
+        &mut self,
+        offset: Offset,
+    ) -> Result<Option<MissingOffsets>, ReadError> {
+        // The owner reports a later loss, and a reader that follows the log must stay cheap.
+        if offset >= self.synced {
+            return Ok(None);
+        }
+        let gaps = DirGaps::new(self.partition.clone(), None);
+        let mut search = || {
+            gaps.missing_tail(|| match self.find(offset, &mut None)? {
+                Found::End(end) => Ok::<_, ReadError>(end.max(self.start_offset())),
+                Found::Batch(_) => Ok(Offset::MAX),
+            })
+        };
+        // A concurrent truncation can follow the first read of the evidence.
+        let lost = if search()?.is_some() { search()? } else { None };
+        Ok(lost.filter(|it| offset < it.offsets.end))
+    }
+
+    /// Notes in `chunk` the loss that its fetch at `offset` has met in an only copy.
     pub(super) fn check(&mut self, offset: Offset, chunk: &mut Chunk) -> Result<(), ReadError> {
         let Some((ledger, gapless_from)) = &self.inventory else { return Ok(()) };
         chunk.gapless_from = Some(*gapless_from);
@@ -149,13 +182,21 @@ impl Segments {
         }
         let found = self.find(offset, &mut Some((&mut *chunk, max_bytes)))?;
         let start = self.start_offset();
-        if offset < start || matches!(found, Found::End(end) if offset > end.max(start)) {
+        // The offsets of a lost tail are still part of the log.
+        if offset < start
+            || matches!(found, Found::End(end) if offset > end.max(start) && !self.is_in_lost_tail(offset)?)
+        {
             return Err(ReadError::OutOfRange { offset, start });
         }
         if matches!(found, Found::End(_)) {
             chunk.bytes.clear();
         }
         Ok(())
+    }
+
+    fn is_in_lost_tail(&mut self, offset: Offset) -> Result<bool, ReadError> {
+        let last = Offset::new(offset.get().saturating_sub(1));
+        Ok(self.missing_tail(last)?.is_some_and(|it| offset <= it.offsets.end))
     }
 
     pub(super) fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {

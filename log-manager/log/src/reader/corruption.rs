@@ -1,0 +1,94 @@
+//! Finds the offsets of a corrupt batch, and skips it if its loss is accepted.
+//!
+//! A corrupt header cannot say where its batch ends. The reader therefore searches for the first
+//! offset whose fetch does not fail in the same way, which works for every source.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use alluvium_record_format::CorruptKind::OutOfRange;
+use alluvium_record_format::{Corruption, Offset, Position};
+
+use super::{BatchMeta, Chunk, FetchRequest, ReadError, RecordReader};
+use crate::Isolation;
+
+/// The most offsets that one segment spans.
+const MAX_SPAN: i64 = 1 << 31;
+
+impl RecordReader {
+    /// Moves past the batch that caused `error` if its loss is accepted. Otherwise returns the
+    /// error, with the offset at which reading can continue.
+    #[cold]
+    pub(super) fn pass_corruption(&mut self, error: ReadError) -> Result<(), ReadError> {
+        let from = self.position.unwrap_or_default().max(self.fetched_at);
+        let offsets = error.corruption().and_then(|fault| self.corrupt_offsets(from, fault));
+        let Some(offsets) = offsets else { return Err(error) };
+        // The corruption is the more useful error.
+        if !self.source.is_accepted(offsets.clone()).unwrap_or(false) {
+            return Err(error.resuming_at(offsets.end));
+        }
+        (self.position, self.lookup) = (Some(offsets.end.min(self.end)), None);
+        self.chunk.bytes.clear();
+        Ok(())
+    }
+
+    /// Returns the offsets that `fault` makes unreadable, if it is the next thing after `from`.
+    fn corrupt_offsets(
+        &mut self,
+        from: Offset,
+        fault: (&Path, Corruption),
+    ) -> Option<Range<Offset>> {
+        let obstacle = match self.probe(from, fault) {
+            stuck @ Probe::Stuck(..) => stuck,
+            // A fetch skips a batch whose offset is too low. Any other fault is elsewhere.
+            Probe::Found(next) if next > from && matches!(fault.1.kind(), OutOfRange { .. }) => {
+                return Some(from..next);
+            }
+            _ => return None,
+        };
+        let at = |distance: i64| Offset::new(from.get().saturating_add(distance));
+        let mut fails = |distance| self.probe(at(distance), fault) == obstacle;
+        if fails(MAX_SPAN) {
+            return None;
+        }
+        // Most batches are short, so the steps start small.
+        let (mut failing, mut passing) = (0, MAX_SPAN);
+        while failing + 1 < passing {
+            let next = (2 * failing + 1).min(failing.midpoint(passing));
+            *if fails(next) { &mut failing } else { &mut passing } = next;
+        }
+        // A valid gap can precede the batch.
+        let header = self.source.header_at(from).ok().flatten();
+        let header = header.filter(|it| it.last_offset() == at(failing));
+        Some(header.map_or(from, |it| it.base_offset().clamp(from, at(failing)))..at(passing))
+    }
+
+    /// Fetches and checks one batch.
+    fn probe(&mut self, offset: Offset, fault: (&Path, Corruption)) -> Probe {
+        let (mut chunk, uncached) = (Chunk::default(), self.options.uncached);
+        let request = FetchRequest { offset, max_bytes: 1, isolation: Isolation::LogEnd, uncached };
+        if let Err(error) = self.source.fetch(request, &mut chunk) {
+            let stuck = |(path, it): (&Path, Corruption)| Probe::Stuck(path.into(), it.position());
+            return error.corruption().map_or(Probe::Nothing, stuck);
+        }
+        // Only the following batch shows that an offset is too high.
+        let is_at_fault = (&*chunk.path, chunk.position) == (fault.0, fault.1.position());
+        match chunk.verified(0) {
+            _ if chunk.bytes.is_empty() => Probe::Nothing,
+            Ok(entry) if !is_at_fault => Probe::Found(BatchMeta::of(&entry).base_offset),
+            Ok(_) => Probe::Stuck(chunk.path, chunk.position),
+            Err(corruption) => Probe::Stuck(chunk.path, corruption.position()),
+        }
+    }
+}
+
+/// The result of a fetch.
+#[derive(Debug, PartialEq, Eq)]
+enum Probe {
+    /// A valid batch with this base offset.
+    Found(Offset),
+    /// Corruption at this position of a file.
+    Stuck(PathBuf, Position),
+    /// The end of the log, or another failure.
+    Nothing,
+}
