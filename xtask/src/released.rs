@@ -20,11 +20,18 @@ use xtask::{flags, patch};
 
 /// The release's tests that must fail, because they expect a wrong result. Empty this list after
 /// each release.
-const CORRECTED: &[Corrected] = &[(
-    "alluvium-broker",
-    "stalls::a_request_for_both_disks_cannot_keep_the_last_memory",
-    "a stalled disk closes a producer's connection",
-)];
+const CORRECTED: &[Corrected] = &[
+    (
+        "alluvium-broker",
+        "stalls::a_request_for_both_disks_cannot_keep_the_last_memory",
+        "a stalled disk closes a producer's connection",
+    ),
+    (
+        "alluvium",
+        "restore_check::only_retention_and_compaction_explain_a_missing_record",
+        "`diff` fails an only copy whose records had all expired before the backup",
+    ),
+];
 
 /// A crate's name, a test's full name, and the wrong result that the test expects.
 type Corrected = (&'static str, &'static str, &'static str);
