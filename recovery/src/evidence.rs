@@ -131,7 +131,16 @@ impl Evidence {
     /// Returns the synced offsets past the log's `end` whose loss has not been accepted.
     #[must_use]
     pub fn lost_tail(&self, end: Offset, recovery_point: Offset) -> Option<Range<Offset>> {
-        self.ledger.unaccepted(end..self.synced_offset(recovery_point), Offset::default())
+        let lost =
+            self.ledger.unaccepted(end..self.synced_offset(recovery_point), Offset::default());
+        lost.filter(|it| !self.is_being_deleted(it))
+    }
+
+    /// Returns whether a deletion of `offsets` had begun. A full truncation raises the start, and
+    /// then deletes the newest segment first.
+    #[must_use]
+    pub fn is_being_deleted(&self, offsets: &Range<Offset>) -> bool {
+        Some(offsets.end) <= self.recorded_start()
     }
 }
 

@@ -10,8 +10,15 @@ use super::Manifest;
 use super::checksummed::{self, Stored};
 use crate::{FileError, replace_file, stage_file};
 
-const KEYS: [&str; 6] =
-    ["compacted.below", "accepted", "lost.start", "cleaned.below", "segments", "tombstones.from"];
+const KEYS: [&str; 7] = [
+    "compacted.below",
+    "accepted",
+    "lost.start",
+    "cleaned.below",
+    "segments",
+    "tombstones.from",
+    "copied",
+];
 
 /// The `lost.start` of a ledger with a manifest and no such loss. A release that does not maintain
 /// the manifest clears this value when it opens the log, and so rewrites the file without both.
@@ -35,6 +42,9 @@ pub struct Ledger {
     /// No expired tombstone at or after this offset has been removed. `None` if the last compaction
     /// did not record that.
     pub tombstones_from: Option<Offset>,
+    /// The offsets that follower appends have copied from a compacted log. Their inner gaps and
+    /// cleaned batches do not show that another program has compacted this log.
+    pub copied: Option<Range<Offset>>,
 }
 
 impl Ledger {
@@ -53,7 +63,10 @@ impl Ledger {
             Stored::Invalid => {
                 tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file");
             }
-            Stored::Values([compacted_below, accepted, lost_start, cleaned, segments, kept]) => {
+            Stored::Values(
+                [compacted_below, accepted, lost_start, cleaned, segments, kept, copied],
+            ) => {
+                ledger.copied = parse_range(&copied);
                 ledger.tombstones_from = kept.parse().ok().map(Offset::new);
                 ledger.compacted_below = Offset::new(compacted_below.parse().unwrap_or(0));
                 accepted.split(',').filter_map(parse_range).for_each(|range| ledger.accept(range));
@@ -98,12 +111,24 @@ impl Ledger {
         let [compacted, cleaned] =
             [self.compacted_below, self.manifest.cleaned_below].map(|it| it.to_string());
         let kept = self.tombstones_from.map(|it| it.to_string()).unwrap_or_default();
-        checksummed::encode(KEYS, &[compacted, accepted, lost_start, cleaned, segments, kept], 10)
+        let copied = list(self.copied.as_slice());
+        checksummed::encode(
+            KEYS,
+            &[compacted, accepted, lost_start, cleaned, segments, kept, copied],
+            10,
+        )
     }
 
     /// Records that compaction may remove any record below `end`, including tombstones.
     pub fn allow_compaction(&mut self, end: Offset) {
         (self.compacted_below, self.tombstones_from) = (self.compacted_below.max(end), None);
+    }
+
+    /// Records that the batches from `offset` on may be copies of compacted ones. The range ends at
+    /// the next [`truncate`](Self::truncate), so that later appends need not write the file.
+    pub fn allow_copies(&mut self, offset: Offset) {
+        self.copied =
+            Some(self.copied.take().map_or(offset, |it| it.start.min(offset))..Offset::MAX);
     }
 
     /// Records that gaps in `range` are valid.
@@ -134,6 +159,8 @@ impl Ledger {
             !range.is_empty()
         });
         self.lost_start.take_if(|lost| lost.end > end);
+        self.copied =
+            self.copied.take().map(|it| it.start..it.end.min(end)).filter(|it| !it.is_empty());
         self.manifest.remove(end..Offset::MAX);
         self.manifest.cleaned_below = self.manifest.cleaned_below.min(end);
     }
@@ -222,6 +249,7 @@ mod tests {
         let wide = |at: i64| range((1 << 62) + (at << 31), (1 << 62) + ((at + 1) << 31));
         let entry = |at| crate::evidence::ManifestEntry::new(wide(at), u32::MAX, wide(at).end);
         ledger.manifest.add((0..2000).map(entry).collect());
+        ledger.allow_copies(Offset::new(7));
         ledger.write(&Io::new(), dir.path()).unwrap();
         assert_eq!(Ledger::read(&Io::new(), dir.path()).unwrap(), ledger);
         let path = dir.path().join(Ledger::FILE_NAME);

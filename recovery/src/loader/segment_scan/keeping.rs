@@ -25,7 +25,9 @@ impl Scanner<'_, '_> {
         let (next_base, synced) = (self.loader.directory.next_base(base), self.loader.synced);
         self.indexed_aborts = file.indexed_aborts(base)?;
         let start = (self.found.skipped_bytes(), self.found.next_offset);
-        let mut walk = SkippingWalk::at(file, base, start, next_base, Some(synced));
+        // A log start offset raises the recovery point, and can be inside a batch.
+        let boundary = (synced > self.loader.log_start_offset).then_some(synced);
+        let mut walk = SkippingWalk::at(file, base, start, next_base, boundary);
         let mut valid_bytes = file.len();
         while let Some(part) = walk.next_part()? {
             match part {
