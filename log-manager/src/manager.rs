@@ -372,6 +372,9 @@ impl Drop for Shared {
                  checkpoints have stopped. Keep the manager until you call `stop`"
             );
         }
+        if self.check_running().is_ok() && !std::thread::panicking() {
+            self.dirs.iter().for_each(|dir| self.retry_unstored_configs(dir));
+        }
         // A checkpoint must not release the entries of logs that are dropped without a close.
         if let Some(journal) = self.journal() {
             journal.stop_tasks();

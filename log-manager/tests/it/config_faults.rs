@@ -39,3 +39,17 @@ fn a_shutdown_reports_a_config_that_it_cannot_store() {
     assert_eq!(stopped.failed.into_iter().map(|it| it.0).collect::<Vec<_>>(), [t(0)]);
     assert!(stopped.is_clean);
 }
+
+#[test]
+fn a_dropped_manager_stores_the_config_that_a_full_disk_refused() {
+    let cluster = Cluster::new(1);
+    let (manager, _) = cluster.start();
+    let log = manager.get_or_create(&t(0), &NewLog::new()).unwrap();
+    cluster.faults.fail_once(ErrorKind::StorageFull, |call| {
+        let IoCall::Write { path, .. } = call else { return false };
+        path.to_string_lossy().contains(StoredConfig::FILE_NAME)
+    });
+    log.alter_config([("retention.ms", Some("123456789"))]).unwrap_err();
+    drop((log, manager));
+    assert_eq!(cluster.start().0.log(&t(0)).unwrap().config().retention_ms(), Some(123_456_789));
+}
