@@ -8,7 +8,7 @@ use alluvium_cleaner::{CleanOptions, clean, clean_log};
 use alluvium_log_manager::{
     Copies, Log, LogConfig, LogError, ReadError, ReadOptions, SimpleRecord,
 };
-use alluvium_record_format::{LeaderEpoch, Timestamp};
+use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::{LoadConfig, load};
 use alluvium_segment::{DirLock, FilePool, PartitionDir, files};
 
@@ -120,4 +120,30 @@ fn retention_keeps_a_compacted_log_that_has_lost_its_config() {
         let kept = log.reader(ReadOptions::new()).into_iter().map(Result::unwrap).count();
         assert_eq!(kept, 2, "{copies:?}, {is_offline}, {keys}");
     }
+}
+
+#[test]
+fn the_cleaned_batches_that_a_log_has_copied_do_not_hide_its_lost_segment() {
+    let root = tempfile::tempdir().unwrap();
+    let source = open(&root.path().join("source"), Copies::Sole);
+    for key in [b"a", b"b", b"c"] {
+        source.append_records(&[SimpleRecord::new().key(key).value(b"1"); 2]).unwrap();
+    }
+    source.roll().unwrap();
+    clean_log(&source).unwrap();
+    let dir = root.path().join("copy");
+    let copy = open(&dir, Copies::Sole);
+    for base in [0, 2, 4] {
+        let mut bytes = Vec::new();
+        source.read_range(Offset::new(base)..=Offset::new(base)).unwrap()[0]
+            .read_to(&mut bytes)
+            .unwrap();
+        copy.append_as_follower(&bytes, LeaderEpoch::new(0)).unwrap();
+        copy.roll().unwrap();
+    }
+    copy.close().unwrap();
+    drop(copy);
+    fs::remove_file(dir.join("00000000000000000002.log")).unwrap();
+    let missing = open(&dir, Copies::Sole).missing_offsets().unwrap();
+    assert_eq!(missing[0].offsets, Offset::new(2)..Offset::new(4));
 }

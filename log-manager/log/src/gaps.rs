@@ -16,7 +16,7 @@ pub(crate) use alluvium_recovery::evidence::{Evidence, Ledger, Manifest, StartFi
 pub(crate) use decision::{GapCheck, StartCheck, flushed_offset, read_cleaner_checkpoint};
 pub use dir::DirGaps;
 pub(crate) use inventory::{ALL, sorted};
-pub(crate) use scan::{Scan, has_sparse_batch};
+pub(crate) use scan::{Scan, has_sparse_batch, is_cleaned};
 
 /// A range of offsets whose records are lost, because a segment file is missing or changed.
 ///

@@ -242,20 +242,17 @@ impl RecordReader {
     }
 
     /// Advances past the next visible batch. Returns its chunk index and first wanted offset.
-    #[inline]
     fn advance(&mut self) -> Result<Option<(usize, Offset)>, ReadError> {
-        loop {
-            match self.try_advance() {
-                Err(error) => self.pass_corruption(error)?,
-                found => return found,
-            }
-        }
-    }
-
-    fn try_advance(&mut self) -> Result<Option<(usize, Offset)>, ReadError> {
         while !self.is_finished() {
-            if self.cursor >= self.chunk.bytes.len() && !self.fetch()? {
-                break;
+            if self.cursor >= self.chunk.bytes.len() {
+                match self.fetch() {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(error) => {
+                        self.pass_corruption(error)?;
+                        continue;
+                    }
+                }
             }
             let index = self.cursor;
             match self.take_entry() {
@@ -275,7 +272,8 @@ impl RecordReader {
                         self.cursor = self.chunk.bytes.len();
                     }
                     if index == 0 || is_misplaced {
-                        return Err(ReadError::corrupt(&self.chunk.path)(corruption));
+                        let error = ReadError::corrupt(&self.chunk.path)(corruption);
+                        self.pass_corruption(error)?;
                     }
                 }
             }
@@ -372,6 +370,7 @@ impl RecordReader {
             self.chunk.aborted.clear();
             self.fetched_at = offset;
             (self.chunk.loss, self.chunk.gapless_from) = (None, None);
+            self.chunk.follows_in_file = false;
             let request = FetchRequest { offset, max_bytes, isolation, uncached };
             match self.source.fetch(request, &mut self.chunk) {
                 Err(ReadError::OutOfRange { start, .. })

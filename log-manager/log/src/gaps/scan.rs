@@ -281,7 +281,13 @@ pub(crate) fn has_sparse_batch(batches: &[u8], base: Offset, ledger: &Ledger) ->
 /// Returns whether a batch starts after `expected` or shows that the cleaner has rewritten it.
 fn is_sparse(header: &BatchHeader, expected: Offset, ledger: &Ledger) -> bool {
     let offsets = header.base_offset()..after(header.last_offset());
-    let is_cleaned =
-        header.record_count() <= header.last_offset_delta() || header.delete_horizon().is_some();
-    !ledger.explains(expected..offsets.start) || (is_cleaned && !ledger.explains(offsets))
+    let is_copied = ledger.copied.as_ref().is_some_and(|it| it.contains(&offsets.start));
+    !is_copied
+        && (!ledger.explains(expected..offsets.start)
+            || (is_cleaned(header) && !ledger.explains(offsets)))
+}
+
+/// Returns whether a batch shows that a cleaner has rewritten it.
+pub(crate) fn is_cleaned(header: &BatchHeader) -> bool {
+    header.record_count() <= header.last_offset_delta() || header.delete_horizon().is_some()
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::CorruptKind::OutOfRange;
 use alluvium_record_format::{Corruption, Offset, Position};
 
-use super::{BatchMeta, Chunk, FetchRequest, ReadError, RecordReader};
+use super::{BatchMeta, Chunk, FetchRequest, ReadError, RecordReader, after};
 use crate::Isolation;
 
 /// The most offsets that one segment spans.
@@ -32,53 +32,68 @@ impl RecordReader {
         Ok(())
     }
 
-    /// Returns the offsets that `fault` makes unreadable, if it is the next thing after `from`.
-    fn corrupt_offsets(
-        &mut self,
-        from: Offset,
-        fault: (&Path, Corruption),
-    ) -> Option<Range<Offset>> {
-        let obstacle = match self.probe(from, fault) {
-            stuck @ Probe::Stuck(..) => stuck,
-            // A fetch skips a batch whose offset is too low. Any other fault is elsewhere.
-            Probe::Found(next) if next > from && matches!(fault.1.kind(), OutOfRange { .. }) => {
-                return Some(from..next);
-            }
-            _ => return None,
+    /// Returns the offsets that `fault` makes unreadable, if the reader meets it at `from`.
+    fn corrupt_offsets(&mut self, from: Offset, fault: Fault<'_>) -> Option<Range<Offset>> {
+        let (isolation, uncached) = (Isolation::LogEnd, self.options.uncached);
+        let mut fetch = |offset, chunk: &mut Chunk| {
+            self.source.fetch(FetchRequest { offset, max_bytes: 1, isolation, uncached }, chunk)
         };
-        let at = |distance: i64| Offset::new(from.get().saturating_add(distance));
-        let mut fails = |distance| self.probe(at(distance), fault) == obstacle;
-        if fails(MAX_SPAN) {
-            return None;
-        }
-        // Most batches are short, so the steps start small.
-        let (mut failing, mut passing) = (0, MAX_SPAN);
-        while failing + 1 < passing {
-            let next = (2 * failing + 1).min(failing.midpoint(passing));
-            *if fails(next) { &mut failing } else { &mut passing } = next;
-        }
+        let end = corrupt_until(&mut fetch, from, fault)?;
         // A valid gap can precede the batch.
         let header = self.source.header_at(from).ok().flatten();
-        let header = header.filter(|it| it.last_offset() == at(failing));
-        Some(header.map_or(from, |it| it.base_offset().clamp(from, at(failing)))..at(passing))
+        let header = header.filter(|it| after(it.last_offset()) == end && it.base_offset() < end);
+        Some(header.map_or(from, |it| it.base_offset().max(from))..end)
     }
+}
 
-    /// Fetches and checks one batch.
-    fn probe(&mut self, offset: Offset, fault: (&Path, Corruption)) -> Probe {
-        let (mut chunk, uncached) = (Chunk::default(), self.options.uncached);
-        let request = FetchRequest { offset, max_bytes: 1, isolation: Isolation::LogEnd, uncached };
-        if let Err(error) = self.source.fetch(request, &mut chunk) {
-            let stuck = |(path, it): (&Path, Corruption)| Probe::Stuck(path.into(), it.position());
-            return error.corruption().map_or(Probe::Nothing, stuck);
+/// A file and its corruption.
+type Fault<'a> = (&'a Path, Corruption);
+
+/// Fetches the batch at an offset.
+type Fetch<'a> = dyn FnMut(Offset, &mut Chunk) -> Result<(), ReadError> + 'a;
+
+/// Returns the first offset whose fetch passes `fault`, if a read meets it at `from`.
+pub(super) fn corrupt_until(
+    fetch: &mut Fetch<'_>,
+    from: Offset,
+    fault: Fault<'_>,
+) -> Option<Offset> {
+    let obstacle = match probe(fetch, from, fault) {
+        stuck @ Probe::Stuck(..) => stuck,
+        // A fetch skips a batch whose offset is too low. Any other fault is elsewhere.
+        Probe::Found(next) if next > from && matches!(fault.1.kind(), OutOfRange { .. }) => {
+            return Some(next);
         }
-        // Only the following batch shows that an offset is too high.
-        let is_at_fault = (&*chunk.path, chunk.position) == (fault.0, fault.1.position());
-        match chunk.verified(0) {
-            _ if chunk.bytes.is_empty() => Probe::Nothing,
-            Ok(entry) if !is_at_fault => Probe::Found(BatchMeta::of(&entry).base_offset),
-            Ok(_) => Probe::Stuck(chunk.path, chunk.position),
-            Err(corruption) => Probe::Stuck(chunk.path, corruption.position()),
-        }
+        _ => return None,
+    };
+    let at = |distance: i64| Offset::new(from.get().saturating_add(distance));
+    let mut fails = |distance| probe(fetch, at(distance), fault) == obstacle;
+    if fails(MAX_SPAN) {
+        return None;
+    }
+    // Most batches are short, so the steps start small.
+    let (mut failing, mut passing) = (0, MAX_SPAN);
+    while failing + 1 < passing {
+        let next = (2 * failing + 1).min(failing.midpoint(passing));
+        *if fails(next) { &mut failing } else { &mut passing } = next;
+    }
+    Some(at(passing))
+}
+
+/// Fetches and checks one batch.
+fn probe(fetch: &mut Fetch<'_>, offset: Offset, fault: Fault<'_>) -> Probe {
+    let mut chunk = Chunk::default();
+    if let Err(error) = fetch(offset, &mut chunk) {
+        let stuck = |(path, it): Fault<'_>| Probe::Stuck(path.into(), it.position());
+        return error.corruption().map_or(Probe::Nothing, stuck);
+    }
+    // Only the following batch shows that an offset is too high.
+    let is_at_fault = (&*chunk.path, chunk.position) == (fault.0, fault.1.position());
+    match chunk.verified(0) {
+        _ if chunk.bytes.is_empty() => Probe::Nothing,
+        Ok(entry) if !is_at_fault => Probe::Found(BatchMeta::of(&entry).base_offset),
+        Ok(_) => Probe::Stuck(chunk.path, chunk.position),
+        Err(corruption) => Probe::Stuck(chunk.path, corruption.position()),
     }
 }
 

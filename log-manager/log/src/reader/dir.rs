@@ -9,14 +9,13 @@ use std::path::Path;
 
 use alluvium_node::{DirKind, PartitionPath};
 use alluvium_record_format::{BatchHeader, Entry, Offset, Timestamp};
-use alluvium_segment::Io;
 use segments::Segments;
 
+use super::corruption::corrupt_until;
 use super::error::ReadError;
 use super::markers::{Batches, Markers};
 use super::options::{ReadOptions, after};
 use super::source::{Chunk, FetchRequest, RecordSource};
-use crate::gaps::Ledger;
 use crate::{Isolation, MissingOffsets};
 
 /// Applies the isolation level to the batches in a directory.
@@ -33,8 +32,19 @@ impl std::fmt::Debug for DirSource {
 }
 
 impl Batches for Segments {
-    fn fetch(&mut self, offset: Offset, max: u32, chunk: &mut Chunk) -> Result<(), ReadError> {
-        Self::fetch(self, offset, max, chunk)
+    /// Skips the accepted corruption, and notes a lost tail. Either can have held a marker.
+    fn fetch(&mut self, mut offset: Offset, max: u32, chunk: &mut Chunk) -> Result<(), ReadError> {
+        while let Err(error) = Self::fetch(self, offset, max, chunk) {
+            let mut fetch = |offset, chunk: &mut Chunk| Self::fetch(self, offset, 1, chunk);
+            let end = error.corruption().and_then(|fault| corrupt_until(&mut fetch, offset, fault));
+            let Some(end) = end else { return Err(error) };
+            if !self.is_accepted(offset..end)? {
+                return Err(error.resuming_at(end));
+            }
+            offset = end;
+        }
+        chunk.loss = if chunk.bytes.is_empty() { self.missing_tail(offset)? } else { None };
+        Ok(())
     }
 
     fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
@@ -129,6 +139,6 @@ impl RecordSource for DirSource {
     }
 
     fn is_accepted(&mut self, offsets: Range<Offset>) -> Result<bool, ReadError> {
-        Ok(Ledger::read(&Io::new(), self.segments.path())?.accepts_corruption(offsets))
+        self.segments.is_accepted(offsets)
     }
 }

@@ -80,8 +80,11 @@ impl ReadError {
     /// Returns the offset at which reading can continue after lost records or a corrupt batch.
     ///
     /// To make every reader skip the records, pass the range from the reader's position to this
-    /// offset to [`Log::accept_missing`](crate::Log::accept_missing). Returns `None` for any other
-    /// error, and if no later batch can be reached.
+    /// offset to [`Log::accept_missing`](crate::Log::accept_missing). If the error has a
+    /// [`lost_marker`](MissingOffsets::lost_marker), pass that range instead: the batch at the
+    /// position is intact.
+    ///
+    /// Returns `None` for any other error, and if no later batch can be reached.
     #[must_use]
     pub fn resume_offset(&self) -> Option<Offset> {
         match self {

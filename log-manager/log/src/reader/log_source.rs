@@ -45,6 +45,32 @@ impl LogSource {
         Self { log, outcomes: None, markers: None }
     }
 
+    /// Returns the loss that a committed read at `offset` cannot reach, because a transaction is
+    /// open. Its marker may be in that loss, and no replica can supply it.
+    fn loss_past_open_transaction(
+        &self,
+        offset: Offset,
+    ) -> Result<Option<MissingOffsets>, ReadError> {
+        let stable = self.log.last_stable_offset();
+        if !(self.log.copies().is_sole() && stable <= offset && stable < self.log.high_watermark())
+        {
+            return Ok(None);
+        }
+        let lost =
+            self.log.gaps(offset..Offset::MAX, Sign::Unread)?.into_iter().find_map(
+                |gap| match gap {
+                    Gap::Corrupt(offsets) => Some(MissingOffsets::new(self.log.name(), offsets)),
+                    gap => gap.lost(),
+                },
+            );
+        let Some(lost) = lost else { return Ok(None) };
+        let first = Local(&self.log).header_at(stable)?.filter(|it| it.last_offset() >= offset);
+        Ok(Some(
+            first
+                .map_or_else(|| lost.clone(), |it| lost.undecided(stable..after(it.last_offset()))),
+        ))
+    }
+
     /// Hides the batches that their markers abort, in case a transaction index was lost or
     /// changed. The entries that this process wrote are trusted.
     fn confirm_aborts(&mut self, offset: Offset, chunk: &mut Chunk) -> Result<(), ReadError> {
@@ -207,12 +233,18 @@ impl RecordSource for LogSource {
 
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
         let visible = self.log.visible_end_offset(request.isolation);
+        let is_continued = !chunk.bytes.is_empty();
         Local(&self.log).fetch_visible(request, chunk)?;
         chunk.gapless_from = self.log.gapless_from();
         if let Some(gapless_from) = chunk.gapless_from {
             let skipped = chunk.skipped(request.offset).unwrap_or(request.offset..visible);
             let touched = skipped.start..after(skipped.end);
-            if !skipped.is_empty() {
+            // A gap between two chunks of one file needs no more checks than one inside a chunk.
+            chunk.follows_in_file = is_continued
+                && !chunk.bytes.is_empty()
+                && chunk.position.get() > 0
+                && skipped.end <= gapless_from;
+            if !(skipped.is_empty() || chunk.follows_in_file) {
                 self.log.check_segments(skipped)?;
             } else if request.offset < gapless_from
                 && self.log.shortened_in(touched.clone()).is_some()
@@ -224,6 +256,9 @@ impl RecordSource for LogSource {
         }
         if request.isolation == Isolation::TxnCommitted {
             self.confirm_aborts(request.offset, chunk)?;
+            if chunk.bytes.is_empty() && chunk.loss.is_none() {
+                chunk.loss = self.loss_past_open_transaction(request.offset)?;
+            }
         }
         Ok(())
     }

@@ -95,6 +95,9 @@ impl Markers {
     fn scan(&mut self, log: &mut impl Batches, offsets: Range<Offset>) -> Result<bool, ReadError> {
         let (next, bound) = (self.scanned.end, offsets.end);
         log.fetch(next, FETCH_BYTES, &mut self.chunk)?;
+        if let Some(lost) = self.chunk.loss.take().filter(|_| next < bound) {
+            return Err(ReadError::Missing(lost));
+        }
         if next > offsets.start
             && next < bound
             && self.chunk.entry(0).ok().is_none_or(|it| BatchMeta::of(&it).base_offset > next)

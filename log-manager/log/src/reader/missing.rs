@@ -26,6 +26,9 @@ impl RecordReader {
         if let Some(loss) = self.chunk.loss.take().filter(|it| it.offsets.start < self.end) {
             return Err(ReadError::Missing(loss));
         }
+        if self.chunk.follows_in_file {
+            return Ok(());
+        }
         let first = self.chunk.entry(0).ok().map(|entry| BatchMeta::of(&entry));
         // The lost records count as older than the batch that follows them.
         let time = self.since.max(self.options.times.map(|(first, _)| first));

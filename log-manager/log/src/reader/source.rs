@@ -130,6 +130,8 @@ pub struct Chunk {
     pub(super) loss: Option<MissingOffsets>,
     /// The offset from which a gap between two batches can be a loss.
     pub(super) gapless_from: Option<Offset>,
+    /// Whether the chunk continues the previous one's file, where compaction explains a gap.
+    pub(super) follows_in_file: bool,
 }
 
 impl std::fmt::Debug for Chunk {

@@ -1,9 +1,10 @@
 //! Every reader stops at a corrupt batch, says where to continue, and skips an accepted one.
 
-use alluvium_log::{Log, Offset, ReadError, ReadOptions, RecordReader};
-use alluvium_record_format::{Entries, Position};
+use alluvium_log::{Isolation, Log, Offset, ReadError, ReadOptions, RecordReader};
+use alluvium_record_format::{Entries, Position, TxnOutcome};
 
-use crate::disk::Disk;
+use crate::batches::{marker, transactional};
+use crate::disk::{Disk, append, append_marker};
 use crate::only_copy::offsets;
 use crate::own_records::{RECORD, open};
 use crate::ranges::log_file;
@@ -39,26 +40,24 @@ fn readers(disk: &Disk, log: &Log, from: Offset) -> [RecordReader; 2] {
 #[test]
 fn reading_continues_at_the_offset_in_the_error_and_after_the_loss_is_accepted() {
     for (flip, closes) in FLIPS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
-        let disk = Disk::new();
+        let disk = Disk::with(|it| it.index_interval_bytes(4096));
         corrupt(&disk, flip, closes);
         let log = open(&disk);
         let tailed = log.tail(0.into()).find_map(Result::err).unwrap();
         let errors = readers(&disk, &log, 0.into()).map(|it| offsets(it).unwrap_err());
-        let mut end = Offset::new(9);
+        let end = Offset::new(9);
         for (index, error) in errors.iter().chain([&tailed]).enumerate() {
             let resume = error
                 .resume_offset()
                 .unwrap_or_else(|| panic!("{flip:?} {closes} {index}: {error:?}"));
             assert!(error.to_string().contains(&format!("resume at offset {resume}")), "{error}");
-            // A lookup passes a corrupt header only at the next index entry.
-            assert!((9..=11).contains(&resume.get()), "{flip:?} {closes} {index}: {error}");
+            assert_eq!(resume, end, "{flip:?} {closes} {index}: {error}");
             let reader = readers(&disk, &log, resume).into_iter().nth(index % 2).unwrap();
             assert_eq!(
                 offsets(reader).unwrap(),
                 (resume.get()..15).collect::<Vec<_>>(),
                 "{flip:?}"
             );
-            end = end.max(resume);
         }
 
         log.accept_missing(7.into()..end).unwrap();
@@ -73,8 +72,7 @@ fn reading_continues_at_the_offset_in_the_error_and_after_the_loss_is_accepted()
         let log = open(&disk);
         assert_eq!(ranged(&log), [2, 5, 11, 14], "{flip:?} {closes}");
         for reader in readers(&disk, &log, 0.into()) {
-            let mut read = offsets(reader).unwrap();
-            read.retain(|it| !(9..end.get()).contains(it));
+            let read = offsets(reader).unwrap();
             assert_eq!(read, (0..6).chain(end.get()..15).collect::<Vec<_>>(), "{flip:?} {closes}");
         }
         log.close().unwrap();
@@ -90,4 +88,21 @@ fn an_accepted_gap_does_not_hide_the_corrupt_batch_after_it() {
     log.accept_missing(0.into()..6.into()).unwrap();
     let error = offsets(log.reader(ReadOptions::new())).unwrap_err();
     assert!(matches!(error, ReadError::Corrupt { .. }), "{error}");
+}
+
+#[test]
+fn a_committed_reader_of_a_directory_looks_past_an_accepted_batch_for_a_marker() {
+    let disk = Disk::new();
+    let log = open(&disk);
+    append(&log, &transactional(1, 0));
+    let corrupt = log.append_records(&[RECORD]).unwrap().first_offset.unwrap();
+    let position = usize::try_from(log.size_bytes()).unwrap() - 2;
+    append_marker(&log, &marker(1, TxnOutcome::Commit)).unwrap();
+    testkit::flip(&log_file(&disk, 0), position, 1);
+    let options = || ReadOptions::new().isolation(Isolation::TxnCommitted);
+    let read = || offsets(RecordReader::open(disk.dir(), options()).unwrap());
+    let end = read().unwrap_err().resume_offset().unwrap();
+    assert_eq!(end.get(), corrupt.get() + 1);
+    log.accept_missing(corrupt..end).unwrap();
+    assert_eq!(read().unwrap(), (0..corrupt.get()).collect::<Vec<_>>());
 }

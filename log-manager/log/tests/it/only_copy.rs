@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::io::ErrorKind;
+use std::path::Path;
 
-use alluvium_log::{Copies, Log, LogError, ReadError, ReadOptions, RecordReader};
-use alluvium_record_format::LeaderEpoch;
+use alluvium_log::{Copies, Isolation, Log, LogError, ReadError, ReadOptions, RecordReader};
+use alluvium_record_format::{LeaderEpoch, TxnOutcome};
 use alluvium_segment::{IoCall, files};
 
-use crate::disk::Disk;
+use crate::batches::{marker, transactional};
+use crate::disk::{Disk, append, append_marker};
 use crate::own_records::{RECORD, open, open_with_segments};
 use crate::ranges::{log_file, shorten};
 
@@ -32,6 +34,7 @@ fn the_gaps_of_an_unsynced_follower_append_are_no_loss() {
         for batches in [&[2, 3, 7][..], &[9, 12]] {
             log.append_as_follower(&sparse(batches), LeaderEpoch::new(0)).unwrap();
         }
+        log.abandon();
         drop(log);
         let unopened = RecordReader::open(disk.dir(), ReadOptions::new()).unwrap();
         assert_eq!(offsets(unopened).unwrap(), [2, 3, 7, 9, 12]);
@@ -126,4 +129,100 @@ fn a_config_that_a_full_disk_refused_is_stored_at_the_end_or_fails_the_close() {
         disk.faults.clear();
         assert_eq!(open(&disk).log_end_offset().get(), 2);
     }
+}
+
+#[test]
+fn a_copy_with_many_gaps_reports_only_a_lost_segment() {
+    for (is_synced, is_lost) in [(false, false), (true, false), (true, true)] {
+        let disk = Disk::with(|it| it.segment_index_bytes(1 << 10));
+        let log = open(&disk);
+        let copied: Vec<_> = (0..1000).map(|it| it * 3).collect();
+        // The index fills up after 85 batches, so the appends roll at gaps.
+        for batches in copied.chunks(5) {
+            log.append_as_follower(&sparse(batches), LeaderEpoch::new(0)).unwrap();
+        }
+        if is_synced {
+            log.commit_all().unwrap();
+        }
+        let second = log.segments()[1].0.get();
+        log.abandon();
+        drop(log);
+        if is_lost {
+            fs::remove_file(log_file(&disk, second)).unwrap();
+        }
+        let log = open(&disk);
+        let unopened = RecordReader::open(disk.dir(), ReadOptions::new()).unwrap();
+        for read in [log.reader(ReadOptions::new()), unopened].map(offsets) {
+            assert_eq!(read.ok(), (!is_lost).then(|| copied.clone()), "{is_synced}, {is_lost}");
+        }
+        assert_eq!(log.missing_offsets().unwrap().len(), usize::from(is_lost));
+    }
+}
+
+#[test]
+fn a_log_start_offset_inside_a_batch_after_a_gap_is_no_corruption() {
+    let disk = Disk::new();
+    let log = open(&disk);
+    log.append_records(&[RECORD; 3]).unwrap();
+    log.delete_records(Some(1.into())).and_then(|_| log.truncate_to(1.into())).unwrap();
+    log.append_records(&[RECORD]).unwrap();
+    drop(log);
+    assert_eq!(offsets(open(&disk).reader(ReadOptions::new())).unwrap(), [1]);
+}
+
+fn lose_the_marker(lose: fn(&Path)) {
+    let disk = Disk::new();
+    let log = open(&disk);
+    log.append_records(&[RECORD]).unwrap();
+    append(&log, &transactional(1, 0));
+    let lost = log.roll().map(|_| log.log_end_offset()).unwrap();
+    append_marker(&log, &marker(1, TxnOutcome::Commit)).unwrap();
+    log.close().unwrap();
+    drop(log);
+    lose(&log_file(&disk, lost.get()));
+    let committed = || ReadOptions::new().isolation(Isolation::TxnCommitted);
+    let unopened = offsets(RecordReader::open(disk.dir(), committed()).unwrap()).unwrap_err();
+    let log = open(&disk);
+    let tailed = log.tail(0.into()).find_map(Result::err).unwrap();
+    for error in [unopened, tailed] {
+        let ReadError::Missing(missing) = &error else { panic!("{error}") };
+        assert_eq!(missing.lost_marker, Some(lost..log.log_end_offset()), "{error}");
+    }
+    log.accept_missing(lost..log.log_end_offset()).unwrap();
+    assert_eq!(offsets(log.reader(committed())).unwrap(), [0]);
+}
+
+#[test]
+fn a_committed_read_fails_at_a_transaction_whose_marker_was_in_a_lost_tail() {
+    lose_the_marker(|path| fs::remove_file(path).unwrap());
+    lose_the_marker(|path| shorten(path, 30));
+}
+
+#[test]
+fn a_log_start_offset_inside_an_unsynced_gap_is_no_loss() {
+    let disk = Disk::new();
+    let log = open(&disk);
+    log.append_as_follower(&sparse(&[0, 4]), LeaderEpoch::new(0)).unwrap();
+    log.advance_high_watermark().and_then(|_| log.delete_records(Some(2.into()))).unwrap();
+    log.abandon();
+    drop(log);
+    assert_eq!(offsets(open(&disk).reader(ReadOptions::new())).unwrap(), [4]);
+}
+
+#[test]
+fn an_interrupted_full_truncation_is_no_loss() {
+    let disk = Disk::new();
+    let log = open_with_segments(&disk, 2);
+    log.commit_all().unwrap();
+    disk.faults.fail_all(ErrorKind::Other, |call| {
+        matches!(call, IoCall::Rename { to, .. } if to.to_string_lossy().contains("00000000000000000000."))
+    });
+    log.truncate_fully_and_start_at(9.into(), None).unwrap_err();
+    drop(log);
+    disk.faults.clear();
+    let unopened = RecordReader::open(disk.dir(), ReadOptions::new()).unwrap();
+    assert_eq!(offsets(unopened).unwrap(), [0, 1]);
+    let log = open(&disk);
+    assert_eq!(offsets(log.reader(ReadOptions::new())).unwrap(), [0, 1]);
+    assert_eq!(log.missing_offsets().unwrap(), []);
 }

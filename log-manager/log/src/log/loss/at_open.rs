@@ -35,7 +35,10 @@ impl Shared {
             leftovers: self.removed_files().filter(|name| name.offset < first).collect(),
         };
         let start = check.decide(|| Ok(Some((**self.config.load()).clone())))?;
-        let mut ledger = evidence.ledger;
+        let mut ledger = evidence.ledger.clone();
+        for offsets in self.load_report.unreadable().filter(|it| evidence.is_being_deleted(it)) {
+            ledger.accept(offsets);
+        }
         ledger.lost_start = start.as_ref().filter(|it| it.was_flushed).map(|it| it.offsets.clone());
         let mut found = Vec::from_iter(start.filter(|it| it.offsets.end == self.log_start()));
         if let Some(stale) = recovered_epoch.filter(|it| *it < first && !state.clean)

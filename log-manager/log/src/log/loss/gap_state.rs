@@ -13,11 +13,14 @@ use alluvium_recovery::{FileError, read_epochs};
 use alluvium_segment::{FileKind, Io, Listing, Suffix};
 
 use super::truncations::Truncations;
-use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset};
+use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset, is_cleaned};
 use crate::log::{LogOptions, LogState, Shared};
 use crate::reader::after;
 use crate::sync::Mutex;
 use crate::{MissingOffsets, trace};
+
+/// The accepted ranges from which an only copy stops listing the gaps inside its segments.
+const MAX_INNER_GAPS: usize = 32;
 
 /// The gap evidence of an open log.
 #[derive(Debug)]
@@ -139,24 +142,41 @@ fn swap_bound(dir: &Path) -> Option<Offset> {
 }
 
 impl Shared {
-    /// Records the offsets that a follower append skips. Performs no I/O.
-    pub(crate) fn note_skipped(&self, offsets: Range<Offset>) {
-        if !offsets.is_empty() {
-            self.gaps.current.lock().ledger.accept(offsets);
-        }
-    }
-
-    /// Records the gaps between the batches of one follower append, if they would count as lost.
-    pub(crate) fn note_inner_gaps(&self, batches: &[u8]) {
+    /// Records the gaps of a follower append to a log that ends at `end`. Performs no I/O.
+    pub(crate) fn note_follower_gaps(&self, end: Offset, first: Offset, batches: &[u8]) {
+        self.note_skipped(end..first);
         if !self.copies.is_sole() || self.gaps.current.lock().gapless_from.is_none() {
             return;
         }
         let mut end = Offset::MAX;
         for entry in Entries::new(batches, Position::new(0)).map_while(Result::ok) {
             if let Entry::Batch(batch) = &entry {
-                self.note_skipped(end..batch.header().base_offset());
+                let base = batch.header().base_offset();
+                self.note_skipped(end..base);
+                if is_cleaned(batch.header()) {
+                    self.gaps.current.lock().ledger.allow_copies(base);
+                }
             }
             end = after(entry.last_offset());
+        }
+    }
+
+    /// Records the offsets that a follower has skipped inside a segment.
+    ///
+    /// The copy of a compacted log has more such gaps than the ledger holds, and merged ranges
+    /// would hide a lost segment. Such a copy gives up the check inside its segments instead.
+    pub(super) fn note_skipped(&self, offsets: Range<Offset>) {
+        if offsets.is_empty() {
+            return;
+        }
+        let current = &mut *self.gaps.current.lock();
+        match &mut current.gapless_from {
+            // The next open lowers it to the log end offset.
+            Some(from) if current.ledger.accepted().len() >= MAX_INNER_GAPS => {
+                *from = Offset::MAX;
+                current.ledger.allow_copies(offsets.start);
+            }
+            _ => current.ledger.accept(offsets),
         }
     }
 
@@ -291,7 +311,11 @@ impl Shared {
     /// `base`, only the ledger tells the gap from a loss.
     pub(crate) fn save_gap_before(&self, base: Offset) -> Result<(), FileError> {
         let last = Offset::new(base.get() - 1);
-        let is_gap = self.gaps.current.lock().ledger.unaccepted(last..base, last).is_none();
+        let mut current = self.gaps.current.lock();
+        // A follower append may have counted it as a gap inside the segment.
+        current.ledger.accept(self.log_end()..base);
+        let is_gap = current.ledger.unaccepted(last..base, last).is_none();
+        drop(current);
         if is_gap && !self.may_be_compacted() { self.try_save_gaps() } else { Ok(()) }
     }
 

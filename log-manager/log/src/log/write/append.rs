@@ -201,8 +201,7 @@ impl Log {
         if analysis.last_offset == Offset::MAX {
             return Err(AppendError::OffsetsExhausted { first_offset });
         }
-        shared.note_skipped(log_end_offset..first_offset);
-        shared.note_inner_gaps(incoming.bytes);
+        shared.note_follower_gaps(log_end_offset, first_offset, incoming.bytes);
         let written = writer.append(shared, &config, &incoming, &mut effects);
         drop(writer);
         let (first_offset, last_offset) = (Some(first_offset), Some(analysis.last_offset));

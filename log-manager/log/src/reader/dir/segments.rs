@@ -4,13 +4,14 @@
 //! that offset. Any other result is accepted only if the directory listing is the same before and
 //! after the search. Otherwise a compaction swap could hide records.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use alluvium_node::{LogDir, PartitionPath};
 use alluvium_record_format::{
     BatchHeader, CorruptClass, CorruptKind, Corruption, Offset, Position, Prefix, Timestamp,
 };
-use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, WalkStep};
+use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, SkippingWalker, Span, WalkStep};
 
 use super::files::{SegmentFile, list};
 use super::index::skip_older;
@@ -166,6 +167,10 @@ impl Segments {
         Ok(())
     }
 
+    pub(super) fn is_accepted(&self, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        Ok(Ledger::read(&Io::new(), self.path())?.accepts_corruption(offsets))
+    }
+
     pub(super) const fn high_watermark(&self) -> Option<Offset> {
         self.state.high_watermark
     }
@@ -286,15 +291,61 @@ impl Segments {
         self.files[..count].iter().rposition(|file| file.is_swap).or(count.checked_sub(1))
     }
 
-    /// Searches one file.
+    /// Searches one file. Like an open log, passes corruption that ends at or before `offset`.
     fn find_in(
         &mut self,
         index: usize,
         offset: Offset,
         out: &mut Output<'_>,
     ) -> Result<Found, ReadError> {
+        let found = self.find_from(index, None, offset, out);
+        // Only the batches around it show that a base offset is too high.
+        let is_suspect = match &found {
+            Ok(Found::Batch(header)) => header.is_some_and(|it| it.base_offset() > offset),
+            found => matches!(found, Err(ReadError::Corrupt { .. })),
+        };
+        match is_suspect.then(|| self.past_corruption(index, offset)).transpose()?.flatten() {
+            Some(position) => self.find_from(index, Some(position), offset, out),
+            None => found,
+        }
+    }
+
+    /// Returns the position after the last corruption that ends at or before `offset`, if any.
+    fn past_corruption(&self, index: usize, offset: Offset) -> Result<Option<Position>, ReadError> {
         let file = self.files[index];
         let mut walker = self.walk_near(file, offset)?;
+        let start = walker.position();
+        let expected = match walker.step()? {
+            WalkStep::Entry(head) if start.get() > 0 => head.base_offset,
+            _ => file.base,
+        };
+        walker.seek(start);
+        let next = self.files.get(index + 1).filter(|_| self.files.iter().all(|it| !it.is_swap));
+        let mut spans =
+            SkippingWalker::new(walker, file.base, expected).limit(next.map(|it| it.base));
+        let mut found = None;
+        loop {
+            match spans.next_span()? {
+                Some(Span::Batch(head)) if head.last_offset < offset => {}
+                Some(Span::Corrupt(range)) if range.next_offset.is_some_and(|it| it <= offset) => {
+                    found = Some(range.end);
+                }
+                _ => return Ok(found),
+            }
+        }
+    }
+
+    /// Searches one file from `start`, or else from the closest known batch.
+    fn find_from(
+        &mut self,
+        index: usize,
+        start: Option<Position>,
+        offset: Offset,
+        out: &mut Output<'_>,
+    ) -> Result<Found, ReadError> {
+        let file = self.files[index];
+        let mut walker = self.walk_near(file, offset)?;
+        walker.seek(start.unwrap_or_else(|| walker.position()));
         let (mut end, mut passed) = (file.base, None);
         let (at, step) = loop {
             match (walker.position(), walker.step()?) {
