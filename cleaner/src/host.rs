@@ -3,11 +3,11 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use alluvium_log_manager::PartitionPath;
 use alluvium_log_manager::hosting::{CompactionGuard, DirGaps};
+use alluvium_log_manager::{PartitionPath, StoredConfig};
 use alluvium_platform::file::DiskSpace;
 use alluvium_recovery::evidence::Ledger;
-use alluvium_segment::files::META_PROPERTIES;
+use alluvium_segment::files::is_managed;
 use alluvium_segment::replace::{FileStep, Replacement};
 use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 
@@ -176,11 +176,12 @@ fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
 /// Records a log's first compaction, which keeps retention from guessing its config. Also records
 /// a gap after the new segments, which a log would take for a loss.
 ///
-/// A broker's directory has its cleaner checkpoint for both.
+/// In a managed log directory, the cleaner checkpoint does both. Only a log with its own config
+/// gets the record there, because it can lose that config before a cleaner has run.
 fn note_compaction(old: &[Arc<Segment>], new: &[Arc<Segment>]) -> Result<(), CleanError> {
     let ([.., old], [.., new]) = (old, new) else { return Ok(()) };
     let (io, dir) = (old.dir().io(), old.dir().path());
-    if dir.with_file_name(META_PROPERTIES).exists() {
+    if dir.parent().is_some_and(is_managed) && !StoredConfig::exists(&dir) {
         return Ok(());
     }
     let [end, new_end] = [old, new].map(|it| it.next_offset().map_err(CleanError::segment));
