@@ -9,11 +9,12 @@ const TOPIC: &str = "outage";
 
 pub(super) fn while_others_run(site: &mut Site, destination: Destination) -> Result<()> {
     site.back_up_under_load(&[BROKER])?;
-    site.destroy(BROKER)?;
     if site.brokers().len() > 1 {
-        // The backup has these keys, and no tombstone remains to delete them again.
+        // The backup has these keys, and no tombstone remains to delete them again. This precedes
+        // the loss, because a member holds its tombstones while a replica is outside the ISR.
         site.load.run(&["purge"])?;
     }
+    site.destroy(BROKER)?;
     if destination == Destination::Started {
         site.start_once(&[BROKER])?;
     }
