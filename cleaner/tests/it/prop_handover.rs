@@ -54,6 +54,8 @@ struct Model {
     /// The shortest of the default retention at creation and those that a manager has named since.
     default_ms: i64,
     last_change: String,
+    /// Whether `clean` has made the config unknown. It stores no limit until it has a policy.
+    was_unknown: bool,
 }
 
 impl Model {
@@ -124,7 +126,8 @@ impl World {
         }
         // Keeping every record would satisfy the other checks.
         let config = self.open(self.disk.path())?.config().to_properties();
-        let mut rules = KEYS[..3].iter().filter_map(|it| self.model.named.get_key_value(it.0));
+        let stored = if self.model.was_unknown { &KEYS[2..3] } else { &KEYS[..3] };
+        let mut rules = stored.iter().filter_map(|it| self.model.named.get_key_value(it.0));
         let ignored = rules.find(|(key, value)| config[**key] != **value);
         ignored.map_or(Ok(()), |it| Err(format!("{it:?} is no longer in effect").into()))
     }
@@ -272,6 +275,9 @@ impl World {
         // Without a named policy, the call itself asks for compaction.
         let compacts = self.model.named.get("cleanup.policy") != Some(&"delete");
         let log = self.open(self.disk.path())?;
+        let has_config = partition(self.disk.path()).join("alluvium-config.properties").exists();
+        self.model.was_unknown |=
+            !has_config && log.config().to_properties()["cleanup.policy"].is_empty();
         self.model.check(&log, "`clean`", |it, at| compacts && it.is_superseded(at))
     }
 
