@@ -126,8 +126,25 @@ fn is_corrected(program: &Program, index: usize, ours: &Remaining, theirs: &Rema
         ([Some("compact"), .., None], "delete", "compact") => {
             is_managed && ours.limits != ["-1"; 2]
         }
+        // A reset returns to the default that the topic keeps, as documented since d9e2c472.
+        ([Some("compact"), .., None], "compact", "delete") => {
+            is_managed && matches!(program.runs[index].change, Some(Change::Reset))
+        }
         _ => false,
     }
+}
+
+#[test]
+fn only_a_reset_to_a_kept_policy_is_excepted() {
+    let left = |policy: &str| Remaining {
+        offsets: BTreeSet::new(),
+        policy: policy.into(),
+        limits: Default::default(),
+    };
+    let mut program = Program::random(111_877);
+    assert!(is_corrected(&program, 5, &left("compact"), &left("delete")));
+    program.runs[5].change = None;
+    assert!(!is_corrected(&program, 5, &left("compact"), &left("delete")));
 }
 
 #[test]
