@@ -30,8 +30,8 @@ impl Loader<'_> {
         }
         let mut names = self.directory.names();
         names.retain(|name| name.suffix == Suffix::None);
-        // A checkpoint entry for an empty directory belongs to an earlier log of the same name.
         let has_start_file = self.config.gapless_from.is_some();
+        // A checkpoint entry for an empty directory belongs to an earlier log of the same name.
         if !self.config.is_sole() || (names.is_empty() && self.durable.is_none() && !has_start_file)
         {
             return Ok(());

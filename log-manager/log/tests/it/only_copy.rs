@@ -10,7 +10,7 @@ use alluvium_segment::{IoCall, files};
 
 use crate::batches::{marker, transactional};
 use crate::disk::{Disk, append, append_marker};
-use crate::own_records::{RECORD, open, open_with_segments};
+use crate::own_records::{RECORD, close_with_two_segments, open, open_with_segments};
 use crate::ranges::{log_file, shorten};
 
 pub(crate) fn offsets(reader: RecordReader) -> Result<Vec<i64>, ReadError> {
@@ -68,11 +68,7 @@ fn a_synced_batch_that_is_missing_inside_a_segment_is_a_loss() {
 fn a_closed_log_reuses_no_offset_unless_a_broker_may_have_truncated_it() {
     for has_broker in [false, true] {
         let disk = Disk::new();
-        let log = open_with_segments(&disk, 1);
-        (0..2).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
-        let batch_bytes = log.size_bytes() / 4;
-        log.close().unwrap();
-        drop(log);
+        let batch_bytes = close_with_two_segments(&disk);
         shorten(&log_file(&disk, 2), batch_bytes);
         fs::remove_file(log_file(&disk, 4).with_extension("snapshot")).unwrap();
         if has_broker {

@@ -30,6 +30,15 @@ pub(crate) fn open_with_segments(disk: &Disk, count: usize) -> Log {
     log
 }
 
+/// Leaves a closed log whose two segments have two batches each. Returns the size of a batch.
+pub(crate) fn close_with_two_segments(disk: &Disk) -> u64 {
+    let log = open_with_segments(disk, 1);
+    (0..2).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
+    let batch_bytes = log.size_bytes() / 4;
+    log.close().unwrap();
+    batch_bytes
+}
+
 fn open_synced(disk: &Disk) -> Log {
     let options = disk.options().copies(Copies::Sole).durability(Durability::GroupCommit);
     options.open(disk.dir()).unwrap()

@@ -10,7 +10,7 @@ use alluvium_record_format::TxnOutcome;
 
 use crate::batches::{marker, transactional};
 use crate::disk::{Disk, append, append_marker};
-use crate::own_records::{RECORD, open, open_with_segments};
+use crate::own_records::{RECORD, close_with_two_segments, open, open_with_segments};
 use crate::ranges::{log_file, shorten};
 
 type Item = Result<OwnedRecord, ReadError>;
@@ -122,11 +122,7 @@ fn a_close_wakes_a_tail_after_a_sibling_has_taken_the_directory_offline() {
 fn the_loss_of_the_last_segment_after_a_clean_close_is_not_skipped() {
     for kept_batches in [None, Some(1)] {
         let disk = Disk::new();
-        let log = open_with_segments(&disk, 1);
-        (0..2).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
-        let batch_bytes = log.size_bytes() / 4;
-        log.close().unwrap();
-        drop(log);
+        let batch_bytes = close_with_two_segments(&disk);
         match kept_batches {
             None => fs::remove_file(log_file(&disk, 2)).unwrap(),
             Some(count) => shorten(&log_file(&disk, 2), count * batch_bytes),

@@ -259,9 +259,7 @@ impl Drop for DropGuard {
         if !std::thread::panicking() {
             // A failure is logged when it takes the directory offline.
             drop(self.0.save_state());
-            if self.0.copies.is_sole() && self.0.check_open().is_ok() {
-                self.0.save_gaps();
-            }
+            self.0.save_gaps_of_only_copy();
             if let Err(error) = self.0.store_config() {
                 let error: &dyn std::error::Error = &error;
                 trace::warn!(log = self.0.name(), error, "cannot store the config");

@@ -327,6 +327,14 @@ impl Shared {
         }
     }
 
+    /// Like [`save_gaps`](Self::save_gaps), for a caller outside a flush. Skips a replicated log,
+    /// and a closed one, whose directory may have another owner.
+    pub(crate) fn save_gaps_of_only_copy(&self) {
+        if self.copies.is_sole() && self.check_open().is_ok() {
+            self.save_gaps();
+        }
+    }
+
     pub(crate) fn try_save_gaps(&self) -> Result<(), FileError> {
         let mut saved = self.gaps.saved.lock();
         let current = self.gaps.current.lock();

@@ -30,10 +30,8 @@ impl Log {
     pub fn increment_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
         let shared = &self.shared;
         let mut effects = Effects::default();
-        if shared.copies.is_sole() && shared.check_open().is_ok() {
-            // The recovery point rises too, and a gap below it must be in the ledger.
-            shared.save_gaps();
-        }
+        // The recovery point rises too, and a gap below it must be in the ledger.
+        shared.save_gaps_of_only_copy();
         if !self.is_unhosted && offset <= shared.high_watermark() {
             // The manager can checkpoint the offset at any time. A failure recurs below.
             drop(shared.with_manager(|_| shared.confirm_log_start(offset)));

@@ -187,10 +187,9 @@ impl Segments {
         }
         let found = self.find(offset, &mut Some((&mut *chunk, max_bytes)))?;
         let start = self.start_offset();
+        let is_past_end = matches!(found, Found::End(end) if offset > end.max(start));
         // The offsets of a lost tail are still part of the log.
-        if offset < start
-            || matches!(found, Found::End(end) if offset > end.max(start) && !self.is_in_lost_tail(offset)?)
-        {
+        if offset < start || (is_past_end && !self.is_in_lost_tail(offset)?) {
             return Err(ReadError::OutOfRange { offset, start });
         }
         if matches!(found, Found::End(_)) {
@@ -285,6 +284,12 @@ impl Segments {
         Ok(old.iter().take(count).eq(self.files.iter().take(count)))
     }
 
+    /// Returns the base offset that ends a file. While a swap file exists, segments can overlap.
+    fn next_base(&self, index: usize) -> Option<Offset> {
+        let next = self.files.get(index + 1).filter(|_| self.files.iter().all(|it| !it.is_swap));
+        next.map(|it| it.base)
+    }
+
     /// Returns the first file to search. A swap file can cover the segments listed after it.
     fn floor(&self, offset: Offset) -> Option<usize> {
         let count = self.files.partition_point(|file| file.base <= offset);
@@ -320,9 +325,8 @@ impl Segments {
             _ => file.base,
         };
         walker.seek(start);
-        let next = self.files.get(index + 1).filter(|_| self.files.iter().all(|it| !it.is_swap));
         let mut spans =
-            SkippingWalker::new(walker, file.base, expected).limit(next.map(|it| it.base));
+            SkippingWalker::new(walker, file.base, expected).limit(self.next_base(index));
         let mut found = None;
         loop {
             match spans.next_span()? {
@@ -366,11 +370,10 @@ impl Segments {
             self.hints.truncate(HINTS - 1);
             self.hints.insert(0, hint);
         }
-        let next = self.files.get(index + 1).filter(|_| self.files.iter().all(|it| !it.is_swap));
         let corruption = match step {
             WalkStep::End => return Ok(Found::End(end)),
             WalkStep::Corrupt(corruption) => corruption,
-            WalkStep::Entry(head) => match read(&mut walker, &head, next.map(|it| it.base), out)? {
+            WalkStep::Entry(head) => match read(&mut walker, &head, self.next_base(index), out)? {
                 Ok(()) => return Ok(Found::Batch(head.header)),
                 Err(corruption) => corruption,
             },
