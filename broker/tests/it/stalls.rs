@@ -233,10 +233,13 @@ fn a_response_to_a_client_that_has_left_drops_none_of_its_requests() {
     }
     let (dirs, broker, mut client) = start();
     let (stall, mut producer) = (dirs.stall("t-0"), broker.client());
+    let mut frames = Vec::new();
     for _ in 0..30 {
-        producer.send(9, &produce("t", 0, batch(&["a"])));
-        producer.send(0, &ApiVersionsRequest::default());
+        frames.extend(producer.frame(9, &produce("t", 0, batch(&["a"]))));
+        frames.extend(producer.frame(0, &ApiVersionsRequest::default()));
     }
+    // One packet, because the client's kernel discards unsent ones when the response arrives.
+    producer.socket.write_all(&frames).unwrap();
     drop((producer, stall));
     eventually(|| client.fetch("t", 0).high_watermark == 30);
 }
