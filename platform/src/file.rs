@@ -173,13 +173,30 @@ pub fn sync_file_system(file: &File) -> io::Result<bool> {
 /// Returns whether [`sync_file_system`] works on the file system of `file`.
 #[must_use]
 pub fn can_sync_file_system(file: &File) -> bool {
+    return_on_linux!(linux_version() >= (5, 17) && FileSystem::of(file).is_native());
+    false
+}
+
+/// Returns whether a writeback error of `file` outlives its descriptors.
+///
+/// The first sync through a later descriptor then reports the error, unless the kernel has evicted
+/// the inode, and with it every cached page. Closing such a file also waits for no writeback.
+#[must_use]
+pub fn keeps_writeback_errors(file: &File) -> bool {
     return_on_linux!({
-        let uname = rustix::system::uname();
-        let release = uname.release().to_string_lossy();
-        let mut version = release.split(['.', '-']).map(|it| it.parse().unwrap_or(0_u32));
-        (version.next(), version.next()) >= (Some(5), Some(17)) && FileSystem::of(file).is_native()
+        let kind = FileSystem::of(file);
+        // Source: `errseq_sample` in Linux. An overlay passes both calls to its upper file.
+        linux_version() >= (4, 17) && (kind.is_native() || kind == FileSystem::Overlay)
     });
     false
+}
+
+#[cfg(target_os = "linux")]
+fn linux_version() -> (u32, u32) {
+    let uname = rustix::system::uname();
+    let release = uname.release().to_string_lossy();
+    let mut numbers = release.split(['.', '-']).map(|it| it.parse().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
 /// Makes the next sync of `file` include the pages modified through shared mappings.

@@ -2,6 +2,7 @@
 
 mod append;
 mod deferred;
+mod indexes;
 mod open;
 mod preallocation;
 mod roll;
@@ -11,14 +12,16 @@ mod truncate;
 use std::sync::Arc;
 
 use alluvium_platform::Shortage;
-use alluvium_record_format::{Offset, Timestamp};
-use alluvium_sparse_index::{DueEntries, IndexError, IndexRule, Refusal};
+use alluvium_record_format::{Offset, Position, Timestamp};
+use alluvium_sparse_index::{DueEntries, IndexRule};
 
 use crate::config::SegmentConfig;
 use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
-use crate::segment::{OffsetHints, Segment, TimeHints};
+use crate::pool::CountedWriter;
+use crate::segment::Segment;
 
+use indexes::Indexes;
 use preallocation::Preallocation;
 pub(crate) use preallocation::has_blocks_ahead;
 pub use roll::{RollInput, RollReason};
@@ -85,7 +88,10 @@ pub struct ActiveSegment {
     rule: IndexRule,
     /// The last offset of the last batch.
     last_offset: Option<Offset>,
-    indexes: Option<Indexes>,
+    /// Whether the indexes were opened for appends, so that their files may have padding.
+    has_opened_indexes: bool,
+    /// Indexes that must stay open, because their files still have truncated entries.
+    stale_indexes: Option<Indexes>,
     /// Whether both indexes had room at the last check, with no entry added since.
     indexes_have_room: bool,
     /// Whether an index is missing entries, so that sealing must rebuild both.
@@ -99,6 +105,7 @@ pub struct ActiveSegment {
     has_excess: bool,
     /// Whether the writer has been idle since its last write.
     was_idle: bool,
+    counted: Option<CountedWriter>,
     /// Whether this writer has appended only magic 0 and 1 messages, starting at position 0.
     is_legacy: bool,
     trimmed: Trimmed,
@@ -129,25 +136,6 @@ enum FirstTimestamp {
     /// Not read from the file yet.
     Unknown,
     Known(Option<Timestamp>),
-}
-
-/// The active segment's open, writable indexes.
-#[derive(Clone, Debug)]
-struct Indexes {
-    offset: Arc<OffsetHints>,
-    time: Arc<TimeHints>,
-}
-
-impl Indexes {
-    fn trim(&self) -> Result<(), SegmentError> {
-        if let Some(offset) = self.offset.mapped() {
-            offset.trim_to_valid_size().map_err(SegmentError::index)?;
-        }
-        if let Some(time) = self.time.mapped() {
-            time.trim_to_valid_size().map_err(SegmentError::index)?;
-        }
-        Ok(())
-    }
 }
 
 impl ActiveSegment {
@@ -224,87 +212,10 @@ impl ActiveSegment {
     /// was reopened can be dropped without sealing it again.
     #[must_use]
     pub fn is_untouched(&self) -> bool {
-        self.indexes.is_none()
+        !self.has_opened_indexes
             && self.config.preallocate_bytes.is_none()
             && self.segment.size_bytes() == self.reopened_at
             && !(self.has_excess || self.needs_reindex)
-    }
-
-    /// Lets [`Segment::close_files`] unmap the indexes. The next append opens them again, and
-    /// returns `Corrupt` if another program has shortened the log file meanwhile.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Index` if an index cannot be trimmed to its entries.
-    pub fn release_indexes(&mut self) -> Result<(), SegmentError> {
-        (self.indexes_have_room, self.was_idle) = (false, true);
-        // Reopening a padded index would have to infer the number of its entries.
-        self.indexes.take().as_ref().map_or(Ok(()), Indexes::trim)?;
-        self.segment.unpin_indexes();
-        Ok(())
-    }
-
-    /// Appends the final time index entry and trims both indexes.
-    fn trim_indexes(&mut self) -> Result<(), SegmentError> {
-        let is_new = self.indexes.is_none() && self.reopened_at == 0 && !self.needs_reindex;
-        if is_new && self.segment.seal_empty_indexes(self.rule.max_timestamp()) {
-            return Ok(());
-        }
-        let indexes = self.indexes()?.clone();
-        if let (Some(time), Some(entry)) = (indexes.time.mapped(), self.rule.max_timestamp()) {
-            match time.append_final(entry) {
-                Err(error) if error.refusal().is_some() => self.needs_reindex = true,
-                other => drop(other.map_err(SegmentError::index)?),
-            }
-        }
-        indexes.trim()
-    }
-
-    /// Runs `operation`. If it finds an index file lost, rebuilds both indexes and runs it again.
-    fn with_index_repair<T>(
-        &mut self,
-        operation: impl Fn(&mut Self) -> Result<T, SegmentError>,
-    ) -> Result<T, SegmentError> {
-        operation(self).or_else(|error| {
-            self.repair_lost_index(error)?;
-            operation(self)
-        })
-    }
-
-    /// Rebuilds both indexes if `error` reports a lost index file. Otherwise returns `error`.
-    fn repair_lost_index(&mut self, error: SegmentError) -> Result<(), SegmentError> {
-        // If the `.log` file is missing too, the directory has failed.
-        if !error.is_lost_index() || !self.segment.path(FileKind::Log).exists() {
-            return Err(error);
-        }
-        self.indexes = None;
-        self.indexes_have_room = false;
-        self.segment.rebuild_active_indexes()
-    }
-
-    /// Returns the indexes, opening or creating them with room for appends.
-    fn indexes(&mut self) -> Result<&Indexes, SegmentError> {
-        if self.indexes.is_none() {
-            self.indexes = Some(self.with_index_repair(|this| this.open_indexes())?);
-            // An empty index in place of a lost one is correct but slow, so sealing rebuilds it.
-            self.needs_reindex |= self.segment.take_index_created() && self.reopened_at > 0;
-            self.restore_lost_time_entries();
-        }
-        self.indexes
-            .as_ref()
-            .ok_or_else(|| SegmentError::Gone { path: self.segment.path(FileKind::OffsetIndex) })
-    }
-
-    fn open_indexes(&self) -> Result<Indexes, SegmentError> {
-        let (offset, time) = self.segment.pin_indexes()?;
-        let max_bytes = self.config.max_index_bytes;
-        if let Some(index) = offset.mapped() {
-            has_room(index.set_capacity(max_bytes))?;
-        }
-        if let Some(index) = time.mapped() {
-            has_room(index.set_capacity(max_bytes))?;
-        }
-        Ok(Indexes { offset, time })
     }
 
     /// Truncates the log file after the last batch, releasing preallocated space.
@@ -322,7 +233,7 @@ impl ActiveSegment {
             return Ok(());
         }
         let cut = segment.dir().io().set_len(&file, &|| path.clone(), size);
-        segment.log().mark_unsynced();
+        segment.log().mark_unsynced(Position::new(segment.size_bytes()));
         drop(file);
         cut.map_err(|source| SegmentError::file(IoOp::SetLen, &path, source))?;
         (self.preallocation, self.has_excess) = (Preallocation::of(&self.config), false);
@@ -332,19 +243,7 @@ impl ActiveSegment {
 
 impl Drop for ActiveSegment {
     fn drop(&mut self) {
-        self.indexes = None;
-        self.segment.unpin_indexes();
         self.segment.set_written_end(self.next_offset());
         self.segment.release();
-    }
-}
-
-/// Checks the result of a resize. An index already larger than the maximum is simply full.
-fn has_room(resized: Result<(), IndexError>) -> Result<(), SegmentError> {
-    match resized {
-        Err(error) if !matches!(error.refusal(), Some(Refusal::Length { .. })) => {
-            Err(SegmentError::index(error))
-        }
-        _ => Ok(()),
     }
 }

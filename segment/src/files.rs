@@ -84,6 +84,12 @@ pub const RESERVE: &str = "alluvium-reserve";
 pub const IDLE_LOGS: &str = "alluvium-idle-logs";
 /// The log start offsets that have risen since their checkpoint was written.
 pub const RAISED_LOG_STARTS: &str = "alluvium-raised-log-starts";
+/// The same for recovery points.
+pub const RAISED_RECOVERY_POINTS: &str = "alluvium-raised-recovery-points";
+/// The same for high watermarks.
+pub const RAISED_HIGH_WATERMARKS: &str = "alluvium-raised-high-watermarks";
+/// The same for the cleaner's first dirty offsets.
+pub const RAISED_CLEANER_OFFSETS: &str = "alluvium-raised-cleaner-offsets";
 /// The identity of a store's directory bucket.
 pub const BUCKET_IDENTITY: &str = "alluvium-bucket";
 /// The extension of a deleted log's catalog, which stays until its objects are deleted.

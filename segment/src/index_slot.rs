@@ -7,7 +7,7 @@ use alluvium_platform::blocking;
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::pool::{Closing, FilePool, Pooled};
+use crate::pool::{FilePool, Pooled};
 
 /// A slot for an index that is reopened on demand. At most one object maps the file at a time.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct IndexSlot<T> {
     gate: Mutex<Weak<T>>,
     used: AtomicBool,
     counted: AtomicBool,
-    /// Prevents eviction while the segment is active.
+    /// Prevents the eviction of entries that are not in the file.
     pinned: AtomicBool,
     /// Whether the index may have changed since the last flush.
     unsynced: AtomicBool,
@@ -152,16 +152,30 @@ impl<T: Send + Sync> Pooled for IndexSlot<T> {
         self.value.load().is_some()
     }
 
-    fn close_if_synced(&self) -> Closing {
-        let Some(_gate) = self.gate.try_lock() else { return Closing::Busy };
-        if self.pinned.load(Ordering::Acquire) {
-            // The index leaves the ring but stays open. It rejoins when the segment is sealed.
-            return Closing::Done;
-        }
+    fn is_unsynced(&self) -> bool {
         // Dirty pages stay in the page cache, and a later flush of the file writes them.
-        self.value.store(None);
-        Closing::Done
+        false
     }
 
-    fn sync_and_close(&self, _io: &crate::Io) {}
+    fn evict(&self, _io: &crate::Io) -> bool {
+        let Some(mut gate) = self.gate.try_lock() else { return false };
+        if self.pinned.load(Ordering::Acquire) {
+            // The index leaves the ring but stays open. It rejoins when it is unpinned.
+            return true;
+        }
+        // A writer or a view keeps the mapping anyway, and a rename must still find it here.
+        if gate.strong_count() > 1 {
+            return false;
+        }
+        self.value.store(None);
+        if gate.strong_count() == 0 {
+            // A weak reference would keep the allocation.
+            *gate = Weak::new();
+        }
+        true
+    }
+
+    fn close_if_synced(&self) {
+        self.evict(&crate::Io::new());
+    }
 }

@@ -49,7 +49,7 @@ pub use io::{Io, IoCall, IoHook, IoVerdict};
 pub use listing::Listing;
 pub use names::{FileKind, PartitionDirName, PartitionDirState, SegmentFileName, Suffix};
 pub use partition_dir::{Owner, PartitionDir};
-pub use pool::FilePool;
+pub use pool::{FilePool, PoolShortfall};
 pub use recover::{Scan, ScanStop};
 pub use segment::{FoundRecord, OffsetIndexView, Segment, Tail, TimeIndexView};
 pub use slice::SegmentSlice;

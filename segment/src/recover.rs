@@ -161,7 +161,7 @@ impl Segment {
                 let cut = self.dir().io().set_len(&file, &path, len);
                 cut.map_err(|source| SegmentError::file(IoOp::SetLen, &path(), source))?;
             }
-            self.log().mark_unsynced();
+            self.log().mark_unsynced(Position::new(scan.valid_bytes));
             self.replace_indexes(&scan.indexes)?;
             self.set_largest(scan.max_timestamp);
             drop(truncation);

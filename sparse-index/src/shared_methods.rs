@@ -90,6 +90,13 @@ macro_rules! shared_methods {
                 self.file.detach()
             }
 
+            /// Returns whether a truncation could not erase its entries from the file. Reopening the
+            /// file would bring them back, until it is trimmed or flushed.
+            #[must_use]
+            pub fn has_stale_entries(&self) -> bool {
+                self.file.has_stale_entries()
+            }
+
             /// Updates the path after the file or its directory has been renamed.
             pub fn set_path(&self, path: std::path::PathBuf) {
                 self.file.set_path(path);

@@ -12,6 +12,7 @@ use alluvium_sparse_index::{BatchInfo, IndexError, IndexRule};
 use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation, Trimmed};
 use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, Suffix};
+use crate::pool::CountedWriter;
 use crate::walk::{MAX_SEGMENT_BYTES, to_usize};
 
 /// The effect of an append, computed before anything is changed.
@@ -80,9 +81,8 @@ impl ActiveSegment {
             }
             self.was_idle = false;
         }
-        if self.trimmed != Trimmed::Nothing {
-            (self.trimmed, self.indexes, self.indexes_have_room) = (Trimmed::Nothing, None, false);
-        }
+        self.trimmed = Trimmed::Nothing;
+        self.counted.get_or_insert_with(|| CountedWriter::new(self.segment.dir().pool()));
         let indexes =
             if self.due.is_empty() { None } else { Some(self.with_index_repair(Self::reserve)?) };
         let end = size + plan.bytes;
@@ -214,7 +214,7 @@ impl ActiveSegment {
     fn reserve(&mut self) -> Result<Indexes, SegmentError> {
         self.write_deferred_indexes()?;
         let entries = self.due.len();
-        let indexes = self.indexes()?.clone();
+        let indexes = self.indexes()?;
         if let Some(index) = indexes.offset.mapped() {
             index.reserve(entries).map_err(SegmentError::index)?;
         }
@@ -238,7 +238,7 @@ impl ActiveSegment {
             self.preallocation.before_write(&file, size, end);
             io.write_all(&file, &path, bytes, size.into())
         };
-        segment.log().mark_unsynced();
+        segment.log().mark_unsynced(Position::new(size));
         let Err(write) = written else { return Ok(()) };
         let undone = self.undo_write(&file, size);
         drop(file);
@@ -272,13 +272,13 @@ impl ActiveSegment {
 
     /// Adds the collected entries. A full index skips them, because entries are only hints.
     fn add_entries(&mut self, indexes: &Indexes) {
-        if let Err(source) = self.write_entries(indexes) {
+        let written = self.write_entries(indexes);
+        self.note_index_change(indexes);
+        if let Err(source) = written {
             self.needs_reindex = true;
             // An index on a copy-on-write file system is written by path, so its loss shows here.
             drop(self.repair_lost_index(SegmentError::Index { source }));
         }
-        self.segment.mark_indexes_unsynced();
-        self.indexes_have_room = false;
     }
 
     /// Adds no offset entry without its time entry, because time lookups rely on that.

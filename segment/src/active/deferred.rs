@@ -21,7 +21,7 @@ impl ActiveSegment {
                 sealed => return sealed,
             }
         }
-        self.close_indexes();
+        self.forget_indexes();
         self.segment.rebuild_active_indexes()?;
         self.needs_reindex = false;
         Ok(())
@@ -30,13 +30,9 @@ impl ActiveSegment {
     /// Writes the indexes that exist only in memory, so that they can be changed.
     pub(super) fn write_deferred_indexes(&mut self) -> Result<(), SegmentError> {
         if self.segment.has_deferred_indexes() {
-            self.close_indexes();
+            self.forget_indexes();
             self.segment.write_deferred_indexes()?;
         }
         Ok(())
-    }
-
-    fn close_indexes(&mut self) {
-        (self.indexes, self.indexes_have_room) = (None, false);
     }
 }

@@ -1,9 +1,8 @@
 //! The conditions under which a log rolls to a new segment.
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_sparse_index::{OffsetIndexFile, TimeIndexFile};
 
-use super::{ActiveSegment, FirstTimestamp, Indexes};
+use super::{ActiveSegment, FirstTimestamp};
 use crate::error::SegmentError;
 
 /// The inputs to [`ActiveSegment::should_roll`].
@@ -68,7 +67,7 @@ impl ActiveSegment {
             }
             // The result changes only when an entry is added.
             if !self.indexes_have_room {
-                let full = full_index(self.indexes()?);
+                let full = self.indexes()?.full_index();
                 if full.is_some() {
                     return Ok(full);
                 }
@@ -99,13 +98,4 @@ impl ActiveSegment {
         self.first_timestamp = FirstTimestamp::Known(first);
         Ok(first)
     }
-}
-
-/// Returns the roll reason if either index is full.
-fn full_index(indexes: &Indexes) -> Option<RollReason> {
-    if indexes.offset.mapped().is_some_and(OffsetIndexFile::is_full) {
-        return Some(RollReason::OffsetIndexFull);
-    }
-    let is_full = indexes.time.mapped().is_some_and(TimeIndexFile::is_full);
-    is_full.then_some(RollReason::TimeIndexFull)
 }

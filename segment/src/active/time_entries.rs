@@ -21,13 +21,16 @@ impl ActiveSegment {
 
     /// Restores the entries that the time index has lost since this writer last had it open.
     pub(super) fn restore_lost_time_entries(&mut self) {
+        // Lookups skip no batches until sealing has rebuilt the index.
         if self.segment.time_index_watch.has_lost_entries()
+            && !self.needs_reindex
             && let Some(largest) = self.rule.max_timestamp()
         {
-            match self.restore_time_entries(largest) {
-                Ok(()) => self.segment.time_index_watch.reset(),
-                // Lookups skip no batches until sealing has rebuilt the index.
-                Err(_) => self.needs_reindex = true,
+            // Set during the attempt, which opens the indexes again.
+            self.needs_reindex = true;
+            if self.restore_time_entries(largest).is_ok() {
+                self.needs_reindex = false;
+                self.segment.time_index_watch.reset();
             }
         }
     }
@@ -49,11 +52,11 @@ impl ActiveSegment {
             if let Some(entry) = rule.max_timestamp().filter(|it| Some(*it) != last)
                 && offsets.lookup_pair(head.last_offset).0.map(|it| it.offset)
                     >= Some(head.base_offset)
-                && let Some(index) = self.indexes()?.time.mapped()
+                && let indexes = self.indexes()?
+                && let Some(index) = indexes.time.mapped()
             {
                 index.maybe_append(entry).map_err(SegmentError::index)?;
-                self.segment.mark_indexes_unsynced();
-                self.indexes_have_room = false;
+                self.note_index_change(&indexes);
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::TimeEntry;
 
-use super::{ActiveSegment, FirstTimestamp, Preallocation, Trimmed, has_room};
+use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation, Trimmed};
 use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, Suffix};
 
@@ -73,21 +73,19 @@ impl ActiveSegment {
         offset: Offset,
         cut: Option<Position>,
     ) -> Result<(), SegmentError> {
-        let indexes = self.indexes()?.clone();
+        let indexes = self.indexes()?;
         // Start a new generation for readers, then shrink the indexes, the size and the file in
         // turn.
         let segment = Arc::clone(&self.segment);
         let _truncation = segment.begin_truncation();
-        let max_bytes = self.config.max_index_bytes;
         if let Some(index) = indexes.offset.mapped() {
             index.truncate_to(offset).map_err(SegmentError::index)?;
-            has_room(index.set_capacity(max_bytes))?;
         }
         if let Some(index) = indexes.time.mapped() {
             index.truncate_to(offset).map_err(SegmentError::index)?;
-            has_room(index.set_capacity(max_bytes))?;
         }
-        self.segment.mark_indexes_unsynced();
+        self.note_index_change(&indexes);
+        self.stale_indexes = Some(indexes).filter(Indexes::has_stale_entries);
         self.segment.truncate_aborted(offset)?;
         match cut {
             Some(position) => self.truncate_log(position),
@@ -103,7 +101,7 @@ impl ActiveSegment {
         segment.publish_size(position.get());
         segment.log().truncations().record(position.get());
         let cut = segment.dir().io().set_len(&file, &path, position.get().into());
-        segment.log().mark_unsynced();
+        segment.log().mark_unsynced(position);
         self.has_excess = cut.is_err();
         cut.map_err(|source| {
             if Shortage::of(&source).is_none() {

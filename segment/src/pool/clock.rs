@@ -5,15 +5,23 @@ use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
-use super::{Closing, Pooled};
+use super::Pooled;
+use super::writers::Demand;
 use crate::io::Io;
+
+/// The resources that one eviction considers. A full turn of the ring would cost every append
+/// beyond the limit as much as the pool is large.
+const MAX_CANDIDATES: usize = 16;
+
+type Ring = VecDeque<Weak<dyn Pooled>>;
 
 /// A ring of open resources, evicted by the clock (second chance) algorithm.
 pub(super) struct Clock {
     max: AtomicUsize,
-    ring: Mutex<VecDeque<Weak<dyn Pooled>>>,
+    ring: Mutex<Ring>,
+    pub(super) demand: Demand,
 }
 
 impl fmt::Debug for Clock {
@@ -24,7 +32,7 @@ impl fmt::Debug for Clock {
 
 impl Clock {
     pub(super) fn new(max: usize) -> Self {
-        Self { max: max.max(1).into(), ring: Mutex::default() }
+        Self { max: max.max(1).into(), ring: Mutex::default(), demand: Demand::default() }
     }
 
     pub(super) fn max(&self) -> usize {
@@ -34,10 +42,7 @@ impl Clock {
     /// Changes the limit, and evicts the resources above it.
     pub(super) fn set_max(&self, max: usize, io: &Io) {
         self.max.store(max.max(1), Ordering::Relaxed);
-        let unsynced = self.close_some(&mut self.ring.lock());
-        for item in unsynced {
-            item.sync_and_close(io);
-        }
+        self.make_room(None, io);
     }
 
     pub(super) fn open(&self) -> usize {
@@ -46,48 +51,64 @@ impl Clock {
 
     /// Adds a newly opened resource and evicts others if the limit is exceeded.
     pub(super) fn admit(&self, item: &Arc<dyn Pooled>, io: &Io) {
-        let unsynced = {
-            let mut ring = self.ring.lock();
+        self.make_room(Some(item), io);
+    }
+
+    /// Evicts resources until `new` fits, and adds it. Exceeds the limit if too many are in use.
+    fn make_room(&self, new: Option<&Arc<dyn Pooled>>, io: &Io) {
+        let mut busy = Vec::new();
+        let mut ring = self.ring.lock();
+        let needed = || usize::from(new.is_some_and(|it| !it.counted().load(Ordering::Relaxed)));
+        while ring.len() + busy.len() + needed() > self.max()
+            && busy.len() < MAX_CANDIDATES
+            && !ring.is_empty()
+        {
+            let Some(victim) = take_victim(&mut ring) else { continue };
+            victim.counted().store(false, Ordering::Relaxed);
+            // Closing can wait for the victim's disk, and the ring serves all disks.
+            MutexGuard::unlocked(&mut ring, || {
+                if new.is_some_and(|it| Arc::ptr_eq(it, &victim)) || !victim.evict(io) {
+                    busy.push(victim);
+                }
+            });
+        }
+        for item in busy.iter().chain(new) {
             if !item.counted().swap(true, Ordering::Relaxed) {
                 prune_before_growth(&mut ring);
                 ring.push_back(Arc::downgrade(item));
             }
-            self.close_some(&mut ring)
-        };
-        for item in unsynced {
-            item.sync_and_close(io);
         }
     }
+}
 
-    /// Evicts unused, synced resources down to the limit. Returns the unsynced ones that the caller
-    /// must also evict.
-    fn close_some(&self, ring: &mut VecDeque<Weak<dyn Pooled>>) -> Vec<Arc<dyn Pooled>> {
-        let mut unsynced: Vec<Arc<dyn Pooled>> = Vec::new();
-        // The first pass clears the reference bits, so two passes are enough.
-        for _ in 0..ring.len().saturating_mul(2) {
-            if ring.len() <= self.max() {
-                return Vec::new();
-            }
-            let Some(weak) = ring.pop_front() else { break };
-            let Some(item) = weak.upgrade() else { continue };
-            let unused = !item.used().swap(false, Ordering::Relaxed);
-            match if unused { item.close_if_synced() } else { Closing::Busy } {
-                Closing::Done => item.counted().store(false, Ordering::Relaxed),
-                Closing::Unsynced => {
-                    unsynced.push(item);
-                    ring.push_back(weak);
-                }
-                Closing::Busy => ring.push_back(weak),
-            }
-        }
-        unsynced.truncate(ring.len().saturating_sub(self.max()));
-        unsynced
+/// Removes one entry: of the next few, the cheapest to close. Returns `None` if it was dropped.
+fn take_victim(ring: &mut Ring) -> Option<Arc<dyn Pooled>> {
+    let mut best: Option<(Cost, usize)> = None;
+    let mut passed = 0;
+    while passed < MAX_CANDIDATES.min(ring.len()) && best.is_none_or(|it| it.0 > Cost::default()) {
+        let open = ring[passed].upgrade().filter(|it| it.is_open());
+        let cost = open.map_or_else(Cost::default, |it| Cost {
+            is_unsynced: it.is_unsynced(),
+            is_used: it.used().swap(false, Ordering::Relaxed),
+        });
+        best = best.filter(|it| it.0 <= cost).or(Some((cost, passed)));
+        passed += 1;
     }
+    let victim = ring.remove(best?.1)?;
+    ring.rotate_left(passed - 1);
+    victim.upgrade()
+}
+
+/// The cost of closing a resource. The fields are in order of weight.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    is_unsynced: bool,
+    is_used: bool,
 }
 
 /// Removes the entries of dropped resources, each of which keeps its allocation. Leaves room to
 /// double, so that the scan takes amortized constant time.
-fn prune_before_growth(ring: &mut VecDeque<Weak<dyn Pooled>>) {
+fn prune_before_growth(ring: &mut Ring) {
     if ring.len() == ring.capacity() {
         ring.retain(|it| it.strong_count() > 0);
         ring.reserve(ring.len());

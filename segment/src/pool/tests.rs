@@ -1,5 +1,6 @@
 //! Tests of file pool eviction.
 
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use super::*;
@@ -55,19 +56,20 @@ fn a_file_that_a_thread_reads_stays_readable_after_it_was_closed() {
 }
 
 #[test]
-fn a_file_with_unsynced_bytes_is_synced_before_it_is_closed() {
-    let fixture = Fixture::new(1);
-    let written = Arc::new(PooledFile::default());
-    fixture.get(&written, 0);
-    written.mark_unsynced();
-    // Hold the second file so that only the first can be evicted.
-    let other = Arc::new(PooledFile::default());
-    let path = fixture.dir.path().join("1");
-    let open = || Ok(fixture.pool.io().open_or_create(&path).unwrap());
-    let held = other.get_held(&fixture.pool, open).unwrap();
-    assert!(!written.is_open());
-    assert_eq!(written.sync.load(Ordering::Acquire), sync_state::SYNCED);
-    drop(held);
+fn an_unsynced_file_is_closed_only_if_no_synced_one_can_be() {
+    let fixture = Fixture::new(2);
+    let files: [Arc<PooledFile>; 4] = Default::default();
+    let write = |name: usize| {
+        fixture.get(&files[name], name);
+        files[name].mark_unsynced(0.into());
+    };
+    let open = || files.each_ref().map(|it| it.is_open());
+    write(0);
+    fixture.get(&files[1], 1);
+    write(2);
+    assert_eq!(open(), [true, false, true, false]);
+    write(3);
+    assert_eq!(open(), [false, false, true, true]);
 }
 
 #[test]

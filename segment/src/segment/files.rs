@@ -14,7 +14,7 @@ use super::{Segment, slot};
 use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, SegmentFileName, Suffix};
 use crate::partition_dir::PartitionDir;
-use crate::walk::to_usize;
+use crate::walk::{BatchWalker, WalkStep, to_usize};
 
 impl Segment {
     /// Syncs the log file and all three indexes, making earlier appends durable.
@@ -49,7 +49,26 @@ impl Segment {
     pub fn flush_log(&self) -> Result<(), SegmentError> {
         let path = || self.path(FileKind::Log);
         self.dir.lock()?;
-        self.log.sync(self.dir.pool(), &path, || self.open_log())
+        let read_back = |file, from| self.read_back(file, from);
+        self.log.sync(self.dir.pool(), &path, || self.open_log(), read_back)
+    }
+
+    /// Fails like a sync unless `file` has valid batches from `from` to the end of the segment.
+    fn read_back(&self, file: Arc<File>, from: Position) -> Result<(), SegmentError> {
+        let path = self.path(FileKind::Log);
+        loop {
+            let truncations = self.log.truncations().count();
+            let end = self.size_bytes();
+            let range = (from.get().min(end), end);
+            let io = self.dir.io().clone();
+            let mut walker = BatchWalker::new(io, Arc::clone(&file), path.clone(), range);
+            let Some(corruption) = first_corruption(&mut walker)? else { return Ok(()) };
+            if self.log.truncations().count() == truncations {
+                let reason = format!("the kernel has lost unsynced writes: {corruption}");
+                let source = io::Error::other(reason);
+                return Err(SegmentError::io(IoOp::Sync, path, from.get(), source));
+            }
+        }
     }
 
     fn flush_indexes(&self) -> Result<(), SegmentError> {
@@ -294,6 +313,20 @@ impl Segment {
             }
         }
         Ok(())
+    }
+}
+
+/// Checks the checksum of every remaining batch, in constant memory.
+fn first_corruption(walker: &mut BatchWalker) -> Result<Option<Corruption>, SegmentError> {
+    loop {
+        let checked = match walker.step()? {
+            WalkStep::Entry(head) => walker.check_crc(&head)?,
+            WalkStep::Corrupt(corruption) => Err(corruption),
+            WalkStep::End => return Ok(None),
+        };
+        if let Err(corruption) = checked {
+            return Ok(Some(corruption));
+        }
     }
 }
 

@@ -15,8 +15,7 @@ impl Segment {
     }
 
     /// Closes the descriptors and mappings, which are reopened on demand. Returns whether none is
-    /// left: an unsynced file stays open, as do the indexes that a writer
-    /// [holds](crate::ActiveSegment::release_indexes).
+    /// left: an unsynced file stays open, as does an index that is in use.
     pub fn close_files(&self) -> bool {
         for file in self.pooled().filter(|it| it.is_open()) {
             file.close_if_synced();

@@ -307,23 +307,12 @@ impl Segment {
         truncated
     }
 
-    /// Opens the offset and time indexes and prevents the pool from evicting them.
-    pub(crate) fn pin_indexes(&self) -> Result<(Arc<OffsetHints>, Arc<TimeHints>), SegmentError> {
+    /// Opens the offset and time indexes. The pool evicts neither while the result is alive.
+    pub(crate) fn own_indexes(&self) -> Result<(Arc<OffsetHints>, Arc<TimeHints>), SegmentError> {
         let gone = || SegmentError::Gone { path: self.path(FileKind::OffsetIndex) };
         let offset = Guard::into_inner(self.load_offset_index()?).ok_or_else(gone)?;
         let time = Guard::into_inner(self.load_time_index()?).ok_or_else(gone)?;
-        self.offset_index.pin();
-        self.time_index.pin();
         Ok((offset, time))
-    }
-
-    /// Allows the pool to evict the indexes again.
-    pub(crate) fn unpin_indexes(&self) {
-        if let Some(index) = self.time_index.opened() {
-            self.time_index_watch.released(index.len());
-        }
-        self.offset_index.unpin(self.dir.pool());
-        self.time_index.unpin(self.dir.pool());
     }
 
     /// Drops the read-only in-memory copies of the indexes.

@@ -150,9 +150,6 @@ impl Segment {
                 if self.is_active() && source.kind() == io::ErrorKind::NotFound =>
             {
                 let created = create();
-                // Reopening a padded index reads its holes, which raises `SIGBUS` on a full tmpfs.
-                self.offset_index.pin();
-                self.time_index.pin();
                 self.index_created.store(true, Ordering::Release);
                 self.dir.names_changed();
                 created

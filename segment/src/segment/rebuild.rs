@@ -90,7 +90,8 @@ impl Segment {
 
     /// Returns whether a missing index was created empty since the last call.
     pub(crate) fn take_index_created(&self) -> bool {
-        self.index_created.swap(false, Ordering::AcqRel)
+        self.index_created.load(Ordering::Acquire)
+            && self.index_created.swap(false, Ordering::AcqRel)
     }
 
     pub(super) fn recreate_indexes(&self, built: &BuiltIndexes) -> Result<(), SegmentError> {

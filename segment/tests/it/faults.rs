@@ -239,9 +239,13 @@ fn without_room_for_an_index_entry_nothing_is_appended() {
     assert_eq!(active.next_offset(), Offset::new(6));
 }
 
-/// A descriptor with unsynced bytes is synced before it is closed for another.
+/// The fallbacks sync a descriptor with unsynced bytes before they close it for another.
 #[test]
 fn a_written_file_is_synced_before_the_pool_closes_it() {
+    let test = "faults::a_written_file_is_synced_before_the_pool_closes_it";
+    if testkit::child::delegate_portable(test) {
+        return;
+    }
     let shim = Shim::new();
     let synced: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
     let pool = FilePool::with_io(1, Io::with_hook(shim.clone()));
@@ -268,6 +272,10 @@ fn a_written_file_is_synced_before_the_pool_closes_it() {
 /// A sync that fails while the pool closes a file is reported by the next append.
 #[test]
 fn a_sync_that_fails_in_the_pool_is_not_forgotten() {
+    let test = "faults::a_sync_that_fails_in_the_pool_is_not_forgotten";
+    if testkit::child::delegate_portable(test) {
+        return;
+    }
     let shim = Shim::new();
     let pool = FilePool::with_io(1, Io::with_hook(shim.clone()));
     let fixture = Fixture::with_pool(&pool);

@@ -5,6 +5,7 @@ mod append;
 mod corruption;
 mod cost;
 mod dir_sync;
+mod eviction;
 mod faults;
 mod golden;
 mod hints;

@@ -1,4 +1,6 @@
 //! Syncs by pool eviction that race with other operations on the file.
+//!
+//! Only the fallbacks sync an evicted file.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -77,6 +79,10 @@ fn signal() -> (Mutex<Sender<()>>, Receiver<()>) {
 /// The kernel reports a writeback error once. The flush must fail even if the pool received it.
 #[test]
 fn a_flush_fails_where_a_concurrent_pool_sync_does() {
+    let test = "pool_sync::a_flush_fails_where_a_concurrent_pool_sync_does";
+    if testkit::child::delegate_portable(test) {
+        return;
+    }
     let beside = Arc::new(Beside::default());
     let (_fixture, first, take_place) = two_for_one_place(&beside, every_batch());
     let ((begin, begun), flushed) = (signal(), Arc::new(AtomicBool::new(false)));
@@ -102,6 +108,11 @@ fn a_flush_fails_where_a_concurrent_pool_sync_does() {
 /// A truncation made during the pool's sync must not count as durable.
 #[test]
 fn a_seal_during_a_sync_of_the_pool_leaves_its_truncation_to_the_next_flush() {
+    let test =
+        "pool_sync::a_seal_during_a_sync_of_the_pool_leaves_its_truncation_to_the_next_flush";
+    if testkit::child::delegate_portable(test) {
+        return;
+    }
     let beside = Arc::new(Beside::default());
     let config = every_batch().preallocate_bytes(Some(1 << 16));
     let (_fixture, first, take_place) = two_for_one_place(&beside, config);

@@ -22,6 +22,11 @@ impl IndexFile {
             .fetch_or(self.erase_until(writer, old_end).is_err(), Ordering::Relaxed);
     }
 
+    pub(crate) fn has_stale_entries(&self) -> bool {
+        self.has_stale_entries.load(Ordering::Relaxed)
+            && u64_of(self.map.view().valid_bytes()) < self.file_bytes()
+    }
+
     /// Makes the file reopen with exactly the published entries.
     pub(super) fn settle_padding(&self, writer: &mut Writer) -> Result<(), IndexError> {
         let valid_bytes = u64_of(self.map.view().valid_bytes());

@@ -11,10 +11,20 @@ const CHILD: &str = "ALLUVIUM_TEST_CHILD";
 ///
 /// Returns `false` in the child process, which then runs the body of the test.
 pub fn delegate(test: &str) -> bool {
+    delegate_to(command(), test)
+}
+
+/// Like [`delegate`], with the fallbacks of `alluvium-platform` in use in the child.
+pub fn delegate_portable(test: &str) -> bool {
+    let mut command = command();
+    command.env("ALLUVIUM_PORTABLE", "1");
+    delegate_to(command, test)
+}
+
+fn delegate_to(mut command: Command, test: &str) -> bool {
     if is_child(test) {
         return false;
     }
-    let mut command = command();
     command.args(["--exact", test, "--nocapture"]).env(CHILD, test);
     assert_passed(&command.output().unwrap());
     true

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 /// [`TimeSkip`](alluvium_sparse_index::TimeSkip) would then pass their batches.
 #[derive(Debug, Default)]
 pub(crate) struct TimeIndexWatch {
-    /// The count when the index was last opened, or released by the writer.
+    /// The count when the index was last opened, or changed by the writer.
     entries: AtomicUsize,
     has_lost_entries: AtomicBool,
 }

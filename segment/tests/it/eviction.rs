@@ -1,0 +1,200 @@
+//! The pool closes the files and indexes of segments that are being written.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use alluvium_platform::file::keeps_writeback_errors;
+use alluvium_record_format::{Offset, Timestamp};
+use alluvium_segment::{
+    ActiveSegment, FileKind, FilePool, Io, IoCall, IoHook, IoVerdict, PoolShortfall, SegmentError,
+};
+
+use crate::support::{Counter, Fixture, LOG, base_at, batch, birth, every_batch};
+
+/// Creates `count` segments that share `pool`, each in its own directory.
+fn writers(pool: &Arc<FilePool>, count: usize) -> Vec<(Fixture, ActiveSegment)> {
+    let writer = |_| {
+        let fixture = Fixture::with_pool(pool);
+        let active = fixture.create(0, every_batch());
+        (fixture, active)
+    };
+    (0..count).map(writer).collect()
+}
+
+fn append(active: &mut ActiveSegment) {
+    let offset = active.next_offset().get();
+    // The timestamps start at 0, whose first time index entry looks like padding.
+    active.append(&batch(offset, 1, offset / 2 * 10)).unwrap();
+}
+
+fn closes_unsynced() -> bool {
+    keeps_writeback_errors(&tempfile::tempfile().unwrap())
+}
+
+/// Returns a segment with two synced and three unsynced batches, whose file the pool has closed.
+fn evicted(io: Io) -> (Fixture, ActiveSegment) {
+    let mut all = writers(&FilePool::with_io(1, io), 2);
+    (0..2).for_each(|_| append(&mut all[0].1));
+    all[0].1.flush().unwrap();
+    for _ in 0..3 {
+        append(&mut all[0].1);
+        append(&mut all[1].1);
+    }
+    all.swap_remove(0)
+}
+
+#[test]
+fn appends_beyond_the_pool_wait_for_no_sync() {
+    let syncs = Counter::of(|call| matches!(call, IoCall::Sync { .. }));
+    let pool = FilePool::with_io(2, Io::with_hook(syncs.clone()));
+    let mut all = writers(&pool, 5);
+    for index in (0..5).cycle().take(20) {
+        append(&mut all[index].1);
+        assert!(pool.open_files() <= 2);
+    }
+    assert_eq!(syncs.count() == 0, closes_unsynced());
+    for (_, active) in &all {
+        active.flush().unwrap();
+    }
+}
+
+/// The kernel forgets a writeback error when it evicts the inode. Reads then find the old bytes.
+#[test]
+fn a_flush_notices_writes_that_were_lost_while_the_file_was_closed() {
+    let len = batch(0, 1, 0).len() as u64;
+    let zeros = |at: u64, count: u64| {
+        move |file: &File| file.write_all_at(&vec![0; count.try_into().unwrap()], at).unwrap()
+    };
+    let losses: [&dyn Fn(&File); 5] = [
+        &zeros(2 * len, 3 * len),
+        &zeros(3 * len, 20),
+        &zeros(5 * len - 9, 9),
+        &|file| file.set_len(4 * len).unwrap(),
+        &|file| file.set_len(5 * len - 1).unwrap(),
+    ];
+    for (index, lose) in losses.into_iter().enumerate() {
+        let (fixture, mut active) = evicted(Io::new());
+        lose(&File::options().write(true).open(fixture.path(LOG)).unwrap());
+        let flushed = active.flush();
+        assert_eq!(flushed.is_err(), closes_unsynced(), "loss {index}");
+        if let Err(error) = flushed {
+            assert!(!error.is_corruption(), "{error:?}");
+            assert!(matches!(active.flush(), Err(SegmentError::InDoubt { .. })));
+            assert!(matches!(active.append(&batch(5, 1, 0)), Err(SegmentError::InDoubt { .. })));
+        }
+    }
+}
+
+#[test]
+fn a_flush_reads_only_the_batches_that_were_closed_unsynced() {
+    let reads = Counter::of(|call| matches!(call, IoCall::Read { .. }));
+    let (fixture, mut active) = evicted(Io::with_hook(reads.clone()));
+    // Corruption in synced bytes is not a failed sync.
+    File::options().write(true).open(fixture.path(LOG)).unwrap().write_at(b"rot", 62).unwrap();
+    active.flush().unwrap();
+    assert_eq!(reads.take() > 0, closes_unsynced());
+    append(&mut active);
+    active.flush().unwrap();
+    assert_eq!(reads.take(), 0);
+}
+
+#[test]
+fn a_flush_that_cannot_reopen_or_read_the_file_still_checks_it_later() {
+    struct Short(fn(&IoCall<'_>) -> bool, AtomicBool);
+    impl IoHook for Short {
+        fn before(&self, call: &IoCall<'_>) -> IoVerdict {
+            if self.0(call) && self.1.load(Ordering::Relaxed) {
+                return IoVerdict::Fail(ErrorKind::OutOfMemory.into());
+            }
+            IoVerdict::Proceed
+        }
+    }
+    let calls: [fn(&IoCall<'_>) -> bool; 2] =
+        [|it| matches!(it, IoCall::Open { .. }), |it| matches!(it, IoCall::Read { .. })];
+    for (call, is_lost) in calls.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let short = Arc::new(Short(call, false.into()));
+        let (fixture, active) = evicted(Io::with_hook(short.clone()));
+        short.1.store(true, Ordering::Relaxed);
+        assert_eq!(active.segment().flush_log().is_err(), closes_unsynced());
+        short.1.store(false, Ordering::Relaxed);
+        if is_lost {
+            fixture.put(LOG, b"");
+        }
+        assert_eq!(active.segment().flush_log().is_err(), is_lost && closes_unsynced());
+    }
+}
+
+#[test]
+fn evicted_indexes_of_active_segments_get_the_same_entries() {
+    let files = |max_indexes| {
+        let pool = FilePool::with_bounds(100, max_indexes, Io::new());
+        let mut all = writers(&pool, 4);
+        for step in 0..600 {
+            let active = &mut all[step % 4].1;
+            append(active);
+            match step % 97 {
+                20 => drop(active.truncate_to(Offset::new(3), birth().now).unwrap()),
+                50 => active.flush().unwrap(),
+                _ => {}
+            }
+            if step % 7 == 0 {
+                let (segment, last) = (active.segment(), active.next_offset().get() - 1);
+                assert_eq!(base_at(segment, last), Some(last));
+                let time = Timestamp::new(last / 2 * 10);
+                let found = segment.find_by_timestamp(time, Offset::new(0), 1 << 20).unwrap();
+                assert_eq!(found.unwrap().offset.get(), last / 2 * 2);
+            }
+            assert!(pool.open_indexes() <= max_indexes);
+        }
+        let sealed = all.into_iter().map(|(_fixture, active)| {
+            let segment = active.seal().unwrap();
+            [FileKind::OffsetIndex, FileKind::TimeIndex]
+                .map(|it| fs::read(segment.path(it)).unwrap())
+        });
+        sealed.collect::<Vec<_>>()
+    };
+    assert_eq!(files(2), files(100));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn active_segments_keep_no_more_mappings_than_the_pool_allows() {
+    let mut all = writers(&FilePool::with_bounds(100, 6, Io::new()), 20);
+    for index in (0..20).cycle().take(60) {
+        append(&mut all[index].1);
+    }
+    let maps = fs::read_to_string("/proc/self/maps").unwrap();
+    let count = |it: &(Fixture, _)| maps.matches(it.0.dir.path().to_str().unwrap()).count();
+    assert!((1..=6).contains(&all.iter().map(count).sum::<usize>()));
+}
+
+#[test]
+fn a_pool_reports_each_limit_once_and_only_for_concurrent_writers() {
+    let pool = FilePool::with_bounds(3, 8, Io::new());
+    for _ in 0..10 {
+        append(&mut writers(&pool, 1)[0].1);
+    }
+    let mut all = writers(&pool, 7);
+    let mut reports = Vec::new();
+    for (_, active) in &mut all {
+        append(active);
+        reports.push(pool.take_shortfall());
+    }
+    assert!(matches!(
+        reports[..],
+        [
+            None,
+            None,
+            None,
+            Some(PoolShortfall::Files { writers: 4, max: 3, .. }),
+            Some(PoolShortfall::Indexes { writers: 5, max: 8, .. }),
+            None,
+            None
+        ]
+    ));
+    assert!(reports[3].unwrap().to_string().contains("ulimit -n"));
+    assert!(reports[4].unwrap().to_string().contains("vm.max_map_count"));
+}
