@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::Offset;
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState, files};
 
-pub use self::raised::RaisedStarts;
-use crate::durable::{read_file, replace_file};
+pub use self::raised::{RaisedOffsets, RaisedStarts};
+use crate::durable::{probe_replacement, read_file, replace_file};
 use crate::text::{MAX_TEXT_BYTES, is_space, read_entries, write_entries};
 use crate::{Damage, FileError};
 
@@ -94,6 +94,33 @@ impl CheckpointKind {
     pub fn path(self, data_dir: &Path) -> PathBuf {
         data_dir.join(self.file_name())
     }
+
+    /// Returns the path of the [`RaisedOffsets`] that can extend the checkpoint at `path`, or
+    /// `None` if that is not the name of a checkpoint.
+    #[must_use]
+    pub fn raised_path_of(path: &Path) -> Option<PathBuf> {
+        let kind = Self::ALL.into_iter().find(|it| path.ends_with(it.file_name()))?;
+        Some(path.with_file_name(kind.raised_file_name()))
+    }
+
+    const fn raised_file_name(self) -> &'static str {
+        match self {
+            Self::RecoveryPoint => files::RAISED_RECOVERY_POINTS,
+            Self::LogStart => files::RAISED_LOG_STARTS,
+            Self::HighWatermark => files::RAISED_HIGH_WATERMARKS,
+            Self::Cleaner => files::RAISED_CLEANER_OFFSETS,
+        }
+    }
+
+    /// Checks that the log directory can take this checkpoint, by syncing and deleting its
+    /// temporary file. The caller excludes other writers of the checkpoint.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`].
+    pub fn probe(self, io: &Io, data_dir: &Path) -> Result<(), FileError> {
+        probe_replacement(io, &self.path(data_dir))
+    }
 }
 
 /// The content of a checkpoint file: one offset per partition.
@@ -151,7 +178,7 @@ impl OffsetCheckpoint {
         Self::read_file(io, &kind.path(data_dir))
     }
 
-    /// Reads the checkpoint at `path`, with any [`RaisedStarts`]. A missing file has no entries.
+    /// Reads the checkpoint at `path`, with any [`RaisedOffsets`]. A missing file has no entries.
     ///
     /// # Errors
     ///

@@ -58,14 +58,31 @@ pub(crate) fn replace_unsynced(
     bytes: &[u8],
     sync: bool,
 ) -> Result<(), FileError> {
+    with_temporary(io, path, |temporary| {
+        write_file(io, temporary, bytes, sync)?;
+        rename(io, temporary, path)
+    })
+}
+
+/// Writes and syncs the temporary file of `path`, and deletes it again.
+pub(crate) fn probe_replacement(io: &Io, path: &Path) -> Result<(), FileError> {
+    with_temporary(io, path, |temporary| {
+        write_file(io, temporary, b"\n", true)?;
+        remove(io, temporary).map(drop)
+    })
+}
+
+fn with_temporary(
+    io: &Io,
+    path: &Path,
+    work: impl FnOnce(&Path) -> Result<(), FileError>,
+) -> Result<(), FileError> {
     let temporary = temporary_name(path);
     // A leftover may be a symlink or have the wrong owner or mode, so it is never reused.
     if temporary.symlink_metadata().is_ok_and(|leftover| !leftover.is_dir()) {
         remove(io, &temporary)?;
     }
-    let written = write_file(io, &temporary, bytes, sync);
-    let replaced = written.and_then(|()| rename(io, &temporary, path));
-    replaced.inspect_err(|error| remove_after_shortage(io, &temporary, error))
+    work(&temporary).inspect_err(|error| remove_after_shortage(io, &temporary, error))
 }
 
 /// Deletes the remains of a write that hit a shortage. A failing disk gets no further call.

@@ -43,7 +43,9 @@ pub use alluvium_segment::{
 };
 #[doc(no_inline)]
 pub use alluvium_sparse_index::{self as sparse_index, BatchInfo};
-pub use checkpoint::{CheckpointKind, OffsetCheckpoint, RaisedStarts, TopicPartition};
+pub use checkpoint::{
+    CheckpointKind, OffsetCheckpoint, RaisedOffsets, RaisedStarts, TopicPartition,
+};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};
 #[doc(hidden)]

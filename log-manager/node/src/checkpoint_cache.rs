@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use alluvium_recovery::{FileError, OffsetCheckpoint};
-use alluvium_segment::{Io, files};
+use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint};
+use alluvium_segment::Io;
 use parking_lot::Mutex;
 
 /// Enough for 256 log directories.
@@ -16,7 +16,7 @@ const MAX_FILES: usize = 1024;
 
 /// The device, inode, size and change time of a file.
 type Stamp = (u64, u64, u64, Duration);
-/// A stamp is paired with the size of the raised log start offsets, which only grows.
+/// A stamp is paired with the size of the raised offsets, which only grows.
 type Files = BTreeMap<PathBuf, ((Stamp, Option<u64>), Arc<OffsetCheckpoint>)>;
 
 static CACHE: OnceLock<Mutex<Files>> = OnceLock::new();
@@ -34,9 +34,8 @@ pub(crate) fn read(io: &Io, path: PathBuf) -> Result<Arc<OffsetCheckpoint>, File
     else {
         return OffsetCheckpoint::read_file(io, &path).map(Arc::new);
     };
-    let raised = || fs::metadata(path.with_file_name(files::RAISED_LOG_STARTS)).ok();
-    let stamp =
-        (stamp, path.ends_with(files::LOG_STARTS).then(raised).flatten().map(|it| it.len()));
+    let raised = CheckpointKind::raised_path_of(&path).and_then(|it| fs::metadata(it).ok());
+    let stamp = (stamp, raised.map(|it| it.len()));
     let mut files = cache.lock();
     if let Some((_, parsed)) = files.get(&path).filter(|it| it.0 == stamp) {
         return Ok(Arc::clone(parsed));
