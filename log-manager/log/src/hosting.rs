@@ -7,6 +7,7 @@
 //! | Hands a log to its callers | [`Log::set_host`], [`Log::unhosted`] |
 //! | Stores a config | [`Log::effective_config`], [`Log::prepare_config_change`] |
 //! | Writes checkpoints | [`Log::recovery_point`], [`Log::log_start_to_checkpoint`] |
+//! | Skips unchanged logs | [`Log::watch`] |
 //! | Runs timers | [`Log::run_periodic`], for each of [`PeriodicWork::ALL`] |
 //! | Keeps records for its readers | [`Log::set_compaction_guard`] |
 //! | Creates a future replica | [`Log::hold_for_move`] |
@@ -32,6 +33,7 @@
 //! [`Log::set_host`]: crate::Log::set_host
 //! [`Log::take_name`]: crate::Log::take_name
 //! [`Log::unhosted`]: crate::Log::unhosted
+//! [`Log::watch`]: crate::Log::watch
 //! [`LogOptions::managed`]: crate::LogOptions::managed
 //! [`LogOptions::offset_keeper`]: crate::LogOptions::offset_keeper
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use crate::sync::{AtomicU64, AtomicUsize, Condvar, Mutex};
+use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Condvar, Mutex};
 
 /// A counter that increases whenever a log changes.
 ///
@@ -16,13 +16,16 @@ use crate::sync::{AtomicU64, AtomicUsize, Condvar, Mutex};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogVersion(u64);
 
-/// Counts changes and wakes waiters. Without waiters, a change costs two atomic operations.
+/// Counts changes and wakes waiters. Without waiters, a change costs one atomic write.
 #[derive(Debug, Default)]
 pub(crate) struct Notifier {
     version: AtomicU64,
     waiter_count: AtomicUsize,
     wakers: Mutex<Wakers>,
     changed: Condvar,
+    /// The host's waker, which also learns of changes that no reader waits for.
+    watcher: OnceLock<Waker>,
+    is_watched: AtomicBool,
 }
 
 /// The wakers of pending futures, by ID.
@@ -44,6 +47,9 @@ impl Notifier {
     /// Increments the version and wakes all waiters.
     pub(crate) fn notify(&self) {
         self.version.fetch_add(1, Ordering::SeqCst);
+        if self.is_watched.load(Ordering::SeqCst) {
+            self.wake_watcher();
+        }
         // A waiter increments `waiter_count` before it reads the version, so either it sees the new
         // version or this load sees the waiter.
         if self.waiter_count.load(Ordering::SeqCst) == 0 {
@@ -56,6 +62,21 @@ impl Notifier {
         };
         for waker in wakers.into_values() {
             waker.wake();
+        }
+    }
+
+    /// Makes the next change wake the first `waker` that this method has created.
+    pub(crate) fn watch(&self, waker: impl FnOnce() -> Waker) {
+        self.watcher.get_or_init(waker);
+        self.is_watched.swap(true, Ordering::SeqCst);
+        // Either `notify` sees the flag, or this load makes its change visible to the caller.
+        self.version();
+    }
+
+    /// Reports a change to the watcher alone. The caller may hold any of the log's locks.
+    pub(crate) fn wake_watcher(&self) {
+        if self.is_watched.swap(false, Ordering::SeqCst) {
+            self.watcher.get().inspect(|it| it.wake_by_ref());
         }
     }
 

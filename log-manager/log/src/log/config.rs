@@ -177,6 +177,7 @@ impl Log {
         let (shared, before) = (&self.shared, self.config());
         let flushes_sooner = config.flush_ms() < before.flush_ms();
         shared.config.current.store(Arc::new(config));
+        shared.notifier.wake_watcher();
         if flushes_sooner {
             reschedule_flush(shared);
         }

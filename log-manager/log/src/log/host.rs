@@ -1,6 +1,7 @@
 //! Passes the calls that also concern a log's manager to that manager.
 
 use std::fmt;
+use std::task::Waker;
 
 use alluvium_node::LogConfig;
 use alluvium_record_format::Offset;
@@ -53,6 +54,15 @@ impl Log {
     /// Passes later config changes and truncations to `host`. A log keeps its first host.
     pub fn set_host(&self, host: Box<dyn LogHost>) {
         self.shared.host.get_or_init(|| host);
+    }
+
+    /// Wakes the host once, at the next change to the log's offsets, segments, recovery point,
+    /// config or tombstone hold. Call this before reading them, and again after each wake-up.
+    ///
+    /// The log keeps the first waker, and calls it under its own locks. The waker must not use the
+    /// log, or wait for a thread that does.
+    pub fn watch(&self, waker: impl FnOnce() -> Waker) {
+        self.shared.notifier.watch(waker);
     }
 
     /// Returns a handle whose calls bypass the [`LogHost`], for the host's own use.

@@ -170,7 +170,10 @@ impl Shared {
         // are recorded under the writer lock, which is held here. Those below the log start offset
         // no longer matter.
         if writer.has_indexed(self.log_start()..target) {
-            self.flusher.recovery_point.fetch_max(target.get(), Ordering::AcqRel);
+            let before = self.flusher.recovery_point.fetch_max(target.get(), Ordering::AcqRel);
+            if before < target.get() {
+                self.notifier.wake_watcher();
+            }
         }
     }
 

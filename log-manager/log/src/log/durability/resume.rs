@@ -223,6 +223,7 @@ impl Shared {
         let is_stored = self.store_point(&point, true)?;
         if is_stored {
             self.flusher.backlog.bytes.fetch_sub(counted, Ordering::SeqCst);
+            self.notifier.wake_watcher();
         }
         Ok(is_stored)
     }

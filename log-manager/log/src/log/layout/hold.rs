@@ -135,6 +135,7 @@ impl Shared {
             state.since_ms = self.clock.monotonic_ms();
             state.warned_at_ms = None;
             self.dir.set_tombstones_held_from(state.from());
+            self.notifier.wake_watcher();
         }
     }
 }

@@ -18,7 +18,7 @@ impl Log {
     /// it. The new offset is durable on return. If a shortage prevents storing it, that is retried
     /// in the background.
     ///
-    /// A managed log rewrites its directory's checkpoint for this. An [`unhosted`](Self::unhosted)
+    /// A managed log syncs its directory's checkpoint for this. An [`unhosted`](Self::unhosted)
     /// handle leaves that to the manager's next checkpoint, which suits a follower.
     ///
     /// Source: `UnifiedLog.maybeIncrementLogStartOffset` in Kafka.

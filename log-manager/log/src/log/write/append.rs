@@ -246,6 +246,9 @@ impl Log {
         crate::metrics::appended(bytes);
         shared.notifier.notify();
         shared.queue_resume_point();
+        if let Some(shortfall) = shared.dir.pool().take_shortfall() {
+            crate::trace::warn!("{shortfall}");
+        }
         if !flush_due {
             schedule_flush(shared);
         }

@@ -212,6 +212,7 @@ impl Writer {
     pub(crate) fn publish_segments(&mut self, shared: &Shared, list: SegmentList) {
         self.segments = Arc::new(list);
         shared.view.segments.store(Arc::clone(&self.segments));
+        shared.notifier.wake_watcher();
     }
 
     /// Replaces an empty active segment by a new one of the same base offset.
