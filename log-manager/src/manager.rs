@@ -24,6 +24,7 @@ mod stall;
 mod start;
 mod stop;
 mod stray;
+mod tally;
 mod tasks;
 mod topics;
 mod truncate;
@@ -137,6 +138,7 @@ struct Shared {
     /// Logs that are loaded on first use, under their own lock.
     deferred: DashMap<TopicPartition, Arc<Mutex<DeferredLog>>>,
     activity: Arc<activity::Activity>,
+    tally: tally::Tally,
     known_ends: OffsetCheckpoint,
     /// Never held across I/O.
     topics: RwLock<configs::Topics>,
@@ -327,6 +329,8 @@ impl Shared {
                 }
                 stays
             });
+            // After the removal, so that counting a log again does not find it.
+            self.offline.iter().for_each(|it| self.tally.mark(it.key()));
             // A future replica's current log is on another disk.
             self.futures.retain(|partition, hosted| {
                 let stays = stays(hosted);

@@ -20,13 +20,10 @@ struct Sets {
     /// Can include partitions that have left the manager.
     active: BTreeSet<TopicPartition>,
     idle: HashMap<TopicPartition, Idle>,
-    /// The segments and bytes of the idle logs.
-    totals: (usize, u64),
 }
 
 #[derive(Debug)]
 struct Idle {
-    size: (usize, u64),
     /// Keeps the log's waker registered.
     changed: Option<Changed>,
 }
@@ -43,9 +40,7 @@ impl Sets {
     /// Drop the result after the lock.
     fn remove(&mut self, partition: &TopicPartition) -> Option<Idle> {
         self.active.remove(partition);
-        let idle = self.idle.remove(partition)?;
-        self.totals = (self.totals.0 - idle.size.0, self.totals.1 - idle.size.1);
-        Some(idle)
+        self.idle.remove(partition)
     }
 }
 
@@ -57,20 +52,15 @@ impl Activity {
         drop(sets);
     }
 
-    pub(super) fn deactivate(&self, partition: &TopicPartition, size: (usize, u64)) {
+    pub(super) fn deactivate(&self, partition: &TopicPartition) {
         let mut sets = self.0.lock();
         let _idle = sets.remove(partition);
-        sets.idle.insert(partition.clone(), Idle { size, changed: None });
-        sets.totals = (sets.totals.0 + size.0, sets.totals.1 + size.1);
+        sets.idle.insert(partition.clone(), Idle { changed: None });
         drop(sets);
     }
 
     pub(super) fn forget(&self, partition: &TopicPartition) {
         let _idle = self.0.lock().remove(partition);
-    }
-
-    pub(super) fn idle_totals(&self) -> (usize, u64) {
-        self.0.lock().totals
     }
 
     fn active(&self) -> Vec<TopicPartition> {
@@ -101,7 +91,7 @@ impl LogManager {
         };
         let waker = Waker::from(Arc::new(Activator(Arc::downgrade(activity), partition.clone())));
         // First, so that every later use finds the log idle and activates it.
-        activity.deactivate(partition, (log.segment_count(), log.size_bytes()));
+        activity.deactivate(partition);
         log.dir().wake_on_open(waker.clone());
         let mut changed = log.changed(seen);
         if Pin::new(&mut changed).poll(&mut Context::from_waker(&waker)).is_pending()

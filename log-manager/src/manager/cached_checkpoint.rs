@@ -1,12 +1,13 @@
 //! One checkpoint file of a log directory, and its content in memory.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
-    CheckpointKind, FileAction, FileError, OffsetCheckpoint, RaisedStarts, TopicPartition,
+    CheckpointKind, FileAction, FileError, OffsetCheckpoint, RaisedOffsets, TopicPartition,
 };
-use alluvium_segment::{Io, files};
+use alluvium_segment::Io;
 use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
@@ -25,25 +26,29 @@ pub(super) struct CachedCheckpoint {
     published: Mutex<(OffsetCheckpoint, bool)>,
     /// The entries for which a call of [`Self::raise_together`] is waiting.
     raising: Mutex<OffsetCheckpoint>,
+    /// Whether a log has changed, arrived or left since the offsets were last collected.
+    is_outdated: AtomicBool,
 }
 
 /// The content last read or written.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Written {
     offsets: OffsetCheckpoint,
     /// The file was unreadable or may differ from `offsets`. It must be rewritten, because a later
     /// startup may read stale entries.
     is_in_doubt: bool,
-    raised: RaisedStarts,
+    raised: RaisedOffsets,
 }
 
 impl CachedCheckpoint {
     pub(super) fn new(kind: CheckpointKind) -> Self {
         Self {
             kind,
-            written: Mutex::new(Some(Written::default())),
+            written: Mutex::new(Some(Written::new(kind))),
             published: Mutex::default(),
             raising: Mutex::default(),
+            // The cleaner stores each of its offsets at once.
+            is_outdated: AtomicBool::new(kind != CheckpointKind::Cleaner),
         }
     }
 
@@ -51,7 +56,7 @@ impl CachedCheckpoint {
     pub(super) fn read(&self, io: &Io, dir: &Path) -> Result<OffsetCheckpoint, FileError> {
         let read = OffsetCheckpoint::read(io, self.kind, dir);
         let offsets = read.as_ref().map_or_else(|_| OffsetCheckpoint::new(), Clone::clone);
-        let written = Written { offsets, is_in_doubt: read.is_err(), ..Written::default() };
+        let written = Written { offsets, is_in_doubt: read.is_err(), ..Written::new(self.kind) };
         self.publish(self.written.lock().insert(written));
         read
     }
@@ -68,24 +73,48 @@ impl CachedCheckpoint {
         let Some(written) = &mut *kept else { return Ok(false) };
         // Keep the directory locked during the write.
         let _lock = dir.lock();
+        // Cleared first, so that a concurrent change sets it again.
+        self.is_outdated.store(false, Ordering::SeqCst);
         let offsets = collect(&written.offsets);
         if !dir.is_live() {
             // Its logs are being removed from the maps, so `offsets` may be incomplete.
             return Ok(false);
         }
-        let has_raised = || {
-            self.kind == CheckpointKind::LogStart
-                && dir.path().join(files::RAISED_LOG_STARTS).exists()
-        };
-        let is_current = dir.defers_checkpoints()
-            && !written.is_in_doubt
-            && offsets == written.offsets
-            && self.kind.path(dir.path()).exists()
-            && !has_raised();
-        if !is_current {
-            self.store(written, io, dir.path(), offsets)?;
+        let may_skip = dir.defers_checkpoints() || self.kind == CheckpointKind::Cleaner;
+        if !(may_skip && offsets == written.offsets && self.is_complete(written, dir.path())) {
+            self.store(written, io, dir.path(), offsets).inspect_err(|_| self.mark_outdated())?;
         }
         Ok(true)
+    }
+
+    /// Makes the next periodic task collect the offsets.
+    pub(super) fn mark_outdated(&self) {
+        self.is_outdated.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether [`write`](Self::write) would change nothing.
+    pub(super) fn is_current(&self, dir: &Path) -> bool {
+        let kept = self.written.lock();
+        !self.is_outdated.load(Ordering::SeqCst)
+            && kept.as_ref().is_some_and(|written| self.is_complete(written, dir))
+    }
+
+    /// Returns whether Kafka would read the cached offsets from the file.
+    fn is_complete(&self, written: &Written, dir: &Path) -> bool {
+        // A directory that was never compacted has no cleaner checkpoint.
+        let needs_no_file = self.kind == CheckpointKind::Cleaner && written.offsets.is_empty();
+        !written.is_in_doubt
+            && (needs_no_file || self.kind.path(dir).exists())
+            && !written.raised.has_appended(dir)
+    }
+
+    /// Checks the disk in place of a write. Returns `false` like [`write`](Self::write).
+    pub(super) fn probe(&self, io: &Io, dir: &DataDir) -> Result<bool, FileError> {
+        let (kept, _lock) = (self.written.lock(), dir.lock());
+        if kept.is_none() || !dir.is_live() {
+            return Ok(false);
+        }
+        self.kind.probe(io, dir.path()).map(|()| true)
     }
 
     /// Returns a partition's checkpointed offset, or `None` after shutdown.
@@ -115,8 +144,8 @@ impl CachedCheckpoint {
         self.offset(partition) == Some(offset)
     }
 
-    /// Sets a partition's offset and prunes entries that fail `is_there`. Does nothing if the
-    /// offset is unchanged.
+    /// Sets a partition's offset, if it has changed. A rewrite prunes the entries that fail
+    /// `is_there`.
     pub(super) fn note(
         &self,
         io: &Io,
@@ -130,13 +159,16 @@ impl CachedCheckpoint {
             return Ok(());
         }
         let _lock = dir.lock();
+        if !dir.is_live() {
+            return Err(self.closed(dir.path()));
+        }
+        if self.append(written, io, dir, &[(partition, offset)])? {
+            return Ok(());
+        }
         let others = written.offsets.iter().filter(|(name, _)| is_there(name));
         let mut offsets: OffsetCheckpoint =
             others.map(|(name, offset)| (name.clone(), offset)).collect();
         offsets.insert(partition.clone(), offset);
-        if !dir.is_live() {
-            return Err(self.closed(dir.path()));
-        }
         self.store(written, io, dir.path(), offsets)
     }
 
@@ -157,6 +189,23 @@ impl CachedCheckpoint {
         self.store(written, io, dir, offsets)
     }
 
+    /// Like [`change`](Self::change), but raises an entry of a large checkpoint without a rewrite.
+    pub(super) fn set(
+        &self,
+        io: &Io,
+        dir: &DataDir,
+        partition: &TopicPartition,
+        wanted: impl Fn(Option<Offset>) -> Option<Offset>,
+    ) -> Result<(), FileError> {
+        if let Some(written) = self.written.lock().as_mut()
+            && let Some(offset) = wanted(written.offsets.offset(partition))
+            && self.append(written, io, dir, &[(partition, offset)])?
+        {
+            return Ok(());
+        }
+        self.change(io, dir.path(), partition, wanted)
+    }
+
     /// Raises a partition's log start offset to the one that `wanted` returns under the lock.
     ///
     /// A higher entry is more recent, because a truncation lowers the entry first.
@@ -167,21 +216,36 @@ impl CachedCheckpoint {
         partition: &TopicPartition,
         wanted: impl Fn() -> Option<Offset>,
     ) -> Result<(), FileError> {
-        if let Some(written) = self.written.lock().as_mut()
-            && dir.defers_checkpoints()
-            && !written.is_in_doubt
-            && let stored = written.offsets.offset(partition)
-            && let Some(offset) = wanted().filter(|it| Some(*it) > stored)
+        self.set(io, dir, partition, |stored| stored.max(wanted()))
+    }
+
+    /// Durably stores entries without a rewrite, if they all rise and the checkpoint is large.
+    /// Returns whether it did.
+    fn append(
+        &self,
+        written: &mut Written,
+        io: &Io,
+        dir: &DataDir,
+        entries: &[(&TopicPartition, Offset)],
+    ) -> Result<bool, FileError> {
+        let Written { offsets, is_in_doubt, raised } = written;
+        if *is_in_doubt
+            || !dir.avoids_rewrites_of(offsets.len())
+            || entries.iter().any(|(partition, offset)| offsets.offset(partition) >= Some(*offset))
         {
-            let raised =
-                written.raised.raise(io, dir.path(), &written.offsets, (partition, offset));
-            written.is_in_doubt = !matches!(raised, Ok(true));
-            if raised? {
-                written.offsets.insert(partition.clone(), offset);
-                return Ok(());
-            }
+            return Ok(false);
         }
-        self.change(io, dir.path(), partition, |stored| stored.max(wanted()))
+        let appended = raised.raise(io, dir.path(), offsets, entries.iter().copied());
+        *is_in_doubt = !matches!(appended, Ok(true));
+        let mut published = (self.kind == CheckpointKind::Cleaner).then(|| self.published.lock());
+        if let Some(published) = &mut published {
+            published.1 = *is_in_doubt;
+        }
+        for &(partition, offset) in entries.iter().filter(|_| !*is_in_doubt) {
+            offsets.insert(partition.clone(), offset);
+            published.as_mut().map(|it| it.0.insert(partition.clone(), offset));
+        }
+        appended
     }
 
     /// Raises a partition's entry to `offset`, if `is_needed` accepts the current one or 0. That
@@ -189,7 +253,7 @@ impl CachedCheckpoint {
     pub(super) fn raise_together(
         &self,
         io: &Io,
-        dir: &Path,
+        dir: &DataDir,
         (partition, offset): (&TopicPartition, Offset),
         is_needed: impl FnOnce(Offset) -> bool,
     ) -> Result<(), FileError> {
@@ -199,17 +263,20 @@ impl CachedCheckpoint {
         let raised = raising.clone();
         raising.remove(partition);
         drop(raising);
-        let Some(written) = &mut *kept else { return Err(self.closed(dir)) };
+        let Some(written) = &mut *kept else { return Err(self.closed(dir.path())) };
         if !is_needed(written.offsets.offset(partition).unwrap_or_default()) {
             return Ok(());
         }
-        let mut changed = written.offsets.clone();
-        for (partition, offset) in raised.iter() {
-            if changed.offset(partition) < Some(offset) {
-                changed.insert(partition.clone(), offset);
-            }
+        let rises = |it: &(&TopicPartition, Offset)| written.offsets.offset(it.0) < Some(it.1);
+        let entries: Vec<_> = raised.iter().filter(rises).collect();
+        if self.append(written, io, dir, &entries)? {
+            return Ok(());
         }
-        self.store(written, io, dir, changed)
+        let mut changed = written.offsets.clone();
+        for (partition, offset) in entries {
+            changed.insert(partition.clone(), offset);
+        }
+        self.store(written, io, dir.path(), changed)
     }
 
     /// Waits for a write in progress, and rejects later ones.
@@ -274,7 +341,7 @@ impl CachedCheckpoint {
         dir: &Path,
         offsets: OffsetCheckpoint,
     ) -> Result<(), FileError> {
-        let result = written.write(io, self.kind, dir, offsets);
+        let result = written.write(io, dir, offsets);
         self.publish(written);
         result
     }
@@ -291,20 +358,13 @@ impl CachedCheckpoint {
 }
 
 impl Written {
-    fn write(
-        &mut self,
-        io: &Io,
-        kind: CheckpointKind,
-        dir: &Path,
-        offsets: OffsetCheckpoint,
-    ) -> Result<(), FileError> {
-        let is_start = kind == CheckpointKind::LogStart;
-        let written = if is_start {
-            self.raised.write(io, dir, &offsets)
-        } else {
-            offsets.write(io, kind, dir)
-        };
-        written.inspect_err(|error| {
+    const fn new(kind: CheckpointKind) -> Self {
+        let raised = RaisedOffsets::new(kind);
+        Self { offsets: OffsetCheckpoint::new(), is_in_doubt: false, raised }
+    }
+
+    fn write(&mut self, io: &Io, dir: &Path, offsets: OffsetCheckpoint) -> Result<(), FileError> {
+        self.raised.write(io, dir, &offsets).inspect_err(|error| {
             // Of a single write, only a failed fsync of the directory leaves the new content in
             // place.
             self.is_in_doubt |= error.path() == dir || self.raised.is_used();

@@ -1,11 +1,10 @@
 //! Writes the offset checkpoints of each log directory.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use alluvium_log::{Log, LogError, TaskKind};
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
+use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
 use dashmap::DashMap;
 
 use super::data_dir::DataDir;
@@ -37,14 +36,15 @@ impl LogManager {
     }
 
     /// Sets whether a change to one log leaves the checkpoint files to the periodic task, so that
-    /// its cost does not grow with the number of logs. Defaults to `false`.
+    /// its cost does not grow with the number of logs. By default, it does in a log directory
+    /// with more than 16 logs.
     ///
-    /// Log start offsets are then added to the [`RaisedStarts`](alluvium_recovery::RaisedStarts),
-    /// which Kafka does not read after a crash.
+    /// Offsets are then added to the [`RaisedOffsets`](alluvium_recovery::RaisedOffsets), which
+    /// Kafka does not read after a crash.
     #[doc(hidden)]
     pub fn defer_checkpoints(&self, defer: bool) {
         for dir in &self.shared.dirs {
-            dir.defers_checkpoints.store(defer, Ordering::Release);
+            dir.set_defers_checkpoints(defer);
         }
     }
 
@@ -88,10 +88,30 @@ impl Shared {
     /// Writes all checkpoints of one directory.
     pub(super) fn write_checkpoints(&self, dir: &Arc<DataDir>) -> Result<(), ManagerError> {
         // Try each, so that all failures are retried. An offline directory is not written.
+        let cleaned = self.settle_cleaned(dir);
         [CheckpointKind::RecoveryPoint, CheckpointKind::LogStart, CheckpointKind::HighWatermark]
             .map(|kind| self.write_checkpoint(dir, kind))
             .into_iter()
+            .chain([cleaned])
             .collect()
+    }
+
+    /// Writes one checkpoint for its periodic task. Visits no log if there are many, and none has
+    /// changed.
+    pub(super) fn refresh_checkpoint(
+        &self,
+        dir: &Arc<DataDir>,
+        kind: CheckpointKind,
+    ) -> Result<(), ManagerError> {
+        let Some(kept) = dir.checkpoint(kind) else { return Ok(()) };
+        self.count_changed_logs();
+        // Nothing watches a future replica.
+        if !(dir.defers_checkpoints() && self.futures.is_empty() && kept.is_current(dir.path())) {
+            return self.write_checkpoint(dir, kind);
+        }
+        // A broker must notice the failure of an idle disk. A store has no other to turn to.
+        let is_store = dir.journal.get().is_some();
+        self.run_checkpoint(dir, kind, || Ok(is_store || kept.probe(self.pool.io(), dir)?))
     }
 
     /// Writes one checkpoint. A failure takes the directory offline, or schedules a retry.
@@ -101,9 +121,19 @@ impl Shared {
         kind: CheckpointKind,
     ) -> Result<(), ManagerError> {
         let Some(kept) = dir.checkpoint(kind) else { return Ok(()) };
+        let collect = |stored: &_| self.offsets_of(dir, kind, stored);
+        self.run_checkpoint(dir, kind, || kept.write(self.pool.io(), dir, collect))
+    }
+
+    fn run_checkpoint(
+        &self,
+        dir: &Arc<DataDir>,
+        kind: CheckpointKind,
+        write: impl FnOnce() -> Result<bool, FileError>,
+    ) -> Result<(), ManagerError> {
         let _pending = dir.disk.track();
         let subject = kind.path(dir.path()).display().to_string();
-        match kept.write(self.pool.io(), dir, |stored| self.offsets_of(dir, kind, stored)) {
+        match write() {
             Ok(true) => {
                 self.tasks.succeeded(TaskKind::Checkpoint, &subject, 0);
                 Ok(())

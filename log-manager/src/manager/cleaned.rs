@@ -27,8 +27,8 @@ impl LogManager {
         self.shared.hosted(partition).map(|hosted| hosted.dir.cleaned.published_offset(partition))
     }
 
-    /// Durably records a log's first dirty offset, and prunes entries of logs that left the
-    /// directory.
+    /// Durably records a log's first dirty offset. If that rewrites the checkpoint, it also prunes
+    /// the entries of logs that left the directory.
     ///
     /// Call this only while the [`CleaningGate`](crate::CleaningGate) allows cleaning the log. The
     /// manager adjusts the entry itself on truncation, move and deletion. An unchanged offset
@@ -113,6 +113,28 @@ impl Shared {
         if dir.cleaned.offset(partition).is_some_and(|stored| stored > log.log_end_offset()) {
             self.forget_cleaned_in(partition, dir);
         }
+    }
+
+    /// Rewrites the checkpoint if it lists deleted logs, or lacks raised offsets.
+    pub(super) fn settle_cleaned(&self, dir: &Arc<DataDir>) -> Result<(), ManagerError> {
+        if dir.cleaned.is_current(dir.path()) {
+            return Ok(());
+        }
+        let written = dir.cleaned.write(self.pool.io(), dir, |stored| {
+            let present = stored.iter().filter(|(name, _)| self.is_in_dir(name, dir));
+            present.map(|(name, offset)| (name.clone(), offset)).collect()
+        });
+        self.written(dir, written.map(drop))
+    }
+
+    /// Removes a deleted log's entries. The one in `home` waits for [`Self::settle_cleaned`], which
+    /// removes those of many logs at once.
+    pub(super) fn retire_cleaned(&self, partition: &TopicPartition, home: &Arc<DataDir>) {
+        if home.cleaned.may_list(partition) {
+            home.cleaned.mark_outdated();
+        }
+        let others = self.dirs.iter().filter(|dir| !Arc::ptr_eq(dir, home));
+        others.for_each(|dir| self.forget_cleaned_in(partition, dir));
     }
 
     /// Removes a partition's entry everywhere. A directory that cannot be written goes offline.

@@ -21,6 +21,10 @@ use super::cached_checkpoint::CachedCheckpoint;
 use super::options::StartJournal;
 use super::stall::Stall;
 
+/// Up to this many entries, rewriting a checkpoint costs little more than appending to it, and
+/// Kafka can read the result after a crash.
+const FEW_LOGS: usize = 16;
+
 /// One log directory.
 #[derive(Debug)]
 pub(super) struct DataDir {
@@ -45,7 +49,8 @@ pub(super) struct DataDir {
     shared_sync: Mutex<Option<SharedSync>>,
     /// The number of logs, including future replicas.
     pub(super) log_count: AtomicUsize,
-    pub(super) defers_checkpoints: AtomicBool,
+    /// Set by a caller that decides this itself, instead of leaving it to [`FEW_LOGS`].
+    defers_checkpoints: Mutex<Option<bool>>,
     pub(super) has_unstored_configs: AtomicBool,
     retired: AtomicBool,
     /// Serializes the calls to [`removal`], and the writes of the stored defaults.
@@ -81,7 +86,7 @@ impl DataDir {
             journal: OnceLock::new(),
             shared_sync: Mutex::default(),
             log_count: AtomicUsize::new(0),
-            defers_checkpoints: AtomicBool::new(false),
+            defers_checkpoints: Mutex::default(),
             has_unstored_configs: AtomicBool::new(false),
             retired: AtomicBool::new(false),
             shared_files: Mutex::default(),
@@ -293,7 +298,23 @@ impl DataDir {
 
     /// Returns whether a change to one log must not rewrite the checkpoint entries of the others.
     pub(super) fn defers_checkpoints(&self) -> bool {
-        self.defers_checkpoints.load(Ordering::Acquire)
+        self.avoids_rewrites_of(self.log_count())
+    }
+
+    /// Returns the same for a checkpoint with this many entries.
+    pub(super) fn avoids_rewrites_of(&self, entries: usize) -> bool {
+        self.defers_checkpoints.lock().unwrap_or(entries > FEW_LOGS)
+    }
+
+    pub(super) fn set_defers_checkpoints(&self, defers: bool) {
+        *self.defers_checkpoints.lock() = Some(defers);
+    }
+
+    /// Makes the next periodic tasks collect the logs' offsets.
+    pub(super) fn mark_offsets_changed(&self) {
+        for kept in [&self.recovery_points, &self.log_starts, &self.high_watermarks] {
+            kept.mark_outdated();
+        }
     }
 
     pub(super) fn log_count(&self) -> usize {
@@ -337,11 +358,11 @@ impl OffsetKeeper for ManagedKeeper {
         let path = dir.path().join(partition.to_string());
         let copies = dir.copies.get().copied().unwrap_or_default();
         let is_needed = |listed| StoredOffsets::forces_scan(&path, copies, listed);
-        dir.recovery_points.raise_together(&self.io, dir.path(), (partition, offset), is_needed)
+        dir.recovery_points.raise_together(&self.io, dir, (partition, offset), is_needed)
     }
 
     fn save_high_watermark(&self, offset: Offset) -> Result<(), FileError> {
-        self.change(&self.dir.high_watermarks, |_| Some(offset))
+        self.dir.high_watermarks.set(&self.io, &self.dir, &self.partition, |_| Some(offset))
     }
 
     fn lower_log_start(&self, offset: Offset) -> Result<(), FileError> {

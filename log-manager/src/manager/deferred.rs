@@ -81,7 +81,8 @@ impl Shared {
             && self.topics.read().named(partition.topic()).is_none();
         let Some(log) = is_plain.then(|| defer(partition, path)).flatten() else { return false };
         self.count_log(partition, dir);
-        self.activity.deactivate(partition, (log.segment_count, log.size_bytes));
+        self.activity.deactivate(partition);
+        self.tally.count_deferred(partition, dir, &log);
         self.deferred.insert(partition.clone(), Arc::new(Mutex::new(log)));
         true
     }

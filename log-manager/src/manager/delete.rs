@@ -32,11 +32,19 @@ pub(super) struct Deletion {
     offer: Option<Offer>,
 }
 
+/// What happens to the directory of a log that leaves the manager.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Removal {
+    Delete,
+    SetAside,
+}
+
 impl LogManager {
     /// Closes a log and renames its directory to `-delete`.
     ///
     /// The files are removed after `log.segment.delete.delay.ms`, or when a write finds the disk
     /// full. Reads in progress continue.
+    /// Among more than 16 logs, the checkpoints list the log until their next periodic write.
     /// If the file system cannot rename the directory, as on overlayfs, they are removed at once.
     ///
     /// A topic's config is deleted with its last partition, except for the keys that
@@ -61,7 +69,7 @@ impl LogManager {
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Result<(), ManagerError> {
-        self.remove_all(partitions, Shared::unregister)
+        self.remove_all(partitions, Removal::Delete)
     }
 
     /// Removes the files of the deleted logs whose delay has passed, as each tick does.
@@ -75,22 +83,22 @@ impl LogManager {
         self.shared.delete_due(&self.shared.dirs)
     }
 
-    /// Runs `remove` on each log, then rewrites the checkpoints of the returned directories.
+    /// Removes each log, then rewrites the checkpoints of their directories.
     pub(super) fn remove_all<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
-        remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
+        removal: Removal,
     ) -> Result<(), ManagerError> {
         let partitions: Vec<_> = partitions.into_iter().collect();
         let scope = Scope::Partitions(partitions.iter().copied().cloned().collect());
-        self.remove_locked(&self.shared.changing.lock(scope), &partitions, remove)
+        self.remove_locked(&self.shared.changing.lock(scope), &partitions, removal)
     }
 
     pub(super) fn remove_locked(
         &self,
         _changing: &ScopeGuard<'_>,
         partitions: &[&TopicPartition],
-        remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
+        removal: Removal,
     ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         shared.check_running()?;
@@ -101,11 +109,21 @@ impl LogManager {
         let opened = opened.collect::<Result<Vec<_>, _>>()?;
         let (mut result, mut changed) = (Ok(()), Vec::new());
         for partition in partitions {
-            result = result.and(remove(shared, partition).map(|dir| changed.push(dir)));
+            let removed = match removal {
+                Removal::Delete => shared.unregister(partition),
+                Removal::SetAside => shared.unregister_stray(partition).map(|it| it.1),
+            };
+            result = result.and(removed.map(|dir| changed.push(dir)));
         }
+        // Only a `-delete` directory explains a checkpoint entry without a log.
+        let may_defer = removal == Removal::Delete && partitions.len() == 1;
         for (dir, opened) in dirs.into_iter().zip(opened) {
             if changed.iter().any(|it| Arc::ptr_eq(it, dir)) {
-                result = result.and(shared.commit_removal(dir, opened.as_ref()));
+                result = result.and(if may_defer && dir.defers_checkpoints() {
+                    shared.sync_removal(dir, opened.as_ref())
+                } else {
+                    shared.commit_removal(dir, opened.as_ref())
+                });
             }
         }
         result
@@ -132,10 +150,7 @@ pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError>
 
 impl Shared {
     /// Retires and forgets a log. Returns its directory, whose checkpoints the caller rewrites.
-    pub(super) fn unregister(
-        &self,
-        partition: &TopicPartition,
-    ) -> Result<Arc<DataDir>, ManagerError> {
+    fn unregister(&self, partition: &TopicPartition) -> Result<Arc<DataDir>, ManagerError> {
         let hosted = self.hosted(partition)?;
         let pause = CleanerPause::new(&self.gate, partition);
         self.drop_future_first(partition)?;
@@ -146,9 +161,10 @@ impl Shared {
         drop(no_config_change);
         self.forget_config(partition);
         self.activity.forget(partition);
-        if !hosted.dir.defers_checkpoints() {
-            self.forget_cleaned(partition);
-        }
+        self.tally.mark(partition);
+        // A checkpoint can list a log that was never counted.
+        hosted.dir.mark_offsets_changed();
+        self.retire_cleaned(partition, &hosted.dir);
         pause.checkpoint_moved(None);
         Ok(hosted.dir)
     }
@@ -160,11 +176,14 @@ impl Shared {
         dir: &Arc<DataDir>,
         opened: Option<&File>,
     ) -> Result<(), ManagerError> {
-        match (!dir.defers_checkpoints()).then(|| self.write_checkpoints(dir)) {
-            Some(Err(error)) if dir.health().tolerates(&error) => {}
-            Some(written) => return written,
-            None => {}
+        match self.write_checkpoints(dir) {
+            Err(error) if !dir.health().tolerates(&error) => Err(error),
+            // A checkpoint that is already current is not written, and so syncs no rename.
+            _ => self.sync_removal(dir, opened),
         }
+    }
+
+    fn sync_removal(&self, dir: &DataDir, opened: Option<&File>) -> Result<(), ManagerError> {
         let synced = self.pool.io().sync_dir_with(dir.path(), opened);
         synced.map_err(|e| dir.file_failed(FileError::io(dir.path(), FileAction::Sync, e)))
     }

@@ -343,6 +343,7 @@ impl Shared {
         // After the insertion, because startup loads both logs of a move concurrently.
         self.hold_if_moving(partition);
         self.activity.activate(partition);
+        self.tally.mark(partition);
         self.forget_checkpointed(partition, dir);
         match other {
             None => Ok(()),

@@ -113,6 +113,7 @@ impl LogManager {
         let hosted = Hosted { _cleaner_pause: None, ..future.clone() };
         shared.logs.insert(partition.clone(), hosted);
         shared.futures.remove(partition);
+        shared.tally.mark(partition);
         // The old disk may have failed meanwhile.
         shared.offline.remove_if(partition, |_, dir| !Arc::ptr_eq(dir, &future.dir));
         // Without the old log, its cleaner checkpoint does not apply.

@@ -181,6 +181,7 @@ impl ManagerOptions {
                 unloaded: DashMap::new(),
                 deferred: DashMap::new(),
                 activity: Arc::default(),
+                tally: super::tally::Tally::default(),
                 known_ends: self.known_ends,
                 topics: RwLock::new(Topics::declared(self.topics)),
                 node,

@@ -9,6 +9,7 @@ use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition};
 use alluvium_segment::PartitionDirName;
 
 use super::data_dir::DataDir;
+use super::delete::Removal;
 use super::scope::Scope;
 use super::{LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
@@ -42,14 +43,14 @@ impl LogManager {
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Result<(), ManagerError> {
-        self.remove_all(partitions, |shared, partition| Ok(shared.unregister_stray(partition)?.1))
+        self.remove_all(partitions, Removal::SetAside)
     }
 }
 
 impl Shared {
     /// Sets a log aside and forgets it. Returns its new name and its log directory, whose
     /// checkpoints the caller rewrites.
-    fn unregister_stray(
+    pub(super) fn unregister_stray(
         &self,
         partition: &TopicPartition,
     ) -> Result<(String, Arc<DataDir>), ManagerError> {
@@ -62,7 +63,9 @@ impl Shared {
         hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
         self.logs.remove(partition);
         self.forget_config(partition);
-        self.forget_cleaned(partition);
+        self.activity.forget(partition);
+        self.tally.mark(partition);
+        self.retire_cleaned(partition, &hosted.dir);
         pause.checkpoint_moved(None);
         Ok((name, hosted.dir))
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use alluvium_log::hosting::{PeriodicWork, backoff_ms};
 use alluvium_log::{Background, Task};
@@ -11,6 +10,7 @@ use alluvium_recovery::CheckpointKind;
 use parking_lot::{MutexGuard, ReentrantMutex};
 
 use super::data_dir::DataDir;
+use super::tally::Totals;
 use super::{LogManager, Shared};
 
 /// The timers of one log directory's periodic tasks.
@@ -216,9 +216,11 @@ impl Shared {
                 // An idle store then needs no replay.
                 let journal = dir.journal.get().filter(|_| kind == CheckpointKind::RecoveryPoint);
                 let is_released = journal.is_none_or(|journal| journal.checkpoint().is_ok());
-                let written =
-                    self.write_checkpoint(dir, kind).and_then(|()| self.remove_emptied(dir));
-                written.is_ok() && is_released
+                let mut written = self.refresh_checkpoint(dir, kind);
+                if kind == CheckpointKind::RecoveryPoint {
+                    written = written.and_then(|()| self.settle_cleaned(dir));
+                }
+                written.and_then(|()| self.remove_emptied(dir)).is_ok() && is_released
             }
         }
     }
@@ -261,21 +263,13 @@ impl Shared {
         for dir in &self.dirs {
             crate::metrics::pending(dir.path(), dir.disk.oldest_pending().unwrap_or_default());
         }
-        let (mut segments, mut size_bytes) = self.activity.idle_totals();
-        let mut recovery_bytes = 0;
-        let mut longest_hold_ms = 0;
-        for entry in self.active_logs() {
-            recovery_bytes += entry.log.recovery_bytes();
-            let hold_ms = entry.log.tombstone_hold().map_or(0, |hold| hold.age_ms);
-            longest_hold_ms = longest_hold_ms.max(hold_ms);
-            segments += entry.log.segment_count();
-            size_bytes += entry.log.size_bytes();
-        }
+        let Totals { usage, longest_hold } = self.totals();
         let offline = self.dirs.iter().filter(|dir| !dir.is_live()).count();
-        crate::metrics::to_recover(recovery_bytes);
-        crate::metrics::held(Duration::from_millis(longest_hold_ms));
+        crate::metrics::to_recover(usage.recovery_bytes);
+        crate::metrics::held(longest_hold);
         crate::metrics::read_from_disk();
-        crate::metrics::state(self.logs.len() + self.deferred.len(), segments, size_bytes);
+        let logs = self.logs.len() + self.deferred.len();
+        crate::metrics::state(logs, usage.segments, usage.size_bytes);
         crate::metrics::offline(offline, self.offline.len() + self.unloaded_count());
     }
 }

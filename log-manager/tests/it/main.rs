@@ -19,6 +19,7 @@ mod log_deletion;
 mod log_metrics;
 mod log_moves;
 mod manager;
+mod many_logs;
 mod named_keys;
 mod not_loaded;
 mod one_bad_disk;
