@@ -229,8 +229,8 @@ impl Topics {
         let topic = self.known.write().remove(name).ok_or(TopicError::Unknown)?;
         self.disown(&mut counts, &topic, Some(0))
             .inspect_err(|_| self.known.write().insert(Arc::clone(&topic)))?;
-        let mut present = topic.partitions().filter(|(_, log)| log.is_some());
-        present.try_for_each(|(index, _)| self.delete_log(&topic, index))?;
+        let present = topic.partitions().filter(|(_, log)| log.is_some());
+        self.delete_logs(&topic, present.map(|it| it.0))?;
         // The missing partitions are set aside if their disk returns.
         if topic.logs.iter().all(Option::is_some) {
             self.disown(&mut counts, &topic, None)?;
@@ -314,7 +314,7 @@ impl Topics {
             // An adopted directory can have records. It stays disowned, and startup sets it aside.
             let remove = |(index, log): (i32, Option<&Log>)| {
                 log.is_none_or(|it| {
-                    it.log_end_offset().get() == 0 && self.delete_log(&topic, index).is_ok()
+                    it.log_end_offset().get() == 0 && self.delete_logs(&topic, [index]).is_ok()
                 })
             };
             // An offline disk can hold the partition that failed.
@@ -328,16 +328,30 @@ impl Topics {
         Ok(topic)
     }
 
-    fn delete_log(&self, topic: &Topic, partition: i32) -> Result<(), TopicError> {
-        let (key, tiering) = ((topic.id, partition), self.tiering.as_ref());
-        let remote = tiering.map_or(Ok(None), |it| it.prepare_deletion(key))?;
-        self.manager
-            .delete(&TopicPartition::new(&*topic.name, partition))
-            .map_err(|source| TopicError::Manager { source })?;
-        if let Some((tiering, remote)) = tiering.zip(remote) {
-            tiering.commit_deletion(key, remote);
+    /// Deletes the logs in one call, which rewrites each checkpoint once.
+    fn delete_logs(
+        &self,
+        topic: &Topic,
+        indexes: impl IntoIterator<Item = i32>,
+    ) -> Result<(), TopicError> {
+        let (mut partitions, mut remote) = (Vec::new(), Vec::new());
+        let prepared = indexes.into_iter().try_for_each(|index| {
+            if let Some(tiering) = &self.tiering {
+                let deletion = tiering.prepare_deletion((topic.id, index))?;
+                remote.extend(deletion.map(|it| (tiering, index, it)));
+            }
+            partitions.push(TopicPartition::new(&*topic.name, index));
+            Ok(())
+        });
+        // Also after a failure, because a prepared log has lost its catalog.
+        let deleted = self.manager.delete_all(&partitions);
+        for (tiering, index, deletion) in remote {
+            let log = self.manager.log(&TopicPartition::new(&*topic.name, index));
+            if deleted.is_ok() || matches!(log, Err(ManagerError::Unknown { .. })) {
+                tiering.commit_deletion((topic.id, index), deletion);
+            }
         }
-        Ok(())
+        deleted.map_err(|source| TopicError::Manager { source }).and(prepared)
     }
 
     fn create_logs(&self, id: Uuid, partitions: &[TopicPartition]) -> Result<Vec<Log>, TopicError> {
