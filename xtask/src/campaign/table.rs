@@ -29,6 +29,8 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
                 "crash --shared --budget 40 --kafka 20 --seed {n}",
                 &[Strace, Java, Maven],
             ),
+            // This seed evicts files and raises checkpoint entries, as many logs do.
+            stage("crash", "crash --budget 20 --seed 9", &[Strace]),
             stage("crash", "crash --store --budget 25 --seed {n}", &[Strace]),
             // These seeds start with concurrent transfers, synced and buffered.
             stage("crash", "crash --store --budget 10 --seed 3", &[Strace]),

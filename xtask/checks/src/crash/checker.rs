@@ -131,6 +131,7 @@ fn contents(logs: &Logs, history: &History, check_records: bool) -> Result<Conte
             }
             continue;
         };
+        let watermark = log.high_watermark().get();
         let found = read_contents(&log, false).with_context(|| partition.to_string())?;
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         // The config must be durable before the first record, or default retention could delete it.
@@ -145,6 +146,7 @@ fn contents(logs: &Logs, history: &History, check_records: bool) -> Result<Conte
         if let Some(model) = model {
             if check_records {
                 model.check(start, end, &found.records).with_context(|| partition.to_string())?;
+                ensure!(watermark >= model.watermark, "{partition}: high watermark {watermark}");
             }
             producers =
                 invariants::check(&log, model, &found).with_context(|| partition.to_string())?;

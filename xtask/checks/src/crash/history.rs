@@ -45,6 +45,8 @@ pub(crate) struct LogHistory {
     earlier_start: i64,
     /// Records below this offset must stay deleted.
     gone: i64,
+    /// The high watermark must not restart below this offset.
+    pub(super) watermark: i64,
     /// Records below this offset may be removed by compaction.
     compacted: i64,
     /// The values of `retention.bytes` that were set and are not durably reset.
@@ -105,6 +107,7 @@ impl History {
             }
             ("truncate", &[to]) => {
                 log.flushed = log.flushed.min(log.kept_end(to));
+                log.watermark = log.watermark.min(log.flushed);
                 log.is_truncating = true;
             }
             ("truncated", &[to]) => log.truncate(to),
@@ -116,12 +119,13 @@ impl History {
             ("delete", &[to]) => log.start = log.start.max(to),
             ("deleted", &[to]) => log.start = to,
             ("gone", &[to]) => log.gone = log.gone.max(to),
+            ("watermark", &[to]) => log.watermark = to,
             ("snapshot", &[at]) => self.needed_snapshot = Some((name.to_owned(), at)),
             ("end", &[end]) => log.open(end)?,
             ("limit", &[bytes]) => _ = log.limits.insert(bytes.unsigned_abs()),
             ("unlimited", []) => log.limits.clear(),
             ("synced", []) => log.is_synced = true,
-            ("moving", []) => log.is_moving = true,
+            ("moving", []) => (log.is_moving, log.watermark) = (true, 0),
             ("moved", []) => log.is_moving = false,
             ("compact", &[to]) => log.compacted = log.compacted.max(to),
             _ => bail!("invalid mark `{mark}`"),

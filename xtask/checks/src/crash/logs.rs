@@ -9,6 +9,7 @@ use alluvium_log_manager::{
     BrokerConfig, Log, LogConfig, LogManager, ManualClock, NewLog, TaskQueue,
 };
 use alluvium_recovery::{ProducerStateConfig, TopicPartition};
+use alluvium_segment::{FilePool, Io};
 use anyhow::{Result, ensure};
 
 use super::workload::TOPICS;
@@ -23,6 +24,12 @@ const STANDALONE_SEED: u64 = 2;
 /// Returns whether the workload with this seed uses standalone logs. One in three does.
 pub(super) const fn is_standalone(seed: u64) -> bool {
     seed % 3 == STANDALONE_SEED && seed < super::shared::FIRST_SEED
+}
+
+/// Returns whether the workload with this seed behaves as it would among many logs. One in six
+/// does: its pool holds one file and one segment's indexes, and its checkpoints take raised offsets.
+pub(super) const fn is_crowded(seed: u64) -> bool {
+    seed % 6 == 3 && seed < super::shared::FIRST_SEED
 }
 
 /// Durably selects standalone logs for `root`.
@@ -57,6 +64,24 @@ impl Logs {
         configured: &[&str],
         full_scan: bool,
     ) -> Result<Self> {
+        Self::start_in(root, clock, configured, full_scan, FilePool::for_this_process())
+    }
+
+    /// Opens the logs of a [crowded](is_crowded) workload.
+    pub(super) fn start_crowded(root: &Path, clock: &Arc<ManualClock>) -> Result<Self> {
+        let pool = FilePool::with_bounds(1, 2, Io::new());
+        let logs = Self::start_in(root, clock, &TOPICS, false, pool)?;
+        logs.manager.as_ref().inspect(|it| it.defer_checkpoints(true));
+        Ok(logs)
+    }
+
+    fn start_in(
+        root: &Path,
+        clock: &Arc<ManualClock>,
+        configured: &[&str],
+        full_scan: bool,
+        pool: Arc<FilePool>,
+    ) -> Result<Self> {
         let mut logs = Self {
             manager: None,
             standalone: BTreeMap::new(),
@@ -72,6 +97,7 @@ impl Logs {
             return Ok(logs);
         }
         let mut options = LogManager::options(broker_config(root, full_scan)?)
+            .pool(pool)
             .clock(Arc::<ManualClock>::clone(clock))
             .background(Arc::<TaskQueue>::clone(&logs.tasks));
         for name in configured {

@@ -16,7 +16,7 @@ use anyhow::{Context, Result};
 use xtask_rig::rng::Rng;
 
 use super::history::History;
-use super::logs::{Logs, is_standalone, select_standalone, topic_config};
+use super::logs::{Logs, is_crowded, is_standalone, select_standalone, topic_config};
 use super::marks::Marks;
 use crate::inject::{BEGUN, REFUSED};
 
@@ -80,7 +80,8 @@ pub(super) fn run_with_faults(root: &Path, seed: u64) -> Result<()> {
 
 fn run_all(workload: &mut Workload, root: &Path) -> Result<()> {
     for run_index in 0..RUNS {
-        let mut logs = Logs::start(root, &workload.clock)?;
+        let start = if workload.is_crowded { Logs::start_crowded } else { Logs::start };
+        let mut logs = start(root, &workload.clock)?;
         workload.report_end_offsets(&logs)?;
         for action in workload.shuffled_actions() {
             if let Err(error) = workload.perform(action, &mut logs) {
@@ -116,6 +117,7 @@ pub(super) struct Workload {
     pub(super) epoch: i32,
     /// Whether the run is under fault injection and not traced.
     goes_on: bool,
+    is_crowded: bool,
     /// The log and the offset of the truncation in progress.
     truncating: Option<(String, i64)>,
 }
@@ -134,6 +136,7 @@ impl Workload {
             stamp: 1,
             epoch: 0,
             goes_on: false,
+            is_crowded: is_crowded(seed),
             truncating: None,
         })
     }
@@ -255,7 +258,7 @@ impl Workload {
             }
             Action::Roll => self.roll(&log),
             Action::Truncate => self.truncate(logs, &log),
-            Action::DeleteRecords => self.delete_records(logs, &log),
+            Action::DeleteRecords => self.delete_records(&log),
             Action::Retain => self.retain(&log),
             Action::Compact => self.compact(&log),
             Action::Tick => {
@@ -277,7 +280,13 @@ impl Workload {
         } else {
             log.commit_all()?;
         }
-        self.mark(&format!("flushed {} {end}", log.name()))
+        self.mark(&format!("flushed {} {end}", log.name()))?;
+        if self.is_crowded && !self.goes_on {
+            let watermark = log.update_high_watermark(end)?;
+            log.flush(true)?;
+            self.mark(&format!("watermark {} {watermark}", log.name()))?;
+        }
+        Ok(())
     }
 
     fn advance_resume_point(&mut self, log: &Log) -> Result<()> {
@@ -337,14 +346,14 @@ impl Workload {
         }
     }
 
-    fn delete_records(&mut self, logs: &Logs, log: &Log) -> Result<()> {
+    fn delete_records(&mut self, log: &Log) -> Result<()> {
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let to = start + (end - start) / 3;
         self.mark(&format!("delete {} {to}", log.name()))?;
         log.update_high_watermark(log.log_end_offset())?;
         log.delete_records(Some(Offset::new(to)))?;
-        // A standalone log persists its start offset before it returns, unless the disk is full.
-        if logs.manager.is_none() && !self.goes_on {
+        // The start offset is durable on return, unless the disk is full.
+        if !self.goes_on {
             self.mark(&format!("gone {} {to}", log.name()))?;
         }
         Ok(())
