@@ -83,6 +83,10 @@ fn run(flags: &flags::Bench) -> Result<()> {
     if let Some(result) = search::run_as_cli() {
         return result;
     }
+    #[cfg(target_os = "linux")]
+    if let Some(result) = scale::written_logs::run_as_child() {
+        return result;
+    }
     if let Some(results) = &flags.report {
         let mut report = workspace::command(build_tool("report", "dev")?);
         return workspace::run(report.arg("write").arg(std::path::absolute(results)?));

@@ -3,7 +3,7 @@
 mod baseline;
 pub(crate) mod disk;
 mod one_log;
-mod process;
+pub(crate) mod process;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! Cost at ten times the segments, partitions or producers. Baseline: the same work at the usual
 //! number. Costs are per item, so a ratio of 1 means linear scaling.
 
+#[cfg(target_os = "linux")]
+pub(super) mod written_logs;
+
 use std::thread;
 use std::time::Duration;
 
@@ -29,6 +32,8 @@ pub(super) const BENCHES: &[(&str, Run)] = &[
     ("scale-segments", segments),
     ("scale-recovery-memory", recovery_memory),
     ("scale-partitions", partitions),
+    #[cfg(target_os = "linux")]
+    ("scale-written-logs", written_logs::run),
 ];
 
 /// Appends single-record batches from 10,000 idempotent producers, and from 1,000.
