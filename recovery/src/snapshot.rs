@@ -209,11 +209,20 @@ impl<'a> ProducerSnapshot<'a> {
 /// ```
 #[must_use]
 pub fn encode_snapshot<'a>(entries: impl IntoIterator<Item = &'a ProducerEntry>) -> Vec<u8> {
-    let entries: Vec<_> = entries.into_iter().map(SnapshotEntry::from).collect();
-    let count = i32::try_from(entries.len()).unwrap_or(i32::MAX);
-    let crc = crc32c_append(crc32c(&count.to_be_bytes()), entries.as_bytes());
+    // A roll waits for this, so the entries go straight into the result, and the header follows.
+    let entries = entries.into_iter();
+    let entry_bytes = entries.size_hint().0.saturating_mul(SnapshotEntry::LEN);
+    let mut bytes = Vec::with_capacity(entry_bytes.saturating_add(HEADER_LEN));
+    bytes.resize(HEADER_LEN, 0);
+    for entry in entries {
+        bytes.extend_from_slice(SnapshotEntry::from(entry).as_bytes());
+    }
+    let (head, body) = bytes.split_at_mut(HEADER_LEN);
+    let count = i32::try_from(body.len() / SnapshotEntry::LEN).unwrap_or(i32::MAX);
+    let crc = crc32c_append(crc32c(&count.to_be_bytes()), body);
     let header = Header { version: VERSION.into(), crc: crc.into(), entry_count: count.into() };
-    [header.as_bytes(), entries.as_bytes()].concat()
+    head.copy_from_slice(header.as_bytes());
+    bytes
 }
 
 /// Reads a snapshot file and verifies its CRC.

@@ -173,10 +173,12 @@ impl ProducerState {
     /// Returns the content of a snapshot of this state.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
-        // Kafka writes in hash map order. Sorting makes the file deterministic.
-        let mut producers: Vec<_> = self.producers().collect();
-        producers.sort_unstable_by_key(|entry| entry.producer_id);
-        encode_snapshot(producers)
+        // Kafka writes in hash map order. Sorting makes the file deterministic, so a resume point's
+        // fingerprint still matches a snapshot that is written again. The IDs are copied, because
+        // reading them from a large map would miss the CPU cache at every comparison.
+        let mut producers: Vec<_> = self.producers().map(|it| (it.producer_id, it)).collect();
+        producers.sort_unstable_by_key(|(id, _)| *id);
+        encode_snapshot(producers.into_iter().map(|(_, entry)| entry))
     }
 
     /// Deletes the snapshots outside `(log_start, log_end]`, then loads the newest valid one unless
