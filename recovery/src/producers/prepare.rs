@@ -1,5 +1,7 @@
 //! Validates an append without changing producer state.
 
+use std::collections::BTreeMap;
+
 use alluvium_record_format::ProducerId;
 
 use super::check::ProducerUpdate;
@@ -83,6 +85,7 @@ impl ProducerState {
         batches: impl IntoIterator<Item = ProducerBatch>,
     ) -> Result<Prepared, ProducerError> {
         let mut prepared = PreparedAppend::default();
+        let mut indexes = BTreeMap::new();
         for batch in batches {
             let stored = self.producer(batch.producer_id);
             if request.origin == AppendOrigin::Client
@@ -91,11 +94,21 @@ impl ProducerState {
                 return Ok(Prepared::Duplicate(*known));
             }
             self.check_transaction(request, &batch)?;
-            let mut update = prepared.take_update(batch.producer_id).unwrap_or_else(|| {
-                ProducerUpdate::new(&batch, stored, self.verification(batch.producer_id))
-            });
-            let completed = update.append(&batch, request.origin, request.transaction_version)?;
-            prepared.updates.push(update);
+            let append = |update: &mut ProducerUpdate| {
+                update.append(&batch, request.origin, request.transaction_version)
+            };
+            let completed = if let Some(update) = prepared.update_of(batch.producer_id, &indexes) {
+                append(update)?
+            } else {
+                let verification = self.verification(batch.producer_id);
+                let mut update = ProducerUpdate::new(&batch, stored, verification);
+                let completed = append(&mut update)?;
+                if !prepared.updates.is_empty() {
+                    indexes.insert(batch.producer_id, prepared.updates.len());
+                }
+                prepared.updates.push(update);
+                completed
+            };
             prepared.completed.extend(completed);
         }
         Ok(Prepared::Append(prepared))
@@ -139,9 +152,16 @@ impl ProducerState {
 }
 
 impl PreparedAppend {
-    /// Removes and returns the producer's pending update.
-    fn take_update(&mut self, producer_id: ProducerId) -> Option<ProducerUpdate> {
-        let index = self.updates.iter().position(|it| it.entry.producer_id == producer_id)?;
-        Some(self.updates.swap_remove(index))
+    /// Returns the producer's pending update.
+    ///
+    /// A follower's append can have thousands of producers. `indexes` locates the updates of all
+    /// but the first, so that an append of one producer allocates no map.
+    fn update_of(
+        &mut self,
+        producer_id: ProducerId,
+        indexes: &BTreeMap<ProducerId, usize>,
+    ) -> Option<&mut ProducerUpdate> {
+        let index = indexes.get(&producer_id).copied().unwrap_or(0);
+        self.updates.get_mut(index).filter(|it| it.entry.producer_id == producer_id)
     }
 }

@@ -1,6 +1,6 @@
 //! Transactions that hold back the last stable offset.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_record_format::{Offset, ProducerId};
 
@@ -49,12 +49,16 @@ pub(super) struct Transactions {
     ongoing: BTreeMap<Offset, OngoingTxn>,
     /// Completed transactions whose marker is not yet replicated, with the marker's offset.
     unreplicated: BTreeMap<Offset, (OngoingTxn, Offset)>,
+    /// The marker's offset and the first offset of each of those. The high watermark passes them in
+    /// this order, so moving it does not visit the transactions that stay.
+    markers: BTreeSet<(Offset, Offset)>,
 }
 
 impl Transactions {
     pub(super) fn clear(&mut self) {
         self.ongoing.clear();
         self.unreplicated.clear();
+        self.markers.clear();
     }
 
     pub(super) fn begin(&mut self, txn: OngoingTxn) {
@@ -63,14 +67,22 @@ impl Transactions {
 
     /// Marks an open transaction as unreplicated. Returns `false` if it is not open.
     pub(super) fn complete(&mut self, completed: &CompletedTxn) -> bool {
-        let Some(txn) = self.ongoing.remove(&completed.first_offset) else { return false };
-        self.unreplicated.insert(completed.first_offset, (txn, completed.last_offset));
+        let CompletedTxn { first_offset, last_offset, .. } = *completed;
+        let Some(txn) = self.ongoing.remove(&first_offset) else { return false };
+        if let Some((_, marker)) = self.unreplicated.insert(first_offset, (txn, last_offset)) {
+            self.markers.remove(&(marker, first_offset));
+        }
+        self.markers.insert((last_offset, first_offset));
         true
     }
 
     /// Removes the completed transactions whose marker is below `offset`.
     pub(super) fn remove_replicated(&mut self, offset: Offset) {
-        self.unreplicated.retain(|_, (_, marker)| *marker >= offset);
+        while let Some(&(_, first_offset)) = self.markers.first().filter(|it| it.0 < offset) {
+            self.markers.pop_first();
+            self.unreplicated.remove(&first_offset);
+        }
+        debug_assert_eq!(self.markers.len(), self.unreplicated.len());
     }
 
     /// Returns the last stable offset just after the marker of `completed`.

@@ -235,6 +235,37 @@ fn the_last_stable_offset_of_a_marker_ignores_transactions_of_its_own_producer()
 }
 
 #[test]
+fn transactions_become_stable_in_the_order_of_their_markers() {
+    let mut log = Log::new();
+    for id in [0, 1, 2] {
+        assert_eq!(log.send_in_txn((id, 0, 0), 1), Appended(id));
+    }
+    for (id, offset) in [(1, 3), (0, 4), (2, 5)] {
+        assert_eq!(log.end_txn((id, 0), TxnOutcome::Commit, 0), Appended(offset));
+    }
+    for (high_watermark, unstable) in [(4, Some(0)), (5, Some(2)), (6, None)] {
+        log.state.on_high_watermark(Offset::new(high_watermark));
+        assert_eq!(log.state.first_unstable().map(|it| it.first_offset.get()), unstable);
+    }
+}
+
+#[test]
+fn the_interleaved_batches_of_one_append_each_follow_their_own_producer() {
+    let mut log = Log::new();
+    let batches = (0..3).flat_map(|sequence| [7, 9, 8].map(|id| (id, sequence)));
+    let batch = |(offset, (id, sequence))| TestBatch::new(offset, 1).producer(id, 0, sequence);
+    let batches = (0..).zip(batches).map(|it| batch(it).facts());
+    let Ok(Prepared::Append(prepared)) = log.state.prepare(&CLIENT, batches) else {
+        panic!("the sequences are in order");
+    };
+    log.state.apply(prepared);
+    for (id, expected) in [(7, [0, 3, 6]), (9, [1, 4, 7]), (8, [2, 5, 8])] {
+        let offsets: Vec<_> = log.batches(id).iter().map(|it| it.last_offset.get()).collect();
+        assert_eq!(offsets, expected);
+    }
+}
+
+#[test]
 fn of_two_batches_in_one_append_the_second_follows_the_first() {
     let mut log = Log::new();
     assert_eq!(log.send((9, 0, 0), 1), Appended(0));
