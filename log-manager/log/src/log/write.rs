@@ -27,8 +27,10 @@ use alluvium_recovery::{CompletedTxn, LeaderEpochCache, LoadedLog, ProducerState
 use alluvium_segment::{ActiveSegment, Birth, Owner, PartitionDir};
 use alluvium_sparse_index::AbortedTxn;
 
+use self::duplicates::RetrySearch;
 use self::view::View;
 use super::{LogError, LogPosition, SegmentList};
+use crate::sync::Mutex;
 
 /// State protected by the writer lock.
 #[derive(Debug)]
@@ -41,6 +43,9 @@ pub(crate) struct Writer {
     /// The list that opening the log found, unless it ran recovery.
     segments_at_clean_open: Weak<SegmentList>,
     producers: ProducerState,
+    /// The progress of the search for retried batches. Its lock precedes the writer lock, so the
+    /// writer discards a search by dropping this reference.
+    retry_search: Option<Arc<Mutex<RetrySearch>>>,
     snapshots: SnapshotDir,
     /// Offsets of producer snapshots that are not yet synced.
     unsynced_snapshots: Vec<Offset>,
@@ -85,6 +90,7 @@ impl Writer {
             segments_at_clean_open: if was_clean { Arc::downgrade(&segments) } else { Weak::new() },
             segments,
             producers: loaded.producers,
+            retry_search: None,
             snapshots: loaded.snapshots,
             unsynced_snapshots: Vec::new(),
             epochs: loaded.epochs,

@@ -31,6 +31,7 @@ mod record_reader;
 mod resume_points;
 mod retention;
 mod retention_timer;
+mod retry_search;
 mod segment_replacement;
 mod segment_roll;
 mod serving;

@@ -48,6 +48,8 @@ impl Log {
         let mut writer = shared.writer.lock();
         shared.check_open()?;
         writer.producers.remove_expired(now);
+        // This bounds the search's memory by the producers that remain.
+        writer.retry_search = None;
         Ok(())
     }
 
@@ -163,6 +165,8 @@ impl Writer {
     ) -> Result<(), LogError> {
         let segments = self.segments.to_vec();
         let replay = Replay::new(shared.log_start(), end, shared.clock.now());
+        // Other batches will take the truncated offsets.
+        self.retry_search = None;
         // A transaction whose marker was truncated is open again.
         self.unindexed.retain(|txn| txn.last_offset < end);
         let (producers, snapshots) = (&mut self.producers, &mut self.snapshots);
