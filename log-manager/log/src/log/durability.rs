@@ -51,6 +51,8 @@ impl Flusher {
     pub(super) fn new(options: &LogOptions, loaded: &LoadedLog, dir: &PartitionDir) -> Self {
         let point = loaded.recovery_point;
         let backlog = bytes_past(&SegmentList::new(&loaded.segments), point, loaded.resume_point);
+        let backlog = Backlog::new(options.recovery_budget_bytes, backlog);
+        backlog.set_producer_count(loaded.producers.producers().len());
         Self {
             unsynced: Mutex::new(loaded.unsynced.iter().map(|it| dir.file_path(*it)).collect()),
             durability: options.durability,
@@ -59,7 +61,7 @@ impl Flusher {
             flushed: AtomicI64::new(point.get()),
             recovery_point: AtomicI64::new(point.get()),
             owed: AtomicI64::new(i64::MIN),
-            backlog: Backlog::new(options.recovery_budget_bytes, backlog),
+            backlog,
             last_flush_ms: AtomicI64::new(options.clock.monotonic_ms()),
             is_flush_scheduled: AtomicBool::new(false),
         }

@@ -180,6 +180,36 @@ fn the_budget_and_a_clean_shutdown_advance_the_point() {
 }
 
 #[test]
+fn a_point_waits_until_the_backlog_outweighs_its_snapshot() {
+    let disk = Disk::with(|it| it.index_interval_bytes(1 << 20).internal_segment_bytes(None));
+    let log = disk.options().recovery_budget_bytes(None).open(disk.dir()).unwrap();
+    // Their snapshot has 460,000 bytes.
+    for id in 0..10_000 {
+        append(&log, &sequenced(id, 0, &[NOW.get()]));
+    }
+    assert!(log.advance_resume_point().unwrap());
+    drop(log);
+    let open = |dir| disk.options().recovery_budget_bytes(Some(0)).open(dir).unwrap();
+    let log = open(disk.dir());
+    let other = open(disk.dir().with_file_name("other-0"));
+    let burst = batch(&[(Some(&vec![7; 300_000]), NOW.get())]);
+    let append_burst = || {
+        append(&log, &burst);
+        // A queued log would get its point no later than the first of these.
+        for _ in 0..2 {
+            append(&other, &burst);
+            eventually(|| other.recovery_bytes() == 0);
+        }
+        log.recovery_bytes()
+    };
+    let size = burst.len() as u64;
+    assert_eq!([append_burst(), append_burst(), append_burst()], [size, 0, size]);
+    disk.clock.advance_ms(86_400_000);
+    log.remove_expired_producers().unwrap();
+    eventually(|| log.recovery_bytes() == 0);
+}
+
+#[test]
 fn an_idle_log_gets_its_point_after_a_full_disk() {
     let disk = Disk::with(|it| it.internal_segment_bytes(None));
     let log = disk.options().recovery_budget_bytes(Some(0)).open(disk.dir()).unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use alluvium_platform::file::write_back;
 use alluvium_record_format::Offset;
-use alluvium_recovery::{ResumePoint, SnapshotDir, SnapshotStore, replace_file};
+use alluvium_recovery::{ResumePoint, SnapshotDir, SnapshotEntry, SnapshotStore, replace_file};
 use alluvium_segment::FileKind;
 
 use self::pacer::Work;
@@ -31,6 +31,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Backlog {
     bytes: AtomicU64,
+    /// The size of the producer snapshot that a point would write.
+    snapshot_bytes: AtomicU64,
     /// `None` if the log stores no points by itself.
     budget_bytes: Option<u64>,
     is_queued: AtomicBool,
@@ -38,7 +40,18 @@ pub(super) struct Backlog {
 
 impl Backlog {
     pub(super) fn new(budget_bytes: Option<u64>, bytes: u64) -> Arc<Self> {
-        Arc::new(Self { bytes: bytes.into(), budget_bytes, is_queued: false.into() })
+        let snapshot_bytes = AtomicU64::new(0);
+        Arc::new(Self {
+            bytes: bytes.into(),
+            snapshot_bytes,
+            budget_bytes,
+            is_queued: false.into(),
+        })
+    }
+
+    /// Records the number of the log's producers.
+    pub(super) fn set_producer_count(&self, count: usize) {
+        self.snapshot_bytes.store(count as u64 * SnapshotEntry::LEN as u64, Ordering::Relaxed);
     }
 
     /// Counts an append. The caller holds the writer lock.
@@ -50,8 +63,10 @@ impl Backlog {
         self.bytes.load(Ordering::SeqCst)
     }
 
+    /// Returns whether a point would save a scan of `bytes`, and of no less than it writes.
     fn exceeds(&self, bytes: u64) -> bool {
-        self.budget_bytes.is_some() && self.bytes() >= bytes
+        self.budget_bytes.is_some()
+            && self.bytes() >= bytes.max(self.snapshot_bytes.load(Ordering::Relaxed))
     }
 }
 
@@ -105,6 +120,12 @@ impl Shared {
             self.warn_unstored(self.advance_resume_point());
         }
         self.queue_resume_point();
+    }
+
+    /// Records the number of producers, which sets the cost of a point. The caller holds the writer
+    /// lock.
+    pub(crate) fn note_producer_count(&self, count: usize) {
+        self.flusher.backlog.set_producer_count(count);
     }
 
     /// Hands the log to its directory's pacer, once its backlog is worth a point.

@@ -45,6 +45,7 @@ impl Writer {
             }
         }
         self.producers.set_map_end_offset(next_offset);
+        shared.note_producer_count(self.producers.producers().len());
         self.publish_first_unstable(shared);
         let Some(error) = failed else { return Ok(()) };
         shared.lifecycle.require_recovery();

@@ -50,6 +50,10 @@ impl Log {
         writer.producers.remove_expired(now);
         // This bounds the search's memory by the producers that remain.
         writer.retry_search = None;
+        shared.note_producer_count(writer.producers.producers().len());
+        drop(writer);
+        // A smaller snapshot can make the backlog worth a point.
+        self.shared.queue_resume_point();
         Ok(())
     }
 

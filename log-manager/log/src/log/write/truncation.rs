@@ -123,6 +123,7 @@ impl Writer {
             self.set_high_watermark(shared, offset);
         }
         shared.reset_backlog();
+        shared.note_producer_count(self.producers.producers().len());
         effects.push(Effect::QueueResumePoint);
         let Truncation { segments, renamed_snapshots, .. } = truncation;
         effects.delete(config.file_delete_delay_ms(), take(segments), take(renamed_snapshots));

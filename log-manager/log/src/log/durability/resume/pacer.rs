@@ -116,9 +116,10 @@ impl Queued {
         }
     }
 
-    /// Reads and returns the backlog.
+    /// Reads and returns the backlog, or 0 if it is not worth a point.
     fn refresh(&mut self, now: Instant) -> u64 {
-        self.bytes = self.backlog.upgrade().map_or(0, |it| it.bytes());
+        let backlog = self.backlog.upgrade().filter(|it| it.exceeds(MIN_BYTES));
+        self.bytes = backlog.map_or(0, |it| it.bytes());
         // A trickle of appends does not prolong a large burst.
         let trickle = if self.bytes >= LARGE_BYTES { self.bytes / 16 } else { 0 };
         if self.bytes.abs_diff(self.busy.0) > trickle {
