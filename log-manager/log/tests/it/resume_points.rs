@@ -180,6 +180,25 @@ fn the_budget_and_a_clean_shutdown_advance_the_point() {
 }
 
 #[test]
+fn a_later_point_syncs_each_file_once_and_leaves_no_sync_to_the_next_commit() {
+    let disk = Disk::with(|it| it.internal_segment_bytes(None));
+    let log = disk.open_clean();
+    let syncs = || disk.faults.take_calls().iter().filter(|it| it.starts_with("sync")).count();
+    let counts = [1, 2, 3].map(|ms| {
+        let time = NOW.get() + ms;
+        append(&log, &batch(&[(None, time), (None, time)]));
+        append(&log, &batch(&[(None, time)]));
+        assert!(log.advance_resume_point().unwrap());
+        syncs()
+    });
+    // The log file, two indexes, the snapshot, the directory and the point.
+    assert_eq!(counts[1..], [6, 6]);
+    append_records(&log, 1);
+    log.commit_all().unwrap();
+    assert_eq!(syncs(), 1);
+}
+
+#[test]
 fn a_point_waits_until_the_backlog_outweighs_its_snapshot() {
     let disk = Disk::with(|it| it.index_interval_bytes(1 << 20).internal_segment_bytes(None));
     let log = disk.options().recovery_budget_bytes(None).open(disk.dir()).unwrap();
