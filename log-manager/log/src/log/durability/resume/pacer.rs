@@ -1,6 +1,7 @@
 //! Decides which logs of a log directory advance their resume points, and when.
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -15,10 +16,20 @@ const QUIET: Duration = Duration::from_secs(5);
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// From this backlog on, writing the data costs more than the syncs of a point.
 const LARGE_BYTES: u64 = 4 << 20;
+/// The most logs that one check examines, under a lock that an append takes to queue its log. This
+/// many backlogs fill the default budget, so a longer queue is the exception.
+const MAX_CHECKED_LOGS: usize = 1024;
 
 /// The logs of one log directory that have a backlog.
 #[derive(Default)]
-pub(super) struct Pacer(Vec<Queued>);
+pub(super) struct Pacer {
+    /// The log that has waited longest for a check is first.
+    logs: VecDeque<Queued>,
+    /// The sum of their backlogs, as last seen.
+    bytes: u64,
+    /// The lowest budget since the queue was last empty.
+    budget_bytes: Option<u64>,
+}
 
 /// The logs that a pacer has found due at one check.
 pub(super) struct Turn(Vec<Queued>);
@@ -35,7 +46,6 @@ struct Queued {
     backlog: Weak<Backlog>,
     work: Work,
     not_before: Instant,
-    budget_bytes: u64,
     bytes: u64,
     /// The backlog and the time when the log was last seen in a burst.
     busy: (u64, Instant),
@@ -44,21 +54,35 @@ struct Queued {
 impl Pacer {
     /// Queues a log, which is not due before `delay`.
     pub(super) fn add(&mut self, backlog: &Arc<Backlog>, work: Work, delay: Duration) {
-        self.0.push(Queued { not_before: Instant::now() + delay, ..Queued::new(backlog, work) });
+        let others = self.budget_bytes.filter(|_| !self.is_empty());
+        self.budget_bytes = others.into_iter().chain(backlog.budget_bytes).min();
+        self.push(Queued { not_before: Instant::now() + delay, ..Queued::new(backlog, work) });
     }
 
-    pub(super) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub(super) fn is_empty(&self) -> bool {
+        self.logs.is_empty()
     }
 
     /// Removes the next logs that are due, and those that no longer have a backlog.
     pub(super) fn take_turn(&mut self, now: Instant) -> Option<Turn> {
-        // These are closed, or have got a point in another way.
-        let mut due: Vec<_> = self.0.extract_if(.., |it| it.refresh(now) < MIN_BYTES).collect();
-        let mut indexes = next(&self.0, now);
+        let mut checked: Vec<_> =
+            self.logs.drain(..self.logs.len().min(MAX_CHECKED_LOGS)).collect();
+        self.bytes -= checked.iter().map(|it| it.bytes).sum::<u64>();
+        debug_assert!(self.bytes == 0 || !self.is_empty(), "{} bytes of no log", self.bytes);
+        // These are closed, have got a point in another way, or are no longer worth one.
+        let mut due: Vec<_> = checked.extract_if(.., |it| it.refresh(now) < MIN_BYTES).collect();
+        let mut indexes = next(&checked, self.bytes, self.budget_bytes.unwrap_or(u64::MAX), now);
         indexes.sort_unstable();
-        due.extend(indexes.into_iter().rev().map(|index| self.0.swap_remove(index)));
+        due.extend(indexes.into_iter().rev().map(|index| checked.swap_remove(index)));
+        for log in checked {
+            self.push(log);
+        }
         (!due.is_empty()).then_some(Turn(due))
+    }
+
+    fn push(&mut self, log: Queued) {
+        self.bytes += log.bytes;
+        self.logs.push_back(log);
     }
 }
 
@@ -84,10 +108,10 @@ impl Turn {
 }
 
 /// Returns the due logs with the largest backlogs, as many as should share their syncs.
-fn next(logs: &[Queued], now: Instant) -> Vec<usize> {
-    let budget = logs.iter().map(|it| it.budget_bytes).min().unwrap_or(0);
+/// `other_bytes` is the backlog of the directory's other logs.
+fn next(logs: &[Queued], other_bytes: u64, budget: u64, now: Instant) -> Vec<usize> {
     // The other half is for the appends that arrive while points advance.
-    let is_tight = logs.iter().map(|it| it.bytes).sum::<u64>() > budget / 2;
+    let is_tight = other_bytes + logs.iter().map(|it| it.bytes).sum::<u64>() > budget / 2;
     let is_due = |it: &Queued| it.not_before <= now && (is_tight || now - it.busy.1 >= QUIET);
     let mut due: Vec<_> = (0..logs.len()).filter(|it| is_due(&logs[*it])).collect();
     due.sort_by_key(|it| Reverse(logs[*it].bytes));
@@ -105,12 +129,11 @@ fn next(logs: &[Queued], now: Instant) -> Vec<usize> {
 
 impl Queued {
     fn new(backlog: &Arc<Backlog>, work: Work) -> Self {
-        let (bytes, budget_bytes) = (backlog.bytes(), backlog.budget_bytes.unwrap_or(u64::MAX));
+        let bytes = backlog.bytes();
         Self {
             backlog: Arc::downgrade(backlog),
             work,
             not_before: Instant::now(),
-            budget_bytes,
             bytes,
             busy: (bytes, Instant::now()),
         }
@@ -142,7 +165,7 @@ fn a_turn_is_limited_by_its_threads_and_bytes_and_omits_small_backlogs() {
     for (sizes, turn) in [([5, 6, 7, 8], 3), ([17, 18, 19, 20], 2), ([1, 2, 3, 20], 1)] {
         let backlogs = sizes.map(|mib| Backlog::new(Some(100 << 20), mib << 20));
         let logs = backlogs.each_ref().map(|it| Queued::new(it, Work::of(|| {})));
-        assert_eq!(next(&logs, Instant::now() + QUIET), [3, 2, 1][..turn]);
+        assert_eq!(next(&logs, 0, 100 << 20, Instant::now() + QUIET), [3, 2, 1][..turn]);
     }
 }
 
@@ -163,6 +186,26 @@ fn a_log_is_due_after_its_burst_or_at_half_the_budget() {
             backlog.add(bytes);
             log.refresh(now);
         }
-        assert_eq!(next(&logs, now), due.as_slice(), "{appended:?}");
+        assert_eq!(next(&logs, 0, 100 << 20, now), due.as_slice(), "{appended:?}");
     }
+}
+
+#[test]
+fn a_check_examines_part_of_a_long_queue_and_counts_all_of_it_against_the_budget() {
+    let count = 3 * MAX_CHECKED_LOGS;
+    // Only the whole queue exceeds half of this.
+    let budget = Some(2 * MIN_BYTES * (count as u64 - 1));
+    let backlogs: Vec<_> = (0..count).map(|_| Backlog::new(budget, MIN_BYTES)).collect();
+    let (mut pacer, now) = (Pacer::default(), Instant::now());
+    for backlog in &backlogs {
+        pacer.add(backlog, Work::of(|| {}), Duration::ZERO);
+        backlog.add(1);
+    }
+    // No log is quiet at this time, because each has grown.
+    let now = now + 100 * QUIET;
+    assert_eq!(pacer.take_turn(now).unwrap().0.len(), 3);
+    let unchecked = |pacer: &Pacer| pacer.logs.iter().filter(|it| it.bytes == MIN_BYTES).count();
+    assert_eq!(unchecked(&pacer), count - MAX_CHECKED_LOGS);
+    assert!(pacer.take_turn(now).is_none() && pacer.take_turn(now).is_none());
+    assert_eq!(unchecked(&pacer), 0);
 }
