@@ -1,5 +1,6 @@
 //! The shared, readable state of a segment.
 
+mod aborts;
 mod deferred;
 mod files;
 mod idle;

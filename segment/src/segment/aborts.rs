@@ -1,0 +1,119 @@
+//! A segment's transaction index.
+
+use std::sync::Arc;
+
+use alluvium_record_format::Offset;
+use alluvium_sparse_index::{AbortedTxn, CollectedTxns, TransactionIndex, TransactionIndexFile};
+use arc_swap::Guard;
+
+use super::Segment;
+use crate::error::{IoOp, SegmentError};
+use crate::names::FileKind;
+
+impl Segment {
+    /// Collects the transactions aborted in this segment that overlap `fetch_offset..upper_bound`.
+    ///
+    /// If the result is incomplete, continue with the next segment.
+    ///
+    /// Source: `LogSegment.collectAbortedTxns` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Index` if the transaction index is corrupt or unreadable.
+    pub fn collect_aborted(
+        &self,
+        fetch_offset: Offset,
+        upper_bound: Offset,
+    ) -> Result<CollectedTxns, SegmentError> {
+        let index = self.transactions()?;
+        Ok(index.as_ref().map(|index| index.collect(fetch_offset, upper_bound)).unwrap_or_default())
+    }
+
+    /// Returns all transactions whose abort marker is in this segment.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Index` if the transaction index is corrupt or unreadable.
+    pub fn aborted(&self) -> Result<Vec<AbortedTxn>, SegmentError> {
+        let index = self.transactions()?;
+        Ok(index.as_ref().map(|index| index.entries()).unwrap_or_default())
+    }
+
+    /// Appends an aborted transaction to the transaction index, creating the file if needed.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Index` if the entry is out of order or cannot be written, or `ReadOnly`.
+    pub fn append_aborted(&self, txn: AbortedTxn) -> Result<(), SegmentError> {
+        self.dir.lock()?;
+        let _maintenance = self.maintenance.lock();
+        let guard = self.transactions()?;
+        let Some(index) = guard.as_ref() else { return Ok(()) };
+        let is_first = index.is_empty();
+        let path = self.path(FileKind::TransactionIndex);
+        let position = u64::try_from(index.len() * TransactionIndex::ENTRY_LEN).unwrap_or(u64::MAX);
+        self.dir
+            .io()
+            .announce_write(&path, position)
+            .map_err(|source| SegmentError::file(IoOp::Write, &path, source))?;
+        index.set_path(path);
+        let appended = index.append(txn).map_err(SegmentError::index);
+        self.transaction_index.mark_unsynced();
+        if is_first {
+            self.dir.names_changed();
+        }
+        appended
+    }
+
+    /// Empties the transaction index so that recovery can rebuild it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Index` if the file cannot be truncated, or `ReadOnly`.
+    pub fn reset_aborted(&self) -> Result<(), SegmentError> {
+        self.dir.lock()?;
+        let _maintenance = self.maintenance.lock();
+        let mut gate = self.transaction_index.hold();
+        let path = self.path(FileKind::TransactionIndex);
+        let index = self.as_writer(TransactionIndexFile::unwritten(&path, self.base, Vec::new()));
+        index.reset().map_err(SegmentError::index)?;
+        self.transaction_index.put_held(&mut gate, index);
+        self.transaction_index.mark_unsynced();
+        Ok(())
+    }
+
+    /// Drops the aborted transactions whose marker is at `offset` or above.
+    pub(crate) fn truncate_aborted(&self, offset: Offset) -> Result<(), SegmentError> {
+        let _maintenance = self.maintenance.lock();
+        let guard = self.transactions()?;
+        let Some(index) = guard.as_ref().filter(|index| !index.is_empty()) else { return Ok(()) };
+        index.set_path(self.path(FileKind::TransactionIndex));
+        let truncated = index.truncate_to(offset).map_err(SegmentError::index);
+        self.transaction_index.mark_unsynced();
+        truncated
+    }
+
+    pub(crate) fn mark_transactions_unsynced(&self) {
+        self.transaction_index.mark_unsynced();
+    }
+
+    pub(crate) fn transactions(
+        &self,
+    ) -> Result<Guard<Option<Arc<TransactionIndexFile>>>, SegmentError> {
+        self.transaction_index.get(self.dir.pool(), || {
+            self.check_alive()?;
+            let dir = self.dir.pin();
+            let path = dir.join(self.name(FileKind::TransactionIndex).to_string());
+            let index = TransactionIndexFile::open(&path, self.base);
+            Ok(self.as_writer(index.map_err(SegmentError::index)?))
+        })
+    }
+
+    /// Gives `index` the right to write in the claimed directory.
+    pub(super) fn as_writer(&self, index: TransactionIndexFile) -> TransactionIndexFile {
+        match self.dir.permit() {
+            Some(permit) => index.exclusive(permit),
+            None => index,
+        }
+    }
+}
