@@ -9,6 +9,7 @@
     clippy::unwrap_used
 )]
 
+mod aborted_list;
 mod block_keys;
 mod builder;
 mod claim;
@@ -40,6 +41,8 @@ pub use alluvium_record_format::{
     self as record_format, BatchHeader, Corruption, Offset, Position, ProducerId, Timestamp,
 };
 
+#[doc(hidden)]
+pub use aborted_list::AbortedList;
 pub use builder::{BuiltIndexes, IndexBuilder};
 pub use claim::DirClaim;
 pub use entry::{AbortedTxn, OffsetEntry, TimeEntry};

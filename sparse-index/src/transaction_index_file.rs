@@ -16,13 +16,14 @@ use crate::claim::check_unclaimed;
 use crate::entry::{StoredTxn, TXN_ENTRY_LEN};
 use crate::index_file::{LockedFile, checked_len, open_to_read};
 use crate::{
-    AbortedTxn, CollectedTxns, IndexError, MapPermit, MappedFiles, Refusal, TransactionIndex,
+    AbortedList, AbortedTxn, CollectedTxns, IndexError, MapPermit, MappedFiles, Refusal,
+    TransactionIndex,
 };
 
 /// A segment's `.txnindex` file: the transactions whose ABORT marker is in the segment.
 ///
 /// The first append creates the file, so most segments have none. Entries are cached in memory at
-/// 32 bytes each, and no file descriptor stays open. Writers are serialized. Readers wait only for
+/// 34 bytes each, and no file descriptor stays open. Writers are serialized. Readers wait only for
 /// updates to the cache, never for disk I/O.
 ///
 /// Unless the index is [exclusive](Self::exclusive), a change fails with [`Refusal::Locked`] while
@@ -51,7 +52,7 @@ pub struct TransactionIndexFile {
     base: Offset,
     /// Also the writer lock. A writer updates the file first, then `txns`.
     path: Mutex<PathBuf>,
-    txns: RwLock<Vec<AbortedTxn>>,
+    txns: RwLock<AbortedList>,
     is_exclusive: bool,
     /// Whether the file is expected to hold `txns`.
     is_written: AtomicBool,
@@ -90,7 +91,8 @@ impl TransactionIndexFile {
     /// Call [`rewrite`](Self::rewrite) before relying on the file.
     #[must_use]
     pub fn unwritten(path: &Path, base: Offset, txns: Vec<AbortedTxn>) -> Self {
-        let (path, txns) = (Mutex::new(path.to_path_buf()), RwLock::new(txns));
+        let path = Mutex::new(path.to_path_buf());
+        let txns = RwLock::new(txns.into_iter().collect());
         Self { base, path, txns, is_exclusive: false, is_written: false.into() }
     }
 
@@ -109,7 +111,7 @@ impl TransactionIndexFile {
     pub fn rewrite(&self) -> Result<(), IndexError> {
         let path = self.lock();
         let _only_writer = self.lock_file(&path)?;
-        let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
+        let stored = self.stored();
         let io = |source| IndexError::io("write", &path, 0, source);
         let file = crate::ownership::open_or_create(&path).map_err(io)?;
         retry_at(&path, || file.write_all_at(stored.as_bytes(), 0)).map_err(io)?;
@@ -144,7 +146,7 @@ impl TransactionIndexFile {
             if locked.is_none() && at == 0 { self.lock_current(&path)? } else { locked };
         if file.metadata().map_err(io)?.len() < at {
             // The file was deleted or truncated externally. Restore the entries from memory.
-            let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
+            let stored = self.stored();
             retry_at(&path, || file.write_all_at(stored.as_bytes(), 0)).map_err(io)?;
         }
         retry_at(&path, || file.write_all_at(StoredTxn::from(txn).as_bytes(), at)).map_err(io)?;
@@ -160,7 +162,7 @@ impl TransactionIndexFile {
     pub fn truncate_to(&self, offset: Offset) -> Result<(), IndexError> {
         let path = self.lock();
         let _only_writer = self.lock_current(&path)?;
-        let kept = self.read().iter().position(|txn| txn.last_offset >= offset);
+        let kept = self.read().as_slice().iter().position(|txn| txn.last_offset >= offset);
         let Some(kept) = kept else { return Ok(()) };
         truncate_file(&path, byte_of(kept))?;
         self.write().truncate(kept);
@@ -177,7 +179,7 @@ impl TransactionIndexFile {
         let _only_writer = self.lock_file(&path)?;
         truncate_file(&path, 0)?;
         self.is_written.store(true, Ordering::Relaxed);
-        self.write().clear();
+        self.write().truncate(0);
         Ok(())
     }
 
@@ -199,46 +201,45 @@ impl TransactionIndexFile {
 
     /// Collects the aborted transactions that overlap `fetch_offset..upper_bound`.
     ///
-    /// See [`TransactionIndex::collect`].
+    /// Returns the same as [`TransactionIndex::collect`], in logarithmic time for each transaction
+    /// that it finds.
     #[must_use]
     pub fn collect(&self, fetch_offset: Offset, upper_bound: Offset) -> CollectedTxns {
-        let mut collected = CollectedTxns::default();
-        for txn in self.read().iter() {
-            if collected.add(*txn, fetch_offset, upper_bound) {
-                break;
-            }
-        }
-        collected
+        self.read().collect(fetch_offset, upper_bound)
     }
 
     /// Returns a copy of all entries.
     #[must_use]
     pub fn entries(&self) -> Vec<AbortedTxn> {
-        self.read().clone()
+        self.read().as_slice().to_vec()
     }
 
     /// Returns the last entry.
     #[must_use]
     pub fn last_entry(&self) -> Option<AbortedTxn> {
-        self.read().last().copied()
+        self.read().as_slice().last().copied()
     }
 
     /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.read().len()
+        self.read().as_slice().len()
     }
 
     /// Returns whether the index has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.read().is_empty()
+        self.read().as_slice().is_empty()
     }
 
     /// Returns the segment's base offset.
     #[must_use]
     pub const fn base_offset(&self) -> Offset {
         self.base
+    }
+
+    fn stored(&self) -> Vec<StoredTxn> {
+        self.read().as_slice().iter().copied().map(StoredTxn::from).collect()
     }
 
     /// Locks the file, and checks that it still ends with this index's last entry.
@@ -272,11 +273,11 @@ impl TransactionIndexFile {
         self.path.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Vec<AbortedTxn>> {
+    fn read(&self) -> RwLockReadGuard<'_, AbortedList> {
         self.txns.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Vec<AbortedTxn>> {
+    fn write(&self) -> RwLockWriteGuard<'_, AbortedList> {
         self.txns.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
