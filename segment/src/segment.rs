@@ -102,6 +102,8 @@ pub struct Segment {
     offset_index: Arc<IndexSlot<OffsetHints>>,
     time_index: Arc<IndexSlot<TimeHints>>,
     transaction_index: Arc<IndexSlot<TransactionIndexFile>>,
+    /// Whether the transaction index is known to be absent or empty, so that it needs no slot.
+    has_no_aborts: AtomicBool,
     key_index: OnceLock<Arc<PooledFile>>,
     index_style: AtomicU8,
     pub(crate) time_index_watch: time::TimeIndexWatch,
@@ -169,6 +171,7 @@ impl Segment {
             // A killed process may have written the indexes without syncing them.
             opened.mark_indexes_unsynced();
             opened.mark_transactions_unsynced();
+            opened.has_no_aborts.store(false, Ordering::Release);
             Ok(opened)
         })
     }
@@ -197,6 +200,8 @@ impl Segment {
             offset_index: Arc::default(),
             time_index: Arc::default(),
             transaction_index: Arc::default(),
+            // Creating a segment deletes any index file with its name.
+            has_no_aborts: AtomicBool::new(true),
             key_index: OnceLock::new(),
             index_style: AtomicU8::new(0),
             time_index_watch: time::TimeIndexWatch::default(),

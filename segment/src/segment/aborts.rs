@@ -1,6 +1,7 @@
 //! A segment's transaction index.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use alluvium_record_format::Offset;
 use alluvium_sparse_index::{AbortedTxn, CollectedTxns, TransactionIndex, TransactionIndexFile};
@@ -9,6 +10,12 @@ use arc_swap::Guard;
 use super::Segment;
 use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
+
+/// The reason why a reader has not opened the transaction index.
+enum Unopened {
+    Empty,
+    Failed(SegmentError),
+}
 
 impl Segment {
     /// Collects the transactions aborted in this segment that overlap `fetch_offset..upper_bound`.
@@ -26,7 +33,7 @@ impl Segment {
         upper_bound: Offset,
     ) -> Result<CollectedTxns, SegmentError> {
         let index = self.transactions()?;
-        Ok(index.as_ref().map(|index| index.collect(fetch_offset, upper_bound)).unwrap_or_default())
+        Ok(index.map(|index| index.collect(fetch_offset, upper_bound)).unwrap_or_default())
     }
 
     /// Returns all transactions whose abort marker is in this segment.
@@ -36,7 +43,17 @@ impl Segment {
     /// Returns `Index` if the transaction index is corrupt or unreadable.
     pub fn aborted(&self) -> Result<Vec<AbortedTxn>, SegmentError> {
         let index = self.transactions()?;
-        Ok(index.as_ref().map(|index| index.entries()).unwrap_or_default())
+        Ok(index.map(|index| index.entries()).unwrap_or_default())
+    }
+
+    /// Returns whether the transaction index is known to be absent or empty. Performs no I/O.
+    ///
+    /// A new segment has none. For an opened one, the first lookup finds that out, except in a
+    /// read-only directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_known_without_aborts(&self) -> bool {
+        self.has_no_aborts.load(Ordering::Acquire)
     }
 
     /// Appends an aborted transaction to the transaction index, creating the file if needed.
@@ -47,8 +64,10 @@ impl Segment {
     pub fn append_aborted(&self, txn: AbortedTxn) -> Result<(), SegmentError> {
         self.dir.lock()?;
         let _maintenance = self.maintenance.lock();
-        let guard = self.transactions()?;
+        let guard = self.transaction_index.get(self.dir.pool(), || self.open_transactions())?;
         let Some(index) = guard.as_ref() else { return Ok(()) };
+        // While `guard` keeps the index alive, no reader opens the file and finds it empty.
+        self.has_no_aborts.store(false, Ordering::Release);
         let is_first = index.is_empty();
         let path = self.path(FileKind::TransactionIndex);
         let position = u64::try_from(index.len() * TransactionIndex::ENTRY_LEN).unwrap_or(u64::MAX);
@@ -78,6 +97,7 @@ impl Segment {
         let index = self.as_writer(TransactionIndexFile::unwritten(&path, self.base, Vec::new()));
         index.reset().map_err(SegmentError::index)?;
         self.transaction_index.put_held(&mut gate, index);
+        self.has_no_aborts.store(true, Ordering::Release);
         self.transaction_index.mark_unsynced();
         Ok(())
     }
@@ -85,8 +105,9 @@ impl Segment {
     /// Drops the aborted transactions whose marker is at `offset` or above.
     pub(crate) fn truncate_aborted(&self, offset: Offset) -> Result<(), SegmentError> {
         let _maintenance = self.maintenance.lock();
-        let guard = self.transactions()?;
-        let Some(index) = guard.as_ref().filter(|index| !index.is_empty()) else { return Ok(()) };
+        let Some(index) = self.transactions()?.filter(|index| !index.is_empty()) else {
+            return Ok(());
+        };
         index.set_path(self.path(FileKind::TransactionIndex));
         let truncated = index.truncate_to(offset).map_err(SegmentError::index);
         self.transaction_index.mark_unsynced();
@@ -97,16 +118,37 @@ impl Segment {
         self.transaction_index.mark_unsynced();
     }
 
-    pub(crate) fn transactions(
-        &self,
-    ) -> Result<Guard<Option<Arc<TransactionIndexFile>>>, SegmentError> {
-        self.transaction_index.get(self.dir.pool(), || {
-            self.check_alive()?;
-            let dir = self.dir.pin();
-            let path = dir.join(self.name(FileKind::TransactionIndex).to_string());
-            let index = TransactionIndexFile::open(&path, self.base);
-            Ok(self.as_writer(index.map_err(SegmentError::index)?))
-        })
+    /// Returns the index for a lookup, or `None` if it has no entries.
+    ///
+    /// Most segments have none. A pool slot for each would evict the indexes that reads need.
+    fn transactions(&self) -> Result<Option<Arc<TransactionIndexFile>>, SegmentError> {
+        if self.is_known_without_aborts() {
+            return Ok(None);
+        }
+        let opened = self.transaction_index.get(self.dir.pool(), || {
+            let index = self.open_transactions().map_err(Unopened::Failed)?;
+            // In a read-only directory, another process can create the file later.
+            if !index.is_empty() || self.dir.is_read_only() {
+                return Ok(index);
+            }
+            // The slot is locked here, so no writer has the index or can get it.
+            self.has_no_aborts.store(true, Ordering::Release);
+            Err(Unopened::Empty)
+        });
+        match opened {
+            Ok(index) => Ok(Guard::into_inner(index)),
+            Err(Unopened::Empty) => Ok(None),
+            Err(Unopened::Failed(error)) => Err(error),
+        }
+    }
+
+    /// Reads the file. The caller holds the slot, which prevents a rename.
+    fn open_transactions(&self) -> Result<TransactionIndexFile, SegmentError> {
+        self.check_alive()?;
+        let dir = self.dir.pin();
+        let path = dir.join(self.name(FileKind::TransactionIndex).to_string());
+        let index = TransactionIndexFile::open(&path, self.base);
+        Ok(self.as_writer(index.map_err(SegmentError::index)?))
     }
 
     /// Gives `index` the right to write in the claimed directory.

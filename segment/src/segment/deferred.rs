@@ -22,6 +22,7 @@ impl Segment {
         self.transaction_index.pin();
         let index = self.as_writer(TransactionIndexFile::unwritten(&path, self.base, txns));
         self.transaction_index.put_held(&mut gate, index);
+        self.has_no_aborts.store(false, Ordering::Release);
         self.has_deferred_aborts.store(true, Ordering::Release);
     }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::thread;
 
 use alluvium_record_format::Offset;
-use alluvium_segment::{ActiveSegment, FilePool, Segment};
+use alluvium_segment::{ActiveSegment, FilePool, PartitionDir, Segment};
+use alluvium_sparse_index::AbortedTxn;
 use testkit::one_record;
 use testkit::open_files;
 
@@ -96,4 +97,41 @@ fn a_reader_finds_a_renamed_file() {
             first.rename(suffix).unwrap();
         }
     });
+}
+
+#[test]
+fn an_absent_transaction_index_takes_no_slot_and_is_opened_once() {
+    let pool = FilePool::new(8);
+    let fixture = Fixture::with_pool(&pool);
+    fixture.put("00000000000000000000.log", &one_record());
+    let segment = fixture.open(0);
+    assert!(segment.aborted().unwrap().is_empty());
+    assert_eq!(pool.open_indexes(), 0);
+
+    // Another open would fail on this directory.
+    let path = fixture.dir.path().join("00000000000000000000.txnindex");
+    std::fs::create_dir(&path).unwrap();
+    assert!(segment.close_files());
+    assert!(segment.aborted().unwrap().is_empty());
+    std::fs::remove_dir(&path).unwrap();
+
+    let txn = AbortedTxn::new(7.into(), 0.into(), 0.into(), 1.into());
+    segment.append_aborted(txn).unwrap();
+    assert!(segment.close_files());
+    assert_eq!(segment.aborted().unwrap(), [txn]);
+    segment.reset_aborted().unwrap();
+    segment.defer_aborted(vec![txn]);
+    assert_eq!(segment.aborted().unwrap(), [txn]);
+}
+
+#[test]
+fn a_read_only_segment_finds_a_transaction_index_that_is_created_later() {
+    let (fixture, active) = Fixture::with_three_batches();
+    let dir = PartitionDir::read_only(&fixture.dir.path(), &FilePool::new(8));
+    let segment = Segment::open(&dir, Offset::new(0), every_batch()).unwrap();
+    assert!(segment.aborted().unwrap().is_empty());
+    let txn = AbortedTxn::new(7.into(), 0.into(), 2.into(), 3.into());
+    active.segment().append_aborted(txn).unwrap();
+    assert!(segment.close_files());
+    assert_eq!(segment.aborted().unwrap(), [txn]);
 }
