@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_record_format::Offset;
+
 use super::Replacement;
 use crate::{FileKind, Segment, SegmentError, Suffix};
 
@@ -73,9 +75,12 @@ impl Replacement {
         }
         let last =
             self.old.iter().chain(&self.new).map(|it| it.base_offset()).fold(start, Ord::max);
-        let stays = |base: &_| self.old.binary_search_by_key(base, |it| it.base_offset()).is_err();
-        let mut others = self.dir.base_offsets()?.into_iter().filter(stays);
-        Ok(others.all(|base| base < start || (base > last && base >= end)))
+        let before = |offset: Offset| Offset::new(offset.get().saturating_sub(1));
+        // A listing for each replacement would make a compaction quadratic in the segments.
+        self.dir.learn_bases()?;
+        let next = |base: &Offset| self.dir.segment_within(*base, last.max(before(end)));
+        let mut covered = std::iter::successors(next(&before(start)), next);
+        Ok(covered.all(|base| self.old.binary_search_by_key(&base, |it| it.base_offset()).is_ok()))
     }
 }
 

@@ -45,6 +45,7 @@ impl FileStep {
                 let from = dir.file_path(name);
                 let to = dir.file_path(name.with_suffix(Suffix::None));
                 let renamed = dir.io().rename(&from, &to);
+                dir.note_base(name.offset);
                 renamed.map_err(|e| SegmentError::file(IoOp::Rename, &from, e))
             }
         };
