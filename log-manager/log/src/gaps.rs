@@ -1,5 +1,6 @@
 //! Tells lost records from the offset gaps that a valid log can have: `docs/format/gaps.md`.
 
+mod bases;
 mod decision;
 mod dir;
 mod inventory;
@@ -13,6 +14,7 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{FileKind, SegmentFileName, files};
 
 pub(crate) use alluvium_recovery::evidence::{Evidence, Ledger, Manifest, StartFile};
+pub(crate) use bases::BaseOffsets;
 pub(crate) use decision::{GapCheck, StartCheck, flushed_offset, read_cleaner_checkpoint};
 pub use dir::DirGaps;
 pub(crate) use inventory::{ALL, sorted};

@@ -56,7 +56,7 @@ impl GapCheck<'_> {
         start: Offset,
     ) -> Result<Vec<MissingOffsets>, LogError> {
         let (mut found, mut done) = (Vec::new(), start);
-        for &base in &scan.bases {
+        for base in (0..scan.bases.count()).map(|index| scan.bases.base(index)) {
             let last = Offset::new(base.get().saturating_sub(1));
             let Some(gap) = (base > done).then(|| scan.gap_at(last)).transpose()?.flatten() else {
                 continue;

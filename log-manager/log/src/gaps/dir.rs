@@ -10,8 +10,8 @@ use alluvium_segment::{FileKind, Io, Listing, Segment, SegmentFileName, Suffix};
 
 use super::decision::has_durable_offset;
 use super::{
-    ALL, Evidence, GapCheck, Ledger, MissingOffsets, Scan, StartCheck, StartFile, flushed_offset,
-    read_cleaner_checkpoint, sorted,
+    ALL, BaseOffsets, Evidence, GapCheck, Ledger, MissingOffsets, Scan, StartCheck, StartFile,
+    flushed_offset, read_cleaner_checkpoint, sorted,
 };
 use crate::{Copies, LogError, LogState};
 
@@ -34,9 +34,19 @@ impl DirGaps {
     }
 
     /// Returns the loss in the gap that contains `offset`.
+    #[expect(clippy::needless_pass_by_value, reason = "the signature is public")]
     pub fn missing_at(
         &self,
         bases: Vec<Offset>,
+        offset: Offset,
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        self.loss_at(&bases, offset)
+    }
+
+    /// Like [`missing_at`](Self::missing_at), without a copy of the base offsets.
+    pub(crate) fn loss_at(
+        &self,
+        bases: &dyn BaseOffsets,
         offset: Offset,
     ) -> Result<Option<MissingOffsets>, LogError> {
         let is_compacted = self.config.get().is_some_and(|it| it.0.cleanup_policy().compacts())
@@ -49,9 +59,10 @@ impl DirGaps {
     }
 
     /// Returns all losses.
+    #[expect(clippy::needless_pass_by_value, reason = "the signature is public")]
     pub fn missing(&self, bases: Vec<Offset>) -> Result<Vec<MissingOffsets>, LogError> {
         let Some(&first) = bases.first() else { return Ok(Vec::new()) };
-        let scan = self.scan(bases);
+        let scan = self.scan(&bases);
         let between = self.with_evidence(|it, start| it.missing_from(&scan, start))?;
         let found = self.missing_start(first)?.into_iter().chain(between);
         Ok(sorted(found.chain(self.mismatches(ALL)?).collect()))
@@ -75,7 +86,7 @@ impl DirGaps {
         let (first, written, last) = (first.base_offset(), last.next_offset()?, last.base_offset());
         let (io, dir, bases) = (&Io::new(), self.partition.path(), self.bases()?);
         let end = bases.iter().copied().find(|it| *it > last).unwrap_or(written);
-        let scan = self.scan(bases);
+        let scan = self.scan(&bases);
         let mut found = self.with_evidence(|it, start| it.missing_from(&scan, start.max(first)))?;
         found.extend(self.mismatches(first..end)?);
         found.extend(self.missing_batches(first..end)?);
@@ -98,7 +109,7 @@ impl DirGaps {
         let (io, dir) = (&Io::new(), self.partition.path());
         let mut ledger = Ledger::read(io, dir)?;
         let end = ledger.manifest.cleaned_below;
-        ledger.manifest = self.scan(self.bases()?).completed(&ledger.manifest, end)?;
+        ledger.manifest = self.scan(&self.bases()?).completed(&ledger.manifest, end)?;
         Ok(ledger.write(io, dir)?)
     }
 
@@ -124,7 +135,7 @@ impl DirGaps {
     pub(crate) fn matches(
         &self,
         ledger: &Ledger,
-        bases: Vec<Offset>,
+        bases: &dyn BaseOffsets,
         offsets: Range<Offset>,
     ) -> Result<bool, LogError> {
         let (io, partition, flushed) = (&Io::new(), &self.partition, Offset::MAX);
@@ -217,7 +228,8 @@ impl DirGaps {
     ) -> Result<Vec<MissingOffsets>, LogError> {
         let attempt = || {
             self.with_evidence(|check, start| {
-                let scan = self.scan(self.bases()?);
+                let bases = self.bases()?;
+                let scan = self.scan(&bases);
                 let mut found = search(check, &scan, start)?;
                 let now = Evidence::read(check.io, self.partition.path())?;
                 found.retain(|it| {
@@ -246,7 +258,7 @@ impl DirGaps {
         Ok(bases)
     }
 
-    fn scan(&self, bases: Vec<Offset>) -> Scan<'_> {
+    fn scan<'a>(&'a self, bases: &'a dyn BaseOffsets) -> Scan<'a> {
         Scan { dir: self.partition.path(), bases, is_lost: &|_| false, is_torn_lost: false }
     }
 

@@ -22,18 +22,17 @@ impl GapCheck<'_> {
         offsets: Range<Offset>,
     ) -> Result<Vec<MissingOffsets>, LogError> {
         let mut found = Vec::new();
-        let (Some(&first), Some(&active)) = (scan.bases.first(), scan.bases.last()) else {
-            return Ok(found);
-        };
+        let Some(first) = scan.bases.try_base(0) else { return Ok(found) };
+        let active = scan.bases.base(scan.bases.count() - 1);
         for entry in self.ledger.manifest.overlapping(offsets) {
             let Range { start, end } = entry.offsets;
             // The start file and the synced offset decide about both ends of the log.
             if end <= first || end > active {
                 continue;
             }
-            match scan.bases.binary_search(&start) {
-                Ok(index) if scan.matches(index, entry)? => {
-                    found.extend(self.surplus(scan.bases[index + 1]..end));
+            match scan.floor(start).filter(|index| scan.bases.base(*index) == start) {
+                Some(index) if scan.matches(index, entry)? => {
+                    found.extend(self.surplus(scan.bases.base(index + 1)..end));
                 }
                 _ => found.extend(self.unaccepted(start.max(first)..end)),
             }
@@ -97,10 +96,10 @@ impl GapCheck<'_> {
 impl Scan<'_> {
     /// Returns `manifest` with the sealed segments below `end`, which must be flushed.
     pub(crate) fn completed(&self, manifest: &Manifest, end: Offset) -> Result<Manifest, LogError> {
-        let count = self.bases.partition_point(|it| *it <= end).saturating_sub(1);
+        let count = self.bases.count_while(&|it| it <= end).saturating_sub(1);
         let mut entries = Vec::<ManifestEntry>::new();
         for index in count.saturating_sub(Manifest::MAX_ENTRIES)..count {
-            let offsets = self.bases[index]..self.bases[index + 1];
+            let offsets = self.bases.base(index)..self.bases.base(index + 1);
             if manifest.overlapping(offsets.clone()).next().is_some() {
                 continue;
             }
@@ -114,14 +113,15 @@ impl Scan<'_> {
             }
         }
         let mut manifest = manifest.clone();
-        manifest.retain(|it| Some(&it.offsets.end) > self.bases.first());
+        let first = self.bases.try_base(0);
+        manifest.retain(|it| Some(it.offsets.end) > first);
         manifest.add(entries);
         Ok(manifest)
     }
 
     /// Leaves a corrupt tail to the read that reaches it.
     fn matches(&self, index: usize, entry: &ManifestEntry) -> Result<bool, LogError> {
-        Ok(index + 1 < self.bases.len()
+        Ok(index + 1 < self.bases.count()
             && self.size_of(index)? == Some(entry.size_bytes)
             && self.end_of(index)?.is_none_or(|end| end == entry.next_offset))
     }

@@ -12,7 +12,7 @@ use alluvium_recovery::evidence::marker_name;
 use alluvium_recovery::read_snapshot;
 use alluvium_segment::{BatchWalker, FileKind, Io, SegmentFileName, WalkStep};
 
-use super::Ledger;
+use super::{BaseOffsets, Ledger};
 use crate::LogError;
 use crate::reader::{SegmentFile, after};
 
@@ -25,7 +25,7 @@ const SAMPLE_BYTES: u32 = 4 << 20;
 /// The segment files of a partition, which may be changing.
 pub(crate) struct Scan<'a> {
     pub(crate) dir: &'a Path,
-    pub(crate) bases: Vec<Offset>,
+    pub(crate) bases: &'a dyn BaseOffsets,
     /// Returns whether a file that cannot be found is lost, as opposed to deleted by its owner.
     pub(crate) is_lost: &'a dyn Fn(Offset) -> bool,
     /// Whether a sealed segment that ends inside a batch has lost the offsets from that batch on.
@@ -42,14 +42,14 @@ impl Scan<'_> {
             return Ok(None);
         };
         let (mut first, mut next) = (index, index + 1);
-        while first > 0 && start == self.bases[first] {
+        while first > 0 && start == self.bases.base(first) {
             first -= 1;
             start = self.end_of(first)?.map_or(start, |end| end.min(start));
         }
-        while self.end_of(next)? == Some(self.bases[next]) {
+        while self.end_of(next)? == Some(self.bases.base(next)) {
             next += 1;
         }
-        Ok(Some(start..self.bases[next]))
+        Ok(Some(start..self.bases.base(next)))
     }
 
     /// Returns whether the files around `gap` show that a log operation left it.
@@ -60,7 +60,7 @@ impl Scan<'_> {
     /// Returns whether recovery has marked a segment that ends in `gap` as incomplete or corrupt.
     pub(super) fn is_lost_tail(&self, gap: &Range<Offset>) -> bool {
         self.indexes(gap.clone())
-            .any(|index| self.dir.join(marker_name(self.bases[index])).exists())
+            .any(|index| self.dir.join(marker_name(self.bases.base(index))).exists())
     }
 
     /// Returns whether a broker truncated inside a batch and then rolled. The gap is then shorter
@@ -103,9 +103,9 @@ impl Scan<'_> {
     ) -> Result<bool, LogError> {
         let [before, next] = [gap.start, gap.end].map(|offset| self.floor(offset).unwrap_or(0));
         let earlier = (0..=before).rev().take(NEIGHBOURS);
-        for index in (next..self.bases.len()).take(NEIGHBOURS).chain(earlier) {
+        for index in (next..self.bases.count()).take(NEIGHBOURS).chain(earlier) {
             let Some(mut walker) = self.walk(index)? else { continue };
-            let mut next = self.bases[index];
+            let mut next = self.bases.base(index);
             while walker.position().get() < SAMPLE_BYTES
                 && let WalkStep::Entry(head) = walker.step()?
             {
@@ -124,7 +124,7 @@ impl Scan<'_> {
         offsets: Range<Offset>,
     ) -> Result<HashMap<ProducerId, Offset>, LogError> {
         let mut markers = HashMap::new();
-        let end = self.bases.partition_point(|base| *base < offsets.end);
+        let end = self.bases.count_while(&|base| base < offsets.end);
         for index in self.floor(offsets.start).unwrap_or(0)..end {
             let Some(mut walker) = self.walk(index)? else { continue };
             while let WalkStep::Entry(head) = walker.step()? {
@@ -142,9 +142,9 @@ impl Scan<'_> {
         index: usize,
         offsets: &Range<Offset>,
     ) -> Result<Vec<Range<Offset>>, LogError> {
-        let (mut gaps, mut end, mut previous) = (Vec::new(), self.bases[index], None);
+        let (mut gaps, mut end, mut previous) = (Vec::new(), self.bases.base(index), None);
         let Some(mut walker) = self.walk(index)? else { return Ok(gaps) };
-        let limit = self.bases.get(index + 1).copied().unwrap_or(Offset::MAX);
+        let limit = self.bases.try_base(index + 1).unwrap_or(Offset::MAX);
         if let Some(hint) = SegmentFile::at(end).index_floor(self.dir, offsets.start)
             && hint.position < walker.end()
         {
@@ -194,16 +194,16 @@ impl Scan<'_> {
 
     /// Returns the offsets that a segment has past the base offset of its successor.
     pub(super) fn overlap(&self, index: usize) -> Result<Option<Range<Offset>>, LogError> {
-        let Some(end) = self.end_of(index)?.filter(|end| *end > self.bases[index + 1]) else {
+        let Some(end) = self.end_of(index)?.filter(|end| *end > self.bases.base(index + 1)) else {
             return Ok(None);
         };
         let Some(mut walker) = self.walk(index)? else { return Ok(None) };
-        let mut expected = self.bases[index];
+        let mut expected = self.bases.base(index);
         while let WalkStep::Entry(head) = walker.step()? {
             if after(head.last_offset) == end {
                 // Otherwise the header of the last batch is corrupt.
                 let is_valid = head.base_offset == expected && walker.check_crc(&head)?.is_ok();
-                return Ok(is_valid.then(|| self.bases[index + 1]..end));
+                return Ok(is_valid.then(|| self.bases.base(index + 1)..end));
             }
             expected = after(head.last_offset);
         }
@@ -212,7 +212,7 @@ impl Scan<'_> {
 
     /// Returns the indexes of the segments that overlap `offsets`.
     pub(super) fn indexes(&self, offsets: Range<Offset>) -> Range<usize> {
-        let end = self.bases.partition_point(|base| *base < offsets.end && !offsets.is_empty());
+        let end = self.bases.count_while(&|base| base < offsets.end && !offsets.is_empty());
         self.floor(offsets.start).unwrap_or(0)..end
     }
 
@@ -221,17 +221,17 @@ impl Scan<'_> {
         Ok(self.walk(index)?.map(|walker| walker.end().get()))
     }
 
-    fn floor(&self, offset: Offset) -> Option<usize> {
-        self.bases.partition_point(|base| *base <= offset).checked_sub(1)
+    pub(super) fn floor(&self, offset: Offset) -> Option<usize> {
+        self.bases.count_while(&|base| base <= offset).checked_sub(1)
     }
 
     /// Returns the offset after the last batch of a sealed segment. Returns `None` if the segment
     /// is active, being deleted or corrupt. Corruption is reported by the read that reaches it.
     pub(super) fn end_of(&self, index: usize) -> Result<Option<Offset>, LogError> {
-        if index + 1 >= self.bases.len() {
+        if index + 1 >= self.bases.count() {
             return Ok(None);
         }
-        let base = self.bases[index];
+        let base = self.bases.base(index);
         let Some(mut walker) = self.walk(index)? else {
             return Ok((self.is_lost)(base).then_some(base));
         };
@@ -262,7 +262,7 @@ impl Scan<'_> {
 
     /// Opens a segment, or returns `None` if its file does not exist.
     fn walk(&self, index: usize) -> Result<Option<BatchWalker>, LogError> {
-        match SegmentFile::at(self.bases[index]).walk(self.dir) {
+        match SegmentFile::at(self.bases.base(index)).walk(self.dir) {
             Err(error) if error.is_not_found() => Ok(None),
             walker => Ok(Some(walker?)),
         }

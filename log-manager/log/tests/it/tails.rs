@@ -205,3 +205,17 @@ fn the_lost_end_of_a_compacted_log_is_skipped_only_once_it_is_accepted() {
     log.close().unwrap();
     assert_eq!(offsets(log.tail(0.into())), [0]);
 }
+
+#[test]
+fn a_tail_hides_an_abort_in_a_segment_that_a_truncation_has_made_active_again() {
+    let disk = Disk::new();
+    let log = open_with_segments(&disk, 3);
+    // This read finds that no sealed segment has an abort.
+    assert_eq!(offsets(log.tail(0.into()).take(6)), [0, 1, 2, 3, 4, 5]);
+    log.truncate_to(3.into()).unwrap();
+    append(&log, &transactional(1, 0));
+    append_marker(&log, &marker(1, TxnOutcome::Abort)).unwrap();
+    log.roll().unwrap();
+    log.close().unwrap();
+    assert_eq!(offsets(log.tail(0.into())), [0, 1, 2]);
+}

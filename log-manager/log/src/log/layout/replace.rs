@@ -146,7 +146,7 @@ impl Shared {
     fn begin_cleaning(&self, old: &[Arc<Segment>]) -> Result<Range<Offset>, LogError> {
         let (end, last) = (self.active_base(), old.iter().map(|it| it.base_offset()).max());
         let first = old.first().map_or(end, |it| it.base_offset());
-        let after = self.segments().all().map(|it| it.base_offset()).find(|it| Some(*it) > last);
+        let after = self.segments().base_after(last.unwrap_or(Offset::new(i64::MIN)));
         let offsets = first..after.unwrap_or(end);
         self.find_mismatches(offsets.clone())?;
         self.refuse_missing_below(end)?;
@@ -157,13 +157,11 @@ impl Shared {
     fn replace(&self, mut replacement: Replacement, effects: &mut Effects) -> Result<(), LogError> {
         let ready = self.lock_layout(effects).and_then(|layout| {
             self.check_open()?;
-            let list = replaced(self, &replacement)?.to_vec();
+            let list = replaced(self, &replacement)?;
             replacement.authorize(&*self.owner()?);
             replacement.check()?;
             for new in replacement.new_segments() {
-                let next =
-                    list.iter().map(|it| it.base_offset()).find(|it| *it > new.base_offset());
-                if next < Some(new.next_offset()?) {
+                if list.base_after(new.base_offset()) < Some(new.next_offset()?) {
                     return Err(LogError::SegmentsChanged { path: self.dir.path() });
                 }
             }
@@ -225,15 +223,13 @@ impl Shared {
 /// Returns the segment list with the replacement applied.
 fn replaced(shared: &Shared, replacement: &Replacement) -> Result<SegmentList, LogError> {
     let segments = shared.segments();
-    let (all, old, new) =
-        (segments.to_vec(), replacement.old_segments(), replacement.new_segments());
+    let (old, new) = (replacement.old_segments(), replacement.new_segments());
     let changed = || LogError::SegmentsChanged { path: shared.dir.path() };
     let first = old.first().ok_or_else(changed)?;
-    let start = all.iter().position(|segment| Arc::ptr_eq(segment, first)).ok_or_else(changed)?;
-    let (before, rest) = all.split_at(start);
-    let (found, after) = rest.split_at_checked(old.len()).ok_or_else(changed)?;
-    let is_run = found.iter().zip(old).all(|(found, old)| Arc::ptr_eq(found, old));
-    let next = after.first().ok_or_else(changed)?;
+    let start = segments.index_of(first.base_offset()).ok_or_else(changed)?;
+    let mut rest = segments.reaching(first.base_offset());
+    let is_run = old.iter().all(|old| rest.next().is_some_and(|found| Arc::ptr_eq(found, old)));
+    let next = rest.next().ok_or_else(changed)?;
     let fits = new.is_sorted_by(|a, b| a.base_offset() < b.base_offset())
         && new.iter().all(|segment| {
             (first.base_offset()..next.base_offset()).contains(&segment.base_offset())
@@ -241,5 +237,5 @@ fn replaced(shared: &Shared, replacement: &Replacement) -> Result<SegmentList, L
     if !is_run || !fits {
         return Err(changed());
     }
-    Ok(SegmentList::new(&[before, new, after].concat()))
+    Ok(segments.replacing(start..start + old.len(), new))
 }

@@ -310,7 +310,7 @@ impl Shared {
     /// Makes `scan` count the rest of a segment that ends inside a batch as lost. Readers do not,
     /// because they report the corruption.
     fn with_torn<'a>(&self, scan: &Scan<'a>) -> Scan<'a> {
-        Scan { bases: scan.bases.clone(), is_torn_lost: self.copies.is_sole(), ..*scan }
+        Scan { is_torn_lost: self.copies.is_sole(), ..*scan }
     }
 
     pub(super) fn with_evidence<T>(
@@ -319,7 +319,7 @@ impl Shared {
         ask: impl FnOnce(&GapCheck<'_>, &Scan<'_>) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         // List the segments first: a valid gap is in the ledger before it is in the log.
-        let bases = self.segments().all().map(|segment| segment.base_offset()).collect();
+        let bases = &*self.owned_segments();
         let ledger = &self.gaps.current.lock().ledger.clone();
         let (io, partition) = (self.dir.io(), &self.partition_path());
         let evidence =

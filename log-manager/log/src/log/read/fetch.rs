@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Position, ProducerId};
-use alluvium_segment::{SegmentError, SegmentSlice};
+use alluvium_segment::{Segment, SegmentError, SegmentSlice};
 use alluvium_sparse_index::AbortedTxn;
 
 use super::position::LogPosition;
@@ -69,6 +69,19 @@ impl Fetched {
         self.len() == 0
     }
 
+    fn of(
+        slice: SegmentSlice,
+        aborted: Option<Vec<AbortedTransaction>>,
+        bound: LogPosition,
+    ) -> Self {
+        let position = LogPosition::at(slice.base_offset(), slice.segment_base(), slice.position());
+        crate::metrics::bytes_read(slice.len());
+        let first_entry_incomplete = slice.first_entry_incomplete();
+        let is_on_older_segment = !slice.is_empty()
+            && bound.place.is_some_and(|it| slice.segment_base() < it.segment_base);
+        Self { position, slice: Some(slice), first_entry_incomplete, aborted, is_on_older_segment }
+    }
+
     fn nothing(position: LogPosition, isolation: Isolation) -> Self {
         let aborted = (isolation == Isolation::TxnCommitted).then(Vec::new);
         Self {
@@ -90,7 +103,7 @@ impl Log {
     /// of that batch.
     ///
     /// Takes no log lock. Costs an index lookup and a `pread` of a batch header, which is skipped
-    /// for a previously read batch; see [`Segment::read`](alluvium_segment::Segment::read).
+    /// for a previously read batch; see [`Segment::read`].
     ///
     /// Source: `UnifiedLog.read` in Kafka.
     ///
@@ -247,7 +260,7 @@ impl Shared {
         bound: LogPosition,
         limits: Limits,
     ) -> Result<Fetched, LogError> {
-        let mut rest = self.reachable(segments, start)?;
+        let rest = self.reachable(segments, start)?;
         if start == bound.offset {
             return Ok(Fetched::nothing(bound, limits.isolation));
         }
@@ -255,9 +268,7 @@ impl Shared {
             let position = self.locate_in(segments, start)?;
             return Ok(Fetched::nothing(position, limits.isolation));
         }
-        loop {
-            let from_here = rest.clone();
-            let Some(segment) = rest.next() else { break };
+        for segment in rest {
             let end = match bound.place {
                 Some(place) if segment.base_offset() < place.segment_base => {
                     Some(Position::new(segment.size_bytes()))
@@ -267,59 +278,29 @@ impl Shared {
             };
             let found = segment.read(start, limits.max_bytes, end, limits.min_one_message)?;
             if let Some(slice) = found {
-                return self.fetched(start, slice, from_here, bound, limits);
+                let is_committed = limits.isolation == Isolation::TxnCommitted;
+                let aborted =
+                    is_committed.then(|| self.aborted_in(segments, segment, start, &slice));
+                return Ok(Fetched::of(slice, aborted.transpose()?, bound));
             }
         }
         let position = self.log_end_position(segments);
         Ok(Fetched { aborted: None, ..Fetched::nothing(position, limits.isolation) })
     }
 
-    fn fetched(
-        &self,
-        start: Offset,
-        slice: SegmentSlice,
-        from_here: Segments<'_>,
-        bound: LogPosition,
-        limits: Limits,
-    ) -> Result<Fetched, LogError> {
-        let aborted = match limits.isolation {
-            Isolation::TxnCommitted => Some(self.aborted_in(start, &slice, from_here)?),
-            _ => None,
-        };
-        let position = LogPosition::at(slice.base_offset(), slice.segment_base(), slice.position());
-        crate::metrics::bytes_read(slice.len());
-        let first_entry_incomplete = slice.first_entry_incomplete();
-        let is_on_older_segment = !slice.is_empty()
-            && bound.place.is_some_and(|it| slice.segment_base() < it.segment_base);
-        Ok(Fetched {
-            position,
-            slice: Some(slice),
-            first_entry_incomplete,
-            aborted,
-            is_on_older_segment,
-        })
-    }
-
-    /// Returns the aborted transactions that may overlap `slice`.
+    /// Returns the aborted transactions that may overlap `slice`, which is part of `segment`.
     fn aborted_in(
         &self,
+        segments: &SegmentList,
+        segment: &Segment,
         start: Offset,
         slice: &SegmentSlice,
-        from_here: Segments<'_>,
     ) -> Result<Vec<AbortedTransaction>, LogError> {
-        let mut later = from_here.clone();
-        let Some(segment) = later.next() else { return Ok(Vec::new()) };
-        let next_base = || later.next().map_or_else(|| self.log_end(), |next| next.base_offset());
+        let base = segment.base_offset();
+        let next_base = || segments.base_after(base).unwrap_or_else(|| self.log_end());
         let upper =
             segment.upper_bound_offset(slice.position(), slice.len())?.unwrap_or_else(next_base);
-        let mut found: Vec<AbortedTxn> = Vec::new();
-        for segment in from_here {
-            let collected = segment.collect_aborted(start, upper)?;
-            found.extend(collected.txns);
-            if collected.is_complete {
-                break;
-            }
-        }
+        let found = segments.collect_aborted(base, start..upper)?;
         let pair = |txn: AbortedTxn| AbortedTransaction {
             producer_id: txn.producer_id,
             first_offset: txn.first_offset,

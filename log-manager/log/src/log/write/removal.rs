@@ -78,7 +78,7 @@ impl Writer {
         self.invalidate_positions(shared, replacement.old_segments());
         // A resume point's snapshot can hold a transaction whose marker is now removed.
         let last = replacement.old_segments().last().map(|it| it.base_offset());
-        let end = self.segments.all().map(|it| it.base_offset()).find(|it| Some(*it) > last);
+        let end = last.and_then(|last| self.segments.base_after(last));
         self.take_inner_snapshots(end.unwrap_or_default())
     }
 

@@ -12,6 +12,7 @@ use alluvium_segment::{BatchWalker, FileKind, Io, Listing, SegmentFileName, Suff
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex};
 
 use super::index::last_match;
+use crate::gaps::BaseOffsets;
 
 /// A `.log` or `.log.swap` file in a directory listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +37,16 @@ pub(super) fn list(dir: &Path) -> Result<Vec<SegmentFile>, FileError> {
     }
     files.sort_unstable();
     Ok(files)
+}
+
+impl BaseOffsets for Vec<SegmentFile> {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn base(&self, index: usize) -> Offset {
+        self[index].base
+    }
 }
 
 impl SegmentFile {

@@ -36,6 +36,8 @@ pub(super) struct Segments {
     partition: PartitionPath,
     uncached: bool,
     files: Vec<SegmentFile>,
+    /// The indexes of the swap files in `files`.
+    swaps: Vec<usize>,
     state: LogState,
     /// Recently passed batches, which keep a scan linear when the offset index is missing.
     hints: Vec<(SegmentFile, Offset, Position)>,
@@ -71,6 +73,8 @@ impl Segments {
             partition,
             uncached,
             files,
+            // `relist` fills it.
+            swaps: Vec::new(),
             state,
             hints,
             preallocated: None,
@@ -115,13 +119,10 @@ impl Segments {
         if offset < self.start_offset() {
             return Ok(self.missing_start()?.filter(|missing| missing.offsets.contains(&offset)));
         }
-        if self.files.last().is_none_or(|last| offset >= last.base)
-            || self.files.iter().any(|file| file.is_swap)
-        {
+        if self.files.last().is_none_or(|last| offset >= last.base) || !self.swaps.is_empty() {
             return Ok(None);
         }
-        let bases = self.files.iter().map(|file| file.base).collect();
-        Ok(self.gaps.missing_at(bases, offset)?.filter(|missing| missing.was_flushed))
+        Ok(self.gaps.loss_at(&self.files, offset)?.filter(|missing| missing.was_flushed))
     }
 
     /// Returns the synced records that an only copy has lost after `offset`, where its files end.
@@ -151,8 +152,7 @@ impl Segments {
         chunk.gapless_from = Some(*gapless_from);
         let skipped = chunk.skipped(offset);
         let touched = offset..skipped.as_ref().map_or(Offset::MAX, |it| after(it.end));
-        let bases = self.files.iter().map(|file| file.base).collect();
-        let found = if !self.gaps.matches(ledger, bases, touched.clone())? {
+        let found = if !self.gaps.matches(ledger, &self.files, touched.clone())? {
             self.gaps.mismatches(touched.clone())?
         } else if let Some(gap) = skipped.filter(|it| it.end > offset.max(*gapless_from)) {
             self.gaps.missing_batches(gap)?
@@ -281,19 +281,20 @@ impl Segments {
     /// Lists the directory again. Returns whether the first `count` files are unchanged.
     fn relist(&mut self, count: usize) -> Result<bool, ReadError> {
         let old = std::mem::replace(&mut self.files, list(self.partition.path())?);
+        self.swaps = (0..self.files.len()).filter(|index| self.files[*index].is_swap).collect();
         Ok(old.iter().take(count).eq(self.files.iter().take(count)))
     }
 
     /// Returns the base offset that ends a file. While a swap file exists, segments can overlap.
     fn next_base(&self, index: usize) -> Option<Offset> {
-        let next = self.files.get(index + 1).filter(|_| self.files.iter().all(|it| !it.is_swap));
+        let next = self.files.get(index + 1).filter(|_| self.swaps.is_empty());
         next.map(|it| it.base)
     }
 
     /// Returns the first file to search. A swap file can cover the segments listed after it.
     fn floor(&self, offset: Offset) -> Option<usize> {
         let count = self.files.partition_point(|file| file.base <= offset);
-        self.files[..count].iter().rposition(|file| file.is_swap).or(count.checked_sub(1))
+        self.swaps.iter().copied().rfind(|index| *index < count).or(count.checked_sub(1))
     }
 
     /// Searches one file. Like an open log, passes corruption that ends at or before `offset`.
