@@ -5,6 +5,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::Segment;
 
+use crate::aborted::RunAborts;
 use crate::bounds;
 use crate::build::{MapSummary, build};
 use crate::error::CleanError;
@@ -153,6 +154,7 @@ impl Cleaner {
     ///
     /// - the offset map: 33 bytes per dirty offset, up to [`CleanerConfig::map_bytes`];
     /// - 16 MiB of buffers and three times the largest batch;
+    /// - about 100 bytes per aborted transaction in the compacted range;
     /// - one bit per record of a batch (up to 256 MiB);
     /// - one zstd window if it exceeds 2 MiB, one snappy chunk, or the messages of one magic 0 or 1
     ///   wrapper;
@@ -237,6 +239,7 @@ impl Cleaner {
         bounds::flush(segments, options).map_err(CleanError::segment)?;
         recorded::prepare_rewrite(segments, options)?;
         let guard = host.guard();
+        let cleanable = overlapping(segments, Offset::new(0), report.next_dirty_offset);
         let rewrite = Rewrite {
             rules: Rules {
                 map: &self.map,
@@ -249,11 +252,11 @@ impl Cleaner {
             },
             scratch: &mut self.scratch,
             codec_scratch: self.codec_scratch.as_mut(),
+            aborts: RunAborts::of(segments, cleanable, options)?,
             transactions: Transactions::default(),
             legacy_horizon: legacy_horizon(segments, options)?,
             counts: Counts::default(),
         };
-        let cleanable = overlapping(segments, Offset::new(0), report.next_dirty_offset);
         let mut plan =
             Plan { rewrite, segments, host, unfinished: &mut self.unfinished, kept: Vec::new() };
         report.groups = plan.run(&group(cleanable, options)?)?;

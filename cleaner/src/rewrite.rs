@@ -9,7 +9,7 @@ use alluvium_record_format::{
 };
 use alluvium_segment::{FileKind, Segment};
 
-use crate::aborted::collect_aborted;
+use crate::aborted::RunAborts;
 use crate::error::CleanError;
 use crate::host::{CleanHost, Progress, REPORT_BYTES};
 use crate::keys::{MAX_LEGACY_BYTES, Reader, control_type};
@@ -100,6 +100,7 @@ pub(crate) struct Rewrite<'a> {
     pub(crate) scratch: &'a mut Scratch,
     /// The codec thread's buffers, if it is enabled.
     pub(crate) codec_scratch: Option<&'a mut Scratch>,
+    pub(crate) aborts: RunAborts,
     pub(crate) transactions: Transactions,
     /// Magic 0 and 1 tombstones are removed from segments last modified at or before this time.
     pub(crate) legacy_horizon: Timestamp,
@@ -131,8 +132,7 @@ impl Rewrite<'_> {
                 Some(next) => next.base_offset(),
                 None => segment.next_offset().map_err(CleanError::segment)?,
             };
-            let aborted = collect_aborted(segments, self.rules.options, from, to)?;
-            self.transactions.add_aborted(aborted);
+            self.transactions.add_aborted(self.aborts.overlapping(from, to));
             self.segment(segment, BatchValidator::within(segment, segments), output, host)?;
             cleaned.push(CleanedSegment {
                 base_offset: from,
