@@ -6,6 +6,7 @@ mod gate;
 mod job;
 mod leftovers;
 pub(crate) mod metrics;
+mod ranking;
 mod select;
 mod stats;
 mod threads;
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use alluvium_log_manager::{Clock, LogManager, SystemClock};
 use alluvium_record_format::Timestamp;
@@ -34,6 +36,7 @@ pub use threads::PausedThreads;
 pub use uncleanable::Uncleanable;
 
 use leftovers::Leftovers;
+use ranking::Ranking;
 use stats::Stats;
 use threads::ThreadPool;
 use throttle::Throttle;
@@ -44,6 +47,11 @@ use uncleanable::Mark;
 ///
 /// Each round ends with retention of the compacted logs. The log manager applies it too, so
 /// neither an uncleanable log nor another log's long compaction delays it.
+///
+/// With more than 16 logs, consecutive rounds share one inspection of all logs: at most one round
+/// for each 16 logs, and for at most 15 seconds. These rounds follow the order of that inspection,
+/// and apply retention only to the log that they compact. A round is idle only if a new inspection
+/// finds no log due.
 ///
 /// Call [`start_threads`](Self::start_threads) to run in the background, or [`tick`](Self::tick) to
 /// run on your own thread. Dropping the cleaner cancels running compactions within 256 KiB of I/O
@@ -149,8 +157,10 @@ struct Shared {
     uncleanable: Mutex<BTreeMap<TopicPartition, Mark>>,
     stats: Stats,
     leftovers: Leftovers,
-    /// Serializes `tick` calls.
-    ticking: Mutex<()>,
+    /// Incremented when a caller needs every log to be considered, which expires all rankings.
+    generation: AtomicU64,
+    /// The ranking of `tick` calls. The lock serializes them.
+    ticking: Mutex<Ranking>,
 }
 
 impl fmt::Debug for Shared {
@@ -202,19 +212,19 @@ impl LogCleaner {
             uncleanable: Mutex::default(),
             stats: Stats::default(),
             leftovers: Leftovers::default(),
+            generation: AtomicU64::new(0),
             ticking: Mutex::default(),
         });
         Self { pool: ThreadPool::new(Arc::clone(&shared)), shared }
     }
 
     /// Compacts the dirtiest eligible log on the calling thread, then applies retention to all
-    /// compacted logs.
+    /// compacted logs. With many logs, consecutive calls [share that work](LogCleaner).
     ///
     /// Calls to `tick` are serialized, but run concurrently with the background threads.
     pub fn tick(&self) -> Round {
         self.shared.gate.set_attached(true);
-        let _ticking = self.shared.ticking.lock();
-        self.shared.round(0)
+        self.shared.round(0, &mut self.shared.ticking.lock())
     }
 
     /// Cancels running compactions, and keeps the background threads idle until the guard is
@@ -223,7 +233,9 @@ impl LogCleaner {
     /// [`tick`](Self::tick) skips a log that a thread is compacting. Hold the guard to be sure that
     /// it considers every log.
     pub fn pause_threads(&self) -> PausedThreads<'_> {
-        self.pool.pause()
+        let paused = self.pool.pause();
+        self.shared.expire_rankings();
+        paused
     }
 
     /// Starts the configured number of background threads for each log directory.
@@ -288,6 +300,7 @@ impl LogCleaner {
     pub fn clear_uncleanable(&self, partition: &TopicPartition) -> bool {
         let cleared = self.shared.uncleanable.lock().remove(partition).is_some();
         if cleared {
+            self.shared.expire_rankings();
             self.pool.wake();
         }
         cleared

@@ -1,11 +1,16 @@
 //! Selects the next log to compact.
 
-use alluvium_log_manager::{LogError, ManagerError, Shortage, TaskKind};
+use std::collections::BTreeSet;
+use std::slice;
+use std::sync::atomic::Ordering;
+
+use alluvium_log_manager::{Log, LogError, ManagerError, Shortage, TaskKind};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 
 use super::candidate::{Candidate, DirtyRange};
 use super::job::{Job, catch_panic, disk_failed};
+use super::ranking::{Moment, Ranking};
 use super::uncleanable::has_room;
 use super::{Outcome, Round, Shared};
 use crate::error::CleanError;
@@ -13,14 +18,44 @@ use crate::open_log::roll_if_overdue;
 
 impl Shared {
     /// Compacts at most one log, then applies retention. `thread` is 0 for `tick` calls.
-    pub(super) fn round(&self, thread: usize) -> Round {
-        self.prune_marks();
+    ///
+    /// A round that can reuse `ranking` touches only the log that it compacts. A round is idle only
+    /// after it has inspected every log.
+    pub(super) fn round(&self, thread: usize, ranking: &mut Ranking) -> Round {
         self.delete_leftovers(thread);
-        let (partition, outcome) = self.clean_dirtiest(thread);
-        let segments_deleted =
-            if self.logs.caller_owns_cleanup() { 0 } else { self.retention(thread) };
+        if ranking.reuse(self.moment())
+            && let Some((partition, outcome)) = self.clean_dirtiest(thread, ranking)
+        {
+            let segments_deleted = self.retention(thread, slice::from_ref(&partition));
+            return Round { partition: Some(partition), outcome, segments_deleted };
+        }
+        self.prune_marks();
+        let started = self.moment();
+        let mut partitions = self.logs.active_partitions();
+        let inspected = partitions.len();
+        let failing = self.logs.tasks().status(TaskKind::Compaction).failing;
+        partitions.retain(|partition| {
+            // First, because most logs are not compacted and the other checks cost more. A log
+            // whose policy has changed can still have a failure to clear.
+            let log = self.logs.log(partition);
+            log.is_ok_and(|it| is_compacted(&it) || failing.contains(it.name()))
+                && self.serves(thread, partition)
+        });
+        *ranking = Ranking::new(self.due_logs(thread, &partitions, &failing), inspected, started);
+        let (partition, outcome) = self.clean_dirtiest(thread, ranking).unzip();
+        let segments_deleted = self.retention(thread, &partitions);
         self.gauge(thread);
-        Round { partition, outcome, segments_deleted }
+        Round { partition, outcome: outcome.unwrap_or(Outcome::Idle), segments_deleted }
+    }
+
+    fn moment(&self) -> Moment {
+        let generation = self.generation.load(Ordering::Acquire);
+        Moment { monotonic_ms: self.clock.monotonic_ms(), generation }
+    }
+
+    /// Makes the next round of each thread, and the next `tick`, inspect every log.
+    pub(super) fn expire_rankings(&self) {
+        self.generation.fetch_add(1, Ordering::Release);
     }
 
     /// Returns the index of a thread's log directory, or `None` for `tick` calls, which serve all.
@@ -34,18 +69,24 @@ impl Shared {
         self.dirs.len() == 1 || self.dir_of(thread).is_none_or(is_in)
     }
 
-    fn partitions_of(&self, thread: usize) -> impl Iterator<Item = TopicPartition> {
-        self.logs.active_partitions().into_iter().filter(move |it| self.serves(thread, it))
-    }
-
+    /// Compacts the first log of `ranking` that is still due. Returns `None` if there is none.
+    ///
     /// Source: `LogCleanerManager.grabFilthiestCompactedLog` in Kafka.
-    fn clean_dirtiest(&self, thread: usize) -> (Option<TopicPartition>, Outcome) {
+    fn clean_dirtiest(
+        &self,
+        thread: usize,
+        ranking: &mut Ranking,
+    ) -> Option<(TopicPartition, Outcome)> {
         let now = self.clock.now();
-        for (_, partition) in self.by_dirty_ratio(thread, now) {
+        while let Some(partition) = ranking.pop() {
+            // Since the ranking, the log may have moved, or failed on another thread.
+            if !self.serves(thread, &partition) || !self.may_try(&partition) {
+                continue;
+            }
             let Some(claim) = self.gate.begin(&partition) else { continue };
             let limit = || (!claim.must_stop()).then(|| self.config.read().threads.max(1));
             let turn = match self.dir_of(thread).map(|_| self.turns.wait(thread, limit)) {
-                Some(None) => return (Some(partition.clone()), Outcome::Stopped),
+                Some(None) => return Some((partition.clone(), Outcome::Stopped)),
                 turn => turn.flatten(),
             };
             let job = Job { claim, thread, turn };
@@ -58,9 +99,9 @@ impl Shared {
                 Err(error) => self.failed(&partition, error),
             };
             drop(job);
-            return (Some(partition), outcome);
+            return Some((partition, outcome));
         }
-        (None, Outcome::Idle)
+        None
     }
 
     /// Compacts a claimed log. Repeats a run that lacked room if it freed enough space itself.
@@ -83,32 +124,36 @@ impl Shared {
         }
     }
 
-    /// Returns the logs that are due, highest dirty ratio first.
-    fn by_dirty_ratio(&self, thread: usize, now: Timestamp) -> Vec<(f64, TopicPartition)> {
+    /// Returns those of `partitions` that are due, with their dirty ratios.
+    fn due_logs(
+        &self,
+        thread: usize,
+        partitions: &[TopicPartition],
+        failing: &BTreeSet<String>,
+    ) -> Vec<(f64, TopicPartition)> {
+        let now = self.clock.now();
         let mut due = Vec::new();
-        let failing = self.logs.tasks().status(TaskKind::Compaction).failing;
         let (mut max_ratio, mut max_overdue) = (0_f64, 0);
-        for partition in self.partitions_of(thread) {
-            if !self.gate.is_free(&partition) || !self.may_try(&partition) {
+        for partition in partitions {
+            if !self.gate.is_free(partition) || !self.may_try(partition) {
                 continue;
             }
-            match catch_panic(|| self.inspect_unclaimed(&partition, now)) {
+            match catch_panic(|| self.inspect_unclaimed(partition, now)) {
                 Ok(Some(candidate)) => {
                     let ratio = candidate.range.ratio();
                     max_ratio = max_ratio.max(ratio);
                     max_overdue = max_overdue.max(candidate.range.overdue_ms);
                     if !candidate.is_due() {
-                        self.not_due(&partition, &failing);
+                        self.not_due(partition, failing);
                     } else if !self.still_lacks_room(&candidate) {
-                        due.push((ratio, partition));
+                        due.push((ratio, candidate.partition));
                     }
                 }
-                Ok(None) => self.not_due(&partition, &failing),
-                Err(error) => drop(self.failed(&partition, error)),
+                Ok(None) => self.not_due(partition, failing),
+                Err(error) => drop(self.failed(partition, error)),
             }
         }
         self.stats.record_selection(self.dir_of(thread), max_ratio, max_overdue);
-        due.sort_by(|a, b| b.0.total_cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
         due
     }
 
@@ -227,20 +272,24 @@ impl Shared {
     /// includes the pass that the log manager has left to a compaction.
     ///
     /// Source: `LogCleaner.cleanableLogs` and `deleteOldSegments` in Kafka.
-    fn retention(&self, thread: usize) -> usize {
+    fn retention(&self, thread: usize, partitions: &[TopicPartition]) -> usize {
+        if self.logs.caller_owns_cleanup() {
+            return 0;
+        }
         let mut deleted = 0;
-        for partition in self.partitions_of(thread) {
-            let Ok(log) = self.logs.log(&partition) else { continue };
-            if !log.config().cleanup_policy().compacts() {
-                continue;
-            }
-            let Some(_claim) = self.gate.begin(&partition) else { continue };
+        for partition in partitions.iter().filter(|it| self.serves(thread, it)) {
+            let Some(log) = self.logs.log(partition).ok().filter(is_compacted) else { continue };
+            let Some(_claim) = self.gate.begin(partition) else { continue };
             log.warn_of_long_hold();
             // The log reports a failure itself.
             deleted += log.retain_unless_compacting().unwrap_or(0);
         }
         deleted
     }
+}
+
+fn is_compacted(log: &Log) -> bool {
+    log.config().cleanup_policy().compacts()
 }
 
 impl Candidate {

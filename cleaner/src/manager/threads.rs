@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::ranking::Ranking;
 use super::{Shared, metrics};
 
 /// A resizable pool of cleaner threads, numbered from 1. Each serves one log directory.
@@ -160,9 +161,10 @@ impl ThreadPool {
 
 impl Control {
     fn work(&self, shared: &Shared, number: usize) {
+        let mut ranking = Ranking::default();
         while let Some(seen) = self.next_round(number) {
             // Keep the thread alive after a panic outside the per-log work.
-            let round = catch_unwind(AssertUnwindSafe(|| shared.round(number)));
+            let round = catch_unwind(AssertUnwindSafe(|| shared.round(number, &mut ranking)));
             self.state.lock().working -= 1;
             if round.is_ok_and(|round| !round.is_idle()) {
                 continue;

@@ -1,8 +1,10 @@
 //! Log selection, the cleanable range and the cleaner checkpoint.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use alluvium_cleaner::Outcome;
+use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_log_manager::{CleaningGate, CleanupPolicy, ManagerError};
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
@@ -296,4 +298,50 @@ fn a_log_that_moves_to_another_disk_takes_its_checkpoint_along() {
     broker.cleaner.tick();
     broker.cleaner.tick();
     assert_eq!(broker.checkpoint(from, &t(0)), None);
+}
+
+/// Counts how often the cleaner computes a dirty range.
+#[derive(Debug, Default)]
+struct Inspections(AtomicUsize);
+
+impl CompactionGuard for Inspections {
+    fn compactable_below(&self, _first_dirty: Offset) -> Offset {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Offset::MAX
+    }
+
+    fn may_remove_tombstones(&self, _last_offset: Offset, _bytes: u64) -> bool {
+        true
+    }
+}
+
+#[test]
+fn many_due_logs_share_their_inspections_and_keep_their_order() {
+    let (broker, inspections) = (Broker::new(1), Arc::<Inspections>::default());
+    for number in 0..64 {
+        broker.dirty(number, 1).set_compaction_guard(Arc::<Inspections>::downgrade(&inspections));
+    }
+    for number in 0..64 {
+        assert_eq!(broker.cleaner.tick().partition, Some(t(number)));
+    }
+    // Each log is inspected once more after it is claimed.
+    assert_eq!(inspections.0.load(Ordering::Relaxed), 64 * (16 + 1));
+    assert!(broker.cleaner.tick().is_idle());
+}
+
+#[test]
+fn a_shared_inspection_expires_with_time_or_a_pause() {
+    let expire: [fn(&Broker); 2] =
+        [|it| it.clock.advance_ms(15_000), |it| drop(it.cleaner.pause_threads())];
+    for expire in expire {
+        let broker = Broker::new(1);
+        for number in 0..33 {
+            broker.dirty(number, usize::from(number >= 30));
+        }
+        assert_eq!(broker.cleaner.tick().partition, Some(t(30)));
+        broker.dirty(0, 1);
+        assert_eq!(broker.cleaner.tick().partition, Some(t(31)));
+        expire(&broker);
+        assert_eq!(broker.cleaner.tick().partition, Some(t(0)));
+    }
 }
