@@ -42,7 +42,7 @@ impl Clock {
     /// Changes the limit, and evicts the resources above it.
     pub(super) fn set_max(&self, max: usize, io: &Io) {
         self.max.store(max.max(1), Ordering::Relaxed);
-        self.make_room(None, io);
+        self.make_room(None, self.max(), io);
     }
 
     pub(super) fn open(&self) -> usize {
@@ -51,15 +51,21 @@ impl Clock {
 
     /// Adds a newly opened resource and evicts others if the limit is exceeded.
     pub(super) fn admit(&self, item: &Arc<dyn Pooled>, io: &Io) {
-        self.make_room(Some(item), io);
+        self.make_room(Some(item), self.max(), io);
     }
 
-    /// Evicts resources until `new` fits, and adds it. Exceeds the limit if too many are in use.
-    fn make_room(&self, new: Option<&Arc<dyn Pooled>>, io: &Io) {
+    /// Closes one open resource, even below the limit.
+    pub(super) fn evict_one(&self, io: &Io) {
+        // This scans the ring, so it suits only a shortage.
+        self.make_room(None, self.open().saturating_sub(1), io);
+    }
+
+    /// Evicts resources until `new` fits into `max`, and adds it. Exceeds that if too many are in use.
+    fn make_room(&self, new: Option<&Arc<dyn Pooled>>, max: usize, io: &Io) {
         let mut busy = Vec::new();
         let mut ring = self.ring.lock();
         let needed = || usize::from(new.is_some_and(|it| !it.counted().load(Ordering::Relaxed)));
-        while ring.len() + busy.len() + needed() > self.max()
+        while ring.len() + busy.len() + needed() > max
             && busy.len() < MAX_CANDIDATES
             && !ring.is_empty()
         {

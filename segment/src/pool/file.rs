@@ -35,6 +35,8 @@ pub(crate) struct PooledFile {
     needs_read_back: AtomicBool,
     /// Whether the file system allows that.
     may_close_unsynced: OnceLock<bool>,
+    /// The number of callers that need the current descriptor to stay open.
+    pins: AtomicU32,
     in_doubt: AtomicBool,
     /// Whether the pool has started a sync and not yet recorded its result.
     pool_syncs: AtomicBool,
@@ -135,6 +137,15 @@ impl PooledFile {
         Ok(MutexGuard::map(gate, |file| file.as_mut().expect("it was opened above")))
     }
 
+    /// Runs `work` while the pool does not evict the file, which the caller has opened.
+    pub(crate) fn pinned<T>(&self, held: HeldFile<'_>, work: impl FnOnce() -> T) -> T {
+        self.pins.fetch_add(1, Ordering::AcqRel);
+        drop(held);
+        let result = work();
+        self.pins.fetch_sub(1, Ordering::AcqRel);
+        result
+    }
+
     /// Publishes an open file to readers.
     fn put(&self, gate: &mut Option<Arc<File>>, file: Arc<File>) {
         *gate = Some(Arc::clone(&file));
@@ -199,7 +210,7 @@ impl PooledFile {
         self: &Arc<Self>,
         pool: &FilePool,
         path: &dyn Fn() -> PathBuf,
-        open: impl FnOnce() -> Result<File, SegmentError>,
+        open: impl Fn() -> Result<File, SegmentError>,
         read_back: impl FnOnce(Arc<File>, Position) -> Result<(), SegmentError>,
     ) -> Result<(), SegmentError> {
         if self.is_in_doubt() {
@@ -208,7 +219,14 @@ impl PooledFile {
         if self.sync.load(Ordering::Acquire) == sync_state::SYNCED {
             return Ok(());
         }
-        let file = self.get(pool, open)?;
+        let file = self.get(pool, &open).or_else(|error| {
+            // An append has succeeded, so its commit must not depend on a free descriptor.
+            if Shortage::of(&error) != Some(Shortage::Descriptors) || !self.is_unsynced() {
+                return Err(error);
+            }
+            pool.files.evict_one(&pool.io);
+            self.get(pool, &open)
+        })?;
         // Set before the sync, so that a concurrent write marks the file unsynced again.
         self.sync.store(sync_state::SYNCED, Ordering::Release);
         let first_unsynced = self.first_unsynced.take();
@@ -284,6 +302,9 @@ impl Pooled for PooledFile {
 
     fn evict(&self, io: &Io) -> bool {
         let Some(mut gate) = self.gate.try_lock() else { return false };
+        if self.pins.load(Ordering::Acquire) > 0 {
+            return false;
+        }
         // No sync can succeed for a file in doubt.
         if let Some(file) = gate.as_ref().filter(|_| self.is_unsynced() && !self.is_in_doubt()) {
             if *self.may_close_unsynced.get_or_init(|| keeps_writeback_errors(file)) {

@@ -53,6 +53,18 @@ impl Segment {
         self.log.sync(self.dir.pool(), &path, || self.open_log(), read_back)
     }
 
+    /// Runs `work` while the pool keeps the log file open. Appends and flushes continue.
+    ///
+    /// Use this to wait for writeback through another descriptor. The kernel reports a failure only
+    /// to the descriptors that were open before, so `work` must then flush the segment.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Gone` or `Io` if the log file cannot be opened.
+    pub fn while_open<T>(&self, work: impl FnOnce() -> T) -> Result<T, SegmentError> {
+        Ok(self.log.pinned(self.log_for_write()?, work))
+    }
+
     /// Fails like a sync unless `file` has valid batches from `from` to the end of the segment.
     fn read_back(&self, file: Arc<File>, from: Position) -> Result<(), SegmentError> {
         let path = self.path(FileKind::Log);

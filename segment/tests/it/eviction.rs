@@ -11,6 +11,7 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{
     ActiveSegment, FileKind, FilePool, Io, IoCall, IoHook, IoVerdict, PoolShortfall, SegmentError,
 };
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::support::{Counter, Fixture, LOG, base_at, batch, birth, every_batch};
 
@@ -197,4 +198,39 @@ fn a_pool_reports_each_limit_once_and_only_for_concurrent_writers() {
     ));
     assert!(reports[3].unwrap().to_string().contains("ulimit -n"));
     assert!(reports[4].unwrap().to_string().contains("vm.max_map_count"));
+}
+
+#[test]
+fn a_sync_without_a_free_descriptor_takes_one_from_the_pool() {
+    let test = "eviction::a_sync_without_a_free_descriptor_takes_one_from_the_pool";
+    if testkit::child::delegate(test) {
+        return;
+    }
+    let mut all = writers(&FilePool::new(1), 2);
+    append(&mut all[0].1);
+    append(&mut all[1].1);
+    let limit = Rlimit { current: Some(64), ..getrlimit(Resource::Nofile) };
+    setrlimit(Resource::Nofile, limit).unwrap();
+    let taken: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+    for (_, active) in &all {
+        active.segment().flush_log().unwrap();
+    }
+    drop(taken);
+}
+
+#[test]
+fn the_pool_keeps_a_file_open_during_a_wait_for_its_writeback() {
+    let mut all = writers(&FilePool::new(1), 3);
+    let segment = Arc::clone(all[0].1.segment());
+    let work = || {
+        let file = Arc::downgrade(&segment.log_file().unwrap());
+        for index in [0, 1, 2, 1] {
+            append(&mut all[index].1);
+        }
+        assert!(file.upgrade().is_some());
+        file
+    };
+    let file = segment.while_open(work).unwrap();
+    append(&mut all[2].1);
+    assert!(file.upgrade().is_none());
 }

@@ -153,6 +153,9 @@ impl Log {
     /// before it writes. [`Durability::GroupCommit`] does so itself. The first call syncs what
     /// opening the log left unsynced; later calls return at once.
     ///
+    /// If the file pool closes the segment before the commit, that takes the descriptor of another
+    /// pooled file. It fails, and can be repeated, if another thread gets the descriptor first.
+    ///
     /// # Errors
     ///
     /// See [`flush`](Self::flush).

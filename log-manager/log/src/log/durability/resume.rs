@@ -196,20 +196,24 @@ impl Shared {
     /// queue. An append that needs the disk would wait for that whole queue.
     fn write_back_in_steps(&self) {
         let segment = Arc::clone(self.segments().active());
-        // A separate descriptor leaves a writeback error for the flush to report.
-        let (Ok(_own), Ok(file)) = (segment.log_file(), File::open(segment.path(FileKind::Log)))
-        else {
-            return;
-        };
         let size = u64::from(segment.size_bytes());
         let mut position = size.saturating_sub(self.flusher.backlog.bytes());
         // The flush seeks to the end anyway, and writes a short rest.
-        while position + WRITEBACK_STEP_BYTES / 2 <= size
-            && self.check_open().is_ok()
-            && write_back(&file, position, WRITEBACK_STEP_BYTES).is_ok()
-        {
-            position += WRITEBACK_STEP_BYTES;
-        }
+        let has_step = |position| position + WRITEBACK_STEP_BYTES / 2 <= size;
+        let write = || {
+            // A separate descriptor leaves a writeback error for a sync to report.
+            let Ok(file) = File::open(segment.path(FileKind::Log)) else { return };
+            while has_step(position) && self.check_open().is_ok() {
+                if write_back(&file, position, WRITEBACK_STEP_BYTES).is_err() {
+                    // Now, because a descriptor that the pool opens later would not get the error.
+                    let _flushing = self.flusher.lock();
+                    return drop(self.check_sync(segment.flush_log()));
+                }
+                position += WRITEBACK_STEP_BYTES;
+            }
+        };
+        // The flush that follows reports a file that cannot be opened.
+        drop(segment.while_open(write));
     }
 
     fn advance_resume_point(&self) -> Result<bool, LogError> {
