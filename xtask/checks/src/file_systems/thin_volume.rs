@@ -10,6 +10,7 @@ use alluvium_log_manager::{
     BrokerConfig, LeaderEpoch, LeaderRequest, Log, LogManager, NewLog, TopicPartition,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
+use alluvium_segment::FilePool;
 use alluvium_store::{Durability, Record, Store, read_partition};
 use anyhow::{Context, Result, bail, ensure};
 
@@ -54,7 +55,36 @@ pub(super) fn run(name: &str) -> Result<()> {
         }
     }
     println!("{name}: a store, a log and a manager keep their records after a failed sync");
+    check_closed_file(name).context("a file that the pool has closed")?;
+    println!("{name}: a flush notices a writeback that failed while its file was closed");
     Ok(())
+}
+
+/// Fails the writeback of a segment that has no descriptor, and gives the space back before the
+/// flush. The flush must fail, or else the records must be there after the next mount.
+fn check_closed_file(name: &str) -> Result<()> {
+    const RECORDS: u64 = 400;
+    const BYTES: usize = 20_000;
+    let mount = Mount::create(name, |_| Ok(()))?;
+    let dir = mount.root().join("data");
+    let config = BrokerConfig::builder().log_dirs(vec![dir.clone()]).recovery_budget_bytes(None);
+    let (manager, _) = LogManager::options(config.build()?).pool(FilePool::new(1)).start()?;
+    let logs = manager.create_topic("events", 2, [], &NewLog::new())?;
+    logs.iter().try_for_each(|log| append(log, BYTES).map(drop))?;
+    mount.exhaust_pool()?;
+    let written = (1..RECORDS).try_for_each(|_| write(&logs[0], BYTES));
+    // This closes the first log's file. Where that needs a sync, the failure shows earlier.
+    drop(write(&logs[1], BYTES));
+    // `syncfs` takes no error from a file.
+    mount.shell("sync -f base || true")?;
+    mount.extend_pool()?;
+    let flushed = written.and_then(|()| Ok(logs[0].flush(false)?));
+    drop((logs, manager));
+    mount.remount()?;
+    let valid = read_partition(dir.join("events-0"), ..)?.map_while(Result::ok).count() as u64;
+    ensure!(valid < RECORDS, "no writeback has failed");
+    ensure!(flushed.is_err(), "the flush succeeded, but only {valid} records remain");
+    mount.destroy()
 }
 
 /// Requires one run without a remount, so that recovery cannot itself lose a cached page.
@@ -149,11 +179,16 @@ impl Writer {
 }
 
 fn append(log: &Log, bytes: usize) -> Result<u64> {
+    write(log, bytes)?;
+    log.flush(false)?;
+    Ok(log.advance_high_watermark()?.get().try_into()?)
+}
+
+fn write(log: &Log, bytes: usize) -> Result<()> {
     let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     batch.append(
         &SimpleRecord::new().value(&value(log.log_end_offset().get().try_into()?, bytes)),
     )?;
     log.append_as_leader(&mut batch.finish()?.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))?;
-    log.flush(false)?;
-    Ok(log.advance_high_watermark()?.get().try_into()?)
+    Ok(())
 }
