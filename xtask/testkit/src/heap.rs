@@ -2,6 +2,7 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Returns the peak number of additional bytes allocated during `run`.
 pub fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
@@ -18,6 +19,17 @@ pub fn retained_by<T>(run: impl FnOnce() -> T) -> (isize, T) {
     (LIVE.get() - before, result)
 }
 
+/// Returns the number and the bytes of the allocations that any thread makes during `run`.
+pub fn allocated_by_all(run: impl FnOnce()) -> [usize; 2] {
+    let totals = || TOTALS.each_ref().map(|it| it.load(Ordering::Relaxed));
+    let before = totals();
+    run();
+    let after = totals();
+    [after[0] - before[0], after[1] - before[1]]
+}
+
+static TOTALS: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
+
 thread_local! {
     static LIVE: Cell<isize> = const { Cell::new(0) };
     static PEAK: Cell<isize> = const { Cell::new(0) };
@@ -30,6 +42,10 @@ pub struct Counting;
 
 impl Counting {
     fn add(bytes: isize) {
+        if bytes > 0 {
+            TOTALS[0].fetch_add(1, Ordering::Relaxed);
+            TOTALS[1].fetch_add(bytes.cast_unsigned(), Ordering::Relaxed);
+        }
         // Thread-locals are unavailable while a thread exits.
         let _ended = LIVE.try_with(|live| {
             live.set(live.get() + bytes);

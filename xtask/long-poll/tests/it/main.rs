@@ -1,5 +1,7 @@
 //! Uses the core crates together, as another project does.
 
+#[cfg(all(test, target_os = "linux"))]
+mod growth;
 #[cfg(test)]
 mod serialization;
 #[cfg(test)]
