@@ -92,8 +92,10 @@ pub struct ActiveSegment {
     has_opened_indexes: bool,
     /// Indexes that must stay open, because their files still have truncated entries.
     stale_indexes: Option<Indexes>,
-    /// Whether both indexes had room at the last check, with no entry added since.
-    indexes_have_room: bool,
+    /// The entries that both indexes can take after `postponed`, or 0 if that is unknown.
+    index_room: usize,
+    /// Entries that wait until the indexes are next opened.
+    postponed: Vec<DueEntries>,
     /// Whether an index is missing entries, so that sealing must rebuild both.
     needs_reindex: bool,
     /// The size of the segment when this writer opened it.

@@ -175,7 +175,7 @@ impl<T: Send + Sync> Pooled for IndexSlot<T> {
         true
     }
 
-    fn close_if_synced(&self) {
-        self.evict(&crate::Io::new());
+    fn close_if_synced(&self) -> bool {
+        self.evict(&crate::Io::new()) && !self.is_open()
     }
 }

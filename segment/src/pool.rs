@@ -141,12 +141,16 @@ pub(crate) trait Pooled: Send + Sync {
     /// Whether the resource is in the clock's ring.
     fn counted(&self) -> &AtomicBool;
     fn is_open(&self) -> bool;
-    /// Whether closing it makes a later sync more expensive, or needs a sync.
+    /// Whether closing it makes a later sync more expensive, or needs a sync now.
     fn is_unsynced(&self) -> bool;
+    /// Whether an eviction would have to sync it.
+    fn needs_sync(&self) -> bool {
+        false
+    }
     /// Closes the resource, unless it is in use. Returns whether it may leave the ring.
     fn evict(&self, io: &Io) -> bool;
-    /// Closes the resource, unless it is in use or unsynced.
-    fn close_if_synced(&self);
+    /// Closes the resource, unless it is in use or unsynced. Returns whether it did.
+    fn close_if_synced(&self) -> bool;
 }
 
 /// Returns the default limit on indexes. A large index has two mappings, so this leaves half of the

@@ -7,7 +7,7 @@ use alluvium_platform::Shortage;
 use alluvium_record_format::{
     BatchHeader, CorruptKind, Corruption, Entries, Entry, Offset, Position, Prefix, Timestamp,
 };
-use alluvium_sparse_index::{BatchInfo, IndexError, IndexRule};
+use alluvium_sparse_index::{BatchInfo, IndexRule};
 
 use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation, Trimmed};
 use crate::error::{IoOp, SegmentError};
@@ -83,8 +83,8 @@ impl ActiveSegment {
         }
         self.trimmed = Trimmed::Nothing;
         self.counted.get_or_insert_with(|| CountedWriter::new(self.segment.dir().pool()));
-        let indexes =
-            if self.due.is_empty() { None } else { Some(self.with_index_repair(Self::reserve)?) };
+        let needs_indexes = !self.due.is_empty() && !self.may_postpone();
+        let indexes = needs_indexes.then(|| self.with_index_repair(Self::reserve)).transpose()?;
         let end = size + plan.bytes;
         self.write(bytes, size, end)?;
         self.segment.publish_size(end);
@@ -98,6 +98,9 @@ impl ActiveSegment {
         self.rule = plan.rule;
         if let Some(indexes) = indexes {
             self.add_entries(&indexes);
+        } else if !self.due.is_empty() {
+            self.index_room -= self.due.len();
+            self.postponed.append(&mut self.due);
         }
         Ok(Position::new(size))
     }
@@ -213,14 +216,8 @@ impl ActiveSegment {
     /// Reserves disk space for the collected entries, so that adding them after the write succeeds.
     fn reserve(&mut self) -> Result<Indexes, SegmentError> {
         self.write_deferred_indexes()?;
-        let entries = self.due.len();
         let indexes = self.indexes()?;
-        if let Some(index) = indexes.offset.mapped() {
-            index.reserve(entries).map_err(SegmentError::index)?;
-        }
-        if let Some(index) = indexes.time.mapped() {
-            index.reserve(entries).map_err(SegmentError::index)?;
-        }
+        indexes.reserve(self.due.len())?;
         Ok(indexes)
     }
 
@@ -272,30 +269,13 @@ impl ActiveSegment {
 
     /// Adds the collected entries. A full index skips them, because entries are only hints.
     fn add_entries(&mut self, indexes: &Indexes) {
-        let written = self.write_entries(indexes);
+        let written = indexes.append(&self.due);
         self.note_index_change(indexes);
         if let Err(source) = written {
             self.needs_reindex = true;
             // An index on a copy-on-write file system is written by path, so its loss shows here.
             drop(self.repair_lost_index(SegmentError::Index { source }));
         }
-    }
-
-    /// Adds no offset entry without its time entry, because time lookups rely on that.
-    fn write_entries(&self, indexes: &Indexes) -> Result<(), IndexError> {
-        for due in &self.due {
-            if let Some((index, entry)) = indexes.time.mapped().zip(due.time) {
-                if !index.is_full() {
-                    index.maybe_append(entry)?;
-                } else if index.last_entry().is_none_or(|it| it.timestamp < entry.timestamp) {
-                    break;
-                }
-            }
-            if let Some(index) = indexes.offset.mapped().filter(|it| !it.is_full()) {
-                index.append(due.offset)?;
-            }
-        }
-        Ok(())
     }
 }
 

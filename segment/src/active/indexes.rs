@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use alluvium_sparse_index::{
-    IndexError, OffsetIndex, OffsetIndexFile, Refusal, TimeIndex, TimeIndexFile,
+    DueEntries, IndexError, OffsetIndex, OffsetIndexFile, Refusal, TimeIndex, TimeIndexFile,
 };
 
 use super::{ActiveSegment, RollReason};
@@ -13,6 +13,10 @@ use crate::error::SegmentError;
 use crate::names::FileKind;
 use crate::segment::{OffsetHints, TimeHints};
 use crate::walk::to_usize;
+
+/// Mapping both indexes again costs as much as four appends, so this many entries share that. A
+/// lookup meanwhile scans their batches.
+const MAX_POSTPONED: usize = 16;
 
 /// The active segment's open, writable indexes.
 #[derive(Debug)]
@@ -29,6 +33,42 @@ impl Indexes {
         }
         let is_full = self.time.mapped().is_some_and(TimeIndexFile::is_full);
         is_full.then_some(RollReason::TimeIndexFull)
+    }
+
+    /// Returns the number of entries after which an index may be full.
+    pub(super) fn room(&self) -> usize {
+        let offset = self.offset.mapped().map(|it| it.max_entries().saturating_sub(it.len()));
+        // The last slot is for the final entry.
+        let time = self.time.mapped().map(|it| it.max_entries().saturating_sub(it.len() + 1));
+        offset.into_iter().chain(time).min().unwrap_or(usize::MAX)
+    }
+
+    /// Reserves disk space, so that appending this many entries succeeds.
+    pub(super) fn reserve(&self, entries: usize) -> Result<(), SegmentError> {
+        if let Some(index) = self.offset.mapped() {
+            index.reserve(entries).map_err(SegmentError::index)?;
+        }
+        if let Some(index) = self.time.mapped() {
+            index.reserve(entries).map_err(SegmentError::index)?;
+        }
+        Ok(())
+    }
+
+    /// Adds no offset entry without its time entry, because time lookups rely on that.
+    pub(super) fn append(&self, entries: &[DueEntries]) -> Result<(), IndexError> {
+        for due in entries {
+            if let Some((index, entry)) = self.time.mapped().zip(due.time) {
+                if !index.is_full() {
+                    index.maybe_append(entry)?;
+                } else if index.last_entry().is_none_or(|it| it.timestamp < entry.timestamp) {
+                    break;
+                }
+            }
+            if let Some(index) = self.offset.mapped().filter(|it| !it.is_full()) {
+                index.append(due.offset)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether reopening a file would bring truncated entries back.
@@ -74,11 +114,45 @@ impl ActiveSegment {
     pub fn release_indexes(&mut self) -> Result<(), SegmentError> {
         self.was_idle = true;
         self.counted = None;
+        self.complete_indexes()?;
         let opened = self.has_opened_indexes.then(|| self.open_indexes());
         let trimmed = opened.map_or(Ok(()), |it| it?.trim());
         // After a failure, reopening the files shows whether they are lost.
         self.forget_indexes();
         trimmed
+    }
+
+    /// Adds the index entries that appends have postponed. Sealing and truncating do so too.
+    ///
+    /// While the pool has closed the indexes, up to 16 entries wait in memory. Call this before
+    /// recording the lengths of the indexes, as a resume point does.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Index` if an index cannot be opened or extended. The call can be repeated.
+    pub fn complete_indexes(&mut self) -> Result<(), SegmentError> {
+        if self.postponed.is_empty() {
+            return Ok(());
+        }
+        self.indexes().map(drop)
+    }
+
+    /// Returns whether the entries of this append can wait, instead of reopening the indexes.
+    pub(super) fn may_postpone(&self) -> bool {
+        // A full index rolls the log, so the entry that fills one does not wait.
+        self.due.len() < self.index_room
+            && self.postponed.len() + self.due.len() <= MAX_POSTPONED
+            && !self.segment.has_open_indexes()
+    }
+
+    fn add_postponed(&mut self, indexes: &Indexes) -> Result<(), SegmentError> {
+        // A rebuild has indexed these batches already.
+        let last = indexes.offset.last_entry().map(|it| it.offset);
+        self.postponed.retain(|it| Some(it.offset.offset) > last);
+        indexes.reserve(self.postponed.len())?;
+        self.needs_reindex |= indexes.append(&std::mem::take(&mut self.postponed)).is_err();
+        self.note_index_change(indexes);
+        Ok(())
     }
 
     /// Appends the final time index entry and trims both indexes.
@@ -122,21 +196,29 @@ impl ActiveSegment {
     /// Forgets the state of indexes whose files are about to be replaced or closed.
     pub(super) fn forget_indexes(&mut self) {
         self.has_opened_indexes = false;
-        self.indexes_have_room = false;
+        self.index_room = 0;
     }
 
     /// Returns the indexes, opening or creating them with room for appends.
     pub(super) fn indexes(&mut self) -> Result<Indexes, SegmentError> {
-        let indexes = self.with_index_repair(|this| this.open_indexes())?;
+        self.with_index_repair(Self::open_and_complete)
+    }
+
+    fn open_and_complete(&mut self) -> Result<Indexes, SegmentError> {
+        let indexes = self.open_indexes()?;
         // An empty index in place of a lost one is correct but slow, so sealing rebuilds it.
         let had_entries = self.reopened_at > 0 || self.has_opened_indexes;
         self.needs_reindex |= self.segment.take_index_created() && had_entries;
         self.has_opened_indexes = true;
+        // First, because the postponed entries follow the lost ones.
         self.restore_lost_time_entries();
+        if !self.postponed.is_empty() {
+            self.add_postponed(&indexes)?;
+        }
         Ok(indexes)
     }
 
-    fn open_indexes(&self) -> Result<Indexes, SegmentError> {
+    pub(super) fn open_indexes(&self) -> Result<Indexes, SegmentError> {
         let (offset, time) = self.segment.own_indexes()?;
         let indexes = Indexes { offset, time };
         indexes.make_room(self.config.max_index_bytes)?;
@@ -147,7 +229,7 @@ impl ActiveSegment {
     pub(super) fn note_index_change(&mut self, indexes: &Indexes) {
         self.segment.mark_indexes_unsynced();
         self.segment.time_index_watch.released(indexes.time.len());
-        self.indexes_have_room = indexes.full_index().is_none();
+        self.index_room = indexes.room().saturating_sub(self.postponed.len());
     }
 }
 

@@ -66,12 +66,12 @@ impl ActiveSegment {
                 return Ok(Some(RollReason::Time));
             }
             // The result changes only when an entry is added.
-            if !self.indexes_have_room {
-                let full = self.indexes()?.full_index();
-                if full.is_some() {
-                    return Ok(full);
+            if self.index_room == 0 {
+                let indexes = self.indexes()?;
+                self.index_room = indexes.room();
+                if let Some(full) = indexes.full_index() {
+                    return Ok(Some(full));
                 }
-                self.indexes_have_room = true;
             }
         }
         let fits = input.max_offset.relative_to(self.segment.base_offset()).is_some();

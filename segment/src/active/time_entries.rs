@@ -26,11 +26,9 @@ impl ActiveSegment {
             && !self.needs_reindex
             && let Some(largest) = self.rule.max_timestamp()
         {
-            // Set during the attempt, which opens the indexes again.
-            self.needs_reindex = true;
-            if self.restore_time_entries(largest).is_ok() {
-                self.needs_reindex = false;
-                self.segment.time_index_watch.reset();
+            match self.restore_time_entries(largest) {
+                Ok(()) => self.segment.time_index_watch.reset(),
+                Err(_) => self.needs_reindex = true,
             }
         }
     }
@@ -52,10 +50,11 @@ impl ActiveSegment {
             if let Some(entry) = rule.max_timestamp().filter(|it| Some(*it) != last)
                 && offsets.lookup_pair(head.last_offset).0.map(|it| it.offset)
                     >= Some(head.base_offset)
-                && let indexes = self.indexes()?
+                && let indexes = self.open_indexes()?
                 && let Some(index) = indexes.time.mapped()
             {
                 index.maybe_append(entry).map_err(SegmentError::index)?;
+                self.has_opened_indexes = true;
                 self.note_index_change(&indexes);
             }
         }

@@ -44,7 +44,7 @@ impl ActiveSegment {
             self.segment.dir().truncations.fetch_add(1, Ordering::AcqRel);
         }
         let before = self.segment.size_bytes();
-        (self.trimmed, self.indexes_have_room) = (Trimmed::Nothing, false);
+        (self.trimmed, self.index_room) = (Trimmed::Nothing, 0);
         self.with_index_repair(|this| this.truncate_files(offset, cut))?;
         if cut.is_some() {
             // Truncation released the preallocated blocks.

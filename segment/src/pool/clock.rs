@@ -61,11 +61,11 @@ impl Clock {
     }
 
     /// Evicts resources until `new` fits into `max`, and adds it. Exceeds that if too many are in use.
-    fn make_room(&self, new: Option<&Arc<dyn Pooled>>, max: usize, io: &Io) {
+    fn make_room(&self, mut new: Option<&Arc<dyn Pooled>>, max: usize, io: &Io) {
         let mut busy = Vec::new();
         let mut ring = self.ring.lock();
-        let needed = || usize::from(new.is_some_and(|it| !it.counted().load(Ordering::Relaxed)));
-        while ring.len() + busy.len() + needed() > max
+        let is_outside = |it: &Arc<dyn Pooled>| !it.counted().load(Ordering::Relaxed);
+        while ring.len() + busy.len() + usize::from(new.is_some_and(is_outside)) > max
             && busy.len() < MAX_CANDIDATES
             && !ring.is_empty()
         {
@@ -73,7 +73,11 @@ impl Clock {
             victim.counted().store(false, Ordering::Relaxed);
             // Closing can wait for the victim's disk, and the ring serves all disks.
             MutexGuard::unlocked(&mut ring, || {
-                if new.is_some_and(|it| Arc::ptr_eq(it, &victim)) || !victim.evict(io) {
+                // A reader keeps its own handle, and so need not wait for another file's sync.
+                if victim.needs_sync() && new.is_some_and(|it| it.close_if_synced()) {
+                    new = None;
+                    busy.push(victim);
+                } else if new.is_some_and(|it| Arc::ptr_eq(it, &victim)) || !victim.evict(io) {
                     busy.push(victim);
                 }
             });

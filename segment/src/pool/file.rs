@@ -300,27 +300,33 @@ impl Pooled for PooledFile {
         self.sync.load(Ordering::Acquire) == sync_state::UNSYNCED
     }
 
+    fn needs_sync(&self) -> bool {
+        let may_close = |it: &Arc<SharedFile>| {
+            *self.may_close_unsynced.get_or_init(|| keeps_writeback_errors(it.file()))
+        };
+        // No sync can succeed for a file in doubt.
+        self.is_unsynced()
+            && !self.is_in_doubt()
+            && self.file.load().as_ref().is_some_and(|it| !may_close(it))
+    }
+
     fn evict(&self, io: &Io) -> bool {
         let Some(mut gate) = self.gate.try_lock() else { return false };
         if self.pins.load(Ordering::Acquire) > 0 {
             return false;
         }
-        // No sync can succeed for a file in doubt.
-        if let Some(file) = gate.as_ref().filter(|_| self.is_unsynced() && !self.is_in_doubt()) {
-            if *self.may_close_unsynced.get_or_init(|| keeps_writeback_errors(file)) {
-                self.needs_read_back.store(true, Ordering::Release);
-            } else {
-                self.sync_held(file, io);
-            }
+        match gate.as_ref() {
+            Some(file) if self.needs_sync() => self.sync_held(file, io),
+            Some(_) if self.is_unsynced() => self.needs_read_back.store(true, Ordering::Release),
+            _ => {}
         }
         self.close(&mut gate);
         true
     }
 
-    fn close_if_synced(&self) {
-        if let Some(mut gate) = self.gate.try_lock().filter(|_| !self.is_unsynced()) {
-            self.close(&mut gate);
-        }
+    fn close_if_synced(&self) -> bool {
+        let is_free = || !self.is_unsynced() && self.pins.load(Ordering::Acquire) == 0;
+        self.gate.try_lock().filter(|_| is_free()).map(|mut it| self.close(&mut it)).is_some()
     }
 }
 

@@ -16,6 +16,7 @@ use super::next_batch::NextBatch;
 use crate::error::SegmentError;
 use crate::headers::BatchAt;
 use crate::names::FileKind;
+use crate::pool::Pooled;
 use crate::verified_entries::VerifiedEntries;
 
 /// An open index. Entries are hints that reads check against the log.
@@ -231,6 +232,10 @@ impl Segment {
         let offset = Guard::into_inner(self.load_offset_index()?).ok_or_else(gone)?;
         let time = Guard::into_inner(self.load_time_index()?).ok_or_else(gone)?;
         Ok((offset, time))
+    }
+
+    pub(crate) fn has_open_indexes(&self) -> bool {
+        self.offset_index.is_open() && self.time_index.is_open()
     }
 
     /// Drops the read-only in-memory copies of the indexes.

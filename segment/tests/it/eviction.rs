@@ -1,19 +1,24 @@
 //! The pool closes the files and indexes of segments that are being written.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_platform::file::keeps_writeback_errors;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{
-    ActiveSegment, FileKind, FilePool, Io, IoCall, IoHook, IoVerdict, PoolShortfall, SegmentError,
+    ActiveSegment, FileKind, FilePool, Io, IoCall, IoHook, IoVerdict, PoolShortfall, RollInput,
+    SegmentError,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::support::{Counter, Fixture, LOG, base_at, batch, birth, every_batch};
+use crate::support::{
+    Counter, Fixture, INDEX, LOG, TIME_INDEX, base_at, batch, birth, every_batch,
+};
 
 /// Creates `count` segments that share `pool`, each in its own directory.
 fn writers(pool: &Arc<FilePool>, count: usize) -> Vec<(Fixture, ActiveSegment)> {
@@ -233,4 +238,55 @@ fn the_pool_keeps_a_file_open_during_a_wait_for_its_writeback() {
     let file = segment.while_open(work).unwrap();
     append(&mut all[2].1);
     assert!(file.upgrade().is_none());
+}
+
+#[test]
+fn closed_indexes_get_their_entries_in_groups_and_fill_up_at_the_same_batch() {
+    let run = |max_indexes| {
+        let pool = FilePool::with_bounds(100, max_indexes, Io::new());
+        let fixtures = [(); 8].map(|()| Fixture::with_pool(&pool));
+        let mut all =
+            fixtures.each_ref().map(|it| it.create(0, every_batch().max_index_bytes(600)));
+        let input = RollInput {
+            append_bytes: 1,
+            max_timestamp: None,
+            max_offset: Offset::new(0),
+            segment_bytes: 1 << 20,
+            max_age_ms: i64::MAX,
+            now: birth().now,
+        };
+        let mut contents = BTreeSet::new();
+        while all.iter_mut().all(|it| it.should_roll(&input).unwrap().is_none()) {
+            for active in &mut all {
+                append(active);
+            }
+            contents.insert(fs::read(fixtures[0].path(INDEX)).ok());
+        }
+        all[0].complete_indexes().unwrap();
+        (contents.len(), fixtures[0].bytes(INDEX), all[0].next_offset())
+    };
+    let (evicted, mapped) = (run(2), run(100));
+    assert_eq!((evicted.1, evicted.2), (mapped.1, mapped.2));
+    assert!(evicted.0 < mapped.0 / 2, "{} and {} changes", evicted.0, mapped.0);
+}
+
+#[test]
+fn postponed_entries_survive_the_loss_of_their_files() {
+    let sealed = |lose: fn(&Path)| {
+        let mut all = writers(&FilePool::with_bounds(100, 2, Io::new()), 2);
+        for step in 0..100 {
+            append(&mut all[step % 2].1);
+            if step == 51 {
+                all[1].1.complete_indexes().unwrap();
+                lose(&all[0].0.dir.path());
+            }
+        }
+        let (fixture, active) = all.swap_remove(0);
+        active.seal().unwrap();
+        [INDEX, TIME_INDEX].map(|it| fixture.bytes(it))
+    };
+    let intact = sealed(|_| {});
+    assert_eq!(sealed(|dir| fs::remove_file(dir.join(INDEX)).unwrap()), intact);
+    assert_eq!(sealed(|dir| fs::remove_file(dir.join(TIME_INDEX)).unwrap()), intact);
+    assert_eq!(sealed(|dir| fs::write(dir.join(TIME_INDEX), "").unwrap()), intact);
 }

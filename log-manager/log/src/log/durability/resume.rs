@@ -230,8 +230,10 @@ impl Shared {
         let _no_truncation = self.layout.lock();
         // This can scan the segment, so it precedes the writer lock. The point reports a failure.
         drop(self.owned_segments().active().confirm_max_timestamp());
-        let writer = self.writer.lock();
+        let mut writer = self.writer.lock();
         self.check_open()?;
+        // Recovery adds no entry below the point.
+        writer.complete_indexes()?;
         let Some(point) = self.point_at_end(&writer)? else { return Ok(false) };
         let (offset, counted) = (point.offset(), self.flusher.backlog.bytes());
         let snapshot = writer.missing_snapshot(offset);

@@ -1,5 +1,8 @@
 //! Releases the descriptors and mappings of a log that is not in use.
 
+use alluvium_segment::{ActiveSegment, SegmentError};
+
+use super::Writer;
 use crate::log::Log;
 
 impl Log {
@@ -28,5 +31,12 @@ impl Log {
         is_settled
             && writer.active.as_mut().is_some_and(|it| it.release_indexes().is_ok())
             && writer.segments.all().filter(|it| !it.close_files()).count() == 0
+    }
+}
+
+impl Writer {
+    /// Adds the index entries that the active segment has postponed while its indexes were closed.
+    pub(crate) fn complete_indexes(&mut self) -> Result<(), SegmentError> {
+        self.active.as_mut().map_or(Ok(()), ActiveSegment::complete_indexes)
     }
 }
