@@ -48,7 +48,7 @@ use uncleanable::Mark;
 /// Each round ends with retention of the compacted logs. The log manager applies it too, so
 /// neither an uncleanable log nor another log's long compaction delays it.
 ///
-/// With more than 16 logs, consecutive rounds share one inspection of all logs: at most one round
+/// With more than 16 compacted logs, consecutive rounds share one inspection: at most one round
 /// for each 16 logs, and for at most 15 seconds. These rounds follow the order of that inspection,
 /// and apply retention only to the log that they compact. A round is idle only if a new inspection
 /// finds no log due.

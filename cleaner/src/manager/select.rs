@@ -31,12 +31,15 @@ impl Shared {
         }
         self.prune_marks();
         let started = self.moment();
-        let mut partitions = self.logs.active_partitions();
-        let inspected = partitions.len();
         let failing = self.logs.tasks().status(TaskKind::Compaction).failing;
+        // A log whose policy has changed can still have a failure to clear.
+        let mut partitions = if failing.is_empty() {
+            self.logs.compacted_partitions()
+        } else {
+            self.logs.active_partitions()
+        };
+        let inspected = partitions.len();
         partitions.retain(|partition| {
-            // First, because most logs are not compacted and the other checks cost more. A log
-            // whose policy has changed can still have a failure to clear.
             let log = self.logs.log(partition);
             log.is_ok_and(|it| is_compacted(&it) || failing.contains(it.name()))
                 && self.serves(thread, partition)

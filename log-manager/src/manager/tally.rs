@@ -1,4 +1,4 @@
-//! Follows the changes to the logs, so that gauges and checkpoints need not visit unchanged ones.
+//! Follows the changes to the logs, so that periodic work need not visit the unchanged ones.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use alluvium_recovery::TopicPartition;
 use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
-use super::{DeferredLog, Shared};
+use super::{DeferredLog, LogManager, Shared};
 
 /// The logs' sizes as they were last counted, and the logs that have changed since.
 #[derive(Debug, Default)]
@@ -29,6 +29,7 @@ struct Counts {
     total: Usage,
     /// The start of each tombstone hold, on the monotonic clock.
     holds: BTreeSet<(i64, TopicPartition)>,
+    compacted: BTreeSet<TopicPartition>,
 }
 
 #[derive(Debug)]
@@ -37,6 +38,7 @@ struct Counted {
     dir: usize,
     usage: Usage,
     held_since_ms: Option<i64>,
+    is_compacted: bool,
 }
 
 /// The size of one log, or of all.
@@ -76,7 +78,7 @@ impl Tally {
     ) {
         let usage =
             Usage { segments: log.segment_count, size_bytes: log.size_bytes, recovery_bytes: 0 };
-        let counted = Counted { dir: dir.index, usage, held_since_ms: None };
+        let counted = Counted { dir: dir.index, usage, held_since_ms: None, is_compacted: false };
         self.counts.lock().replace(partition, Some(counted));
     }
 }
@@ -86,6 +88,7 @@ impl Counts {
     fn replace(&mut self, partition: &TopicPartition, new: Option<Counted>) -> Option<Counted> {
         let old = self.by_log.remove(partition);
         if let Some(Counted { usage, held_since_ms, .. }) = &old {
+            self.compacted.remove(partition);
             self.total.segments -= usage.segments;
             self.total.size_bytes -= usage.size_bytes;
             self.total.recovery_bytes -= usage.recovery_bytes;
@@ -96,9 +99,24 @@ impl Counts {
             self.total.size_bytes += new.usage.size_bytes;
             self.total.recovery_bytes += new.usage.recovery_bytes;
             self.holds.extend(new.held_since_ms.map(|since| (since, partition.clone())));
+            self.compacted.extend(new.is_compacted.then(|| partition.clone()));
             self.by_log.insert(partition.clone(), new);
         }
         old
+    }
+}
+
+impl LogManager {
+    /// Returns the [active](Self::active_partitions) partitions whose logs are compacted, sorted.
+    /// Visits no other log, unless it has changed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn compacted_partitions(&self) -> Vec<TopicPartition> {
+        self.shared.count_changed_logs();
+        let mut partitions: Vec<_> =
+            self.shared.tally.counts.lock().compacted.iter().cloned().collect();
+        partitions.retain(|it| !self.is_idle(it));
+        partitions
     }
 }
 
@@ -137,6 +155,7 @@ impl Shared {
         };
         let since = |age_ms| self.clock.monotonic_ms().saturating_sub_unsigned(age_ms);
         let held_since_ms = log.tombstone_hold().map(|hold| since(hold.age_ms));
-        Counted { dir: dir.index, usage, held_since_ms }
+        let is_compacted = log.config().cleanup_policy().compacts();
+        Counted { dir: dir.index, usage, held_since_ms, is_compacted }
     }
 }
