@@ -31,9 +31,12 @@ const PARTITIONS_PER_TOPIC: usize = 25;
 /// These appends to each log create its leader epoch checkpoint and its indexes.
 const FIRST_ROUNDS: usize = 2;
 /// Single-record appends to each log. They span an index interval.
-const SMALL_ROUNDS: usize = 16;
-/// Appends to each log that are so large that each gets an index entry.
-const LARGE_ROUNDS: usize = 2;
+const SMALL_ROUNDS: usize = 24;
+/// Appends to each log that are so large that each gets an index entry. With the one of the small
+/// appends, they span a group of postponed entries.
+const LARGE_ROUNDS: usize = 17;
+/// The logs that get those appends, to spare the disk. Their indexes still outnumber the pool.
+const LARGE_LOGS: usize = 12_000;
 const LARGE_BYTES: usize = 5 << 10;
 
 /// The idle time on the manager's clock, in which every periodic task runs.
@@ -103,7 +106,10 @@ fn write_and_crash(dir: &Path, topics: usize) -> Result<()> {
     append(&logs, FIRST_ROUNDS, ONE_RECORD)?;
     wait_for_background()?;
     println!("append_us {}", append(&logs, SMALL_ROUNDS, ONE_RECORD)?);
-    println!("large_us {}", append(&logs, LARGE_ROUNDS, LARGE_BYTES)?);
+    println!(
+        "large_us {}",
+        append(&logs[..logs.len().min(LARGE_LOGS)], LARGE_ROUNDS, LARGE_BYTES)?
+    );
     println!("read_us {}", read(&logs)?);
     println!("mappings {}", procfs::read("self/maps")?.lines().count());
     println!("idle_percent {}", idle(&manager, &clock)?);
@@ -120,9 +126,10 @@ fn restart_and_stop(dir: &Path, topics: usize) -> Result<()> {
     let logs: Result<Vec<_>, _> = manager.partitions().iter().map(|it| manager.log(it)).collect();
     let logs = logs?;
     ensure!(logs.len() == topics * PARTITIONS_PER_TOPIC, "only {} logs are online", logs.len());
-    let large = Batches::build(1, LARGE_BYTES)?.records;
-    let end = Offset::new((FIRST_ROUNDS + SMALL_ROUNDS + LARGE_ROUNDS * large).try_into()?);
-    ensure!(logs.iter().all(|it| it.log_end_offset() == end), "a log has lost records");
+    let large = logs.len().min(LARGE_LOGS) * LARGE_ROUNDS * Batches::build(1, LARGE_BYTES)?.records;
+    let records: i64 = logs.iter().map(|it| it.log_end_offset().get()).sum();
+    let written = logs.len() * (FIRST_ROUNDS + SMALL_ROUNDS) + large;
+    ensure!(usize::try_from(records) == Ok(written), "{records} of {written} records remain");
     append(&logs, 1, ONE_RECORD)?;
     read(&logs)?;
     let stop_s = seconds(|| {
@@ -135,10 +142,12 @@ fn restart_and_stop(dir: &Path, topics: usize) -> Result<()> {
 
 /// Appends to each log in turn, and returns the microseconds per append.
 fn append(logs: &[Log], rounds: usize, batch_bytes: usize) -> Result<f64> {
-    let mut batch = Batches::build(1, batch_bytes)?.bytes;
+    let original = Batches::build(1, batch_bytes)?.bytes;
+    let mut batch = original.clone();
     let appends = rounds * logs.len();
     let elapsed = seconds(|| {
         for log in logs.iter().cycle().take(appends) {
+            batch.copy_from_slice(&original);
             log.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
             log.advance_high_watermark()?;
         }

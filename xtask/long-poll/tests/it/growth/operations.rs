@@ -8,8 +8,8 @@ use std::time::Instant;
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
 use alluvium_log_manager::hosting::{CompactionGuard, LogHost, PeriodicWork};
 use alluvium_log_manager::{
-    Copies, Isolation, Lane, LeaderRequest, Log, LogConfig, LogError, LogManager, OffsetQuery, ReadOptions,
-    TopicPartition,
+    Copies, Isolation, Lane, LeaderRequest, Log, LogConfig, LogError, LogManager, OffsetQuery,
+    ReadOptions, TopicPartition,
 };
 use alluvium_record_format::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, SimpleRecord, Timestamp,
