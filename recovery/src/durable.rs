@@ -68,7 +68,7 @@ pub(crate) fn replace_unsynced(
 pub(crate) fn probe_replacement(io: &Io, path: &Path) -> Result<(), FileError> {
     with_temporary(io, path, |temporary| {
         write_file(io, temporary, b"\n", true)?;
-        remove(io, temporary).map(drop)
+        remove(io, temporary)
     })
 }
 

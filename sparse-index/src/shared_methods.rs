@@ -90,8 +90,8 @@ macro_rules! shared_methods {
                 self.file.detach()
             }
 
-            /// Returns whether a truncation could not erase its entries from the file. Reopening the
-            /// file would bring them back, until it is trimmed or flushed.
+            /// Returns whether a truncation could not erase its entries from the file. Reopening
+            /// the file would bring them back, until it is trimmed or flushed.
             #[must_use]
             pub fn has_stale_entries(&self) -> bool {
                 self.file.has_stale_entries()

@@ -104,7 +104,7 @@ impl RaisedOffsets {
         }
         let mut discard_raised = || {
             self.count = 0;
-            remove(io, &raised).and_then(|_| sync_directory(io, dir))
+            remove(io, &raised).and_then(|()| sync_directory(io, dir))
         };
         let replace = || replace_file(io, &path, text.replacen("0\n", EXTENDED, 1).as_bytes());
         match was_extended {

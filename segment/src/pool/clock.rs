@@ -60,7 +60,7 @@ impl Clock {
         self.make_room(None, self.open().saturating_sub(1), io);
     }
 
-    /// Evicts resources until `new` fits into `max`, and adds it. Exceeds that if too many are in use.
+    /// Evicts resources until `new` fits into `max`, and adds it. Stops if too many are in use.
     fn make_room(&self, mut new: Option<&Arc<dyn Pooled>>, max: usize, io: &Io) {
         let mut busy = Vec::new();
         let mut ring = self.ring.lock();

@@ -49,7 +49,7 @@ impl Segment {
     pub fn flush_log(&self) -> Result<(), SegmentError> {
         let path = || self.path(FileKind::Log);
         self.dir.lock()?;
-        let read_back = |file, from| self.read_back(file, from);
+        let read_back = |file, from| self.read_back(&file, from);
         self.log.sync(self.dir.pool(), &path, || self.open_log(), read_back)
     }
 
@@ -66,14 +66,14 @@ impl Segment {
     }
 
     /// Fails like a sync unless `file` has valid batches from `from` to the end of the segment.
-    fn read_back(&self, file: Arc<File>, from: Position) -> Result<(), SegmentError> {
+    fn read_back(&self, file: &Arc<File>, from: Position) -> Result<(), SegmentError> {
         let path = self.path(FileKind::Log);
         loop {
             let truncations = self.log.truncations().count();
             let end = self.size_bytes();
             let range = (from.get().min(end), end);
             let io = self.dir.io().clone();
-            let mut walker = BatchWalker::new(io, Arc::clone(&file), path.clone(), range);
+            let mut walker = BatchWalker::new(io, Arc::clone(file), path.clone(), range);
             let Some(corruption) = first_corruption(&mut walker)? else { return Ok(()) };
             if self.log.truncations().count() == truncations {
                 let reason = format!("the kernel has lost unsynced writes: {corruption}");

@@ -9,8 +9,10 @@ use std::time::Duration;
 use std::{env, process, thread};
 
 use alluvium_cleaner::LogCleaner;
-use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogManager, ManualClock, NewLog};
-use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
+use alluvium_log_manager::{
+    Clock, Isolation, LeaderRequest, Log, LogManager, ManualClock, NewLog, SystemClock,
+};
+use alluvium_record_format::{LeaderEpoch, Offset};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::time::{ClockId, clock_gettime};
 use xtask::workspace;
@@ -92,7 +94,7 @@ pub(crate) fn run_as_child() -> Option<Result<()>> {
 }
 
 fn write_and_crash(dir: &Path, topics: usize) -> Result<()> {
-    let clock = Arc::new(ManualClock::new(Timestamp::from(std::time::SystemTime::now())));
+    let clock = Arc::new(ManualClock::new(SystemClock.now()));
     let (manager, _) = LogManager::options(config(dir)?).clock(Arc::clone(&clock) as _).start()?;
     let mut logs = Vec::new();
     let create_s = seconds(|| {

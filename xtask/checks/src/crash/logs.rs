@@ -27,7 +27,7 @@ pub(super) const fn is_standalone(seed: u64) -> bool {
 }
 
 /// Returns whether the workload with this seed behaves as it would among many logs. One in six
-/// does: its pool holds one file and one segment's indexes, and its checkpoints take raised offsets.
+/// does: its pool holds one file and two indexes, and its checkpoints take raised offsets.
 pub(super) const fn is_crowded(seed: u64) -> bool {
     seed % 6 == 3 && seed < super::shared::FIRST_SEED
 }

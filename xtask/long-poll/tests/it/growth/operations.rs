@@ -279,7 +279,7 @@ fn relocate(fixture: &Fixture, meter: &mut Meter) {
     let moved = |call| TopicPartition::new("moved", call);
     meter.repeat("LogManager::create_future", |it| manager.create_future(&moved(it), &to).unwrap());
     meter.repeat("LogManager::delete_future", |it| {
-        assert!(manager.delete_future(&moved(it)).unwrap())
+        assert!(manager.delete_future(&moved(it)).unwrap());
     });
     let (start, end) = (Offset::new(0), Offset::new(BATCHES));
     meter.measure("Log::truncate_fully_and_start_at", || {
