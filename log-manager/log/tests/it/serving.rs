@@ -253,3 +253,30 @@ fn a_corrupt_base_offset_makes_no_read_skip_records() {
     assert_eq!(log.read_bytes(ZERO, 1 << 20, LogEnd, true).unwrap().next_offset, 1.into());
     log.read_bytes(1.into(), 1 << 20, LogEnd, true).unwrap_err();
 }
+
+/// A truncation lowers the log end offset before it changes the segment.
+#[test]
+fn a_read_takes_no_batch_that_is_being_truncated_for_corrupt() {
+    let (disk, log) = Disk::with_log();
+    append_records(&log, 1);
+    append_records(&log, 1);
+    let ((start, started), (resume, resumed)) = (channel(), channel::<()>());
+    let (watched, reader, resumed) = (log.clone(), thread::current().id(), Mutex::new(resumed));
+    let is_hidden = move || watched.log_end_offset() == 1.into();
+    disk.faults.watch(move |_| {
+        if thread::current().id() == reader {
+            _ = start.send(());
+            eventually(&is_hidden);
+        } else if is_hidden() {
+            _ = resumed.lock().unwrap().recv();
+        }
+    });
+    let truncated = log.clone();
+    let truncation =
+        thread::spawn(move || started.recv().map(|()| truncated.truncate_to(1.into())));
+    let read = log.read_bytes(1.into(), 1, LogEnd, true);
+    drop(resume);
+    disk.faults.clear();
+    assert!(truncation.join().unwrap().unwrap().unwrap());
+    assert!(read.unwrap().records.is_empty());
+}

@@ -140,6 +140,12 @@ impl Copied {
                         entry.last_offset()
                     );
                     self.bytes.truncate(len);
+                    // A truncation lowers the log end offset first, and holds this lock until the
+                    // caller can see its count. The next read reports real corruption.
+                    if log.shared.writer.try_lock().is_none() || log.shared.layout.is_interrupted()
+                    {
+                        return Ok(());
+                    }
                     return Err(log.corrupt(Some(slice.segment_base()), cause));
                 }
                 len += entry.bytes().len();
