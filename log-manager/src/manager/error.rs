@@ -21,7 +21,7 @@ pub enum ManagerError {
         source: LockError,
     },
     /// Two of the log directories are the same, or a move's destination is its source.
-    #[error("duplicate log directory {}", path.display())]
+    #[error("duplicate log directory {}; each must be listed once, and a move needs another one", path.display())]
     #[non_exhaustive]
     SameDir {
         /// The directory.
