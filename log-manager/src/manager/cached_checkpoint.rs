@@ -1,7 +1,9 @@
 //! One checkpoint file of a log directory, and its content in memory.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
@@ -38,6 +40,15 @@ struct Written {
     /// startup may read stale entries.
     is_in_doubt: bool,
     raised: RaisedOffsets,
+    /// The file as it was then, which shows whether another program has changed it.
+    stamp: Option<Stamp>,
+}
+
+/// The inode, size and modification time of a file.
+type Stamp = (u64, u64, Option<SystemTime>);
+
+fn stamp_of(path: &Path) -> Option<Stamp> {
+    path.metadata().ok().map(|it| (it.ino(), it.len(), it.modified().ok()))
 }
 
 impl CachedCheckpoint {
@@ -54,9 +65,11 @@ impl CachedCheckpoint {
 
     /// Reads and caches the checkpoint. An unreadable file is cached as empty.
     pub(super) fn read(&self, io: &Io, dir: &Path) -> Result<OffsetCheckpoint, FileError> {
+        let stamp = stamp_of(&self.kind.path(dir));
         let read = OffsetCheckpoint::read(io, self.kind, dir);
         let offsets = read.as_ref().map_or_else(|_| OffsetCheckpoint::new(), Clone::clone);
-        let written = Written { offsets, is_in_doubt: read.is_err(), ..Written::new(self.kind) };
+        let written =
+            Written { offsets, is_in_doubt: read.is_err(), stamp, ..Written::new(self.kind) };
         self.publish(self.written.lock().insert(written));
         read
     }
@@ -80,7 +93,7 @@ impl CachedCheckpoint {
             // Its logs are being removed from the maps, so `offsets` may be incomplete.
             return Ok(false);
         }
-        let may_skip = dir.defers_checkpoints() || self.kind == CheckpointKind::Cleaner;
+        let may_skip = dir.caller_defers_checkpoints() || self.kind == CheckpointKind::Cleaner;
         if !(may_skip && offsets == written.offsets && self.is_complete(written, dir.path())) {
             self.store(written, io, dir.path(), offsets).inspect_err(|_| self.mark_outdated())?;
         }
@@ -104,7 +117,8 @@ impl CachedCheckpoint {
         // A directory that was never compacted has no cleaner checkpoint.
         let needs_no_file = self.kind == CheckpointKind::Cleaner && written.offsets.is_empty();
         !written.is_in_doubt
-            && (needs_no_file || self.kind.path(dir).exists())
+            && (needs_no_file || written.stamp.is_some())
+            && written.stamp == stamp_of(&self.kind.path(dir))
             && !written.raised.has_appended(dir)
     }
 
@@ -228,7 +242,7 @@ impl CachedCheckpoint {
         dir: &DataDir,
         entries: &[(&TopicPartition, Offset)],
     ) -> Result<bool, FileError> {
-        let Written { offsets, is_in_doubt, raised } = written;
+        let Written { offsets, is_in_doubt, raised, .. } = written;
         if *is_in_doubt
             || !dir.avoids_rewrites_of(offsets.len())
             || entries.iter().any(|(partition, offset)| offsets.offset(partition) >= Some(*offset))
@@ -342,6 +356,9 @@ impl CachedCheckpoint {
         offsets: OffsetCheckpoint,
     ) -> Result<(), FileError> {
         let result = written.write(io, dir, offsets);
+        if result.is_ok() {
+            written.stamp = stamp_of(&self.kind.path(dir));
+        }
         self.publish(written);
         result
     }
@@ -360,7 +377,7 @@ impl CachedCheckpoint {
 impl Written {
     const fn new(kind: CheckpointKind) -> Self {
         let raised = RaisedOffsets::new(kind);
-        Self { offsets: OffsetCheckpoint::new(), is_in_doubt: false, raised }
+        Self { offsets: OffsetCheckpoint::new(), is_in_doubt: false, raised, stamp: None }
     }
 
     fn write(&mut self, io: &Io, dir: &Path, offsets: OffsetCheckpoint) -> Result<(), FileError> {

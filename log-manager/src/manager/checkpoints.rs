@@ -37,7 +37,7 @@ impl LogManager {
 
     /// Sets whether a change to one log leaves the checkpoint files to the periodic task, so that
     /// its cost does not grow with the number of logs. By default, it does in a log directory
-    /// with more than 16 logs.
+    /// with more than 16 logs, except for a deletion.
     ///
     /// Offsets are then added to the [`RaisedOffsets`](alluvium_recovery::RaisedOffsets), which
     /// Kafka does not read after a crash.
@@ -109,9 +109,9 @@ impl Shared {
         if !(dir.defers_checkpoints() && self.futures.is_empty() && kept.is_current(dir.path())) {
             return self.write_checkpoint(dir, kind);
         }
-        // A broker must notice the failure of an idle disk. A store has no other to turn to.
-        let is_store = dir.journal.get().is_some();
-        self.run_checkpoint(dir, kind, || Ok(is_store || kept.probe(self.pool.io(), dir)?))
+        // Otherwise nothing would notice the failure of an idle disk.
+        let probe = || Ok(dir.caller_defers_checkpoints() || kept.probe(self.pool.io(), dir)?);
+        self.run_checkpoint(dir, kind, probe)
     }
 
     /// Writes one checkpoint. A failure takes the directory offline, or schedules a retry.

@@ -306,6 +306,12 @@ impl DataDir {
         self.defers_checkpoints.lock().unwrap_or(entries > FEW_LOGS)
     }
 
+    /// Returns whether the caller has asked for that. Deletions are then deferred too, and an
+    /// unchanged checkpoint causes no write at all.
+    pub(super) fn caller_defers_checkpoints(&self) -> bool {
+        *self.defers_checkpoints.lock() == Some(true)
+    }
+
     pub(super) fn set_defers_checkpoints(&self, defers: bool) {
         *self.defers_checkpoints.lock() = Some(defers);
     }

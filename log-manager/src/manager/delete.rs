@@ -32,19 +32,11 @@ pub(super) struct Deletion {
     offer: Option<Offer>,
 }
 
-/// What happens to the directory of a log that leaves the manager.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Removal {
-    Delete,
-    SetAside,
-}
-
 impl LogManager {
     /// Closes a log and renames its directory to `-delete`.
     ///
     /// The files are removed after `log.segment.delete.delay.ms`, or when a write finds the disk
     /// full. Reads in progress continue.
-    /// Among more than 16 logs, the checkpoints list the log until their next periodic write.
     /// If the file system cannot rename the directory, as on overlayfs, they are removed at once.
     ///
     /// A topic's config is deleted with its last partition, except for the keys that
@@ -69,7 +61,7 @@ impl LogManager {
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Result<(), ManagerError> {
-        self.remove_all(partitions, Removal::Delete)
+        self.remove_all(partitions, Shared::unregister)
     }
 
     /// Removes the files of the deleted logs whose delay has passed, as each tick does.
@@ -83,22 +75,22 @@ impl LogManager {
         self.shared.delete_due(&self.shared.dirs)
     }
 
-    /// Removes each log, then rewrites the checkpoints of their directories.
+    /// Runs `remove` on each log, then rewrites the checkpoints of the returned directories.
     pub(super) fn remove_all<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
-        removal: Removal,
+        remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
     ) -> Result<(), ManagerError> {
         let partitions: Vec<_> = partitions.into_iter().collect();
         let scope = Scope::Partitions(partitions.iter().copied().cloned().collect());
-        self.remove_locked(&self.shared.changing.lock(scope), &partitions, removal)
+        self.remove_locked(&self.shared.changing.lock(scope), &partitions, remove)
     }
 
     pub(super) fn remove_locked(
         &self,
         _changing: &ScopeGuard<'_>,
         partitions: &[&TopicPartition],
-        removal: Removal,
+        remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
     ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         shared.check_running()?;
@@ -109,21 +101,11 @@ impl LogManager {
         let opened = opened.collect::<Result<Vec<_>, _>>()?;
         let (mut result, mut changed) = (Ok(()), Vec::new());
         for partition in partitions {
-            let removed = match removal {
-                Removal::Delete => shared.unregister(partition),
-                Removal::SetAside => shared.unregister_stray(partition).map(|it| it.1),
-            };
-            result = result.and(removed.map(|dir| changed.push(dir)));
+            result = result.and(remove(shared, partition).map(|dir| changed.push(dir)));
         }
-        // Only a `-delete` directory explains a checkpoint entry without a log.
-        let may_defer = removal == Removal::Delete && partitions.len() == 1;
         for (dir, opened) in dirs.into_iter().zip(opened) {
             if changed.iter().any(|it| Arc::ptr_eq(it, dir)) {
-                result = result.and(if may_defer && dir.defers_checkpoints() {
-                    shared.sync_removal(dir, opened.as_ref())
-                } else {
-                    shared.commit_removal(dir, opened.as_ref())
-                });
+                result = result.and(shared.commit_removal(dir, opened.as_ref()));
             }
         }
         result
@@ -150,7 +132,10 @@ pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError>
 
 impl Shared {
     /// Retires and forgets a log. Returns its directory, whose checkpoints the caller rewrites.
-    fn unregister(&self, partition: &TopicPartition) -> Result<Arc<DataDir>, ManagerError> {
+    pub(super) fn unregister(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Arc<DataDir>, ManagerError> {
         let hosted = self.hosted(partition)?;
         let pause = CleanerPause::new(&self.gate, partition);
         self.drop_future_first(partition)?;
@@ -171,19 +156,19 @@ impl Shared {
 
     /// Makes the renames in `dir` durable, and rewrites its checkpoints. After a shortage, a later
     /// tick rewrites them.
+    ///
+    /// Even among many logs, no entry may stay. After a crash, it would apply to a partition that
+    /// Kafka or an operator puts there, and hide its first records.
     pub(super) fn commit_removal(
         &self,
         dir: &Arc<DataDir>,
         opened: Option<&File>,
     ) -> Result<(), ManagerError> {
-        match self.write_checkpoints(dir) {
-            Err(error) if !dir.health().tolerates(&error) => Err(error),
-            // A checkpoint that is already current is not written, and so syncs no rename.
-            _ => self.sync_removal(dir, opened),
+        match (!dir.caller_defers_checkpoints()).then(|| self.write_checkpoints(dir)) {
+            Some(Err(error)) if dir.health().tolerates(&error) => {}
+            Some(written) => return written,
+            None => {}
         }
-    }
-
-    fn sync_removal(&self, dir: &DataDir, opened: Option<&File>) -> Result<(), ManagerError> {
         let synced = self.pool.io().sync_dir_with(dir.path(), opened);
         synced.map_err(|e| dir.file_failed(FileError::io(dir.path(), FileAction::Sync, e)))
     }
@@ -300,7 +285,7 @@ impl Shared {
             // After a crash, the checkpoint entry alone would report the log as lost. The files go
             // first, because writing the checkpoint may need their space.
             removed(files::remove_all_in(path))?;
-            if dir.defers_checkpoints() && dir.lists(&partition) {
+            if dir.caller_defers_checkpoints() && dir.lists(&partition) {
                 dir.emptied.lock().push(path.clone());
                 return Ok(());
             }

@@ -9,7 +9,6 @@ use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition};
 use alluvium_segment::PartitionDirName;
 
 use super::data_dir::DataDir;
-use super::delete::Removal;
 use super::scope::Scope;
 use super::{LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
@@ -43,14 +42,14 @@ impl LogManager {
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Result<(), ManagerError> {
-        self.remove_all(partitions, Removal::SetAside)
+        self.remove_all(partitions, |shared, partition| Ok(shared.unregister_stray(partition)?.1))
     }
 }
 
 impl Shared {
     /// Sets a log aside and forgets it. Returns its new name and its log directory, whose
     /// checkpoints the caller rewrites.
-    pub(super) fn unregister_stray(
+    fn unregister_stray(
         &self,
         partition: &TopicPartition,
     ) -> Result<(String, Arc<DataDir>), ManagerError> {

@@ -8,9 +8,8 @@ use alluvium_recovery::TopicPartition;
 use alluvium_segment::PartitionDirName;
 
 use super::create::check_name;
-use super::delete::Removal;
 use super::scope::Scope;
-use super::{LogManager, ManagerError, NewLog};
+use super::{LogManager, ManagerError, NewLog, Shared};
 
 /// The most partitions of a new topic.
 const MAX_PARTITIONS: i32 = 100_000;
@@ -149,7 +148,7 @@ impl LogManager {
         partitions.iter().try_for_each(|it| shared.hosted(it).map(drop))?;
         // Highest first, so that the remaining partitions stay numbered from 0.
         let partitions: Vec<_> = partitions.iter().rev().collect();
-        self.remove_locked(&changing, &partitions, Removal::Delete)?;
+        self.remove_locked(&changing, &partitions, Shared::unregister)?;
         let _configuring = shared.configuring.lock(Scope::topic(topic));
         let mut topics = shared.topics.write();
         topics.remove(topic);

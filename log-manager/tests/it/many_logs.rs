@@ -151,13 +151,12 @@ fn a_failed_sync_of_a_raised_offset_takes_the_directory_offline() {
 }
 
 #[test]
-fn deleting_one_log_rewrites_no_checkpoint_and_deleting_many_rewrites_each_once() {
+fn a_deletion_rewrites_each_checkpoint_once_and_leaves_no_entry() {
     let (cluster, manager, _logs) = crowded();
-    rewritten(&cluster);
+    // After a crash, an entry would hide records of a log that is copied in under this name.
+    raise_all(&manager, 19, 4);
     manager.delete(&t(19)).unwrap();
-    assert_eq!(rewritten(&cluster), [""; 0]);
-    tick_after_a_minute(&cluster, &manager);
-    assert_eq!(seen_by_kafka(&cluster, &t(19)), [None; 3]);
+    assert_eq!([seen_by_kafka(&cluster, &t(19)), stored(&cluster, &t(19))], [[None; 3]; 2]);
 
     raise_all(&manager, 3, 4);
     rewritten(&cluster);
@@ -178,8 +177,14 @@ fn an_idle_directory_writes_no_checkpoint_but_notices_a_change_and_a_failed_disk
     tick_after_a_minute(&cluster, &manager);
     assert_eq!(rewritten(&cluster), [""; 0]);
 
-    logs[3].update_high_watermark(Offset::new(4)).unwrap();
     fs::remove_file(CheckpointKind::LogStart.path(&cluster.path("d1"))).unwrap();
+    for kind in [CheckpointKind::HighWatermark, CheckpointKind::Cleaner] {
+        fs::write(kind.path(&cluster.path("d1")), "corrupt").unwrap();
+    }
+    tick_after_a_minute(&cluster, &manager);
+    assert_eq!(seen_by_kafka(&cluster, &t(3)), [Some(2), None, Some(2)]);
+
+    logs[3].update_high_watermark(Offset::new(4)).unwrap();
     tick_after_a_minute(&cluster, &manager);
     assert_eq!(seen_by_kafka(&cluster, &t(3))[0], Some(4));
 
