@@ -35,9 +35,10 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             // These seeds start with concurrent transfers, synced and buffered.
             stage("crash", "crash --store --budget 10 --seed 3", &[Strace]),
             stage("crash", "crash --store --budget 10 --seed 7", &[Strace]),
-            // These seeds select a `LogManager` and standalone logs.
+            // These seeds select a `LogManager`, standalone logs, and evictions with raised offsets.
             stage("inject", "inject --budget 30 --seed {3n+1}", &[Strace, Root]),
             stage("inject", "inject --budget 30 --seed {3n+2}", &[Strace, Root]),
+            stage("inject", "inject --budget 15 --seed 9", &[Strace, Root]),
             stage("kill", "kill --budget 15 --seed {n}", &[]),
             stage("power-cut", "power-cut --seed {n}", &[LoopDisks]),
             stage("file-systems", "file-systems", &[FileSystems]),

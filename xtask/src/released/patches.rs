@@ -5,7 +5,28 @@
 use xtask::patch::Patch;
 
 pub(super) fn all() -> Vec<Patch> {
-    // The mock leader must serve two connections, because an in-sync replica has its own.
+    throttles().into_iter().chain(pool_syncs()).collect()
+}
+
+/// Only the fallbacks sync a file before the pool closes it.
+fn pool_syncs() -> [Patch; 4] {
+    let faults = ("segment/tests/it/faults.rs", "faults");
+    let races = ("segment/tests/it/pool_sync.rs", "pool_sync");
+    let tests = [
+        (faults, "a_written_file_is_synced_before_the_pool_closes_it() {"),
+        (faults, "a_sync_that_fails_in_the_pool_is_not_forgotten() {"),
+        (races, "a_flush_fails_where_a_concurrent_pool_sync_does() {"),
+        (races, "a_seal_during_a_sync_of_the_pool_leaves_its_truncation_to_the_next_flush() {"),
+    ];
+    tests.map(|((file, module), old)| {
+        let test = format!("{module}::{}", old.trim_end_matches("() {"));
+        let new = format!("{old} if testkit::child::delegate_portable({test:?}) {{ return; }}");
+        Patch { file, old, new }
+    })
+}
+
+/// The mock leader must serve two connections, because an in-sync replica has its own.
+fn throttles() -> Vec<Patch> {
     let file = "broker/tests/it/replication/throttles.rs";
     vec![
         Patch {

@@ -146,7 +146,9 @@ fn contents(logs: &Logs, history: &History, check_records: bool) -> Result<Conte
         if let Some(model) = model {
             if check_records {
                 model.check(start, end, &found.records).with_context(|| partition.to_string())?;
-                ensure!(watermark >= model.watermark, "{partition}: high watermark {watermark}");
+                // A restart drops the gap that a truncation inside a batch has left.
+                let least = model.watermark.min(end);
+                ensure!(watermark >= least, "{partition}: high watermark {watermark} < {least}");
             }
             producers =
                 invariants::check(&log, model, &found).with_context(|| partition.to_string())?;
