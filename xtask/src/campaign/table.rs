@@ -35,7 +35,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             // These seeds start with concurrent transfers, synced and buffered.
             stage("crash", "crash --store --budget 10 --seed 3", &[Strace]),
             stage("crash", "crash --store --budget 10 --seed 7", &[Strace]),
-            // These seeds select a `LogManager`, standalone logs, and evictions with raised offsets.
+            // These seeds select a `LogManager`, standalone logs and evictions.
             stage("inject", "inject --budget 30 --seed {3n+1}", &[Strace, Root]),
             stage("inject", "inject --budget 30 --seed {3n+2}", &[Strace, Root]),
             stage("inject", "inject --budget 15 --seed 9", &[Strace, Root]),

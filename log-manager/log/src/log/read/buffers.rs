@@ -85,6 +85,16 @@ impl Log {
         }
     }
 
+    /// Reports a batch past the end of its segment, unless a truncation may be hiding it. The next
+    /// read then reports any real corruption.
+    fn corrupt_unless_truncating(&self, base: Offset, cause: String) -> Result<(), LogError> {
+        // A truncation lowers the log end offset first, and holds this lock until it is counted.
+        if self.shared.writer.try_lock().is_none() || self.shared.layout.is_interrupted() {
+            return Ok(());
+        }
+        Err(self.corrupt(Some(base), cause))
+    }
+
     pub(super) fn corrupt(&self, base: Option<Offset>, cause: String) -> LogError {
         self.read_failed(base, io::Error::new(io::ErrorKind::InvalidData, cause))
     }
@@ -140,13 +150,7 @@ impl Copied {
                         entry.last_offset()
                     );
                     self.bytes.truncate(len);
-                    // A truncation lowers the log end offset first, and holds this lock until the
-                    // caller can see its count. The next read reports real corruption.
-                    if log.shared.writer.try_lock().is_none() || log.shared.layout.is_interrupted()
-                    {
-                        return Ok(());
-                    }
-                    return Err(log.corrupt(Some(slice.segment_base()), cause));
+                    return log.corrupt_unless_truncating(slice.segment_base(), cause);
                 }
                 len += entry.bytes().len();
                 self.next_offset = offset_after(entry.last_offset(), 1);
