@@ -114,12 +114,10 @@ impl CachedCheckpoint {
 
     /// Returns whether Kafka would read the cached offsets from the file.
     fn is_complete(&self, written: &Written, dir: &Path) -> bool {
-        // A directory that was never compacted has no cleaner checkpoint.
-        let needs_no_file = self.kind == CheckpointKind::Cleaner && written.offsets.is_empty();
-        !written.is_in_doubt
-            && (needs_no_file || written.stamp.is_some())
-            && written.stamp == stamp_of(&self.kind.path(dir))
-            && !written.raised.has_appended(dir)
+        // As in Kafka, only a compaction or a removal overwrites the cleaner checkpoint.
+        let is_intact = self.kind == CheckpointKind::Cleaner
+            || written.stamp.is_some_and(|it| Some(it) == stamp_of(&self.kind.path(dir)));
+        is_intact && !written.is_in_doubt && !written.raised.has_appended(dir)
     }
 
     /// Checks the disk in place of a write. Returns `false` like [`write`](Self::write).

@@ -178,9 +178,7 @@ fn an_idle_directory_writes_no_checkpoint_but_notices_a_change_and_a_failed_disk
     assert_eq!(rewritten(&cluster), [""; 0]);
 
     fs::remove_file(CheckpointKind::LogStart.path(&cluster.path("d1"))).unwrap();
-    for kind in [CheckpointKind::HighWatermark, CheckpointKind::Cleaner] {
-        fs::write(kind.path(&cluster.path("d1")), "corrupt").unwrap();
-    }
+    fs::write(CheckpointKind::HighWatermark.path(&cluster.path("d1")), "corrupt").unwrap();
     tick_after_a_minute(&cluster, &manager);
     assert_eq!(seen_by_kafka(&cluster, &t(3)), [Some(2), None, Some(2)]);
 
