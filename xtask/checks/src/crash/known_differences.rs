@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Entries, Entry, Position};
+use alluvium_segment::files;
 
 use super::kafka_loader::{Case, add_batches};
 
@@ -12,7 +13,17 @@ use super::kafka_loader::{Case, add_batches};
 type Row = (&'static str, fn(&Case<'_>, &[Segment]) -> bool);
 
 /// The known differences in startup recovery.
-const ROWS: [Row; 4] = [
+const ROWS: [Row; 5] = [
+    ("unclean shutdown: a log start offset was raised among many logs", |case, _| {
+        let raised = case.dir.with_file_name(files::RAISED_LOG_STARTS);
+        // Kafka has our records, and at most some deleted ones before them.
+        let starts_earlier = case.kafka.as_ref().is_ok_and(|kafka| {
+            kafka.start < case.ours.start
+                && kafka.end == case.ours.end
+                && kafka.batches.ends_with(&case.ours.batches)
+        });
+        !case.is_clean && case.state.files.contains_key(&raised) && starts_earlier
+    }),
     ("unclean shutdown: a segment after a corrupt one has no usable index", |case, segments| {
         let refused = case.kafka.as_ref().is_err_and(|why| {
             why.contains("CorruptRecordException") || why.contains("InvalidRecordException")

@@ -8,7 +8,7 @@ mod model;
 pub(super) mod tables;
 mod workload;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use alluvium_recovery::ResumePoint;
@@ -166,8 +166,7 @@ pub(super) fn explore(subject @ Subject { seed, mutant, .. }: Subject<'_>) -> Re
                 states += 1;
                 if let Err(error) = check(&state, &model) {
                     let name = format!("crash-{}-{seed}-{at}", mutant.unwrap_or("store"));
-                    let kept = workspace::scratch().join(name);
-                    workspace::empty_dir(&kept).and_then(|()| state.write(&kept))?;
+                    let kept = keep(&name, &state, &events[..=at])?;
                     let place =
                         format!("after event {at}{story} with seed {seed}; see {}", kept.display());
                     return Ok(Err(error.context(place)));
@@ -176,6 +175,15 @@ pub(super) fn explore(subject @ Subject { seed, mutant, .. }: Subject<'_>) -> Re
         }
     }
     Ok(Ok(states))
+}
+
+/// Saves a failing state with its events, because the seed does not determine the thread schedule.
+fn keep(name: &str, state: &State, events: &[Event]) -> Result<PathBuf> {
+    let kept = workspace::scratch().join(name);
+    workspace::empty_dir(&kept).and_then(|()| state.write(&kept))?;
+    let story: Vec<_> = events.iter().map(|event| format!("{event:.400?}\n")).collect();
+    fs_err::write(kept.join("record.txt"), story.concat())?;
+    Ok(kept)
 }
 
 /// Checks the results that the workload saw without a crash.

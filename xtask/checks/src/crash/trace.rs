@@ -91,6 +91,12 @@ impl Reader<'_> {
         if rest.starts_with("+++") || rest.starts_with("---") {
             return Ok(None);
         }
+        // A descriptor is free once its close has begun, so another thread can get it first.
+        if let Some(file) = rest.strip_prefix("close(") {
+            let number = file.split(|it: char| !it.is_ascii_digit()).next().unwrap_or_default();
+            self.dsync.remove(number);
+            self.at.remove(number);
+        }
         if let Some(begun) = rest.strip_suffix("<unfinished ...>") {
             self.unfinished.insert(pid.to_owned(), begun.to_owned());
             return Ok(None);
@@ -142,11 +148,6 @@ impl Reader<'_> {
                 Ok(self.of_descriptor(argument(0)?)?.map(|path| Event::Sync { path }))
             }
             "syncfs" => Ok(Some(Event::SyncAll)),
-            "close" => {
-                self.dsync.remove(number(argument(0)?));
-                self.at.remove(number(argument(0)?));
-                Ok(None)
-            }
             "rename" => self.rename(argument(0)?, argument(1)?),
             "renameat" | "renameat2" => self.rename(argument(1)?, argument(3)?),
             "mkdir" => Ok(self.named(argument(0)?)?.map(|path| Event::Mkdir { path })),
@@ -289,4 +290,14 @@ fn names_before(events: &[Event], path: &Path) -> Vec<PathBuf> {
         names[at].clone_from(&name);
     }
     names
+}
+
+#[test]
+fn the_end_of_a_close_does_not_affect_the_next_file_with_its_number() {
+    let trace = r#"1 close(5<\x2f\x61> <unfinished ...>
+2 openat(AT_FDCWD, "\x2f\x6a", O_WRONLY|O_DSYNC) = 5<\x2f\x6a>
+1 <... close resumed>) = 0
+2 pwrite64(5<\x2f\x6a>, "\x01", 1, 0) = 1"#;
+    let events = read(trace, Path::new("/"), "marks").unwrap();
+    assert!(matches!(events[..], [Event::Write { .. }, Event::Sync { .. }]), "{events:?}");
 }
