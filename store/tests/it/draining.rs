@@ -137,9 +137,10 @@ fn exchange_jobs(move_job: fn(&Store, &Log, &Consumer, u64)) {
     };
     let counts = || queues.each_ref().map(|it| it.consumer("c").unwrap().records().count());
     let before = counts();
+    // This thread has read both queues. Until the first ack, its own append would wait for itself.
     thread::scope(|scope| {
         scope.spawn(|| forward(&queues[0], &queues[1]));
-        forward(&queues[1], &queues[0]);
+        scope.spawn(|| forward(&queues[1], &queues[0]));
     });
     assert_eq!(counts(), before);
 }
