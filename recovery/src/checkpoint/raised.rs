@@ -32,7 +32,9 @@ pub struct RaisedOffsets {
 
 /// The [`RaisedOffsets`] of the log start checkpoint.
 #[derive(Debug)]
-pub struct RaisedStarts(RaisedOffsets);
+pub struct RaisedStarts {
+    offsets: RaisedOffsets,
+}
 
 impl RaisedOffsets {
     /// Creates the writer of a checkpoint.
@@ -121,7 +123,7 @@ impl RaisedOffsets {
 
 impl Default for RaisedStarts {
     fn default() -> Self {
-        Self(RaisedOffsets::new(CheckpointKind::LogStart))
+        Self { offsets: RaisedOffsets::new(CheckpointKind::LogStart) }
     }
 }
 
@@ -138,13 +140,13 @@ impl RaisedStarts {
         current: &OffsetCheckpoint,
         entry: (&TopicPartition, Offset),
     ) -> Result<bool, FileError> {
-        self.0.raise(io, dir, current, [entry].into_iter())
+        self.offsets.raise(io, dir, current, [entry].into_iter())
     }
 
     /// See [`RaisedOffsets::is_used`].
     #[must_use]
     pub const fn is_used(&self) -> bool {
-        self.0.is_used
+        self.offsets.is_used
     }
 
     /// See [`RaisedOffsets::write`].
@@ -158,7 +160,7 @@ impl RaisedStarts {
         dir: &Path,
         checkpoint: &OffsetCheckpoint,
     ) -> Result<(), FileError> {
-        self.0.write(io, dir, checkpoint)
+        self.offsets.write(io, dir, checkpoint)
     }
 }
 
