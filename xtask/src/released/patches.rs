@@ -20,7 +20,15 @@ fn pool_syncs() -> [Patch; 4] {
     ];
     tests.map(|((file, module), old)| {
         let test = format!("{module}::{}", old.trim_end_matches("() {"));
-        let new = format!("{old} if testkit::child::delegate_portable({test:?}) {{ return; }}");
+        // The release's own `testkit` has no helper for this.
+        let new = format!(
+            r#"{old} if !alluvium_platform::is_portable() {{
+                let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+                let ran = child.args(["--exact", "{test}"]).env("ALLUVIUM_PORTABLE", "1").output();
+                let report = String::from_utf8(ran.unwrap().stdout).unwrap();
+                return assert!(report.contains("ok. 1 passed"), "{{report}}");
+            }}"#
+        );
         Patch { file, old, new }
     })
 }
