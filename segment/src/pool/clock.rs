@@ -71,16 +71,23 @@ impl Clock {
         {
             let Some(victim) = take_victim(&mut ring) else { continue };
             victim.counted().store(false, Ordering::Relaxed);
+            let kept = busy.len();
+            let mut needs_sync = false;
             // Closing can wait for the victim's disk, and the ring serves all disks.
             MutexGuard::unlocked(&mut ring, || {
+                needs_sync = victim.needs_sync();
                 // A reader keeps its own handle, and so need not wait for another file's sync.
-                if victim.needs_sync() && new.is_some_and(|it| it.close_if_synced()) {
+                if needs_sync && new.is_some_and(|it| it.close_if_synced()) {
                     new = None;
                     busy.push(victim);
                 } else if new.is_some_and(|it| Arc::ptr_eq(it, &victim)) || !victim.evict(io) {
                     busy.push(victim);
                 }
             });
+            // Other threads fill the ring during a sync. The caller waits for no second one.
+            if needs_sync && busy.len() == kept && new.is_some() {
+                break;
+            }
         }
         for item in busy.iter().chain(new) {
             if !item.counted().swap(true, Ordering::Relaxed) {
