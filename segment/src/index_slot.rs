@@ -139,6 +139,27 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
     }
 }
 
+impl<T> IndexSlot<T> {
+    /// Closes the index unless it is in use or pinned. Returns whether it may leave the ring.
+    fn close_unless_used(&self) -> bool {
+        let Some(mut gate) = self.gate.try_lock() else { return false };
+        if self.pinned.load(Ordering::Acquire) {
+            // The index leaves the ring but stays open. It rejoins when it is unpinned.
+            return true;
+        }
+        // A writer or a view keeps the mapping anyway, and a rename must still find it here.
+        if gate.strong_count() > 1 {
+            return false;
+        }
+        self.value.store(None);
+        if gate.strong_count() == 0 {
+            // A weak reference would keep the allocation.
+            *gate = Weak::new();
+        }
+        true
+    }
+}
+
 impl<T: Send + Sync> Pooled for IndexSlot<T> {
     fn used(&self) -> &AtomicBool {
         &self.used
@@ -158,24 +179,10 @@ impl<T: Send + Sync> Pooled for IndexSlot<T> {
     }
 
     fn evict(&self, _io: &crate::Io) -> bool {
-        let Some(mut gate) = self.gate.try_lock() else { return false };
-        if self.pinned.load(Ordering::Acquire) {
-            // The index leaves the ring but stays open. It rejoins when it is unpinned.
-            return true;
-        }
-        // A writer or a view keeps the mapping anyway, and a rename must still find it here.
-        if gate.strong_count() > 1 {
-            return false;
-        }
-        self.value.store(None);
-        if gate.strong_count() == 0 {
-            // A weak reference would keep the allocation.
-            *gate = Weak::new();
-        }
-        true
+        self.close_unless_used()
     }
 
     fn close_if_synced(&self) -> bool {
-        self.evict(&crate::Io::new()) && !self.is_open()
+        self.close_unless_used() && !self.is_open()
     }
 }

@@ -71,22 +71,18 @@ impl Clock {
         {
             let Some(victim) = take_victim(&mut ring) else { continue };
             victim.counted().store(false, Ordering::Relaxed);
-            let kept = busy.len();
-            let mut needs_sync = false;
             // Closing can wait for the victim's disk, and the ring serves all disks.
-            MutexGuard::unlocked(&mut ring, || {
-                needs_sync = victim.needs_sync();
-                // A reader keeps its own handle, and so need not wait for another file's sync.
-                if needs_sync && new.is_some_and(|it| it.close_if_synced()) {
-                    new = None;
-                    busy.push(victim);
-                } else if new.is_some_and(|it| Arc::ptr_eq(it, &victim)) || !victim.evict(io) {
-                    busy.push(victim);
-                }
+            let (eviction, kept) = MutexGuard::unlocked(&mut ring, || {
+                let eviction = evict(&victim, new, io);
+                // The last reference closes the file, so it too is dropped without the lock.
+                (eviction, matches!(eviction, Eviction::Busy | Eviction::Spared).then_some(victim))
             });
-            // Other threads fill the ring during a sync. The caller waits for no second one.
-            if needs_sync && busy.len() == kept && new.is_some() {
-                break;
+            busy.extend(kept);
+            match eviction {
+                Eviction::Spared => new = None,
+                // Other threads fill the ring during a sync. The caller waits for no second one.
+                Eviction::Synced if new.is_some() => break,
+                _ => {}
             }
         }
         for item in busy.iter().chain(new) {
@@ -95,6 +91,32 @@ impl Clock {
                 ring.push_back(Arc::downgrade(item));
             }
         }
+    }
+}
+
+/// What an attempt to close one resource did.
+#[derive(Clone, Copy)]
+enum Eviction {
+    Closed,
+    /// It was closed after a sync.
+    Synced,
+    /// It is in use.
+    Busy,
+    /// It needs a sync, so the new resource was closed instead.
+    Spared,
+}
+
+fn evict(victim: &Arc<dyn Pooled>, new: Option<&Arc<dyn Pooled>>, io: &Io) -> Eviction {
+    let needs_sync = victim.needs_sync();
+    // A reader keeps its own handle, and so need not wait for another file's sync.
+    if needs_sync && new.is_some_and(|it| it.close_if_synced()) {
+        Eviction::Spared
+    } else if new.is_some_and(|it| Arc::ptr_eq(it, victim)) || !victim.evict(io) {
+        Eviction::Busy
+    } else if needs_sync {
+        Eviction::Synced
+    } else {
+        Eviction::Closed
     }
 }
 

@@ -140,10 +140,9 @@ impl PooledFile {
     /// Runs `work` while the pool does not evict the file, which the caller has opened.
     pub(crate) fn pinned<T>(&self, held: HeldFile<'_>, work: impl FnOnce() -> T) -> T {
         self.pins.fetch_add(1, Ordering::AcqRel);
+        let _pin = Pinned(&self.pins);
         drop(held);
-        let result = work();
-        self.pins.fetch_sub(1, Ordering::AcqRel);
-        result
+        work()
     }
 
     /// Publishes an open file to readers.
@@ -280,6 +279,15 @@ impl PooledFile {
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
         }
+    }
+}
+
+/// Releases a pin, also if the work panics.
+struct Pinned<'a>(&'a AtomicU32);
+
+impl Drop for Pinned<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
