@@ -23,9 +23,7 @@ pub(super) struct CachedCheckpoint {
     kind: CheckpointKind,
     /// `None` after shutdown, when writes are rejected.
     written: Mutex<Option<Written>>,
-    /// A copy of the cleaner checkpoint's `offsets` and `is_in_doubt`. Operations on other
-    /// directories consult it, and must not wait for a write.
-    published: Mutex<(OffsetCheckpoint, bool)>,
+    published: Mutex<Published>,
     /// The entries for which a call of [`Self::raise_together`] is waiting.
     raising: Mutex<OffsetCheckpoint>,
     /// Whether a log has changed, arrived or left since the offsets were last collected.
@@ -42,6 +40,14 @@ struct Written {
     raised: RaisedOffsets,
     /// The file as it was then, which shows whether another program has changed it.
     stamp: Option<Stamp>,
+}
+
+/// A copy of the cleaner checkpoint's [`Written`] state. Operations on other directories consult
+/// it, and must not wait for a write.
+#[derive(Debug, Default)]
+struct Published {
+    offsets: OffsetCheckpoint,
+    is_in_doubt: bool,
 }
 
 /// The inode, size and modification time of a file.
@@ -137,12 +143,12 @@ impl CachedCheckpoint {
 
     /// Returns a partition's entry in the cleaner checkpoint, without waiting for a write.
     pub(super) fn published_offset(&self, partition: &TopicPartition) -> Option<Offset> {
-        self.published.lock().0.offset(partition)
+        self.published.lock().offsets.offset(partition)
     }
 
     /// Returns whether the cleaner checkpoint may list a partition, without waiting for a write.
     pub(super) fn may_list(&self, partition: &TopicPartition) -> bool {
-        let (offsets, is_in_doubt) = &*self.published.lock();
+        let Published { offsets, is_in_doubt } = &*self.published.lock();
         *is_in_doubt || offsets.offset(partition).is_some()
     }
 
@@ -249,14 +255,15 @@ impl CachedCheckpoint {
         }
         let appended = raised.raise(io, dir.path(), offsets, entries.iter().copied());
         *is_in_doubt = !matches!(appended, Ok(true));
-        let mut published = (self.kind == CheckpointKind::Cleaner).then(|| self.published.lock());
-        if let Some(published) = &mut published {
-            published.1 = *is_in_doubt;
-        }
-        for &(partition, offset) in entries.iter().filter(|_| !*is_in_doubt) {
-            offsets.insert(partition.clone(), offset);
-            published.as_mut().map(|it| it.0.insert(partition.clone(), offset));
-        }
+        let stored = if *is_in_doubt { &[] } else { entries };
+        let raise = |offsets: &mut OffsetCheckpoint| {
+            for &(partition, offset) in stored {
+                offsets.insert(partition.clone(), offset);
+            }
+        };
+        raise(offsets);
+        // A copy of all the entries would cost as much as the rewrite that this avoids.
+        self.publish_change(written, raise);
         appended
     }
 
@@ -362,8 +369,15 @@ impl CachedCheckpoint {
     }
 
     fn publish(&self, written: &Written) {
+        self.publish_change(written, |offsets| offsets.clone_from(&written.offsets));
+    }
+
+    /// Publishes `written`, to whose offsets `change` brings the published ones.
+    fn publish_change(&self, written: &Written, change: impl FnOnce(&mut OffsetCheckpoint)) {
         if self.kind == CheckpointKind::Cleaner {
-            *self.published.lock() = (written.offsets.clone(), written.is_in_doubt);
+            let mut published = self.published.lock();
+            change(&mut published.offsets);
+            published.is_in_doubt = written.is_in_doubt;
         }
     }
 
