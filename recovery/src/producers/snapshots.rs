@@ -101,6 +101,20 @@ impl SnapshotDir {
         }
     }
 
+    /// Deletes every snapshot, without requesting an fsync of the directory. They can return after
+    /// a crash.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`], and keeps the snapshots that it has not deleted.
+    pub fn discard_all(&mut self) -> Result<(), FileError> {
+        while let Some(&offset) = self.offsets.first() {
+            remove(self.dir.io(), &self.path(offset))?;
+            self.offsets.remove(&offset);
+        }
+        Ok(())
+    }
+
     /// Moves the snapshots of `taken` back into this store.
     pub fn restore(&mut self, mut taken: Self) {
         self.offsets.append(&mut taken.offsets);

@@ -4,16 +4,13 @@ mod dispatcher;
 mod pacer;
 
 use std::fs::File;
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use alluvium_platform::file::write_back;
 use alluvium_record_format::Offset;
-use alluvium_recovery::{
-    FileAction, FileError, ResumePoint, SnapshotDir, SnapshotEntry, SnapshotStore, replace_file,
-};
+use alluvium_recovery::{ResumePoint, SnapshotDir, SnapshotEntry, replace_file};
 use alluvium_segment::FileKind;
 
 use self::pacer::Work;
@@ -279,27 +276,12 @@ impl Shared {
         drop(flushing);
         let is_stored = point.store(self.dir.io(), &self.dir.path(), sync)?;
         let mut taken = self.writer.lock().take_inner_snapshots(point.offset());
-        let removed = self.remove_superseded(&mut taken);
+        // An fsync of the directory would fall to the next flush or commit. A snapshot that returns
+        // after a crash is correct unless the log was truncated below it. Such a truncation deletes
+        // the current point's snapshot, and that fsync covers both deletions.
+        let removed = taken.discard_all();
         self.writer.lock().restore_snapshots(taken);
         Ok(removed.map(|()| is_stored)?)
-    }
-
-    /// Deletes the snapshots of earlier points, and leaves the others in `snapshots` on a failure.
-    ///
-    /// This requests no fsync of the directory, which the next flush or commit would have to run.
-    /// A snapshot that returns after a crash is correct unless the log was truncated below it. Such
-    /// a truncation deletes the current point's snapshot, and that fsync covers both deletions.
-    fn remove_superseded(&self, snapshots: &mut SnapshotDir) -> Result<(), FileError> {
-        while let Some(&offset) = snapshots.offsets().first() {
-            let path = snapshots.path(offset);
-            match self.dir.io().remove(&path) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(FileError::io(&path, FileAction::Remove, error));
-                }
-                _ => drop(snapshots.take([offset])),
-            }
-        }
-        Ok(())
     }
 
     /// Logs a failure. A missing point only makes recovery scan more.
