@@ -252,6 +252,23 @@ fn a_corrupt_base_offset_makes_no_read_skip_records() {
     testkit::flip(&disk.dir().join("00000000000000000000.log"), second + 7, 4);
     assert_eq!(log.read_bytes(ZERO, 1 << 20, LogEnd, true).unwrap().next_offset, 1.into());
     log.read_bytes(1.into(), 1 << 20, LogEnd, true).unwrap_err();
+
+    // An append in progress hides nothing.
+    let ((start, started), (resume, resumed)) = (channel(), channel::<()>());
+    let (reader, resumed) = (thread::current().id(), Mutex::new(resumed));
+    disk.faults.watch(move |_| {
+        if thread::current().id() != reader {
+            _ = start.send(());
+            _ = resumed.lock().unwrap().recv();
+        }
+    });
+    let appended = log.clone();
+    let append = thread::spawn(move || append_records(&appended, 1));
+    started.recv().unwrap();
+    let read = log.read_bytes(1.into(), 1 << 20, LogEnd, true);
+    drop(resume);
+    append.join().unwrap();
+    read.unwrap_err();
 }
 
 /// A truncation lowers the log end offset before it changes the segment.

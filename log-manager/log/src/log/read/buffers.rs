@@ -89,7 +89,8 @@ impl Log {
     /// read then reports any real corruption.
     fn corrupt_unless_truncating(&self, base: Offset, cause: String) -> Result<(), LogError> {
         // A truncation lowers the log end offset first, and holds this lock until it is counted.
-        if self.shared.writer.try_lock().is_none() || self.shared.layout.is_interrupted() {
+        let layout = &self.shared.layout;
+        if layout.try_lock().is_none() || layout.is_interrupted() {
             return Ok(());
         }
         Err(self.corrupt(Some(base), cause))
