@@ -55,6 +55,8 @@ pub(crate) struct Partition {
     applied_epoch: AtomicI32,
     /// A copy of the leader's first epoch, because a stalled disk can hold the role lock.
     led_since: Mutex<Option<LeaderEpoch>>,
+    /// A copy of a follower's leader and its epoch, for the same reason.
+    followed: Mutex<Option<(i32, LeaderEpoch)>>,
     /// The sides on which this replica counts towards a throttle.
     pub(super) throttled: Sides<AtomicBool>,
     /// Whether the metadata has this replica in the ISR.
@@ -101,6 +103,7 @@ impl Partition {
             applied_end: Mutex::default(),
             applied_epoch: AtomicI32::new(-1),
             led_since: Mutex::default(),
+            followed: Mutex::default(),
             throttled: Sides::default(),
             is_in_sync: AtomicBool::new(false),
             absence: Absence::default(),
@@ -132,9 +135,9 @@ impl Partition {
         self.applied_epoch.load(Ordering::Relaxed) < state.partition_epoch
     }
 
-    /// Returns the leader and its epoch if this replica is a follower.
+    /// Returns the leader and its epoch if the last completed role change made this a follower.
     pub(super) fn followed(&self) -> Option<(i32, LeaderEpoch)> {
-        self.replica.next_fetch().map(|(leader, at)| (leader, at.current_leader_epoch))
+        *self.followed.lock()
     }
 
     /// Runs `change` if the replica still follows at position `sent`, and blocks role changes.
@@ -157,6 +160,8 @@ impl Partition {
         }
         let led_since = self.replica.leader(None).ok().map(|it| it.first_epoch());
         *self.led_since.lock() = led_since;
+        let followed = self.replica.next_fetch();
+        *self.followed.lock() = followed.map(|(leader, at)| (leader, at.current_leader_epoch));
         self.applied_epoch.fetch_max(state.partition_epoch, Ordering::Relaxed);
         self.wake(true);
         self.propose();
@@ -176,6 +181,7 @@ impl Partition {
     pub(super) fn stop(&self) {
         self.replica.stop();
         *self.led_since.lock() = None;
+        *self.followed.lock() = None;
         self.wake(true);
     }
 

@@ -1,14 +1,18 @@
 //! Partition 1 replicates while the disk of partition 0 is stalled.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use alluvium_log_manager::Lane;
 use alluvium_record_format::Uuid;
 use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use testkit::child::delegate;
 use testkit::eventually;
+use tracing_subscriber::filter::dynamic_filter_fn;
+use tracing_subscriber::prelude::*;
 
-use super::fixture::{FOREVER_MS, Fixture, at, change, replicate, write};
+use super::fixture::{FOREVER_MS, Fixture, Peer, at, change, replicate, write};
 use super::follower::{positions, record, respond};
 use super::sessions::{listed, next};
 use crate::client::{batch, produce};
@@ -47,6 +51,41 @@ fn a_follower_keeps_fetching_for_its_other_disk() {
     }
     drop(stall);
     assert_eq!(positions(stalled).1, [(0, 1)]);
+}
+
+#[test]
+fn a_follower_keeps_fetching_during_a_stalled_write() {
+    static STALL: Mutex<()> = Mutex::new(());
+    if delegate("replication::stalls::a_follower_keeps_fetching_during_a_stalled_write") {
+        return;
+    }
+    // A follower logs its only warning under the replica's locks, where a write can stall too.
+    let stall_warning = dynamic_filter_fn(|event, _| {
+        if event.target() == "alluvium_replication::follower" {
+            drop(STALL.lock());
+        }
+        false
+    });
+    tracing_subscriber::registry().with(stall_warning).init();
+    let (_dirs, cluster) = start(&[2, 1]);
+    let mut shared = cluster.accept();
+    while positions(&mut shared).1.len() < 2 {
+        shared = cluster.accept();
+    }
+    respond(&mut shared, vec![record(0).with_high_watermark(1)]);
+    assert_eq!(positions(&mut shared).1, [(0, 1)]);
+    let stall = STALL.lock();
+    let end = EpochEndOffset::default().with_epoch(0).with_end_offset(0);
+    respond(&mut shared, vec![PartitionData::default().with_diverging_epoch(end)]);
+    let mut leaders = [cluster.accept(), cluster.accept()];
+    eventually(|| leaders.iter().any(Peer::has_request));
+    leaders.sort_by_key(Peer::has_request);
+    let [stalled, healthy] = &mut leaders;
+    assert_eq!(positions(healthy).1, [(1, 0)]);
+    respond(healthy, vec![record(0).with_partition_index(1)]);
+    assert_eq!(positions(healthy).1, [(1, 1)]);
+    drop(stall);
+    assert_eq!(positions(stalled).1, [(0, 0)]);
 }
 
 #[test]
