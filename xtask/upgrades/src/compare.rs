@@ -115,11 +115,13 @@ fn is_corrected(program: &Program, index: usize, ours: &Remaining, theirs: &Rema
         ([Some("compact,delete"), ..], "compact,delete", "delete") => {
             matches!(program.runs[index].change, Some(Change::Reset | Change::Unset(_)))
         }
-        // So does a standalone log's own policy, and the release then drops the doubted limits.
+        // So does a standalone log that sets or unsets its policy, and the release then drops the
+        // doubted limits.
         ([Some("compact,delete"), ..], policy, same) if policy == same && !is_managed => {
             let run = &program.runs[index];
             let mut limits = [TIME, SIZE].into_iter().zip(ours.limits.iter().zip(&theirs.limits));
-            run.names(POLICY)
+            let unsets_policy = matches!(&run.change, Some(Change::Unset(key)) if key == POLICY);
+            (run.names(POLICY) || unsets_policy)
                 && limits.any(|(key, (ours, it))| it == "-1" && ours != it && !run.names(key))
         }
         // The release compacts a new topic, although the manager has removed that default.
@@ -157,6 +159,11 @@ fn only_a_doubted_default_limit_is_excepted() {
     let is_excepted = |program| is_corrected(&program, 2, &left("604800000"), &left("-1"));
     // Its manager names the policy, and its standalone log names no limit.
     assert!(is_excepted(Program::random(806_759)));
+    // This one's standalone log unsets the policy instead.
+    let mut unset = Program::random(685_697);
+    assert!(is_corrected(&unset, 2, &left("604800000"), &left("-1")));
+    unset.runs[2].change = Some(Change::Unset(SIZE.into()));
+    assert!(!is_excepted(unset));
 
     let mut unlimited = Program::random(806_759);
     unlimited.runs[2].change = Some(Change::Set([(TIME.into(), "-1".into())].into()));
