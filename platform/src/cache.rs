@@ -6,6 +6,7 @@ pub(crate) mod resident;
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 pub use self::loader::Loader;
 pub use self::resident::try_read_resident;
@@ -76,6 +77,19 @@ pub fn try_read_cached(file: &File, buffer: &mut [u8], position: u64) -> Option<
         }
     });
     None
+}
+
+/// Loads a range that is about to be read, if a cold read would block the file's writer.
+///
+/// XFS holds the inode's lock while `read` or `sendfile` waits for the disk. A write then waits for
+/// that lock, and later reads wait for the write. This call waits without the lock. It does nothing
+/// on other file systems or before Linux 5.14, and leaves any error for the read to report.
+pub fn load_unlocked(file: &File, bytes: Range<u64>) {
+    return_on_linux!({
+        if crate::file::is_on_xfs(file) {
+            drop(crate::sys::fault_in(file, bytes.start - bytes.start % page_bytes()..bytes.end));
+        }
+    });
 }
 
 /// An expected access pattern.

@@ -217,6 +217,18 @@ pub fn is_on_ext4(file: &File) -> bool {
     FileSystem::of(file) == FileSystem::Ext4
 }
 
+/// Returns whether the file is known to be on XFS.
+#[must_use]
+pub fn is_on_xfs(file: &File) -> bool {
+    FileSystem::of(file) == FileSystem::Xfs
+}
+
+/// Returns whether the file is known to be on Btrfs.
+#[must_use]
+pub fn is_on_btrfs(file: &File) -> bool {
+    FileSystem::of(file) == FileSystem::Btrfs
+}
+
 /// How to change an allocated block of a mapped file. A store through the mapping raises `SIGBUS`
 /// if it needs space that the disk lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -157,6 +157,22 @@ pub(crate) fn msync(file: &File, bytes: std::ops::Range<u64>) -> io::Result<()> 
     })
 }
 
+/// Reads the pages of a range that starts at a page boundary, by faulting them into a temporary
+/// mapping. Fails before Linux 5.14, and where an access would raise `SIGBUS`.
+#[cfg(target_os = "linux")]
+pub(crate) fn fault_in(file: &File, bytes: std::ops::Range<u64>) -> io::Result<()> {
+    use rustix::mm::{Advice, madvise};
+
+    let len = usize::try_from(bytes.end.saturating_sub(bytes.start)).map_err(io::Error::other)?;
+    with_mapping(file, bytes.start, len, |map| {
+        // By default, a fault reads single pages, and also those before it.
+        [Advice::Sequential, Advice::LinuxPopulateRead].into_iter().try_for_each(|advice| {
+            // SAFETY: `map` is a mapping of `len` bytes, and neither advice changes its content.
+            Ok(unsafe { madvise(map, len, advice) }?)
+        })
+    })
+}
+
 /// Starts writeback of `len` bytes, or of the rest of the file if `len` is 0. Without a wait flag,
 /// the call leaves writeback errors for the next sync to report.
 #[cfg(target_os = "linux")]

@@ -39,6 +39,7 @@ impl Loader {
     ///
     /// Returns the error from `pread`, or `UnexpectedEof` if the file ends within the range.
     pub fn load(&mut self, file: &File, mut bytes: Range<u64>) -> io::Result<()> {
+        super::load_unlocked(file, bytes.clone());
         while !bytes.is_empty() {
             let len = usize::try_from(bytes.end - bytes.start).unwrap_or(usize::MAX);
             match self.load_some(file, bytes.start, len) {

@@ -5,7 +5,7 @@ use std::io;
 use std::num::NonZeroU64;
 
 use alluvium_platform::blocking;
-use alluvium_platform::cache::{Advice, advise, try_read_cached, try_read_resident};
+use alluvium_platform::cache::{Advice, advise, load_unlocked, try_read_cached, try_read_resident};
 
 use super::{len_u64, read_at};
 use crate::page_cache::is_resident;
@@ -27,13 +27,14 @@ pub(super) fn read_cached_or(
     match try_read(file, buffer, position) {
         // Linux 5.9 and 5.10 can return 0 before the end of the file.
         Some(Ok(count @ 1..)) => Ok(count),
-        None if !blocking::has_handler() || is_resident(file, bytes).unwrap_or(false) => {
+        None if !blocking::has_handler() || is_resident(file, bytes.clone()).unwrap_or(false) => {
             read_at(file, buffer, position)
         }
         _ => blocking::run(|| {
             if let Some(len) = NonZeroU64::new(extent.min(MAX_EXTENT_BYTES).into()) {
                 drop(advise(file, position, Some(len), Advice::WillNeed));
             }
+            load_unlocked(file, bytes);
             read_at(file, buffer, position)
         }),
     }
