@@ -1,5 +1,6 @@
 //! A memory-mapped file of fixed-size entries, used by the offset and time indexes.
 
+mod growth;
 mod locked;
 mod open;
 mod padding;
@@ -23,6 +24,7 @@ use alluvium_record_format::{CorruptKind, Corruption, Position};
 use rustix::fs::OFlags;
 use zerocopy::IntoBytes;
 
+use self::growth::Growth;
 pub(crate) use self::locked::LockedFile;
 use crate::map::{Map, View};
 use crate::mapped_files::Inode;
@@ -41,6 +43,7 @@ pub(crate) struct IndexFile {
     capacity_bytes: AtomicU32,
     entry_len: u8,
     writes: MappedWrites,
+    growth: Growth,
     /// Whether truncated entries are still in the file.
     has_stale_entries: AtomicBool,
     writer: Mutex<Writer>,
@@ -142,7 +145,10 @@ impl IndexFile {
 
     fn reserve_range(&self, writer: &mut Writer, at: usize, end: usize) -> Result<(), IndexError> {
         let (at, end) = (u64_of(at), u64_of(end));
-        if at < end && (writer.reserved.start > at || writer.reserved.end < end) {
+        if self.growth != Growth::Entries
+            && at < end
+            && (writer.reserved.start > at || writer.reserved.end < end)
+        {
             blocking::run(|| self.reserve_blocks(writer, at, end))?;
         }
         Ok(())
@@ -197,8 +203,16 @@ impl IndexFile {
         if slot.is_some() && self.can_store(at) {
             return Ok(slot);
         }
-        let file = self.reopen(writer)?;
-        let written = retry_at(&writer.path, || file.write_all_at(entry, u64_of(at)));
+        let end = at.saturating_add(entry.len());
+        let write = |file: &File| file.write_all_at(entry, u64_of(at));
+        let written = if end > self.map.file_bytes() {
+            let file = self.reopen_to_resize(writer)?;
+            let extend = || self.map.resize_by(&self.inode.lock(), &file, end, |_| write(&file));
+            retry_at(&writer.path, extend)
+        } else {
+            let file = self.reopen(writer)?;
+            retry_at(&writer.path, || write(&file))
+        };
         written.map_err(|source| writer.io("write", u64_of(at), source))?;
         Ok(slot.filter(|_| self.map.is_private()))
     }
@@ -294,7 +308,8 @@ impl IndexFile {
     fn reserve_blocks(&self, writer: &mut Writer, from: u64, until: u64) -> Result<(), IndexError> {
         // A store through the mapping needs blocks for its whole page.
         let step = from.min(MAX_RESERVED_BYTES).max(page_bytes());
-        let end = from.saturating_add(step).max(until).next_multiple_of(page_bytes());
+        let unit = self.growth.unit(self.entry_len);
+        let end = from.saturating_add(step).max(until).next_multiple_of(unit);
         let end = self.whole(end.min(u64_of(self.capacity_bytes())));
         let (file, old) = (self.reopen_to_resize(writer)?, self.map.file_bytes());
         let resize = |len| if usize_of(end) > old { self.resize_map(&file, len) } else { Ok(()) };

@@ -235,6 +235,18 @@ impl Map {
         file: &File,
         new_bytes: usize,
     ) -> io::Result<()> {
+        let set_len = |len| mappings.set_len(file, u64_of(len), Some(self));
+        self.resize_by(mappings, file, new_bytes, set_len)
+    }
+
+    /// Like [`resize`](Self::resize), but calls `change` to give the file its new length.
+    pub(crate) fn resize_by(
+        &self,
+        mappings: &Mappings,
+        file: &File,
+        new_bytes: usize,
+        change: impl FnOnce(usize) -> io::Result<()>,
+    ) -> io::Result<()> {
         if new_bytes > self.reserved_bytes || self.is_in_memory() || self.is_detached() {
             return Err(io::ErrorKind::InvalidInput.into());
         }
@@ -249,7 +261,7 @@ impl Map {
         let shielded = if is_exposed { self.map_anonymous_from(new_bytes) } else { Ok(()) };
         // Grow the file before remapping its pages, or those readers could fault.
         if let Err(error) = shielded
-            .and_then(|()| set_len(new_bytes))
+            .and_then(|()| change(new_bytes))
             .and_then(|()| self.restore_file_pages(new_bytes, file))
         {
             // Restore the length, or the next operation would report an external change.

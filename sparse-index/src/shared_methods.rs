@@ -57,6 +57,8 @@ macro_rules! shared_methods {
 
             /// Preallocates disk blocks for the next `entries` appends, up to the index's capacity.
             ///
+            /// Does nothing on Btrfs, where every write needs a new block anyway.
+            ///
             /// # Errors
             ///
             /// Returns [`IndexError::DiskFull`] if there is no space. Also fails on an I/O error,

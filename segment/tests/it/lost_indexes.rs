@@ -59,7 +59,7 @@ fn sealing_rebuilds_a_lost_index() {
 fn appending_rebuilds_a_lost_index() {
     check(|mut active, lose| {
         lose();
-        append(&mut active, 10..600);
+        append(&mut active, 10..1100);
         assert!(INDEXES.iter().all(|kind| active.segment().path(*kind).exists()));
         active.seal().unwrap();
     });

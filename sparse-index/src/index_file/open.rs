@@ -16,8 +16,8 @@ use zerocopy::IntoBytes;
 
 use super::locked::{LockedFile, lock_for_mapping};
 use super::{
-    IndexFile, MAX_FILE_BYTES, Writer, checked_len, metadata_of, open_existing, open_to_read,
-    u64_of, usize_of, whole_entries,
+    Growth, IndexFile, MAX_FILE_BYTES, Writer, checked_len, metadata_of, open_existing,
+    open_to_read, u64_of, usize_of, whole_entries,
 };
 use crate::claim::{check_unclaimed, is_of_segment};
 use crate::map::{Map, MapPermit};
@@ -123,7 +123,7 @@ impl IndexFile {
                 .map_err(|it| IndexError::io("extend", path, 0, it))?;
         }
         let opened = Self::new(path, Arc::clone(&inode), map, entry_len, usize_of(data_bytes));
-        Ok(Self { writes, ..opened })
+        Ok(Self { writes, growth: Growth::of(file, writes), ..opened })
     }
 
     fn new(
@@ -139,6 +139,7 @@ impl IndexFile {
             inode,
             entry_len: u8::try_from(entry_len).unwrap_or(u8::MAX),
             writes: MappedWrites::CopyOnWrite,
+            growth: Growth::Pages,
             has_stale_entries: false.into(),
             writer: Mutex::new(Writer { path: path.into(), reserved: 0..0 }),
         };

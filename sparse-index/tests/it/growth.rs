@@ -23,13 +23,14 @@ fn a_growing_index_has_whole_entries_and_ends_like_a_preallocated_one() {
     let growing = TimeIndexFile::create_growing(&paths[0], BASE, MAX_BYTES, &dir.permit).unwrap();
     let preallocated = TimeIndexFile::create(&paths[1], BASE, MAX_BYTES, &dir.permit).unwrap();
     assert_eq!((growing.size_bytes(), growing.max_entries()), (0, preallocated.max_entries()));
-    let page = alluvium_platform::cache::page_bytes();
+    let is_on_xfs = alluvium_platform::file::is_on_xfs(&fs::File::open(&paths[0]).unwrap());
+    let step = alluvium_platform::cache::page_bytes() * if is_on_xfs { 3 } else { 1 };
     for number in (1_u32..).take_while(|_| !preallocated.is_full()) {
         let entry = TimeEntry::new(Timestamp::new(number.into()), Offset::new(number.into()));
         assert!(growing.maybe_append(entry).unwrap() && preallocated.maybe_append(entry).unwrap());
         assert_eq!(growing.lookup(entry.timestamp), Some(entry));
         let (used, len) = (u64::from(number) * 12, paths[0].metadata().unwrap().len());
-        assert!(len % 12 == 0 && (used..=2 * used + page).contains(&len), "{len} for {used}");
+        assert!(len % 12 == 0 && (used..=2 * used + step).contains(&len), "{len} for {used}");
     }
     assert!(growing.is_full());
     growing.trim_to_valid_size().unwrap();

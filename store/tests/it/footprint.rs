@@ -29,9 +29,11 @@ fn the_indexes_of_a_small_log_take_one_page_each() {
     for _ in 0..3 {
         log.append([Record::unkeyed(vec![7; 5000])]).unwrap();
     }
-    for extension in ["index", "timeindex"] {
+    // XFS needs a length that is a multiple of both the page and the entry.
+    let is_on_xfs = alluvium_platform::file::is_on_xfs(&std::fs::File::open(&dir).unwrap());
+    for (extension, pages) in [("index", 1), ("timeindex", if is_on_xfs { 3 } else { 1 })] {
         let path = dir.path().join(format!("small-0/{:020}.{extension}", 0));
         let len = path.metadata().unwrap().len();
-        assert!((1..=alluvium_platform::cache::page_bytes()).contains(&len), "{len}");
+        assert!((1..=pages * alluvium_platform::cache::page_bytes()).contains(&len), "{len}");
     }
 }
