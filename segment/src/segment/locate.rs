@@ -61,16 +61,17 @@ impl Segment {
         target: Offset,
     ) -> Result<Option<Place>, SegmentError> {
         let generation = self.generation();
+        let size = self.size_bytes();
         let mut next_entry = None;
         if let Some(hints) = self.offset_hints()?.as_ref() {
             if let Some(at) = hints.next_batch.position_of(target, generation)
-                && at < self.size_bytes()
+                && at < size
                 && !self.skips_corruption()
                 && let Some(batch) = self.header_at(file, at, 0)?
                 && (batch.base_offset == target && target <= batch.last_offset)
                 && self.is_current(generation)
             {
-                hints.next_batch.set_after(&batch, generation);
+                hints.next_batch.set_after(&batch, size, generation);
                 return Ok(Some(Place::of(&batch)));
             }
             // Without `mincore`, the index cannot check its pages. Appends keep its end cached.
@@ -91,13 +92,13 @@ impl Segment {
             next_entry = near.next;
         }
         let found = self.locate(file, target)?;
-        // Where every batch has an entry, verifying those saves more. Another process can truncate
-        // a segment that this one does not own.
+        // Where every batch has an entry, verifying those saves more, but the last has no entry
+        // after it. Another process can truncate a segment that this one does not own.
         if let Some(batch) = &found
-            && next_entry.is_none_or(|entry| entry.position > batch.end())
+            && (batch.end().get() == size || next_entry.is_none_or(|it| it.position > batch.end()))
             && let Some(hints) = self.offset_hints()?.as_ref().filter(|it| it.owned().is_some())
         {
-            hints.next_batch.set_after(batch, generation);
+            hints.next_batch.set_after(batch, size, generation);
         }
         Ok(found.as_ref().map(Place::of))
     }

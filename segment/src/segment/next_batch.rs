@@ -1,7 +1,8 @@
 //! Remembers where the batch after the last one read starts.
 //!
 //! Most small batches have no index entry, so finding one scans up to an index interval. A consumer
-//! that receives them one at a time needs only the header at this position.
+//! that receives them one at a time needs only the header at this position. So does a consumer at
+//! the end of the log, which would otherwise search the index and check that its pages are cached.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -21,9 +22,10 @@ pub(super) struct NextBatch {
 }
 
 impl NextBatch {
-    /// Records the end of `batch`, which was read in `generation`, if it is small.
-    pub(super) fn set_after(&self, batch: &BatchAt, generation: u32) {
-        if u64::from(batch.size_bytes) <= LARGE_BATCH {
+    /// Records the end of `batch`, which was read in `generation`, if it is small or reaches
+    /// `segment_bytes`.
+    pub(super) fn set_after(&self, batch: &BatchAt, segment_bytes: u32, generation: u32) {
+        if u64::from(batch.size_bytes) <= LARGE_BATCH || batch.end().get() == segment_bytes {
             let place = u64::from(generation) << u32::BITS | u64::from(batch.end().get());
             self.place.store(place, Ordering::Relaxed);
             self.offset.store(batch.next_offset().get(), Ordering::Relaxed);

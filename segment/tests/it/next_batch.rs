@@ -31,6 +31,19 @@ fn a_tail_reader_scans_once() {
     assert_eq!(position_of(&active, 50), None);
 }
 
+#[test]
+fn readers_of_large_batches_can_fall_behind_the_tail() {
+    let fixture = Fixture::on_disk();
+    let mut active = fixture.create(0, SegmentConfig::new());
+    let mut positions = Vec::new();
+    for offset in 0..30 {
+        positions.push(append(&mut active, 9000));
+        for read in [offset, offset / 2, offset].into_iter().skip(offset % 4) {
+            assert_eq!(position_of(&active, read.try_into().unwrap()), Some(positions[read]));
+        }
+    }
+}
+
 /// After the truncation, a record's value has a matching header at the remembered position.
 #[test]
 fn a_truncation_forgets_the_position() {
