@@ -103,6 +103,8 @@ pub struct ActiveSegment {
     /// Whether appends bypass the page cache.
     uncached: bool,
     preallocation: Preallocation,
+    /// Whether sealing leaves the preallocated blocks to the next flush.
+    frees_blocks_at_flush: bool,
     /// Whether a shortage kept the file from being truncated to the segment's size.
     has_excess: bool,
     /// Whether the writer has been idle since its last write.
@@ -232,6 +234,11 @@ impl ActiveSegment {
         if found.len() < size
             || (found.len() == size && !self.preallocation.may_have_blocks(&found))
         {
+            return Ok(());
+        }
+        if found.len() == size && self.frees_blocks_at_flush {
+            segment.mark_spare_blocks();
+            self.has_excess = false;
             return Ok(());
         }
         let cut = segment.dir().io().set_len(&file, &|| path.clone(), size);

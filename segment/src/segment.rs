@@ -119,6 +119,8 @@ pub struct Segment {
     deferred_indexes: ArcSwapOption<BuiltIndexes>,
     /// Whether the open transaction index has entries that its file lacks.
     has_deferred_aborts: AtomicBool,
+    /// Whether sealing has left blocks past the end of the log file for a flush to free.
+    has_spare_blocks: AtomicBool,
 }
 
 impl std::fmt::Debug for Segment {
@@ -212,6 +214,7 @@ impl Segment {
             skipping: ArcSwapOption::empty(),
             deferred_indexes: ArcSwapOption::empty(),
             has_deferred_aborts: AtomicBool::new(false),
+            has_spare_blocks: AtomicBool::new(false),
         }
     }
 

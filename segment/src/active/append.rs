@@ -232,7 +232,7 @@ impl ActiveSegment {
         let written = if self.uncached {
             io.write_all_uncached(&file, &path, bytes, size.into())
         } else {
-            self.preallocation.before_write(&file, size, end);
+            self.preallocation.before_write(segment.dir(), &file, size, end);
             io.write_all(&file, &path, bytes, size.into())
         };
         segment.log().mark_unsynced(Position::new(size));

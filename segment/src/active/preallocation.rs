@@ -12,13 +12,22 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
 use alluvium_platform::blocking;
-use alluvium_platform::file::{allocate, disk_space_of, is_on_ext4};
+use alluvium_platform::file::{allocate, disk_space, is_on_ext4};
 
 use super::ActiveSegment;
 use crate::config::SegmentConfig;
 use crate::names::FileKind;
+use crate::partition_dir::PartitionDir;
 
 impl ActiveSegment {
+    /// Makes sealing leave the blocks past the end of the log file to the segment's next flush.
+    ///
+    /// Call this before a roll that appends wait for. To free those blocks, XFS first writes all of
+    /// the file's dirty pages. A file with `preallocate` is still trimmed at once.
+    pub const fn free_blocks_at_flush(&mut self) {
+        self.frees_blocks_at_flush = true;
+    }
+
     /// Extends the log file to the length that `preallocate` gives a new one.
     ///
     /// Preallocation is only an optimization, so a failure is ignored.
@@ -58,21 +67,22 @@ impl Preallocation {
     /// Preallocates, if needed, before a write extends the file from `size` to `end`.
     ///
     /// Errors are ignored, because the write itself reports a full disk.
-    pub(super) fn before_write(&mut self, file: &File, size: u32, end: u32) {
+    pub(super) fn before_write(&mut self, dir: &PartitionDir, file: &File, size: u32, end: u32) {
         if end > self.enough_until {
-            blocking::run(|| self.allocate(file, size, end));
+            blocking::run(|| self.allocate(dir, file, size, end));
         }
     }
 
     #[cold]
-    fn allocate(&mut self, file: &File, size: u32, end: u32) {
+    fn allocate(&mut self, dir: &PartitionDir, file: &File, size: u32, end: u32) {
         let Range { start, end: until } = step_for(size, end);
         self.enough_until = u32::MAX;
         // XFS preallocates speculatively by itself, and other file systems gain nothing.
         if !is_on_ext4(file) {
             return;
         }
-        let free = disk_space_of(file).map_or(0, |it| it.free_bytes);
+        // ext4 reports a project quota only for a directory.
+        let free = disk_space(&dir.path()).map_or(0, |it| it.free_bytes);
         if free / MIN_FREE_STEPS < until - start {
             self.enough_until = until.try_into().unwrap_or(u32::MAX);
         } else {
@@ -143,14 +153,27 @@ mod tests {
         std::fs::write(&path, b"").unwrap();
         // Opened read-only so that `fallocate` fails.
         let file = File::open(&path).unwrap();
+        let dir = PartitionDir::read_only(dir.path(), &crate::FilePool::new(8));
         let mut preallocation = Preallocation::of(&SegmentConfig::new());
         let may_have_blocks = |preallocation: &Preallocation| {
             preallocation.may_have_blocks(&file.metadata().unwrap())
         };
-        preallocation.before_write(&file, 0, MIN_FILE_BYTES);
+        preallocation.before_write(&dir, &file, 0, MIN_FILE_BYTES);
         assert!(!may_have_blocks(&preallocation));
-        preallocation.before_write(&file, 0, MIN_FILE_BYTES + 1);
+        preallocation.before_write(&dir, &file, 0, MIN_FILE_BYTES + 1);
         assert_eq!(may_have_blocks(&preallocation), is_on_ext4(&file));
         assert_eq!(preallocation.enough_until, u32::MAX, "it is not asked again");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_directory_reports_the_free_space() {
+        let program = std::env::current_exe().unwrap();
+        let file = tempfile::tempfile_in(program.parent().unwrap()).unwrap();
+        // Like a directory at its project quota, this has no free blocks.
+        let dir = PartitionDir::read_only("/proc".as_ref(), &crate::FilePool::new(8));
+        let mut preallocation = Preallocation::of(&SegmentConfig::new());
+        preallocation.before_write(&dir, &file, 0, MIN_FILE_BYTES + 1);
+        assert!(!preallocation.may_have_blocks(&file.metadata().unwrap()));
     }
 }

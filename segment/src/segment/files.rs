@@ -50,7 +50,27 @@ impl Segment {
         let path = || self.path(FileKind::Log);
         self.dir.lock()?;
         let read_back = |file, from| self.read_back(&file, from);
-        self.log.sync(self.dir.pool(), &path, || self.open_log(), read_back)
+        // Read first: the sync then covers the last append, so XFS has nothing left to write.
+        let frees_blocks = self.has_spare_blocks.load(Ordering::Acquire) && !self.is_active();
+        self.log.sync(self.dir.pool(), &path, || self.open_log(), read_back)?;
+        // A failure costs only space, and the next flush tries again.
+        if frees_blocks && self.free_spare_blocks().is_some() {
+            self.has_spare_blocks.store(false, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Makes the next flush of the sealed segment free the blocks past the end of its log file.
+    pub(crate) fn mark_spare_blocks(&self) {
+        self.has_spare_blocks.store(true, Ordering::Release);
+    }
+
+    /// Truncates the log file to its own length, which changes no byte and so needs no sync.
+    fn free_spare_blocks(&self) -> Option<()> {
+        // A truncation can make the segment active again. Holding the file excludes its writes.
+        let file = self.log_for_write().ok()?;
+        let len = file.metadata().ok()?.len();
+        self.dir.io().set_len(&file, &|| self.path(FileKind::Log), len).ok()
     }
 
     /// Runs `work` while the pool keeps the log file open. Appends and flushes continue.
