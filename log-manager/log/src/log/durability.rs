@@ -45,6 +45,8 @@ pub(super) struct Flusher {
     last_flush_ms: AtomicI64,
     /// Whether a `flush.ms` timer is pending.
     is_flush_scheduled: AtomicBool,
+    /// Whether the directory entries of the side files are known to be durable.
+    has_synced_side_files: AtomicBool,
 }
 
 impl Flusher {
@@ -64,6 +66,7 @@ impl Flusher {
             backlog,
             last_flush_ms: AtomicI64::new(options.clock.monotonic_ms()),
             is_flush_scheduled: AtomicBool::new(false),
+            has_synced_side_files: AtomicBool::new(false),
         }
     }
 

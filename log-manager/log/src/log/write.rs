@@ -59,8 +59,8 @@ pub(crate) struct Writer {
     interrupted_roll: Option<Offset>,
     /// Whether a shortage kept the last roll from writing its producer snapshot.
     owes_snapshot: bool,
-    /// Whether a roll has made the directory entries of the side files durable.
-    has_synced_side_files: bool,
+    /// Whether the fsync that the first roll of an only copy needs has been requested.
+    has_prepared_roll: bool,
     /// Whether a shortage interrupted a truncation. Appends must complete it first.
     is_truncating: bool,
     /// Whether a host is replacing the log, so that it refuses appends.
@@ -98,7 +98,7 @@ impl Writer {
             deferred_aborts: VecDeque::new(),
             interrupted_roll: None,
             owes_snapshot: false,
-            has_synced_side_files: false,
+            has_prepared_roll: false,
             is_truncating: false,
             is_frozen: false,
             is_unstable_shown: false,

@@ -1,5 +1,7 @@
 //! Stores the durable offset, so that recovery can tell corruption from a torn write.
 
+use std::sync::atomic::Ordering;
+
 use alluvium_record_format::Offset;
 use alluvium_recovery::{DurableOffset, FileAction, FileError};
 use alluvium_segment::FileKind;
@@ -17,9 +19,22 @@ impl Shared {
         }
     }
 
+    /// Fsyncs the directory of an only copy, once. This must precede its first roll: recovery needs
+    /// the side files to tell the lost end of a sealed segment from a valid gap.
+    pub(crate) fn sync_side_file_entries(&self) -> Result<(), LogError> {
+        let is_synced = &self.flusher.has_synced_side_files;
+        if self.copies.is_sole() && !is_synced.load(Ordering::Acquire) {
+            self.ensure_durable_offset_file()?;
+            self.dir.names_changed();
+            self.check_sync(self.dir.sync_names())?;
+            is_synced.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
     /// Creates an empty file if there is none, as in a journaled log before its first flush. This
     /// overwrites no offset, so it needs no flush lock.
-    pub(crate) fn ensure_durable_offset_file(&self) -> Result<(), FileError> {
+    fn ensure_durable_offset_file(&self) -> Result<(), FileError> {
         let path = self.dir.path().join(DurableOffset::FILE_NAME);
         if !path.exists() {
             let created = self.dir.io().open_or_create(&path);

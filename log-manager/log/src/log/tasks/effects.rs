@@ -22,6 +22,8 @@ pub(crate) enum Effect {
     FlushTo(Offset),
     /// Write the leader epoch checkpoint.
     WriteEpochs,
+    /// Make the directory entries of the side files durable, so that a roll need not.
+    SyncSideFiles,
     /// Tell the journal that the writer lock is released.
     NotifyJournal,
     /// Complete the work that a shortage interrupted.
@@ -101,6 +103,11 @@ impl Effect {
             // The next flush writes the file. Until then, recovery finds the epoch in the batches.
             Self::WriteEpochs if shared.has_journal() && !shared.has_epoch_file() => return,
             Self::WriteEpochs => (0, epoch_task(shared)),
+            Self::SyncSideFiles => {
+                // A failed sync takes the directory offline. The roll repeats any other failure.
+                let work = |shared: &Arc<Shared>| drop(shared.sync_side_file_entries());
+                (0, task_of(shared, "prepare the first roll", work))
+            }
             Self::NotifyJournal => return shared.notify_journal(),
             Self::QueueResumePoint => return shared.queue_resume_point(),
             Self::Retry => return shared.schedule_retry(),

@@ -107,7 +107,11 @@ impl Writer {
             Some(_) => None,
             None if incoming.is_legacy && !self.active().takes_legacy() => None,
             None => match self.active_mut().should_roll(&input)? {
-                None => return Ok(()),
+                None if self.has_prepared_roll || !shared.copies.is_sole() => return Ok(()),
+                None => {
+                    self.prepare_first_roll(&input, effects);
+                    return Ok(());
+                }
                 reason => reason,
             },
         };
@@ -143,7 +147,8 @@ impl Writer {
             return Err(LogError::SegmentExists { base });
         } else {
             shared.save_gap_before(base)?;
-            self.sync_side_file_entries(shared)?;
+            shared.sync_side_file_entries()?;
+            self.has_prepared_roll = true;
             let next = self.replace_active(shared, config, base);
             let next = next.inspect_err(|_| self.note_leftover(shared, base))?;
             self.publish_segments(shared, segments.with(&next));
@@ -164,16 +169,14 @@ impl Writer {
         Ok(base)
     }
 
-    /// Fsyncs the directory before the first roll of a log without a replica. Recovery needs the
-    /// side files to tell the lost end of a sealed segment from a valid gap.
-    fn sync_side_file_entries(&mut self, shared: &Shared) -> Result<(), LogError> {
-        if shared.copies.is_sole() && !self.has_synced_side_files {
-            shared.ensure_durable_offset_file()?;
-            shared.dir.names_changed();
-            shared.check_sync(shared.dir.sync_names())?;
-            self.has_synced_side_files = true;
+    /// Requests the fsync that the first roll of an only copy needs, once that roll is half due.
+    fn prepare_first_roll(&mut self, input: &RollInput, effects: &mut Effects) {
+        let (segment_bytes, max_age_ms) = (input.segment_bytes / 2, input.max_age_ms / 2);
+        let half = RollInput { segment_bytes, max_age_ms, ..*input };
+        if matches!(self.active_mut().should_roll(&half), Ok(Some(_))) {
+            self.has_prepared_roll = true;
+            effects.push(Effect::SyncSideFiles);
         }
-        Ok(())
     }
 
     /// Seals the active segment and returns its successor. Concurrent reads continue.
@@ -185,6 +188,7 @@ impl Writer {
     ) -> Result<Arc<Segment>, LogError> {
         let next = self.new_segment(shared, config, base)?;
         self.interrupted_roll = Some(base);
+        self.active_mut().free_blocks_at_flush();
         self.active_mut().prepare_seal().map_err(|source| shared.failed(source))?;
         let segment = Arc::clone(next.segment());
         let sealed = self.active.take().map_or(Ok(()), |active| active.seal().map(drop));
