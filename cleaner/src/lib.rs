@@ -29,6 +29,7 @@ mod rules;
 mod scan;
 mod status;
 mod transactions;
+mod writeback;
 
 // The lower crates, and their types that appear in this API.
 #[doc(no_inline)]

@@ -4,7 +4,6 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use alluvium_record_format::{Batch, BatchHeader, Offset, Position};
-use alluvium_segment::page_cache::start_writeback;
 use alluvium_segment::replace::remove_cleaned;
 use alluvium_segment::{
     ActiveSegment, Birth, PartitionDir, Segment, SegmentConfig, SegmentError, Suffix,
@@ -15,6 +14,7 @@ use crate::error::CleanError;
 use crate::host::CleanHost;
 use crate::room::{Room, RoomGuard};
 use crate::scan::evict;
+use crate::writeback::pace_writeback;
 
 /// Receives the retained batches of a group.
 pub(crate) trait Sink {
@@ -191,12 +191,8 @@ impl<'a> Output<'a> {
             let end = start + self.pending.len() as u64;
             if !self.cached {
                 self.uncached.push(start..end);
-            } else if start / WRITEBACK_BYTES < end / WRITEBACK_BYTES
-                && let Ok(log) = active.segment().log_file()
-            {
-                // Only a hint: the fsync in `finish` reports write errors.
-                drop(start_writeback(&log));
             }
+            pace_writeback(active.segment(), start..end)?;
         }
         self.written += self.pending.len() as u64;
         self.pending.clear();
@@ -293,9 +289,6 @@ fn ends(batch: &[u8]) -> (Offset, Offset) {
 
 /// Size of the write buffer. A larger batch is written in one call.
 const CHUNK_BYTES: usize = 256 << 10;
-
-/// Writeback starts at this interval, so that the disk works concurrently with the cleaner.
-const WRITEBACK_BYTES: u64 = 2 << 20;
 
 /// Maximum size of a `.log` file.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
