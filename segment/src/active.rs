@@ -103,8 +103,6 @@ pub struct ActiveSegment {
     /// Whether appends bypass the page cache.
     uncached: bool,
     preallocation: Preallocation,
-    /// Whether sealing leaves the preallocated blocks to the next flush.
-    frees_blocks_at_flush: bool,
     /// Whether a shortage kept the file from being truncated to the segment's size.
     has_excess: bool,
     /// Whether the writer has been idle since its last write.
@@ -236,8 +234,7 @@ impl ActiveSegment {
         {
             return Ok(());
         }
-        if found.len() == size && self.frees_blocks_at_flush {
-            segment.mark_spare_blocks();
+        if found.len() == size && segment.frees_blocks_at_flush() {
             self.has_excess = false;
             return Ok(());
         }

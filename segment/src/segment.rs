@@ -119,8 +119,8 @@ pub struct Segment {
     deferred_indexes: ArcSwapOption<BuiltIndexes>,
     /// Whether the open transaction index has entries that its file lacks.
     has_deferred_aborts: AtomicBool,
-    /// Whether sealing has left blocks past the end of the log file for a flush to free.
-    has_spare_blocks: AtomicBool,
+    /// Whether a flush, instead of sealing, frees the blocks past the end of the log file.
+    frees_blocks_at_flush: AtomicBool,
 }
 
 impl std::fmt::Debug for Segment {
@@ -214,7 +214,7 @@ impl Segment {
             skipping: ArcSwapOption::empty(),
             deferred_indexes: ArcSwapOption::empty(),
             has_deferred_aborts: AtomicBool::new(false),
-            has_spare_blocks: AtomicBool::new(false),
+            frees_blocks_at_flush: AtomicBool::new(false),
         }
     }
 

@@ -173,7 +173,6 @@ impl ActiveSegment {
             reopened_at: 0,
             uncached: false,
             preallocation: Preallocation::of(&config),
-            frees_blocks_at_flush: false,
             has_excess: false,
             was_idle: false,
             counted: None,

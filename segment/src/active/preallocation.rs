@@ -20,14 +20,6 @@ use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 
 impl ActiveSegment {
-    /// Makes sealing leave the blocks past the end of the log file to the segment's next flush.
-    ///
-    /// Call this before a roll that appends wait for. To free those blocks, XFS first writes all of
-    /// the file's dirty pages. A file with `preallocate` is still trimmed at once.
-    pub const fn free_blocks_at_flush(&mut self) {
-        self.frees_blocks_at_flush = true;
-    }
-
     /// Extends the log file to the length that `preallocate` gives a new one.
     ///
     /// Preallocation is only an optimization, so a failure is ignored.

@@ -11,6 +11,7 @@ use alluvium_platform::Shortage;
 use alluvium_record_format::{CorruptKind, Corruption, Position, Timestamp};
 
 use super::{Segment, slot};
+use crate::active::has_blocks_ahead;
 use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, SegmentFileName, Suffix};
 use crate::partition_dir::PartitionDir;
@@ -51,26 +52,37 @@ impl Segment {
         self.dir.lock()?;
         let read_back = |file, from| self.read_back(&file, from);
         // Read first: the sync then covers the last append, so XFS has nothing left to write.
-        let frees_blocks = self.has_spare_blocks.load(Ordering::Acquire) && !self.is_active();
+        let frees_blocks = self.frees_blocks_at_flush() && !self.is_active();
         self.log.sync(self.dir.pool(), &path, || self.open_log(), read_back)?;
         // A failure costs only space, and the next flush tries again.
         if frees_blocks && self.free_spare_blocks().is_some() {
-            self.has_spare_blocks.store(false, Ordering::Release);
+            self.frees_blocks_at_flush.store(false, Ordering::Release);
         }
         Ok(())
     }
 
-    /// Makes the next flush of the sealed segment free the blocks past the end of its log file.
-    pub(crate) fn mark_spare_blocks(&self) {
-        self.has_spare_blocks.store(true, Ordering::Release);
+    /// Makes the first flush of the sealed segment free any blocks past the end of its log file.
+    ///
+    /// Sealing then leaves those blocks, because XFS writes all of a file's dirty pages before it
+    /// frees them. Call this before a roll that appends wait for, and after recovering a segment
+    /// that was not flushed. Sealing still trims a file that `preallocate` has extended.
+    pub fn free_blocks_at_flush(&self) {
+        self.frees_blocks_at_flush.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn frees_blocks_at_flush(&self) -> bool {
+        self.frees_blocks_at_flush.load(Ordering::Acquire)
     }
 
     /// Truncates the log file to its own length, which changes no byte and so needs no sync.
     fn free_spare_blocks(&self) -> Option<()> {
         // A truncation can make the segment active again. Holding the file excludes its writes.
         let file = self.log_for_write().ok()?;
-        let len = file.metadata().ok()?.len();
-        self.dir.io().set_len(&file, &|| self.path(FileKind::Log), len).ok()
+        let found = file.metadata().ok()?;
+        if has_blocks_ahead(&found) {
+            self.dir.io().set_len(&file, &|| self.path(FileKind::Log), found.len()).ok()?;
+        }
+        Some(())
     }
 
     /// Runs `work` while the pool keeps the log file open. Appends and flushes continue.

@@ -77,6 +77,14 @@ impl Log {
         if !was_clean && shared.copies.is_sole() {
             shared.clear_past_end()?;
         }
+        if !was_clean {
+            // The crash may have come between a roll and its flush.
+            let segments = shared.segments();
+            let active = segments.active().base_offset();
+            let recovered = shared.load_report.recovered.iter().map(|it| it.base_offset);
+            let sealed = recovered.filter(|it| *it != active).filter_map(|it| segments.at(it));
+            sealed.for_each(|it| it.free_blocks_at_flush());
+        }
         if shared.flusher.commits_appends() {
             // After a shortage, the first append tries again.
             let synced = shared.sync_files(&mut shared.flusher.lock());

@@ -188,7 +188,7 @@ impl Writer {
     ) -> Result<Arc<Segment>, LogError> {
         let next = self.new_segment(shared, config, base)?;
         self.interrupted_roll = Some(base);
-        self.active_mut().free_blocks_at_flush();
+        self.active_mut().segment().free_blocks_at_flush();
         self.active_mut().prepare_seal().map_err(|source| shared.failed(source))?;
         let segment = Arc::clone(next.segment());
         let sealed = self.active.take().map_or(Ok(()), |active| active.seal().map(drop));
