@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use alluvium_platform::cache::page_bytes;
 use alluvium_platform::file::write_back;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{ResumePoint, SnapshotDir, SnapshotEntry, replace_file};
@@ -197,11 +198,14 @@ impl Shared {
         let mut position = size.saturating_sub(self.flusher.backlog.bytes());
         // The flush seeks to the end anyway, and writes a short rest.
         let has_step = |position| position + WRITEBACK_STEP_BYTES / 2 <= size;
+        // On Btrfs, an append would wait for the writeback of the page that it changes.
+        let whole_pages = size - size % page_bytes();
         let write = || {
             // A separate descriptor leaves a writeback error for a sync to report.
             let Ok(file) = File::open(segment.path(FileKind::Log)) else { return };
             while has_step(position) && self.check_open().is_ok() {
-                if write_back(&file, position, WRITEBACK_STEP_BYTES).is_err() {
+                let step = WRITEBACK_STEP_BYTES.min(whole_pages - position);
+                if write_back(&file, position, step).is_err() {
                     // Now, because a descriptor that the pool opens later would not get the error.
                     let _flushing = self.flusher.lock();
                     return drop(self.check_sync(segment.flush_log()));
