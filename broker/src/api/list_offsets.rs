@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_log_manager::{FoundOffset, Isolation, Lane, OffsetQuery};
+use alluvium_platform::blocking;
 use alluvium_record_format::Timestamp;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
@@ -108,7 +109,9 @@ async fn respond(
     let isolation = isolation(replica_id, request.isolation_level);
     let query = move |local, (partition, searched): (ListOffsetsPartition, _)| {
         epoch::query(&local, partition.current_leader_epoch, replica_id, |served| {
-            look_up(served, version, isolation, &partition, searched)
+            // With a handler, a cold read waits without XFS's inode lock, which appends need.
+            let look_up = || look_up(served, version, isolation, &partition, searched);
+            blocking::with_handler(|wait| wait(), look_up)
         })
     };
     let mut results = by_disk(context.0, queries, |_| Lane::Read, query).await.into_iter();
