@@ -4,6 +4,7 @@ mod mount;
 mod scenario;
 mod stall;
 mod thin_volume;
+mod waits;
 
 use std::{env, path};
 
@@ -14,6 +15,7 @@ use xtask::{flags, workspace};
 const NAMES: [&str; 7] = ["ext4", "xfs", "btrfs", "tmpfs", "overlayfs", "fuse", "exfat"];
 /// Btrfs is missing because it turns read-only when its device runs out of space.
 const ON_THIN_VOLUME: [&str; 4] = ["ext4", "xfs", "overlayfs", "fuse"];
+const PAUSABLE: [&str; 3] = ["ext4", "xfs", "btrfs"];
 const FREEZABLE: [&str; 2] = ["ext4", "xfs"];
 
 pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
@@ -28,6 +30,10 @@ pub(crate) fn run(flags: &flags::FileSystems) -> Result<()> {
         ensure!(std::process::id() == 1, "the namespace is shared; run without `--in-namespace`");
         if flags.stall {
             return stall::run(name, flags.broker.as_deref());
+        }
+        if PAUSABLE.contains(&name) {
+            waits::run(name)?;
+            println!("{name}: no append waits for a paused disk");
         }
         scenario::run(name)?;
         println!("{name}: caps, compaction, deletion, backup, a full disk and a kill pass");

@@ -58,12 +58,13 @@ impl Device {
         Self::mount_with("ext4", "noatime")
     }
 
-    /// Formats the device as `ext4` or `xfs`, and mounts it with `mount_options`.
+    /// Formats the device as `ext4`, `xfs` or `btrfs`, and mounts it with `mount_options`.
     pub fn mount_with(file_system: &str, mount_options: &str) -> Result<Self> {
         let [mkfs, no_discard] = match file_system {
             "ext4" => ["mkfs.ext4", "-Enodiscard,assume_storage_prezeroed=1"],
             "xfs" => ["mkfs.xfs", "-K"],
-            _ => bail!("a simulated disk supports ext4 and xfs, not {file_system}"),
+            "btrfs" => ["mkfs.btrfs", "-K"],
+            _ => bail!("a simulated disk supports ext4, xfs and btrfs, not {file_system}"),
         };
         let mut it = Self { model: Arc::default(), undo: Vec::new(), dir: tempfile::tempdir()? };
         let (image, root) = (it.dir.path().join("image"), it.root());

@@ -22,5 +22,6 @@ pub mod procfs;
 pub mod proxy;
 pub mod rng;
 pub mod tally;
+pub mod volume;
 pub mod wait;
 pub mod wire;

@@ -6,3 +6,5 @@ mod growth;
 mod serialization;
 #[cfg(test)]
 mod server;
+#[cfg(all(test, target_os = "linux"))]
+mod writer_calls;

@@ -33,13 +33,18 @@ impl Kafka {
         self.spawn(data, log, &format!("{SHORT_DELAYS}{extra}"), &options)?.0.ready()
     }
 
-    /// Formats `data` and spawns a broker with Kafka's default config and JVM options. Returns
-    /// immediately, with the spawn time.
+    /// Formats `data` and spawns a broker with `settings`, and otherwise Kafka's default config and
+    /// JVM options. Returns immediately, with the spawn time.
     ///
     /// The kernel sizes the socket buffers, as for our broker. Kafka's default limits its fetches.
-    pub fn spawn_as_shipped(&self, data: &Path, log: &Path) -> Result<(Broker, Instant)> {
-        let buffers = "socket.send.buffer.bytes=-1\nsocket.receive.buffer.bytes=-1";
-        self.spawn(data, log, buffers, &SHIPPED_OPTIONS)
+    pub fn spawn_as_shipped(
+        &self,
+        data: &Path,
+        log: &Path,
+        settings: &[&str],
+    ) -> Result<(Broker, Instant)> {
+        let buffers = ["socket.send.buffer.bytes=-1", "socket.receive.buffer.bytes=-1"];
+        self.spawn(data, log, &[&buffers, settings].concat().join("\n"), &SHIPPED_OPTIONS)
     }
 
     pub(super) fn spawn(
