@@ -2,9 +2,6 @@
 
 pub(crate) mod client;
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use anyhow::Result;
 use xtask::workspace;
 use xtask_rig::procfs::{cpu_seconds, resident_kib};
@@ -13,13 +10,12 @@ use self::client::{Client, bare_server};
 use super::contest::{Contest, Turn};
 use super::pair::{Bench, Outcome};
 use super::results::{Results, RunWith};
-use super::units::{quantile_us, seconds};
+use super::units::seconds;
 use crate::clients::{Harness, Running, Side};
 
 const BENCHES: &[(&str, RunWith<Brokers>)] = &[
     ("broker-produce", produce),
     ("broker-produce-cpu", cpu),
-    ("broker-produce-p99", latency),
     ("broker-memory", |brokers, name| {
         let [ours, kafka] = brokers.running.each_ref().map(|(it, _)| resident_kib(it.broker.pid()));
         Ok(Outcome::costs(name, "MiB", ours? / 1024.0, kafka? / 1024.0))
@@ -82,29 +78,4 @@ fn cpu(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
         anyhow::Ok((cpu_seconds(pid)? - before) * 1024.0 / (5.0 * brokers.mib_per_turn()))
     };
     Ok(Outcome::costs(name, "s/GiB", measure(Turn::Ours)?, measure(Turn::Baseline)?))
-}
-
-/// Produces on a fixed schedule at half of the slower broker's rate.
-fn latency(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
-    let requests = brokers.requests;
-    brokers.bench.settle();
-    let slower =
-        brokers.saturate(Turn::Ours, requests)?.max(brokers.saturate(Turn::Baseline, requests)?);
-    let interval = Duration::from_secs_f64(2.0 * slower) / requests;
-    let contest = Contest::cost(&brokers.bench, name, "us p99").target(2.0).rounds(0, 5);
-    let outcome = contest.with_limit().run(|turn| {
-        let (start, mut latencies) = (Instant::now(), Vec::new());
-        for number in 0..requests {
-            // A request that an earlier response delayed counts from its scheduled time.
-            let mut due = start + interval * number;
-            if let Some(wait) = due.checked_duration_since(Instant::now()) {
-                thread::sleep(wait);
-                due = Instant::now();
-            }
-            brokers.clients[turn as usize].produce()?;
-            latencies.push(due.elapsed().as_secs_f64());
-        }
-        Ok(quantile_us(&mut latencies, 990))
-    })?;
-    Ok(outcome.count(("requests_per_s", "requests/s"), 1.0 / interval.as_secs_f64()))
 }

@@ -10,4 +10,5 @@ pub(super) mod produces;
 mod protocol;
 pub(super) mod slices;
 pub(super) mod slow_disk;
+pub(super) mod steady;
 mod workload;

@@ -123,33 +123,38 @@ fn run(flags: &flags::Bench) -> Result<()> {
         vs_release::run(&bench, &mut results)?;
     }
     #[cfg(target_os = "linux")]
-    let is_named =
-        |group| flags.published || flags.only.as_ref().is_some_and(|it| it.contains(group));
-    #[cfg(target_os = "linux")]
-    if is_named("restart") {
-        results.heading("restart after a crash");
-        restart::run(&bench, &mut results)?;
-    }
-    #[cfg(target_os = "linux")]
-    if is_named("fetch") {
-        results.heading("fetches, compared with a Kafka broker");
-        fetch::brokers::run(&bench, &mut results)?;
-    }
-    #[cfg(target_os = "linux")]
-    if is_named("slow-disk") {
-        results.heading("a simulated hard disk, compared with a Kafka broker");
-        fetch::slow_disk::run(&bench, &mut results)?;
-    }
-    #[cfg(target_os = "linux")]
-    if is_named("produce-s") {
-        results.heading("synced produces and a stalled disk, compared with a Kafka broker");
-        fetch::produces::run(&bench, &mut results)?;
-    }
+    run_named(flags, &bench, &mut results)?;
     if flags.published {
         results.heading("compared with a Kafka cluster");
         cluster::compare(&bench, &mut results)?;
     }
     results.finish()
+}
+
+/// Runs the comparisons that `--all` omits, if they are named or published.
+#[cfg(target_os = "linux")]
+fn run_named(flags: &flags::Bench, bench: &Bench, results: &mut Results<'_>) -> Result<()> {
+    let is_named =
+        |group| flags.published || flags.only.as_ref().is_some_and(|it| it.contains(group));
+    if is_named("restart") {
+        results.heading("restart after a crash");
+        restart::run(bench, results)?;
+    }
+    if is_named("fetch") {
+        results.heading("fetches, compared with a Kafka broker");
+        fetch::brokers::run(bench, results)?;
+    }
+    if is_named("slow-disk") {
+        results.heading("a simulated hard disk, compared with a Kafka broker");
+        fetch::slow_disk::run(bench, results)?;
+    }
+    if is_named("produce-s") {
+        results.heading("synced produces and a stalled disk, compared with a Kafka broker");
+        fetch::produces::run(bench, results)?;
+        results.heading("produce latency in a steady state, compared with a Kafka broker");
+        fetch::steady::run(bench, results)?;
+    }
+    Ok(())
 }
 
 /// Returns the benchmarks that the README and the docs name.

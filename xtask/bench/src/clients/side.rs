@@ -67,13 +67,24 @@ impl Harness {
 
     /// Like [`start`](Self::start), in a new directory below `parent`.
     pub(crate) fn start_in(&self, parent: &Path, side: Side<'_>) -> Result<(Running, f64)> {
-        self.spawn(parent, side, None)
+        self.spawn(parent, side, None, &[])
     }
 
     /// Like [`start`](Self::start), with a second entry in `log.dirs`.
     #[cfg(target_os = "linux")]
     pub(crate) fn start_with_disk(&self, side: Side<'_>, second: &Path) -> Result<Running> {
-        Ok(self.spawn(&self.scratch, side, Some(second))?.0)
+        Ok(self.spawn(&self.scratch, side, Some(second), &[])?.0)
+    }
+
+    /// Like [`start_in`](Self::start_in), with `KEY=VALUE` settings.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn start_configured(
+        &self,
+        parent: &Path,
+        side: Side<'_>,
+        settings: &[&str],
+    ) -> Result<Running> {
+        Ok(self.spawn(parent, side, None, settings)?.0)
     }
 
     fn spawn(
@@ -81,6 +92,7 @@ impl Harness {
         parent: &Path,
         side: Side<'_>,
         second: Option<&Path>,
+        settings: &[&str],
     ) -> Result<(Running, f64)> {
         let dir = parent.join(side.name());
         workspace::empty_dir(&dir)?;
@@ -90,9 +102,9 @@ impl Harness {
         }
         let now = Instant::now();
         let (broker, began) = match side {
-            Side::Baseline(binary) => (Broker::spawn(binary, &data, &log, &[])?, now),
-            Side::Ours => (Broker::spawn(&self.binary, &data, &log, &[])?, now),
-            Side::Kafka => self.kafka.spawn_as_shipped(&data, &log)?,
+            Side::Baseline(binary) => (Broker::spawn(binary, &data, &log, settings)?, now),
+            Side::Ours => (Broker::spawn(&self.binary, &data, &log, settings)?, now),
+            Side::Kafka => self.kafka.spawn_as_shipped(&data, &log, settings)?,
         };
         let running = Running { broker, data: Data(dir) };
         every(1, "a response", || ask_versions(&TcpStream::connect(running.broker.bootstrap())?))?;

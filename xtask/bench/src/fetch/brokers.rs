@@ -1,20 +1,15 @@
 //! The broker's fetches, compared with a Kafka broker and with bare system calls.
 
-use std::thread;
-use std::time::Duration;
-
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::bare::Bare;
 use super::client::Client;
 use super::workload::{MIB, ONE, SMALL, Server, TWELVE, Topic, WIDE, Workload};
-use crate::batches::{BATCH_BYTES, ONE_RECORD};
-use crate::broker::client::current_batches;
+use crate::batches::BATCH_BYTES;
 use crate::clients::{Harness, Running, Side};
-use crate::contest::{Contest, Turn};
+use crate::contest::Contest;
 use crate::pair::{Bench, Outcome};
 use crate::results::{Results, RunWith};
-use crate::units::{quantile_us, seconds};
 
 const IDLE: Workload = Workload { is_idle: true, ..Workload::cached(SMALL, 1, 1024) };
 
@@ -31,7 +26,6 @@ const BENCHES: &[(&str, RunWith<Brokers>)] = &[
     ("fetch-cold-consumers", |it, name| it.compare(name, Workload::cold(TWELVE, 12, MIB), 1.1)),
     ("fetch-cold-small-1", |it, name| it.compare(name, Workload::cold(ONE, 1, MIB / 8), 1.3)),
     ("fetch-cold-small-200", |it, name| it.compare(name, Workload::cold(WIDE, 1, MIB / 8), 1.0)),
-    ("fetch-tail-p99", Brokers::tail),
 ];
 
 /// Runs the selected comparisons.
@@ -40,7 +34,7 @@ pub(crate) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
 }
 
 struct Brokers {
-    /// Indexed by [`Turn`].
+    /// Ours, then Kafka's.
     servers: [Server; 2],
     _running: [Running; 2],
     topics: Vec<&'static str>,
@@ -85,36 +79,6 @@ impl Brokers {
         })?;
         let outcome = self.with_cpu(outcome.or_part_of_limit(0.9), &workload);
         Ok(outcome.count(("bare_cpu", "for bare calls"), workload.take_cpu(&mut bare.server)))
-    }
-
-    /// Produces and fetches one record every millisecond, while twelve consumers read cold logs.
-    fn tail(&mut self, name: &'static str) -> Result<Outcome> {
-        let (load, topic) =
-            (Workload::cold(TWELVE, 12, MIB), Topic { name: "tail", batches: 0, ..ONE });
-        self.fill(&load.topic)?;
-        self.fill(&topic)?;
-        let record = current_batches(1, ONE_RECORD)?;
-        let contest = Contest::cost(&self.bench, name, "ms p99").target(3.0).rounds(2, 7);
-        let outcome = contest.run(|turn: Turn| {
-            let server = &mut self.servers[turn as usize];
-            let (mut client, mut times) = (Client::connect(&server.address, topic.name)?, vec![]);
-            let mut round_trip = || {
-                let offset = client.produce(1, &record.bytes)?;
-                ensure!(client.fetch(0, &mut [offset], MIB, 500)? > 0, "the record is missing");
-                Ok(())
-            };
-            load.prepare(server)?;
-            thread::scope(|scope| {
-                let consumers = scope.spawn(|| load.run(server));
-                while times.is_empty() || !consumers.is_finished() {
-                    times.push(seconds(&mut round_trip)?);
-                    thread::sleep(Duration::from_millis(1));
-                }
-                consumers.join().expect("a consumer does not panic")
-            })?;
-            Ok(quantile_us(&mut times, 990) / 1e3)
-        })?;
-        Ok(self.with_cpu(outcome, &load))
     }
 
     fn with_cpu(&mut self, outcome: Outcome, workload: &Workload) -> Outcome {

@@ -46,9 +46,19 @@ impl Client {
 
     /// Appends a batch to each partition with `acks=1`. Returns its offset in the first.
     pub(super) fn produce(&mut self, partitions: usize, batch: &[u8]) -> Result<i64> {
+        self.produce_from(0, partitions, batch)
+    }
+
+    /// Like [`produce`](Self::produce), for the partitions from `first`.
+    pub(super) fn produce_from(
+        &mut self,
+        first: usize,
+        partitions: usize,
+        batch: &[u8],
+    ) -> Result<i64> {
         let mut body = topic_head(self.topic, partitions)?;
         let (start, size) = (body.len() + 4, u32::try_from(batch.len())?.to_be_bytes());
-        for partition in 0..u32::try_from(partitions)? {
+        for partition in (u32::try_from(first)?..).take(partitions) {
             for part in [&partition.to_be_bytes()[..], &size, &[0; 8], &batch[8..]] {
                 body.extend_from_slice(part);
             }

@@ -169,7 +169,7 @@ impl Server {
     }
 
     /// Leaves out a JVM's compiler threads.
-    fn cpu_seconds(&self) -> Result<f64> {
+    pub(super) fn cpu_seconds(&self) -> Result<f64> {
         let Some(pid) = self.pid else { return Ok(clock_seconds(ClockId::ProcessCPUTime)) };
         Ok(procfs::cpu_seconds(pid)? - procfs::jit_seconds(pid)?)
     }

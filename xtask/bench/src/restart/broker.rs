@@ -34,7 +34,7 @@ pub(super) fn run(harness: &mut Harness, name: &'static str) -> Result<Outcome> 
         let start = Instant::now();
         Ok((Broker::spawn(&binary, data, log, &[])?, start))
     })?;
-    let kafka = restart(harness, |data, log| harness.kafka.spawn_as_shipped(data, log))?;
+    let kafka = restart(harness, |data, log| harness.kafka.spawn_as_shipped(data, log, &[]))?;
     Ok(loads::outcome(name, "ms", &ours, &kafka).target(20.0))
 }
 
