@@ -186,6 +186,7 @@ impl Shared {
         // Records that were durable on the old disk must be durable on the new one.
         future.log.unhosted().flush(true).map_err(failed)?;
         if let Some(old) = old {
+            future.log.inherit_epochs(&old.log).map_err(failed)?;
             future.log.update_high_watermark(old.log.high_watermark()).map_err(failed)?;
             future
                 .log

@@ -63,6 +63,25 @@ fn is_partition(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("t-0"))
 }
 
+#[test]
+fn a_move_keeps_the_start_of_an_epoch_whose_first_batches_are_compacted() {
+    let cluster = Cluster::new(2);
+    let (manager, log, copy) = with_copy(&cluster);
+    let [first, second] = [0, 1].map(LeaderEpoch::new);
+    log.assign_epoch(second, Offset::new(2)).unwrap();
+    // Neither the base offset nor the epoch is covered by the CRC.
+    let mut after_gap = batch(&[(None, NOW.get())]);
+    after_gap[..8].copy_from_slice(&7_i64.to_be_bytes());
+    after_gap[12..16].copy_from_slice(&second.get().to_be_bytes());
+    for log in [&log, &copy] {
+        log.append_as_follower(&after_gap, second).unwrap();
+    }
+    assert_eq!(copy.end_offset_for_epoch(first), Some((first, Offset::new(7))));
+    let moved = manager.promote_future(&t(0)).unwrap();
+    assert_eq!(moved.end_offset_for_epoch(first), Some((first, Offset::new(2))));
+    assert_eq!(cluster.read("d2/t-0/leader-epoch-checkpoint"), "0\n2\n0 0\n1 2\n");
+}
+
 /// The future replica must stay registered. A second one would make the next startup fail.
 #[test]
 fn a_copy_whose_name_is_taken_stays_a_copy_and_takes_the_place_later() {

@@ -43,6 +43,33 @@ impl Log {
         self.shared.epochs().end_offset_for(epoch, self.log_end_offset())
     }
 
+    /// Takes over the epochs of the log that this caught-up future replica replaces.
+    ///
+    /// The copied batches show a later start for an epoch whose first batches were compacted away.
+    /// A follower that diverged before that start would then keep its records.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service, or the checkpoint's error.
+    #[doc(hidden)]
+    pub fn inherit_epochs(&self, old: &Self) -> Result<(), LogError> {
+        self.shared.check_open()?;
+        let inherited = old.shared.epochs();
+        let latest = |cache: &LeaderEpochCache| cache.latest().map(|it| it.epoch);
+        let mut writer = self.shared.lock_untruncated()?;
+        // A newer epoch did not come from the old log, which therefore cannot correct it.
+        let is_copy = latest(&writer.epochs) <= latest(&inherited);
+        if is_copy && writer.epochs.entries() != inherited.entries() {
+            writer.epochs.clear();
+            for entry in inherited.entries() {
+                writer.epochs.assign(entry.epoch, entry.start_offset);
+            }
+            writer.publish_epochs(&self.shared);
+        }
+        drop(writer);
+        self.shared.write_epochs()
+    }
+
     /// Returns the leader epoch in which `offset` was written.
     #[doc(hidden)]
     #[must_use]
