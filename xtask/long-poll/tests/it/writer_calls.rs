@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::{env, fs};
 
+use alluvium_log_manager::recovery::VerificationRequest;
 use alluvium_log_manager::{Copies, LeaderRequest, Log, LogConfig, ManualClock, TaskQueue};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, LeaderEpoch, ProducerEpoch, ProducerId, Sequence,
@@ -22,9 +23,9 @@ const CHILD: &str = "ALLUVIUM_WRITER_CALLS_DIR";
 const MARK: &str = "/alluvium-writer-mark";
 
 /// The calls that change no file and read no file data, whatever their target.
-const QUERIES: [&str; 11] = [
-    "statx", "fstat", "statfs", "fstatfs", "uname", "geteuid", "getegid", "fcntl", "flock",
-    "lseek", "close",
+const QUERIES: [&str; 12] = [
+    "statx", "fstat", "statfs", "fstatfs", "uname", "getpid", "geteuid", "getegid", "fcntl",
+    "flock", "lseek", "close",
 ];
 /// The calls of the allocator, of the clock and of locks, and those that map an index.
 const MEMORY: [&str; 8] =
@@ -94,14 +95,14 @@ fn run_appends(dir: &Path) {
         options.recovery_budget_bytes(None).open(dir.join(format!("calls-{number}"))).unwrap()
     });
     let value = vec![7; 15_000];
+    let (id, epoch) = (ProducerId::new(1), ProducerEpoch::new(0));
     for step in 0..1300 {
         let time = Timestamp::new(START + i64::from(step));
-        let settings = |sequence| {
-            let settings = BatchSettings::default().transactional(true);
-            settings.producer(ProducerId::new(1), ProducerEpoch::new(0), sequence)
-        };
+        let sequence = Sequence::new(step - step / 100);
+        let settings =
+            |sequence| BatchSettings::default().transactional(true).producer(id, epoch, sequence);
         let mut request = LeaderRequest::new(LeaderEpoch::new(step / 500));
-        let mut batch = BatchBuilder::new(settings(Some(Sequence::new(step - step / 100))));
+        let mut batch = BatchBuilder::new(settings(Some(sequence)));
         if step % 100 == 99 {
             request = request.coordinator(1);
             batch = BatchBuilder::new(settings(None).control(true));
@@ -113,6 +114,8 @@ fn run_appends(dir: &Path) {
         let batch = batch.finish().unwrap();
         for log in &logs {
             let mut bytes = batch.to_vec();
+            let guard = log.start_verification(&VerificationRequest::new(id, epoch, sequence));
+            let request = guard.unwrap().map_or(request, |it| request.verification_guard(it));
             assert!(!Path::new(MARK).exists());
             log.append_as_leader(&mut bytes, request).unwrap();
             assert!(!Path::new(MARK).exists());
