@@ -17,9 +17,9 @@ const RECORDS: u8 = 30;
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     New,
-    /// Release de766fc0, which wrote no marker.
+    /// Release 3, which wrote no marker.
     Format3,
-    /// Release c1e464c, which wrote only stored configs.
+    /// Release 2, which wrote only stored configs.
     Format2,
     Backup,
     /// `alluvium backup`, then `alluvium restore`.

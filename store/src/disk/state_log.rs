@@ -38,7 +38,7 @@ fn config() -> Result<LogConfig> {
     Ok(config.to_builder().segment_bytes(1 << 30).max_message_bytes(512 << 20).build()?)
 }
 
-/// Returns whether the first record is not a table entry. In a store of release c1e464c, [`NAME`]
+/// Returns whether the first record is not a table entry. In a store of release 2, [`NAME`]
 /// can be an application's log.
 pub(crate) fn is_foreign(source: &Source) -> Result<bool> {
     let mut is_foreign = false;

@@ -170,7 +170,7 @@ fn an_acknowledgement_of_a_truncated_record_covers_no_new_record() {
     assert_eq!(log.consumers(), [("ahead".into(), 5), ("behind".into(), 3)]);
 }
 
-/// Release c1e464c let an application use the name.
+/// Release 2 let an application use the name.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test prepares a closed store")]
 fn an_applications_log_with_the_name_of_the_state_log_opens_whole() {
