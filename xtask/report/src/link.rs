@@ -1,20 +1,24 @@
 //! Figures in running text and in ordinary tables.
 //!
 //! A figure is a link to a section of `benchmarks.md` that has a title. The title selects the
-//! figure, which becomes the link's text: `[1.52×](benchmarks.md#method "kafka-append-16KiB")`.
+//! figure, which becomes the link's text: `[0.22×](benchmarks.md#tuning "flush-messages-1000")`.
 //!
 //! | Title | Figure |
 //! |---|---|
-//! | `a` | The speed of `a`, relative to its baseline |
+//! | `a` | The median per-round speed of `a`; not for a comparison, whose table has its speed |
 //! | `a / b` | Our result in `a`, divided by ours in `b` |
+//! | `a: ours`, `a: twin` | Our result or the baseline's, with its unit |
 //! | `a: key` | The secondary measurement `key` of `a` |
+//! | `count: key` | A number of rows; see [`Run::count`] |
 
 use std::ops::Range;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use crate::comparison::is_comparison;
 use crate::figure;
+use crate::row::Row;
 use crate::run::Run;
 
 pub(crate) struct Link<'a> {
@@ -43,20 +47,34 @@ pub(crate) fn fill(line: &str, run: &Run) -> Result<String> {
 }
 
 impl<'a> Link<'a> {
+    /// Returns the link's text, given the line in which it was found.
+    pub(crate) fn text(&self, line: &'a str) -> &'a str {
+        &line[self.text.clone()]
+    }
+
     /// Returns the benchmarks that the figure needs.
     pub(crate) fn names(self) -> impl Iterator<Item = &'a str> {
-        self.title.split_once(": ").map_or(self.title, |it| it.0).split(" / ")
+        let names = self.title.split_once(": ").map_or(self.title, |it| it.0);
+        names.split(" / ").filter(|it| *it != "count")
     }
 
     fn figure(&self, run: &Run) -> Result<String> {
         let get =
             |it: &Value| it.as_f64().with_context(|| format!("`{}` has no figure", self.title));
         if let Some((name, key)) = self.title.split_once(": ") {
-            return Ok(figure(get(&run.row(name)?["counts"][key])?));
+            return Ok(match (name, key) {
+                ("count", _) => run.count(key)?.to_string(),
+                (_, "ours") => Row::new(run.row(name)?)?.ours(),
+                (_, "twin") => Row::new(run.row(name)?)?.baseline(),
+                _ => figure(get(&run.row(name)?["counts"][key])?),
+            });
         }
-        let ratio = match self.title.split_once(" / ") {
-            Some((over, under)) => get(&run.row(over)?["ours"])? / get(&run.row(under)?["ours"])?,
-            None => get(&run.row(self.title)?["speed"])?,
+        let name = self.title;
+        let ratio = if let Some((over, under)) = name.split_once(" / ") {
+            get(&run.row(over)?["ours"])? / get(&run.row(under)?["ours"])?
+        } else {
+            ensure!(!is_comparison(name), "link to `{name}: ours` and `{name}: twin` instead");
+            get(&run.row(name)?["speed"])?
         };
         Ok(format!("{}×", figure(ratio)))
     }
@@ -83,5 +101,14 @@ mod tests {
         for title in ["b", "c", "a: none"] {
             assert!(fill(&format!(r#"[1](benchmarks.md#x "{title}")"#), &run).is_err(), "{title}");
         }
+    }
+
+    #[test]
+    fn text_shows_both_sides_of_a_comparison_but_not_its_ratio() {
+        let run = run(r#"{"bench": "kafka-a", "speed": 9, "ours": 2, "twin": 8, "unit": "s"}"#);
+        let filled = |title| fill(&format!(r#"[](benchmarks.md#x "{title}")"#), &run);
+        assert!(filled("kafka-a: ours").unwrap().starts_with("[2.00 s]"));
+        assert!(filled("kafka-a: twin").unwrap().starts_with("[8.00 s]"));
+        assert!(filled("kafka-a").is_err());
     }
 }

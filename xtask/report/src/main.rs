@@ -5,20 +5,25 @@
 
 mod chart;
 mod comparison;
+mod headline;
 mod link;
 mod page;
+#[cfg(test)]
+mod published;
+mod row;
 mod run;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 
 use crate::run::Run;
 
 const README: &str = "README.md";
-const PAGES: [&str; 3] = [README, "docs/how-the-log-works.md", "docs/reference/benchmarks.md"];
+const BENCHMARKS: &str = "docs/reference/benchmarks.md";
+const PAGES: [&str; 3] = [README, "docs/how-the-log-works.md", BENCHMARKS];
 
 fn main() -> Result<()> {
     let (args, root): (Vec<_>, _) = (std::env::args().skip(1).collect(), Path::new("."));
@@ -56,9 +61,10 @@ fn generate(root: &Path, run: &Run) -> Result<Vec<(PathBuf, String)>> {
     for name in PAGES {
         let path = root.join(name);
         let old = read(&path)?;
-        if let Some(worst) = run.worst_comparison().filter(|_| name == README) {
-            let is_shown = page::names(&old).any(|it| it == worst);
-            ensure!(is_shown, "add `{worst}`, the worst comparison, to the README's table");
+        if name == README {
+            let text = headline::fill(&old, &read(&root.join(BENCHMARKS))?, run);
+            files.push((path, text.with_context(|| format!("cannot fill {name}"))?));
+            continue;
         }
         let page = page::fill(&old, run).with_context(|| format!("cannot fill {name}"))?;
         for chart in &page.charts {
@@ -80,16 +86,5 @@ fn figure(value: f64) -> String {
         10.0.. => format!("{value:.1}"),
         0.0.. => format!("{value:.2}"),
         _ => String::new(),
-    }
-}
-
-#[test]
-fn the_pages_and_charts_show_the_saved_results() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let results = "docs/reference/benchmarks/results.jsonl";
-    let run = Run::parse(&read(&root.join(results)).unwrap()).unwrap();
-    for (path, text) in generate(&root, &run).unwrap() {
-        let is_current = read(&path).unwrap() == text;
-        assert!(is_current, "{}: run `cargo xtask bench --report {results}`", path.display());
     }
 }

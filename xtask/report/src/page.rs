@@ -8,14 +8,37 @@ use anyhow::Result;
 use serde_json::Value;
 
 use crate::chart::Chart;
-use crate::run::{Run, number, text};
+use crate::row::Row;
+use crate::run::Run;
 use crate::{figure, link};
+
+/// The columns of secondary measurements, and their keys: ours, then the other sides'.
+const COUNTS: [(&str, &[&str]); 9] = [
+    ("Limit", &["limit"]),
+    ("Read (MiB)", &["read_mib", "twin_read_mib"]),
+    ("Written (MiB)", &["written_mib", "kafka_written_mib"]),
+    ("Cached (ms)", &["cached_ms", "twin_cached_ms"]),
+    ("Bare read (MiB/s)", &["bare_mib_per_s"]),
+    ("CPU (s/GiB)", &["cpu", "kafka_cpu", "bare_cpu"]),
+    ("p99 (ms)", &["p99", "kafka_p99"]),
+    ("Seeks", &["seeks", "kafka_seeks"]),
+    ("Flushes", &["flushes", "kafka_flushes"]),
+];
 
 /// The new text and the charts that it links to.
 #[derive(Default)]
 pub(crate) struct Page<'a> {
     pub(crate) text: String,
     pub(crate) charts: Vec<Chart<'a>>,
+}
+
+/// The place and description of a benchmark's row.
+pub(crate) struct Place<'a> {
+    /// The link fragment of its section.
+    pub(crate) anchor: String,
+    pub(crate) work: &'a str,
+    /// The heading of the other side's column.
+    pub(crate) baseline: &'a str,
 }
 
 /// A line of a page.
@@ -50,6 +73,21 @@ pub(crate) fn names(page: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// Finds a benchmark's row.
+pub(crate) fn place<'a>(page: &'a str, name: &str) -> Option<Place<'a>> {
+    let mut section = "";
+    for line in lines(page) {
+        if line.text.starts_with('#') {
+            section = line.text.trim_start_matches(['#', ' ']);
+        } else if let Some((_, columns)) = line.benchmark.filter(|it| it.0 == name) {
+            let mut anchor = section.to_lowercase().replace(' ', "-");
+            anchor.retain(|it| it.is_alphanumeric() || it == '-');
+            return Some(Place { anchor, work: line.cells.get(1)?, baseline: columns.get(1)? });
+        }
+    }
+    None
+}
+
 /// Fills in the figures. Fails if one has no result.
 pub(crate) fn fill<'a>(old: &str, run: &'a Run) -> Result<Page<'a>> {
     let (mut page, mut chart) = (Page::default(), None::<Chart<'_>>);
@@ -57,10 +95,11 @@ pub(crate) fn fill<'a>(old: &str, run: &'a Run) -> Result<Page<'a>> {
         let new = match (&line.benchmark, &line.cells[..]) {
             (Some((name, columns)), [_, label, ..]) => {
                 let row = run.row(name)?;
-                let figures: Vec<_> = columns.iter().map(|column| cell(column, row)).collect();
+                let figures = columns.iter().map(|column| cell(column, row));
+                let figures = figures.collect::<Result<Vec<_>>>()?;
                 format!("| `{name}` | {label} | {} |", figures.join(" | "))
             }
-            _ if line.text.starts_with("Machine:") => format!("Machine: {}.", run.machine),
+            _ if line.text.starts_with("Machine:") => format!("Machine: {}", run.machines()),
             _ => link::fill(line.text, run)?,
         };
         if let Some((chart, (name, _))) = chart.as_mut().zip(line.benchmark.as_ref()) {
@@ -75,23 +114,21 @@ pub(crate) fn fill<'a>(old: &str, run: &'a Run) -> Result<Page<'a>> {
     Ok(page)
 }
 
-fn cell(column: &str, row: &Value) -> String {
-    let shown = |value: &Value| figure(number(value));
-    let (speed, quartiles) = (shown(&row["speed"]), &row["speed_quartiles"]);
-    match column {
-        "Result" => format!("{} {}", shown(&row["ours"]), text(&row["unit"])),
-        "Speed" if row["rounds"] == 1 => speed,
-        "Speed" => format!("{speed} ({}–{})", shown(&quartiles[0]), shown(&quartiles[1])),
-        "Limit" => shown(&row["counts"]["limit"]),
-        "Details" => {
-            let labels = row["labels"].as_array().into_iter().flatten();
-            let count =
-                |it: &Value| format!("{} {}", shown(&row["counts"][text(&it[0])]), text(&it[1]));
-            labels.filter(|it| it[0] != "limit").map(count).collect::<Vec<_>>().join(", ")
-        }
-        // Any other heading names the baseline.
-        _ => shown(&row["twin"]),
+fn cell(column: &str, saved: &Value) -> Result<String> {
+    if let Some((_, keys)) = COUNTS.iter().find(|it| it.0 == column) {
+        let counts = keys.iter().filter_map(|key| saved["counts"][key].as_f64());
+        let is_tally = matches!(column, "Seeks" | "Flushes");
+        let shown = counts.map(|it| if is_tally { format!("{it:.0}") } else { figure(it) });
+        return Ok(shown.collect::<Vec<_>>().join("/"));
     }
+    let row = Row::new(saved)?;
+    Ok(match column {
+        "Result" => row.ours(),
+        "Speed" => row.verdict(""),
+        "Noise" => row.noise(),
+        // Any other heading names the baseline.
+        _ => row.bare_baseline(),
+    })
 }
 
 #[cfg(test)]
@@ -100,7 +137,8 @@ mod tests {
     use crate::run::tests::run;
 
     const PAGE: &str = "| Benchmark | Work | Speed | Limit |\n|---|\n| `a` | Append | 9 | |\n";
-    const RESULT: &str = r#"{"bench": "a", "speed": 0.5, "counts": {"limit": 2.0}, "rounds": 1}"#;
+    const RESULT: &str =
+        r#"{"bench": "a", "ours": 4, "twin": 2, "unit": "s", "counts": {"limit": 2.0}}"#;
 
     #[test]
     fn the_column_headings_select_the_figures() {
@@ -124,8 +162,8 @@ mod tests {
     fn a_chart_has_the_rows_of_the_next_table_only() {
         let sized = PAGE.replace("`a`", "`b`");
         let old = format!("![Drawn](pictures/a.svg)\n![CPU](benchmarks/a.svg)\n\n{sized}\n{PAGE}");
-        let row =
-            r#"{"bench": "b", "ours": 2, "twin": 3, "counts": {"slice_kib": 4, "copy_us": 5}}"#;
+        let row = r#"{"bench": "b", "ours": 2, "twin": 3, "unit": "us",
+            "counts": {"slice_kib": 4, "copy_us": 5}}"#;
         let run = run(&format!("{RESULT} {row}"));
         let [chart] = &fill(&old, &run).unwrap().charts[..] else { panic!("expected one chart") };
         assert_eq!(chart.draw().unwrap().matches("<circle").count(), 3);
