@@ -58,11 +58,11 @@ use crate::UnknownKey;
 /// let disk = tempfile::tempdir()?;
 /// std::fs::create_dir(disk.path().join("orders-0"))?;
 ///
-/// let server = ServerProperties::from_iter([("log.retention.hours", "1")]);
+/// let server = ServerProperties::from_iter([("log.retention.hours", "720")]);
 /// let node = Node::options().server_properties(server).open(disk.path())?;
 /// let orders = node.config(&node.partition(&disk.path().join("orders-0"))?);
 ///
-/// assert_eq!(orders.deletion_config().retention_ms(), Some(3_600_000));
+/// assert_eq!(orders.deletion_config().retention_ms(), Some(2_592_000_000));
 /// assert_eq!(orders.value("retention.ms").unwrap().source, ConfigSource::ServerProperties);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -182,7 +182,7 @@ impl Node {
         &self.defaults.errors
     }
 
-    /// Returns the keys in `server.properties` that look like misspelled log settings.
+    /// Returns the keys in `server.properties` that look misspelled or are in another syntax.
     #[must_use]
     pub fn misspelled(&self) -> &[UnknownKey] {
         &self.misspelled

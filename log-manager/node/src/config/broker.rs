@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::broker_keys;
-use super::keys::nearest;
+use super::keys::{in_foreign_syntax, nearest};
 use super::macros::settings;
 use super::synonyms::{SYNONYMS, Synonym, Target};
 use super::value::{Bounds, Setting};
@@ -16,10 +16,10 @@ settings! {
     ///
     /// ```
     /// # use alluvium_node::{BrokerConfig, ConfigError};
-    /// let properties = [("log.dirs", "/disk1,/disk2"), ("log.retention.hours", "2")];
+    /// let properties = [("log.dirs", "/disk1,/disk2"), ("log.retention.hours", "720")];
     /// let (config, unknown) = BrokerConfig::from_properties(properties)?;
     /// assert_eq!(config.log_dirs().len(), 2);
-    /// assert_eq!(config.log_defaults().retention_ms(), Some(7_200_000));
+    /// assert_eq!(config.log_defaults().retention_ms(), Some(2_592_000_000));
     /// assert!(unknown.is_empty());
     /// # Ok::<(), ConfigError>(())
     /// ```
@@ -116,13 +116,15 @@ settings! {
 #[must_use]
 pub struct BrokerConfigBuilder(BrokerSettings);
 
-/// An unknown key that looks like a misspelling of a known one.
+/// An unknown key that looks like a misspelling of a known one, or like a line in another syntax.
+///
+/// The line `export log.retention.hours=720` has the key `export`, as in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnknownKey {
     /// The key as given.
     pub key: String,
-    /// The key that was probably meant.
+    /// The key that was probably meant, or `KEY=VALUE` if only the syntax is recognized.
     pub nearest: &'static str,
 }
 
@@ -183,7 +185,7 @@ impl BrokerConfig {
             if !broker.set(key, text)?
                 && Synonym::of(key).is_none()
                 && !Self::OTHER_KEYS.contains(&key)
-                && let Some(nearest) = intended(key)
+                && let Some(nearest) = in_foreign_syntax(key, text, known).or_else(|| intended(key))
             {
                 unknown.push(UnknownKey { key: key.to_owned(), nearest });
             }
@@ -220,6 +222,12 @@ fn as_given(refused: ConfigError, found: &[Option<(Synonym, &str)>]) -> ConfigEr
         }
         other => other,
     }
+}
+
+/// Returns the broker key that has this name, or that sets the default of this topic key.
+fn known(name: &str) -> Option<&'static str> {
+    let mut keys = all_keys().into_iter().chain(BrokerConfig::OTHER_KEYS.iter().copied());
+    keys.find(|it| *it == name).or_else(|| intended(name).filter(|_| LogConfig::is_topic_key(name)))
 }
 
 /// Suggests a broker key. A topic key with a `log.` prefix means its synonym, however that is

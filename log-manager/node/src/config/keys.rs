@@ -22,6 +22,35 @@ pub(super) fn nearest(key: &str, known: &[&'static str]) -> Option<&'static str>
     (near.0 <= key.len() / 3).then_some(near.1)
 }
 
+/// The words that start an assignment in a shell script.
+const SHELL_WORDS: [&str; 7] = ["declare", "env", "export", "readonly", "set", "setenv", "typeset"];
+
+/// Suggests a key for a line in the syntax of a shell, a container's environment, YAML or JSON.
+///
+/// Java ends a key at the first space, so it reads `export log.dirs=/a` as the key `export` with
+/// the value `log.dirs=/a`. `known` returns the broker key for a name that sets one.
+pub(super) fn in_foreign_syntax(
+    key: &str,
+    value: &str,
+    known: impl Fn(&str) -> Option<&'static str>,
+) -> Option<&'static str> {
+    // A word with a dot is a key of its own, and `//` or `;` is meant to start a comment.
+    let is_prefix = !key.contains('.') && !key.starts_with(['/', ';']);
+    let mut words = value.split([' ', '\t', '=', ':']).filter(|it| !it.is_empty());
+    let after_prefix = words.find(|it| !it.starts_with('-')).filter(|_| is_prefix);
+    let meant = std::iter::once(key).chain(after_prefix).find_map(|it| known(&property_name(it)));
+    // Only the last `export` line survives in a map, so even a foreign one can hide a setting.
+    let is_assignment = key == "-" || SHELL_WORDS.iter().any(|it| key.eq_ignore_ascii_case(it));
+    meant.or_else(|| is_assignment.then_some("KEY=VALUE"))
+}
+
+/// Returns `log.dirs` for `"log.dirs"`, `LOG_DIRS`, `KAFKA_LOG_DIRS` and `KAFKA_CFG_LOG_DIRS`.
+fn property_name(word: &str) -> String {
+    let name = word.trim_matches(['"', '\'']).to_ascii_lowercase();
+    let unprefixed = name.strip_prefix("kafka_cfg_").or_else(|| name.strip_prefix("kafka_"));
+    unprefixed.unwrap_or(&name).replace('_', ".")
+}
+
 /// Returns the Levenshtein distance.
 fn distance(one: &str, other: &str) -> usize {
     let mut costs: Vec<usize> = (0..=other.len()).collect();

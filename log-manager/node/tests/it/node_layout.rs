@@ -87,6 +87,46 @@ fn server_properties_are_read_as_editors_save_them() {
 }
 
 #[test]
+fn a_line_in_another_syntax_is_reported_and_sets_nothing() {
+    let (_disk, root) = tree(&["d/t-0/"]);
+    let open = |text: &str| {
+        fs::write(root.join("server.properties"), text).unwrap();
+        let server = ServerProperties::read(&root.join("server.properties")).unwrap();
+        Node::options().server_properties(server).open(&root.join("d")).unwrap()
+    };
+    let unset = open("").topic_defaults("t");
+    for (text, key, nearest) in [
+        ("export log.retention.hours=720", "export", "log.retention.hours"),
+        ("export\t\"log.retention.hours=720\"", "export", "log.retention.hours"),
+        ("export retention.ms=-1", "export", "log.retention.ms"),
+        ("export num.partitions=3", "export", "num.partitions"),
+        ("export KAFKA_LOG_RETENTION_HOURS=720", "export", "log.retention.hours"),
+        ("declare -x log.retention.hours=720", "declare", "log.retention.hours"),
+        ("SET log.retention.hours=720", "set", "log.retention.hours"),
+        ("--override log.retention.hours=720", "--override", "log.retention.hours"),
+        ("  - log.retention.hours: 720", "-", "log.retention.hours"),
+        ("\"num.partitions\": 3,", "\"num.partitions\"", "num.partitions"),
+        ("KAFKA_CFG_LOG_ROLL_MS=5", "kafka_cfg_log_roll_ms", "log.roll.ms"),
+        // The second line replaces the value of the first.
+        ("export log.retention.hours=720\nexport JAVA_HOME=/opt", "export", "KEY=VALUE"),
+    ] {
+        let node = open(text);
+        let found: Vec<_> = node.misspelled().iter().map(|it| (&*it.key, it.nearest)).collect();
+        assert_eq!(found, [(key, nearest)], "{text}");
+        assert_eq!(node.topic_defaults("t"), unset, "{text}");
+    }
+    for text in [
+        "log.retention.hours 720",
+        "# export log.retention.hours=720",
+        "// log.retention.hours=720",
+        "plugin.watched.key=log.retention.hours",
+        "KAFKA_HEAP_OPTS=-Xmx1G",
+    ] {
+        assert_eq!(open(text).misspelled(), [], "{text}");
+    }
+}
+
+#[test]
 fn only_environment_references_are_expanded() {
     let read = ServerProperties::from_iter([("a", "<${env:PATH}>"), ("b", "${file:PATH} ${x")]);
     assert_eq!(read.get("a").unwrap(), format!("<{}>", std::env::var("PATH").unwrap()));
