@@ -164,6 +164,7 @@ pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
             let unused = java_brokers(image).filter(|it| !to.contains(&it.id));
             let best = unused.min_by_key(|it| {
                 let shares_rack = to.iter().any(|id| rack(id) == it.rack.as_ref());
+                // Prefer a running broker, and then an unused rack.
                 (!is_active(it), shares_rack, load.get(&it.id).copied())
             });
             let Some(best) = best else { break };

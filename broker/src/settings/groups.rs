@@ -12,7 +12,7 @@ use crate::topic::{NewTopic, OFFSETS_TOPIC};
 /// Caps an interval, so that adding it to an `Instant` cannot overflow.
 const CENTURY_MS: u64 = 100 * 365 * 86_400_000;
 
-/// Settings of the group coordinator. `docs/broker/consumer-groups.md` describes each key.
+/// Settings of the group coordinator. See `docs/broker/consumer-groups.md`.
 #[doc(alias = "GroupCoordinatorConfig")]
 #[derive(Clone, Debug)]
 pub(crate) struct GroupSettings {

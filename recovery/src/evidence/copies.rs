@@ -73,6 +73,9 @@ impl Copies {
     /// Returns whether the log in `dir` is replicated or the only copy, or `None` if its files
     /// allow both. The parent of `dir` must be its log directory: `docs/reference/node.md#copies`.
     ///
+    /// A cluster's files decide first, then the only-copy marker, then `meta.properties`, and last
+    /// the traces of a store or of an only copy. A log without any of these is replicated.
+    ///
     /// # Errors
     ///
     /// Returns [`FileError::Io`] if a file cannot be examined.
@@ -87,6 +90,7 @@ impl Copies {
         if has_any(log_dir, &[files::META_PROPERTIES])? {
             return Ok(Some(Self::Replicated));
         }
+        // Only an only copy writes this file, and a crash leaves it behind.
         if has_any(dir, &[files::DURABLE_OFFSET])? {
             return Ok(Some(Self::Sole));
         }

@@ -16,6 +16,7 @@ use crate::values::record::Record;
 pub(crate) struct Write {
     pub(crate) appends: Vec<Append>,
     pub(crate) acks: Vec<(Arc<OpenLog>, Ack)>,
+    /// Its lock also serializes the retry on a full disk.
     outcome: Mutex<Option<Result<Vec<u64>>>>,
 }
 

@@ -31,6 +31,7 @@ pub(crate) struct Reserve {
     /// Whether the file has fewer bytes than wanted.
     is_short: AtomicBool,
     /// Shared by appends, and taken before `changing`.
+    /// Excludes them from a backup's snapshot and from uses of the reserve.
     barrier: RwLock<()>,
     changing: Mutex<()>,
 }

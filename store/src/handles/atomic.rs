@@ -118,7 +118,14 @@ impl AtomicWrite {
     /// and syncs each log. Readers see all of the write or none of it.
     ///
     /// A write that acknowledges jobs of a queue can requeue or forward them at the
-    /// [size cap](crate::Config::max_bytes).
+    /// [size cap](crate::Config::max_bytes), because producers leave two segments of it free. Once
+    /// those are used up, the slowest consumer's write may grow the log to four times the cap, if
+    /// it adds no more jobs than it acknowledges. The same holds for full queues that forward to
+    /// each other.
+    ///
+    /// A plain append never exceeds the cap, and can use the two segments only in the thread or
+    /// task that read the job. After that, a blocking [`Log::append`] returns `Full` to the only
+    /// worker, because its thread could not acknowledge while it waits.
     ///
     /// # Errors
     ///

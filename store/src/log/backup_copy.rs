@@ -50,6 +50,7 @@ pub(crate) struct LogCopy {
     dir: PathBuf,
     /// The number of pinned files in the whole backup.
     pins: Arc<AtomicUsize>,
+    /// Its lock orders the backup's copy against the writers that preserve segments.
     progress: Mutex<Progress>,
 }
 

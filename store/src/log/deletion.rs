@@ -32,7 +32,9 @@ pub(super) enum Cause {
 #[derive(Debug, Default)]
 pub(super) struct Deleting {
     /// The end offset at the last drop on a full disk, and the number of drops at that offset.
+    /// Its lock serializes those drops.
     futile_drops: Mutex<(u64, u8)>,
+    /// Its lock serializes deletions, config changes and moving a consumer back.
     start: Mutex<Option<u64>>,
 }
 

@@ -30,6 +30,7 @@ pub(crate) struct Registry {
     /// Woken when a full log may have room.
     pub(super) commit_thread: Waker,
     pub(crate) key_budget: Arc<Budget>,
+    /// Its lock serializes creating, loading and deleting logs.
     logs: Mutex<Logs>,
     deadlines: Mutex<Deadlines>,
 }

@@ -21,6 +21,7 @@ const MAX_CHECK_BYTES: u64 = 16 << 20;
 pub(crate) struct SizeCheck {
     /// The bytes that can be appended before the next check.
     unchecked_bytes: AtomicI64,
+    /// Serializes the appends that apply `retention.bytes`.
     checking: Mutex<()>,
 }
 

@@ -39,6 +39,7 @@ pub(crate) struct Engine {
     pub(crate) maintenance: Arc<Maintenance>,
     pub(crate) commits: CommitQueue,
     /// `None` once the store is closed.
+    /// Its lock serializes shutdown.
     timer: Mutex<Option<Timer>>,
 }
 

@@ -12,5 +12,9 @@ pub struct TieringEvidence {
     pub has_catalog: bool,
     /// Whether the checkpointed log start offset suggests remote segments. This is considered only
     /// if the metadata log does not have the topic.
+    ///
+    /// It does if the checkpoint lists the topic on a node that has used tiered storage. On a Kafka
+    /// disk, so does an entry below the first local segment, or a missing or headerless checkpoint
+    /// if that segment starts above 0.
     pub starts_below_local: bool,
 }

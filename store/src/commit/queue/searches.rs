@@ -1,4 +1,6 @@
 //! Moves the slow searches of key conditions off the commit thread.
+//!
+//! Meanwhile, only the later async writes to the same logs or consumers wait.
 
 use std::collections::{HashMap, HashSet};
 use std::mem;

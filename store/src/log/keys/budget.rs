@@ -1,4 +1,7 @@
 //! The memory budget that all key indexes of a store share.
+//!
+//! A thread that indexes can exceed it by the growth from 4 MiB of batches. An index does not count
+//! while it is written to its file, which also takes twice the size of that file.
 
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -20,6 +20,7 @@ pub(crate) struct Usage {
     has_cap: AtomicBool,
     /// Rises, while `counts` is locked, whenever a refused write may have room.
     generation: AtomicU64,
+    /// Its lock serializes the claims of room under the size cap.
     counts: Mutex<Counts>,
     changed: Condvar,
     commit_thread: Waker,
