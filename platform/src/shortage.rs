@@ -95,10 +95,12 @@ pub fn failed_sync(error: io::Error) -> io::Error {
     }
 }
 
-/// Formats an error and its causes on one line.
+/// Formats an error and its causes on one line. Omits a cause that the previous message quotes.
 pub fn with_causes(error: &dyn Error) -> String {
     let chain = iter::successors(Some(error), |&error| error.source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    let mut messages: Vec<_> = chain.map(ToString::to_string).collect();
+    messages.dedup_by(|cause, previous| previous.ends_with(&format!(": {cause}")));
+    messages.join(": ")
 }
 
 #[derive(Debug)]

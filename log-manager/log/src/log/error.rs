@@ -135,7 +135,8 @@ pub enum LogError {
 #[non_exhaustive]
 pub enum AppendError {
     /// The batches failed validation.
-    #[error("batch validation failed")]
+    // The message repeats its source, because a program's own records are the usual cause.
+    #[error("batch validation failed: {source}")]
     #[non_exhaustive]
     Refused {
         /// The failed check.

@@ -39,17 +39,17 @@ pub(crate) fn close_with_two_segments(disk: &Disk) -> u64 {
     batch_bytes
 }
 
-fn open_synced(disk: &Disk) -> Log {
+pub(crate) fn open_synced(disk: &Disk) -> Log {
     let options = disk.options().copies(Copies::Sole).durability(Durability::GroupCommit);
     options.open(disk.dir()).unwrap()
 }
 
-fn consumed(log: &Log) -> Vec<OwnedRecord> {
+pub(crate) fn consumed(log: &Log) -> Vec<OwnedRecord> {
     let reader = log.reader(ReadOptions::new().isolation(Isolation::TxnCommitted));
     reader.into_iter().map(Result::unwrap).collect()
 }
 
-fn is_log_sync(call: &IoCall<'_>) -> bool {
+pub(crate) fn is_log_sync(call: &IoCall<'_>) -> bool {
     matches!(call, IoCall::Sync { .. }) && is_about(call, "log")
 }
 
@@ -96,7 +96,10 @@ fn a_refused_append_names_the_remedy_and_writes_nothing() {
     let negative = log.append_records(&[RECORD, RECORD.timestamp((-5).into())]);
     assert!(matches!(negative, Err(AppendError::Build { .. })));
     let large = log.append_records(&[RECORD.value(&vec![0; 2 << 20])]);
-    assert!(matches!(large, Err(AppendError::Refused { .. })));
+    let large = large.unwrap_err();
+    assert!(matches!(large, AppendError::Refused { .. }));
+    assert!(large.to_string().contains("max.message.bytes is 1048588"), "{large}");
+    assert_eq!(alluvium_node::with_causes(&large), large.to_string());
     drop(log);
 
     std::fs::write(disk.dir().with_file_name(files::RESERVE), "").unwrap();
