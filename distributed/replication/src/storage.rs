@@ -2,10 +2,7 @@
 
 use std::borrow::Borrow;
 
-use alluvium_log_manager::record_format::Entry;
-use alluvium_log_manager::{
-    AppendError, LeaderEpoch, Log, LogManager, Offset, Position, TopicPartition,
-};
+use alluvium_log_manager::{LeaderEpoch, Log, LogManager, Offset, TopicPartition};
 
 use crate::error::Result;
 
@@ -126,7 +123,7 @@ macro_rules! delegate_to_log {
         }
 
         fn append_as_follower(&self, batches: &[u8], epoch: LeaderEpoch) -> Result<()> {
-            append_fetched(self.borrow(), batches, epoch)
+            Ok(Log::append_as_follower(self.borrow(), batches, epoch).map(drop)?)
         }
 
         fn hold_tombstones(&self, from: Option<Offset>) {
@@ -167,18 +164,4 @@ impl Storage for ManagedLog {
 fn readable_start(log: &Log) -> Offset {
     let (local, start) = (log.local_log_start_offset(), log.log_start_offset());
     if local > start && log.config().remote_storage() { local } else { start }
-}
-
-/// Appends a fetch response, one batch at a time if it is larger than a local segment.
-fn append_fetched(log: &Log, mut batches: &[u8], epoch: LeaderEpoch) -> Result<()> {
-    match log.append_as_follower(batches, epoch) {
-        Err(AppendError::LargerThanSegment { .. }) => {}
-        appended => return Ok(appended.map(drop)?),
-    }
-    while let Ok(batch) = Entry::parse(batches, Position::new(0))
-        && log.append_as_follower(batch.bytes(), epoch)?.last_offset.is_some()
-    {
-        batches = &batches[batch.bytes().len()..];
-    }
-    Ok(())
 }

@@ -49,6 +49,15 @@ fn recovery_keeps_messages_after_a_batch() {
 }
 
 #[test]
+fn a_follower_append_takes_the_messages_after_a_batch_too() {
+    let (_disk, log) = Disk::with_log();
+    let appended = log.append_as_follower(&mixed(), LeaderEpoch::MAX).unwrap();
+    assert_eq!((appended.first_offset, appended.last_offset), (Some(0.into()), Some(7.into())));
+    assert_eq!(log.reader(ReadOptions::new()).into_iter().map(Result::unwrap).count(), 8);
+    assert_eq!(bases(&log), [0, 1, 3, 5, 7]);
+}
+
+#[test]
 fn a_segment_accepts_messages_after_a_batch() {
     let (_disk, log) = Disk::with_log();
     let (base, config) = (Offset::new(0), SegmentConfig::new());

@@ -1,18 +1,16 @@
-//! Leader and follower appends.
+//! The leader append, and the write that every append ends in.
 
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
 use alluvium_node::LogConfig;
 use alluvium_platform::blocking;
-use alluvium_record_format::{Batch, Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
+use alluvium_record_format::{Batch, Entries, Entry, Offset, Position, Timestamp};
 use alluvium_recovery as recovery;
 use alluvium_recovery::ProducerError::OutOfOrderSequence;
 use alluvium_recovery::{AppendRequest, BatchPlace, PreparedAppend, ProducerBatch};
 use alluvium_segment::SegmentError;
-use alluvium_validation::{
-    AppendOrigin, LeaderAppend, Prepared, ValidationError, analyze_replicated, require_complete,
-};
+use alluvium_validation::{LeaderAppend, Prepared, ValidationError, require_complete};
 
 use super::Writer;
 use super::epochs::check_epoch;
@@ -120,98 +118,8 @@ impl Log {
         )
     }
 
-    /// Appends batches fetched from the leader, preserving offsets, timestamps and checksums.
-    ///
-    /// Offset gaps are allowed. Stops before the first batch with an epoch above `leader_epoch`,
-    /// and ignores a trailing partial batch. A batch without an epoch continues the previous epoch.
-    /// Also stops before a magic 0 or 1 message after a v2 batch; a journaled log rejects those.
-    ///
-    /// Source: `UnifiedLog.appendAsFollower` in Kafka.
-    ///
-    /// # Errors
-    ///
-    /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure.
-    pub fn append_as_follower(
-        &self,
-        batches: &[u8],
-        leader_epoch: LeaderEpoch,
-    ) -> Result<Appended, AppendError> {
-        self.append_given(batches, leader_epoch, AppendOrigin::Replication)
-    }
-
-    /// Appends a Raft leader's batches, preserving their offsets and epoch.
-    ///
-    /// Unlike a follower append, this enforces `max.message.bytes` and refuses a partial batch.
-    ///
-    /// Source: `UnifiedLog.appendAsLeader` with `AppendOrigin.RAFT_LEADER` in Kafka.
-    ///
-    /// # Errors
-    ///
-    /// See [`append_as_follower`](Self::append_as_follower). Also rejects a negative epoch, a batch
-    /// from another epoch (`InvalidBatch::LeaderEpoch`) and an oversized batch (`BatchTooLarge`).
-    pub fn append_as_raft_leader(
-        &self,
-        batches: &[u8],
-        leader_epoch: LeaderEpoch,
-    ) -> Result<Appended, AppendError> {
-        check_epoch(leader_epoch)?;
-        self.append_given(batches, leader_epoch, AppendOrigin::RaftLeader)
-    }
-
-    /// Appends batches with preassigned offsets.
-    fn append_given(
-        &self,
-        batches: &[u8],
-        leader_epoch: LeaderEpoch,
-        origin: AppendOrigin,
-    ) -> Result<Appended, AppendError> {
-        let shared = &*self.shared;
-        shared.check_open()?;
-        let config = shared.config.load();
-        let analysis =
-            analyze_replicated(batches, leader_epoch, origin, config.max_message_bytes())?;
-        if origin == AppendOrigin::RaftLeader {
-            require_complete(batches)?;
-        }
-        shared.journaled().map_or(Ok(()), |_| analysis.require_v2())?;
-        let Some(first_offset) = analysis.first_offset else {
-            return Ok(Appended::nothing(shared));
-        };
-        let max_timestamp =
-            (analysis.max_timestamp != -1).then_some(Timestamp::new(analysis.max_timestamp));
-        let incoming = Incoming {
-            bytes: &batches[..analysis.valid_bytes],
-            only: None,
-            first_offset,
-            last_offset: analysis.last_offset,
-            is_legacy: analysis.first_magic < 2,
-            max_timestamp,
-            now: shared.clock.now(),
-            producers: AppendRequest::new(origin),
-            defers_sync: self.defers_syncs,
-        };
-        let mut effects = Effects::default();
-        let mut writer = self.lock_for_append(batches.len())?;
-        let log_end_offset = shared.log_end();
-        // A corrupt batch's last offset can be below its base offset.
-        if first_offset.min(analysis.last_offset_of_first) < log_end_offset {
-            let last_offset = analysis.last_offset;
-            return Err(AppendError::BelowLogEnd { first_offset, last_offset, log_end_offset });
-        }
-        if analysis.last_offset == Offset::MAX {
-            return Err(AppendError::OffsetsExhausted { first_offset });
-        }
-        shared.note_follower_gaps(log_end_offset, first_offset, incoming.bytes);
-        let written = writer.append(shared, &config, &incoming, &mut effects);
-        drop(writer);
-        let (first_offset, last_offset) = (Some(first_offset), Some(analysis.last_offset));
-        let appended =
-            Appended { first_offset, last_offset, max_timestamp, ..Appended::nothing(shared) };
-        self.after_append(written, effects, appended)
-    }
-
     /// Takes the writer lock, after any step whose failure must precede the write.
-    fn lock_for_append(&self, bytes: usize) -> Result<MutexGuard<'_, Writer>, LogError> {
+    pub(super) fn lock_for_append(&self, bytes: usize) -> Result<MutexGuard<'_, Writer>, LogError> {
         if self.shared.make_commit_room(bytes) {
             self.prepare_commit()?;
         }
@@ -220,7 +128,7 @@ impl Log {
             .ok_or_else(|| self.shared.closed())
     }
 
-    fn after_append(
+    pub(super) fn after_append(
         &self,
         written: Result<Written, AppendError>,
         effects: Effects,
@@ -278,12 +186,12 @@ pub(super) struct Incoming<'a> {
     pub(super) is_legacy: bool,
     pub(super) max_timestamp: Option<Timestamp>,
     pub(super) now: Timestamp,
-    producers: AppendRequest,
-    defers_sync: bool,
+    pub(super) producers: AppendRequest,
+    pub(super) defers_sync: bool,
 }
 
 /// The outcome of the locked part of an append.
-enum Written {
+pub(super) enum Written {
     Bytes { bytes: usize, flush_due: bool },
     Duplicate(recovery::BatchMetadata),
 }
@@ -292,7 +200,7 @@ impl Writer {
     /// Runs the part of an append that needs the writer lock.
     ///
     /// Source: `UnifiedLog.append` in Kafka.
-    fn append(
+    pub(super) fn append(
         &mut self,
         shared: &Shared,
         config: &LogConfig,

@@ -104,6 +104,16 @@ impl Appended {
         }
     }
 
+    /// Returns the result of this append and the `later` one together.
+    pub(super) fn followed_by(self, later: Self) -> Self {
+        Self {
+            first_offset: self.first_offset.or(later.first_offset),
+            last_offset: later.last_offset.or(self.last_offset),
+            max_timestamp: self.max_timestamp.max(later.max_timestamp),
+            ..later
+        }
+    }
+
     /// Returns the result for input without a complete batch.
     pub(super) fn nothing(shared: &Shared) -> Self {
         Self {
