@@ -121,16 +121,28 @@ impl SegmentSlice {
     ///
     /// Returns `Io` if a batch header cannot be read, or `Truncated`. The slice is then unchanged.
     pub fn trim_incomplete_batch(&mut self) -> Result<(), SegmentError> {
+        self.trim_to_last_batch().map(drop)
+    }
+
+    /// Like [`trim_incomplete_batch`](Self::trim_incomplete_batch), and returns the last offset
+    /// that remains. That comes from a batch header, and no CRC covers it.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `trim_incomplete_batch`.
+    pub fn trim_to_last_batch(&mut self) -> Result<Option<Offset>, SegmentError> {
         let (io, start) = (Io::new(), self.position.get());
         let path = &std::path::PathBuf::new;
         let mut scan = HeaderScan::new(&io, &self.file, path, (start, start + self.len), 0);
         let mut end = start;
+        let mut last_offset = None;
         while let Step::Batch(batch) = scan.step()? {
             end = batch.end().get();
+            last_offset = Some(batch.last_offset);
         }
         self.check_current()?;
         self.len = end - start;
-        Ok(())
+        Ok(last_offset)
     }
 
     /// Reads the slice and appends it to `out`.
