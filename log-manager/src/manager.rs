@@ -77,6 +77,17 @@ use unmade::Unmade;
 /// KRaft metadata log or the broker defaults. If it cannot be determined, nothing is deleted; see
 /// [`unknown_config`](Self::unknown_config).
 ///
+/// A cleaner or a broker of your own needs the calls in [`hosting`](crate::hosting), and these:
+///
+/// | Task | Calls |
+/// |---|---|
+/// | Let the manager pause compaction | [`Self::add_cleaning_gate`] |
+/// | Find the logs to clean | [`Self::compacted_partitions`], [`Self::active_partitions`] |
+/// | Store a first dirty offset | [`Self::cleaner_checkpoint`], [`Self::set_cleaner_checkpoint`] |
+/// | Skip unused logs | [`Self::mark_idle`], [`Self::mark_active`], [`Self::is_idle`] |
+/// | Decide whether to run | [`Self::is_running`], [`Self::caller_owns_cleanup`] |
+/// | Use the manager's threads and time | [`Self::disks`], [`Self::clock`] |
+///
 /// # Examples
 ///
 /// ```
@@ -228,7 +239,6 @@ impl LogManager {
 
     /// Returns each log directory with the owner of its blocking work, in `log.dirs` order.
     /// Includes offline directories, and does no I/O.
-    #[doc(hidden)]
     #[must_use]
     pub fn disks(&self) -> Vec<(PathBuf, Disk)> {
         self.shared.dirs.iter().map(|dir| (dir.path().to_path_buf(), dir.disk.clone())).collect()
@@ -250,14 +260,12 @@ impl LogManager {
     }
 
     /// Returns the manager's clock.
-    #[doc(hidden)]
     #[must_use]
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.shared.clock
     }
 
     /// Returns whether the manager has not been stopped.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.shared.check_running().is_ok()
@@ -272,7 +280,6 @@ impl LogManager {
     /// Makes the manager pause compaction through `gate` too, unless it already does.
     ///
     /// The gate receives the pauses that are in effect. A cleaner calls this when it is created.
-    #[doc(hidden)]
     pub fn add_cleaning_gate(&self, gate: &Arc<dyn CleaningGate>) {
         self.shared.gate.add(gate);
     }

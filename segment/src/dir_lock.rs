@@ -229,6 +229,7 @@ impl DirLock {
     }
 
     /// Returns whether both values refer to the same held lock.
+    #[deprecated(since = "0.1.6", note = "compare the directories of the locks")]
     #[must_use]
     pub fn same_as(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.held, &other.held)

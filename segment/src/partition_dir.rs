@@ -270,7 +270,6 @@ impl PartitionDir {
     }
 
     /// Returns the offset from which compaction must keep tombstones and transaction markers.
-    #[doc(hidden)]
     #[must_use]
     pub fn tombstones_held_from(&self) -> Option<Offset> {
         *self.tombstones_held_from.lock()

@@ -1,50 +1,82 @@
-//! The API for a program that owns many logs, as `LogManager` and the store do.
+//! The API for a manager, a cleaner or a broker of your own.
+//!
+//! This page lists the calls that Alluvium's manager, cleaner and broker need beyond the common
+//! ones of [`Log`]. A program that uses them takes over the checks of those components.
+//!
+//! # A manager
+//!
+//! A manager, or host, owns the logs of a log directory, as `LogManager` and the store do.
 //!
 //! | The host | Calls |
 //! |---|---|
 //! | Locks a log directory | `removal::finish`, `journal::replay`, [`DirHealth::sharing`] |
 //! | Opens a log | [`LogState::resolve`], [`LogOptions::managed`], [`LogOptions::offset_keeper`] |
-//! | Hands a log to its callers | [`Log::set_host`], [`Log::unhosted`] |
+//! | Reports on its startup | [`Log::load_report`], [`Log::missing_at_open`] |
+//! | Hands a log to its callers | [`Log::set_host`], [`Log::unhosted`], [`Log::check_open`] |
 //! | Stores a config | [`Log::effective_config`], [`Log::prepare_config_change`] |
 //! | Writes checkpoints | [`Log::recovery_point`], [`Log::log_start_to_checkpoint`] |
 //! | Skips unchanged logs | [`Log::watch`] |
+//! | Reports sizes | [`Log::segment_count`], [`Log::recovery_bytes`] |
 //! | Runs timers | [`Log::run_periodic`], for each of [`PeriodicWork::ALL`] |
+//! | Releases an idle log | [`Log::is_synced`], [`Log::close_unused_files`], [`Log::has_clones`] |
 //! | Keeps records for its readers | [`Log::set_compaction_guard`] |
 //! | Creates a future replica | [`Log::hold_for_move`] |
-//! | Promotes it | [`Log::freeze`], [`Log::take_name`], [`Log::inherit_hold`] |
-//! | Deletes a log | [`Log::abandon_as`] |
+//! | Retires the log that it replaces | [`Log::freeze`], [`Log::mark_replaced`] |
+//! | Promotes it | [`Log::inherit_epochs`], [`Log::inherit_hold`], [`Log::take_name`] |
+//! | Deletes a log | [`Log::abandon_as`], or [`Log::abandon`] without a rename |
+//! | Fails to write a file of its own | [`Log::handle_failure`] |
 //! | Loses a disk | [`DirHealth::fail`], [`Log::detach_tasks`], [`Log::abandon_at_once`] |
 //! | Syncs or closes many logs | [`SharedSync`], [`sync_threads`] |
-//! | Commits many logs with one write | [`CommitJournal`], [`GroupCommit`] |
+//! | Decides whether a shutdown is clean | [`Log::needs_recovery`] |
+//! | Commits many logs at once | [`CommitJournal`], [`GroupCommit`], [`Log::journal_creation`] |
 //! | Inspects a log that is not open | [`DirGaps`], [`last_match`], [`skip_older`] |
 //!
-//! [`Log::abandon_as`]: crate::Log::abandon_as
-//! [`Log::abandon_at_once`]: crate::Log::abandon_at_once
-//! [`Log::detach_tasks`]: crate::Log::detach_tasks
-//! [`Log::effective_config`]: crate::Log::effective_config
-//! [`Log::freeze`]: crate::Log::freeze
-//! [`Log::hold_for_move`]: crate::Log::hold_for_move
-//! [`Log::inherit_hold`]: crate::Log::inherit_hold
-//! [`Log::log_start_to_checkpoint`]: crate::Log::log_start_to_checkpoint
-//! [`Log::prepare_config_change`]: crate::Log::prepare_config_change
-//! [`Log::recovery_point`]: crate::Log::recovery_point
-//! [`Log::run_periodic`]: crate::Log::run_periodic
-//! [`Log::set_compaction_guard`]: crate::Log::set_compaction_guard
-//! [`Log::set_host`]: crate::Log::set_host
-//! [`Log::take_name`]: crate::Log::take_name
-//! [`Log::unhosted`]: crate::Log::unhosted
-//! [`Log::watch`]: crate::Log::watch
-//! [`LogOptions::managed`]: crate::LogOptions::managed
-//! [`LogOptions::offset_keeper`]: crate::LogOptions::offset_keeper
+//! `removal` and `journal` are modules of `alluvium-recovery`.
+//!
+//! # A cleaner
+//!
+//! One pass over a log has these steps:
+//!
+//! 1. Call [`Log::roll_for_compaction`], because only sealed segments can be replaced.
+//! 2. Hold [`Log::lock_for_cleaning`], and then take a [`Log::cleaning_view`].
+//! 3. Find what must stay: ask the [`Log::compaction_guard`], and
+//!    [`PartitionDir::tombstones_held_from`] on [`Log::dir`].
+//! 4. For each group of segments, write the surviving batches to `.cleaned` segments, and call
+//!    [`Log::replace_segments`]. If a group loses nothing, call [`Log::keep_segments`] instead.
+//! 5. Call [`Log::retain_if_due`] before releasing the lock, which delays retention.
+//! 6. Pass an I/O failure in the cleaner's own files to [`Log::handle_failure`].
+//!
+//! | The cleaner also | Calls |
+//! |---|---|
+//! | Applies the compaction lags | [`Log::compaction_lag_start`], [`Log::appended_since`] |
+//! | Schedules a roll | [`Log::compaction_roll_deadline`], [`Log::is_compaction_roll_due`] |
+//! | Applies retention between passes | [`Log::retain_unless_compacting`] |
+//! | Reports tombstones that cannot expire | [`Log::warn_of_long_hold`] |
+//!
+//! The page of `LogManager` lists the calls for cleaning a manager's logs.
+//!
+//! # A broker
+//!
+//! | The broker | Calls |
+//! |---|---|
+//! | Runs blocking work | [`Log::disk`], [`Log::append_lane`] |
+//! | Shares one sync among many appends | [`Log::deferring_syncs`], [`Log::owes_sync`] |
+//! | Acknowledges or replicates them | [`Log::acknowledgeable_offset`] |
+//! | Answers a fetch | [`Log::visible_end_offset`], [`Log::epoch_for_offset`] |
+//! | Notices new or deleted segments | [`Log::segment_list_id`], [`Log::segment_list`] |
+//! | Turns tiering off | [`Log::disable_tiering`] |
+//! | Fails to read or write a log's disk | [`Log::dir_failed`] |
 
 use std::io;
 use std::path::PathBuf;
 
 pub use alluvium_node::{CheckpointKeeper, OffsetKeeper};
 use alluvium_segment::LockError;
-pub use alluvium_tasks::{
-    Lease, Tracked, backoff_ms, device_default, parallel_map, process_default,
-};
+#[cfg(doc)]
+use alluvium_segment::PartitionDir;
+#[expect(deprecated, reason = "a released path")]
+pub use alluvium_tasks::process_default;
+pub use alluvium_tasks::{Lease, Tracked, backoff_ms, device_default, parallel_map};
 
 use crate::LogError;
 pub use crate::gaps::DirGaps;
@@ -54,6 +86,8 @@ pub use crate::log::{
     check_truncation, sync_threads,
 };
 pub use crate::reader::{last_match, skip_older};
+#[cfg(doc)]
+use crate::{Log, LogOptions};
 
 /// Returns the error for a directory that cannot be created, listed or deleted.
 #[must_use]

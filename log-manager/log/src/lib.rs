@@ -36,7 +36,9 @@ pub mod read {
     //! The results of reads, change notification and custom record sources.
 
     pub use crate::gaps::MissingOffsets;
-    pub use crate::log::{AbortedTransaction, FetchedBytes, FoundOffset, LogPosition, Place};
+    pub use crate::log::{
+        AbortedTransaction, AsyncTail, FetchedBytes, FoundOffset, LogPosition, Place, RangePiece,
+    };
     pub use crate::notify::{Changed, LogVersion};
     pub use crate::reader::{
         AbortFilter, BatchMeta, BatchRecords, Chunk, FetchRequest, LogSource, OwnedRecords,

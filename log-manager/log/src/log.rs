@@ -40,9 +40,11 @@ pub use lifecycle::health::{DirHealth, ShortagePolicy};
 pub(crate) use loss::meaning::{Gap, Sign};
 pub use offsets::state::LogState;
 pub use options::LogOptions;
+pub use read::async_tail::AsyncTail;
 pub use read::buffers::FetchedBytes;
 pub use read::fetch::{AbortedTransaction, Fetched, Isolation};
 pub use read::lookup::{FoundOffset, OffsetQuery};
+pub use read::piece::RangePiece;
 pub use read::position::{LogPosition, Place};
 pub use tasks::in_flight::{InFlight, Running};
 pub use tasks::periodic::PeriodicWork;
@@ -62,28 +64,38 @@ use tasks::Tasks;
 use tasks::effects::{Effect, Effects, task_of};
 use write::Writer;
 use write::append::offset_after;
+use write::records::Unshown;
 use write::removal::Expired;
 use write::truncation::{Goal, Truncation};
 use write::view::View;
 
 /// The log of one Kafka partition.
 ///
-/// A program without replicas opens it as [`Copies::Sole`], and needs these calls:
+/// The log's role decides which append and which read to call:
+///
+/// | Role | Append | Read |
+/// |---|---|---|
+/// | Without replicas | [`Log::append_records`] | [`Log::tail`], [`Log::reader`] |
+/// | The same, async | [`Log::append_records_async`] | [`Log::tail_async`] |
+/// | [Leader](#a-brokers-calls) | [`Log::append_as_leader`] | [`Log::read`], [`Log::read_bytes`] |
+/// | Follower or copy | [`Log::append_as_follower`] | [`Log::read_piece`] on the source |
+///
+/// A program without replicas opens the log as [`Copies::Sole`], and also needs these calls:
 ///
 /// | Task | Call |
 /// |---|---|
 /// | Open or create a log | [`Log::options`] |
-/// | Append records | [`Log::append_records`] |
-/// | Make them survive a power failure | [`Log::commit_all`], or [`Durability::GroupCommit`] |
-/// | Iterate over records | [`Log::reader`], or [`Log::tail`] to wait for more |
-/// | Get file slices for `sendfile` | [`Log::read_range`] |
+/// | Make records survive a power failure | [`Durability::GroupCommit`], or [`Log::commit_all`] |
+/// | Follow it from its oldest record | [`Log::tail_from_start`], [`Log::tail_from_start_async`] |
+/// | Get file slices for `sendfile` | [`Log::read_range`], [`Log::read_piece`] |
 /// | Find the start, the end or a time | [`Log::offset_for`] |
 /// | Apply retention | [`Log::retain_in_background`] |
 /// | Set or unset config keys | [`Log::alter_config`] |
+/// | Make any other blocking call from an async task | [`Log::unblock`] |
 /// | Shut down | [`Log::close`] |
 ///
-/// [A broker's calls](#a-brokers-calls) follow the example. `alluvium-cleaner` compacts a log. For
-/// many logs, use `LogManager` in `alluvium-log-manager`.
+/// `alluvium-cleaner` compacts a log, and `alluvium-replication` replicates it. For many logs, use
+/// `LogManager` in `alluvium-log-manager`.
 ///
 /// Clones are cheap and share the same log. Writers are serialized by a lock. Readers never block:
 /// they hold an immutable segment list and keep the files they read open, even if those are deleted
@@ -142,7 +154,7 @@ use write::view::View;
 ///   [`Log::remove_expired_producers`].
 /// - **Handle lost records:** [`Log::missing_offsets`], [`Log::accept_missing`],
 ///   [`Log::track_start`].
-/// - **Host many logs:** the calls listed in [`hosting`](crate::hosting).
+/// - **Write a manager, a cleaner or a broker:** the calls listed in [`hosting`](crate::hosting).
 #[doc(alias = "UnifiedLog", alias = "LocalLog")]
 #[derive(Clone)]
 pub struct Log {
@@ -213,7 +225,6 @@ impl Log {
     }
 
     /// Returns whether the log has another clone.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_clones(&self) -> bool {
         self.guard.as_ref().is_some_and(|it| Arc::strong_count(it) > 1)

@@ -34,6 +34,7 @@ pub use error::ReadError;
 pub use log_source::LogSource;
 pub use options::ReadOptions;
 pub use owned::OwnedRecords;
+pub(crate) use owned::memory_of;
 pub use record::{BatchMeta, OwnedRecord, RecordRef};
 pub use source::{Chunk, FetchRequest, RecordSource};
 

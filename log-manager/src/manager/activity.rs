@@ -70,7 +70,6 @@ impl Activity {
 
 impl LogManager {
     /// Returns the online partitions that are neither [idle](Self::mark_idle) nor deferred, sorted.
-    #[doc(hidden)]
     #[must_use]
     pub fn active_partitions(&self) -> Vec<TopicPartition> {
         let mut partitions = self.shared.activity.active();
@@ -83,7 +82,6 @@ impl LogManager {
     ///
     /// A change, a read or a new config makes the log active again. The passage of time does not:
     /// call [`mark_active`](Self::mark_active) when its retention or compaction is due.
-    #[doc(hidden)]
     #[must_use]
     pub fn mark_idle(&self, partition: &TopicPartition, seen: LogVersion) -> bool {
         let (Ok(log), activity) = (self.log(partition), &self.shared.activity) else {
@@ -106,14 +104,12 @@ impl LogManager {
     }
 
     /// Returns whether a log is [idle](Self::mark_idle) or deferred.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_idle(&self, partition: &TopicPartition) -> bool {
         self.shared.activity.0.lock().idle.contains_key(partition)
     }
 
     /// Includes an [idle](Self::mark_idle) log in the periodic tasks again.
-    #[doc(hidden)]
     pub fn mark_active(&self, partition: &TopicPartition) {
         if self.shared.logs.contains_key(partition) {
             self.shared.activity.activate(partition);

@@ -30,6 +30,10 @@ impl LogManager {
     ///
     /// Returns `Stopped`, or the first failure to write a checkpoint.
     #[doc(hidden)]
+    #[deprecated(
+        since = "0.2.4",
+        note = "use `write_checkpoints`, or `Log::checkpoint` for one log"
+    )]
     pub fn checkpoint_log_start_offsets(&self) -> Result<(), ManagerError> {
         let write = |dir| self.shared.write_checkpoint(dir, CheckpointKind::LogStart);
         self.shared.dirs.iter().try_for_each(write)
@@ -52,8 +56,7 @@ impl LogManager {
     ///
     /// # Errors
     ///
-    /// Fails like [`log`](Self::log) and
-    /// [`checkpoint_log_start_offsets`](Self::checkpoint_log_start_offsets).
+    /// Fails like [`log`](Self::log). Returns `Stopped`, or the failure to write the checkpoint.
     #[doc(hidden)]
     pub fn checkpoint_log_start_offset(
         &self,

@@ -19,7 +19,6 @@ impl LogManager {
     /// # Errors
     ///
     /// See [`log`](Self::log).
-    #[doc(hidden)]
     pub fn cleaner_checkpoint(
         &self,
         partition: &TopicPartition,
@@ -40,7 +39,6 @@ impl LogManager {
     ///
     /// See [`log`](Self::log). Returns `Stopped` after shutdown, or `Log` if the write fails, which
     /// takes the directory offline unless it can be retried.
-    #[doc(hidden)]
     pub fn set_cleaner_checkpoint(
         &self,
         partition: &TopicPartition,

@@ -109,7 +109,6 @@ impl Counts {
 impl LogManager {
     /// Returns the [active](Self::active_partitions) partitions whose logs are compacted, sorted.
     /// Visits no other log, unless it has changed.
-    #[doc(hidden)]
     #[must_use]
     pub fn compacted_partitions(&self) -> Vec<TopicPartition> {
         self.shared.count_changed_logs();

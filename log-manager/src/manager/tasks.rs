@@ -94,7 +94,6 @@ impl LogManager {
     }
 
     /// Returns whether [the caller owns cleanup](super::ManagerOptions::caller_owns_cleanup).
-    #[doc(hidden)]
     #[must_use]
     pub fn caller_owns_cleanup(&self) -> bool {
         self.shared.caller_owns_cleanup

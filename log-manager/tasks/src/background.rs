@@ -60,6 +60,7 @@ pub trait Background: fmt::Debug + Send + Sync {
 /// cannot be spawned.
 ///
 /// The thread ends, and discards its pending tasks, when the last returned handle is dropped.
+#[deprecated(since = "0.1.5", note = "use `device_default`, so that no disk delays another")]
 #[must_use]
 pub fn process_default() -> Arc<dyn Background> {
     default_for(&Disk::of(0))
@@ -103,7 +104,7 @@ impl Background for Unstarted {
 pub struct Lease(Mutex<Option<Arc<dyn Background>>>);
 
 impl Lease {
-    /// Holds `background`, or else the [`process_default`].
+    /// Holds `background`, or else the [`device_default`] of device 0.
     #[must_use]
     pub fn new(background: Option<Arc<dyn Background>>) -> Self {
         Self::on_device(background, 0)

@@ -23,6 +23,7 @@ impl OffsetCheckpoint {
 
     /// Locks the checkpoints of every log directory.
     #[doc(hidden)]
+    #[deprecated(since = "0.2.4", note = "use `lock_updates_in`, so that no disk delays another")]
     #[must_use]
     pub fn lock_updates() -> impl Sized {
         UpdateLock::acquire(None)

@@ -39,7 +39,6 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`roll`](Self::roll), or if the segment cannot be read.
-    #[doc(hidden)]
     pub fn roll_for_compaction(&self) -> Result<bool, LogError> {
         let now = self.now();
         let is_due = self.is_compaction_roll_due(now)?;
@@ -51,13 +50,19 @@ impl Log {
     }
 
     /// Returns whether [`roll_for_compaction`](Self::roll_for_compaction) would roll at `now`.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    ///
+    /// Fails if the active segment's first batch cannot be read.
     pub fn is_compaction_roll_due(&self, now: Timestamp) -> Result<bool, SegmentError> {
         Ok(self.compaction_roll_deadline()?.is_some_and(|it| it < now))
     }
 
     /// Returns the time after which [`roll_for_compaction`](Self::roll_for_compaction) rolls.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    ///
+    /// Fails if the active segment's first batch cannot be read.
     pub fn compaction_roll_deadline(&self) -> Result<Option<Timestamp>, SegmentError> {
         let (config, segments) = (self.config(), self.shared.owned_segments());
         let lag_ms = i64::try_from(config.max_compaction_lag_ms()).unwrap_or(i64::MAX);
@@ -76,7 +81,10 @@ impl Log {
     ///
     /// That is its first batch's timestamp. In place of one that is missing, 0 or in the future, it
     /// is the segment's creation.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    ///
+    /// Fails if the segment's first batch cannot be read.
     pub fn compaction_lag_start(
         &self,
         segment: &Segment,
@@ -97,7 +105,6 @@ impl Log {
     }
 
     /// Returns a past time before which no record from `offset` on was appended, if one is known.
-    #[doc(hidden)]
     #[must_use]
     pub fn appended_since(&self, offset: Offset) -> Option<Timestamp> {
         let (end, time) = *self.shared.lag_start.since.lock();

@@ -1,8 +1,10 @@
 //! Lock-free reads of the view that the writer publishes.
 
+pub(super) mod async_tail;
 pub(super) mod buffers;
 pub(super) mod fetch;
 pub(super) mod lookup;
+pub(super) mod piece;
 pub(super) mod position;
 mod range;
 pub(super) mod segments;

@@ -73,7 +73,7 @@ impl OwnedRecords {
     }
 }
 
-fn memory_of(record: &OwnedRecord) -> usize {
+pub(crate) fn memory_of(record: &OwnedRecord) -> usize {
     let len = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
     let headers = record.headers.iter().map(|it| size_of_val(it) + it.0.len() + len(&it.1));
     size_of_val(record) + len(&record.key) + len(&record.value) + headers.sum::<usize>()

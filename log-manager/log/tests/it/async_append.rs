@@ -16,7 +16,7 @@ fn append(log: &Log) -> impl Future<Output = Result<Appended, AppendError>> + us
 }
 
 /// Blocks the matching calls until the sender is dropped. The receiver reports each of them.
-fn stall(disk: &Disk, matches: fn(&IoCall<'_>) -> bool) -> (Sender<()>, Receiver<()>) {
+pub(crate) fn stall(disk: &Disk, matches: fn(&IoCall<'_>) -> bool) -> (Sender<()>, Receiver<()>) {
     let ((release, released), (block, blocked)) = (channel(), channel());
     let released = Mutex::new(released);
     disk.faults.watch(move |call| {

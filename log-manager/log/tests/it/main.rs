@@ -3,9 +3,12 @@
 mod append_checks;
 mod append_retries;
 mod async_append;
+mod async_records;
+mod async_tails;
 mod backfill;
 mod batches;
 mod copies;
+mod copying;
 mod corrupt_batches;
 mod deleted_records;
 mod disk;

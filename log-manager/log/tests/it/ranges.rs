@@ -14,7 +14,7 @@ use crate::disk::{Disk, append};
 use crate::own_records::{RECORD, open, open_with_segments};
 
 /// Returns the last offset of each batch.
-fn batches(slices: &[SegmentSlice]) -> Vec<i64> {
+pub(crate) fn batches(slices: &[SegmentSlice]) -> Vec<i64> {
     let mut bytes = Vec::new();
     for slice in slices {
         slice.read_to(&mut bytes).unwrap();

@@ -15,12 +15,12 @@ use crate::ranges::{log_file, shorten};
 
 type Item = Result<OwnedRecord, ReadError>;
 
-fn offsets(tail: impl Iterator<Item = Item>) -> Vec<i64> {
+pub(crate) fn offsets(tail: impl Iterator<Item = Item>) -> Vec<i64> {
     tail.map(|it| it.unwrap().offset.get()).collect()
 }
 
 /// Returns the error that ends the tail.
-fn last_error(mut tail: impl Iterator<Item = Item>) -> ReadError {
+pub(crate) fn last_error(mut tail: impl Iterator<Item = Item>) -> ReadError {
     let error = tail.find_map(Result::err).unwrap();
     assert!(tail.next().is_none());
     error

@@ -3,6 +3,8 @@
 #[cfg(all(test, target_os = "linux"))]
 mod growth;
 #[cfg(test)]
+mod hosting;
+#[cfg(test)]
 mod serialization;
 #[cfg(test)]
 mod server;

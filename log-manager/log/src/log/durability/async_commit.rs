@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 use alluvium_record_format::Offset;
 use alluvium_tasks::Lane;
 
-use crate::log::{InFlight, Log, LogError, Shared, offset_after};
+use crate::log::{InFlight, Log, LogError, Shared, Unshown, offset_after};
 use crate::sync::Mutex;
 
 type Outcome = Result<Offset, LogError>;
@@ -91,10 +91,18 @@ impl Log {
     /// Like [`commit_through_async`](Self::commit_through_async), for the append that wrote `last`.
     /// As in a blocking append, the log stays open for the commit, and a close does not fail it.
     pub(in crate::log) fn commit_append_async(&self, last: Offset) -> Committed {
-        self.start_commit(last, Some(self.clone()))
+        self.start_commit(last, Some(Appender { unshown: None, log: self.clone() }))
     }
 
-    fn start_commit(&self, last: Offset, appender: Option<Self>) -> Committed {
+    /// Like [`commit_append_async`](Self::commit_append_async), and then shows the batch to
+    /// consumers. The job does that, so it also happens if the future is dropped.
+    pub(in crate::log) fn commit_and_show_async(&self, unshown: Unshown) -> Committed {
+        self.shared.flusher.commits.group.count_task();
+        let last = unshown.last;
+        self.start_commit(last, Some(Appender { unshown: Some(unshown), log: self.clone() }))
+    }
+
+    fn start_commit(&self, last: Offset, appender: Option<Appender>) -> Committed {
         let (shared, reply) = (&self.shared, Arc::<Mutex<Reply>>::default());
         let waiter = Waiter { last, reply: Arc::downgrade(&reply), appender };
         let future = Committed { last, log_start: shared.local_log_start(), reply };
@@ -102,13 +110,16 @@ impl Log {
         let mut waiters = shared.flusher.commits.waiters.lock();
         waiters.track(&future.reply);
         if let Some(outcome) = waiter.outcome(shared) {
-            future.reply.lock().outcome = Some(outcome);
+            drop(waiters);
+            resolve(vec![(waiter, outcome)]);
             return future;
         }
         waiters.pending.push(waiter);
         let has_job = mem::replace(&mut waiters.has_job, true);
         drop(waiters);
-        if !has_job {
+        // A close has missed this waiter and may wait for it. A waker can run that close on the
+        // thread of the existing job.
+        if !has_job || shared.check_open().is_err() {
             let job = Job::new(shared);
             self.disk().repeat(Lane::Commit, move || job.run());
         }
@@ -147,8 +158,15 @@ impl Waiters {
 struct Waiter {
     last: Offset,
     reply: Weak<Mutex<Reply>>,
-    /// The handle of the append that waits, if any.
-    appender: Option<Log>,
+    appender: Option<Appender>,
+}
+
+/// An append that waits for its commit.
+#[derive(Debug)]
+struct Appender {
+    /// Dropped first, because dropping the last clone of the log waits for it.
+    unshown: Option<Unshown>,
+    log: Log,
 }
 
 impl Waiter {
@@ -170,19 +188,28 @@ impl Waiter {
         }
     }
 
-    /// Resolves the future, unless it was dropped. The caller holds none of the log's locks.
-    fn resolve(self, outcome: Outcome) {
-        // The task may reopen the log as soon as it has the outcome.
-        drop(self.appender);
-        let Some(reply) = self.reply.upgrade() else { return };
+    /// Ends the append, if any, and stores the outcome. Returns the waker of the future.
+    fn finish(self, mut outcome: Outcome) -> Option<Waker> {
+        // The task may reopen the log as soon as it has the outcome, so the handle ends here.
+        if let Some(Appender { unshown, log }) = self.appender
+            && let Some(unshown) = unshown
+        {
+            outcome = outcome.and_then(|durable| unshown.show(&log.shared).map(|()| durable));
+        }
+        let reply = self.reply.upgrade()?;
         let mut reply = reply.lock();
         reply.outcome = Some(outcome);
-        let waker = reply.waker.take();
-        drop(reply);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        reply.waker.take()
     }
+}
+
+/// Resolves the futures that were not dropped. The caller holds none of the log's locks.
+fn resolve(finished: Vec<(Waiter, Outcome)>) {
+    // Newest first, so that the high watermark moves once.
+    let newest_first = finished.into_iter().rev();
+    // A waker may close the log, which waits for every append, so all end before the first wake.
+    let wakers: Vec<_> = newest_first.filter_map(|(it, outcome)| it.finish(outcome)).collect();
+    wakers.into_iter().rev().for_each(Waker::wake);
 }
 
 impl Shared {
@@ -196,9 +223,7 @@ impl Shared {
 
     /// Resolves the futures of a closed log without waiting for its job.
     pub(crate) fn resolve_commits(&self) {
-        for (waiter, outcome) in self.take_finished(None) {
-            waiter.resolve(outcome);
-        }
+        resolve(self.take_finished(None));
     }
 
     /// Removes the waiters that have a result. As in a blocking group commit, a `failure` that
@@ -240,9 +265,7 @@ impl Job {
             return ControlFlow::Break(());
         };
         // A waker may close or drop the log, which waits for `commit` to return.
-        for (waiter, outcome) in finished {
-            waiter.resolve(outcome);
-        }
+        resolve(finished);
         let mut waiters = self.waiters.lock();
         waiters.has_job = !waiters.pending.is_empty();
         if waiters.has_job { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -257,14 +280,13 @@ impl Job {
 
     fn give_up(&self) {
         let waiters = mem::take(&mut *self.waiters.lock());
-        for waiter in waiters.pending {
+        let finished = waiters.pending.into_iter().map(|waiter| {
             // A blocking append also commits after a concurrent close.
             let appender = waiter.appender.as_ref().filter(|_| !std::thread::panicking());
-            let committed = appender.map(|it| it.shared.commit(offset_after(waiter.last, 1)));
-            waiter.resolve(
-                committed.unwrap_or_else(|| Err(LogError::Closed { path: self.path.clone() })),
-            );
-        }
+            let committed = appender.map(|it| it.log.shared.commit(offset_after(waiter.last, 1)));
+            (waiter, committed.unwrap_or_else(|| Err(LogError::Closed { path: self.path.clone() })))
+        });
+        resolve(finished.collect());
     }
 }
 

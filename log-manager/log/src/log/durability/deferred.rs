@@ -30,14 +30,12 @@ impl Log {
     ///     Ok(())
     /// }
     /// ```
-    #[doc(hidden)]
     #[must_use]
     pub fn deferring_syncs(&self) -> Self {
         Self { defers_syncs: true, ..self.clone() }
     }
 
     /// Returns whether an append has [deferred](Self::deferring_syncs) a sync that has not ended.
-    #[doc(hidden)]
     #[must_use]
     pub fn owes_sync(&self) -> bool {
         Offset::new(self.shared.flusher.owed.load(Ordering::Acquire)) > self.durable_offset()
@@ -45,7 +43,6 @@ impl Log {
 
     /// Returns the offset below which the records are as durable as the config requires: the
     /// durable offset while the log [owes a sync](Self::owes_sync), and otherwise the log end.
-    #[doc(hidden)]
     #[must_use]
     pub fn acknowledgeable_offset(&self) -> Offset {
         let end = self.log_end_offset();

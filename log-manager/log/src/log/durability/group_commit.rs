@@ -28,13 +28,22 @@ struct State {
     ended: u64,
     /// Writers waiting for the next round, including its leader.
     waiting: usize,
+    /// Async appends that wait for the next round. One of the writers commits for all of them.
+    tasks: usize,
     /// The group size that the leader is waiting for, or 0.
     wanted: usize,
-    /// The group size and sync time of the last successful round.
+    /// The group size that the last successful round predicts for the next, and its sync time.
     last_count: usize,
     last_took: Duration,
     /// The number of truncations. A truncation invalidates a running round.
     lower_count: u64,
+}
+
+impl State {
+    /// Returns the size of the next round so far.
+    const fn group_size(&self) -> usize {
+        self.waiting + self.tasks
+    }
 }
 
 impl GroupCommit {
@@ -60,7 +69,7 @@ impl GroupCommit {
             if mine <= state.ended {
                 mine = state.begun + 1;
                 state.waiting += 1;
-                if state.waiting == state.wanted {
+                if state.group_size() == state.wanted {
                     self.gathered.notify_one();
                 }
             }
@@ -78,6 +87,16 @@ impl GroupCommit {
         result
     }
 
+    /// Counts an async append as a member of the next round, so that leaders wait for tasks as they
+    /// do for threads.
+    pub(super) fn count_task(&self) {
+        let mut state = self.lock();
+        state.tasks += 1;
+        if state.group_size() == state.wanted {
+            self.gathered.notify_one();
+        }
+    }
+
     /// Runs the next round, then wakes its writers.
     fn lead<'a, E>(
         &'a self,
@@ -87,7 +106,7 @@ impl GroupCommit {
         state.is_led = true;
         state = self.gather(state);
         state.begun += 1;
-        let count = std::mem::take(&mut state.waiting);
+        let count = std::mem::take(&mut state.waiting) + std::mem::take(&mut state.tasks);
         let mut led = RoundGuard { group: self, round: state.begun, count, took: None };
         drop(state);
         led.took = Some(work()?);
@@ -114,14 +133,14 @@ impl GroupCommit {
     fn gather<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         state.wanted = state.last_count;
         for _ in 0..GATHERING_TURNS {
-            let (before, turn) = (state.waiting, turn_after(state.last_took));
+            let (before, turn) = (state.group_size(), turn_after(state.last_took));
             if before >= state.wanted {
                 break;
             }
             let gathering =
-                self.gathered.wait_timeout_while(state, turn, |state| state.waiting < state.wanted);
+                self.gathered.wait_timeout_while(state, turn, |it| it.group_size() < it.wanted);
             (state, _) = gathering.unwrap_or_else(PoisonError::into_inner);
-            if state.waiting <= before {
+            if state.group_size() <= before {
                 break;
             }
         }
@@ -169,7 +188,10 @@ impl Drop for RoundGuard<'_> {
         state.is_led = false;
         state.ended = self.round;
         if let Some(took) = self.took {
-            (state.last_count, state.last_took) = (self.count, took);
+            // Tasks return through a queue, so a busy runtime splits them into groups. Those would
+            // take turns for ever, unless the next leader also waits for this round's members.
+            state.last_count = self.count + state.tasks;
+            state.last_took = took;
         }
         let is_next_due = state.waiting > 0;
         // Unlock first, because woken threads need the lock.

@@ -147,7 +147,6 @@ impl Log {
     /// # Errors
     ///
     /// Returns `File` if the config file exists or cannot be written, or `Offline`.
-    #[doc(hidden)]
     pub fn journal_creation(&self) -> Result<bool, LogError> {
         let (shared, config) = (&self.shared, self.config());
         let Some(member) = &shared.flusher.journal else { return Ok(false) };

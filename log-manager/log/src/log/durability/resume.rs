@@ -87,7 +87,6 @@ pub(super) fn bytes_past(
 /// # Restart time
 impl Log {
     /// Returns an estimate of the bytes that recovery would scan after a crash now.
-    #[doc(hidden)]
     #[must_use]
     pub fn recovery_bytes(&self) -> u64 {
         let (backlog, segments) = (&self.shared.flusher.backlog, self.shared.segments());

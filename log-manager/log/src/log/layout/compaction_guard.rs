@@ -48,7 +48,6 @@ impl Log {
     }
 
     /// Returns the guard, unless there is none or it has been dropped.
-    #[doc(hidden)]
     #[must_use]
     pub fn compaction_guard(&self) -> Option<Arc<dyn CompactionGuard>> {
         self.shared.compaction_guard()

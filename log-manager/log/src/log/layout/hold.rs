@@ -82,20 +82,17 @@ impl Log {
 
     /// Holds all tombstones and markers while the log has, or is, a future replica. This is
     /// independent of [`hold_tombstones`](Self::hold_tombstones).
-    #[doc(hidden)]
     pub fn hold_for_move(&self, is_moving: bool) {
         self.shared.change_hold(|state| state.is_moving = is_moving);
     }
 
     /// Takes over the replicas' hold from the log that this future replica replaces.
-    #[doc(hidden)]
     pub fn inherit_hold(&self, old: &Self) {
         let from = old.shared.layout.holds.0.lock().replicas_from;
         self.hold_tombstones(from);
     }
 
     /// Warns once a hold has lasted for `delete.retention.ms`, and then once a day.
-    #[doc(hidden)]
     pub fn warn_of_long_hold(&self) {
         let mut state = self.shared.layout.holds.0.lock();
         let Some(TombstoneHold { from, age_ms }) = self.hold_of(&state) else { return };

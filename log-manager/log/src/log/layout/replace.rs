@@ -60,7 +60,6 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service, or the shortage if it persists.
-    #[doc(hidden)]
     pub fn cleaning_view(&self) -> Result<CleaningView, LogError> {
         let shared = &*self.shared;
         shared.check_open()?;
@@ -83,7 +82,6 @@ impl Log {
     ///
     /// Take it before the [`cleaning_view`](Self::cleaning_view): a truncation can delete the
     /// record that supersedes an older one. The lock is not reentrant.
-    #[doc(hidden)]
     #[must_use]
     pub fn lock_for_cleaning(&self) -> impl Sized + '_ {
         self.shared.layout.cleaning.lock()
@@ -108,7 +106,6 @@ impl Log {
     ///
     /// After a [`Shortage`](alluvium_platform::Shortage), the log owns the new segments. It deletes
     /// them if the swap had not started, and otherwise completes the swap once it can.
-    #[doc(hidden)]
     pub fn replace_segments(&self, replacement: Replacement) -> Result<(), LogError> {
         let shared = &self.shared;
         let (old, new) = (replacement.old_segments().len(), replacement.new_segments().len());
@@ -125,7 +122,6 @@ impl Log {
     ///
     /// Returns `Missing` if the log has lost records, which would then pass for compacted ones.
     /// Otherwise fails like a flush.
-    #[doc(hidden)]
     pub fn keep_segments(&self, kept: &[Arc<Segment>]) -> Result<(), LogError> {
         let (shared, mut effects) = (&self.shared, Effects::default());
         let noted = shared.lock_layout(&mut effects).and_then(|_layout| {

@@ -68,7 +68,6 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`increment_log_start_offset`](Self::increment_log_start_offset).
-    #[doc(hidden)]
     pub fn disable_tiering(&self) -> Result<(), LogError> {
         self.shared.config.make_local();
         drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));

@@ -114,7 +114,6 @@ impl Log {
     /// Closes the log without writing, trimming or syncing, in preparation for deleting it.
     ///
     /// Preallocated space stays allocated. Waits for segment renames in progress.
-    #[doc(hidden)]
     pub fn abandon(&self) {
         self.abandon_at_once();
         self.shared.settle_layout();
@@ -123,7 +122,6 @@ impl Log {
 
     /// Records that the partition continues in another log, so that a [`tail`](Self::tail) does not
     /// take the abandonment of this one for the end of the records.
-    #[doc(hidden)]
     pub fn mark_replaced(&self) {
         self.shared.lifecycle.is_replaced.store(true, Ordering::Release);
     }

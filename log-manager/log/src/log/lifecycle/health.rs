@@ -151,7 +151,6 @@ impl Log {
     }
 
     /// Returns whether a failure has left state that only reopening the log can repair.
-    #[doc(hidden)]
     #[must_use]
     pub fn needs_recovery(&self) -> bool {
         self.shared.lifecycle.needs_recovery()
@@ -161,7 +160,6 @@ impl Log {
     /// cleaner. Returns the error that its logs report from now on.
     ///
     /// Source: `LogDirFailureChannel.maybeAddOfflineLogDir` in Kafka.
-    #[doc(hidden)]
     #[must_use]
     pub fn dir_failed(&self, source: impl Into<LogError>) -> LogError {
         self.shared.disk_failed(source.into())
@@ -171,7 +169,6 @@ impl Log {
     ///
     /// Returns the error unchanged if the operation can be retried. Otherwise acts like
     /// [`dir_failed`](Self::dir_failed).
-    #[doc(hidden)]
     #[must_use]
     pub fn handle_failure(&self, error: impl Into<LogError>) -> LogError {
         self.shared.failed(error)

@@ -52,7 +52,6 @@ impl Log {
     /// Returns the losses that were evident when the log was opened, including unflushed records.
     ///
     /// Opening does not read every segment. [`missing_offsets`](Self::missing_offsets) does.
-    #[doc(hidden)]
     #[must_use]
     pub fn missing_at_open(&self) -> &[MissingOffsets] {
         self.shared.gaps.found_at_open.get().map_or(&[], Vec::as_slice)

@@ -128,7 +128,6 @@ impl Log {
     }
 
     /// Returns the offset below which a read with `isolation` sees records.
-    #[doc(hidden)]
     #[must_use]
     pub fn visible_end_offset(&self, isolation: Isolation) -> Offset {
         match isolation {

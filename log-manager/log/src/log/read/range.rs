@@ -18,9 +18,9 @@ impl Log {
     /// `read_uncommitted` fetch, the result includes aborted transactions and control batches.
     ///
     /// The call reads only a few headers, so the receiver checks the CRCs. Each slice keeps one
-    /// segment file open, and stays readable after retention, compaction or a close. Split a range
-    /// with more segments than the process has file descriptors. For a tiered log, start at or
-    /// after the [local log start offset](Self::local_log_start_offset).
+    /// segment file open, and stays readable after retention, compaction or a close. To bound the
+    /// bytes and descriptors of a long range, use [`read_piece`](Self::read_piece). For a tiered
+    /// log, start at or after the [local log start offset](Self::local_log_start_offset).
     ///
     /// # Errors
     ///
@@ -54,40 +54,50 @@ impl Log {
         &self,
         offsets: impl RangeBounds<Offset>,
     ) -> Result<Vec<SegmentSlice>, LogError> {
-        let (shared, bounds) = (&*self.shared, bounds_of(offsets));
+        let slices = self.read_visible(bounds_of(offsets), |wanted, visible| {
+            let parts = self.readable_parts(wanted, visible)?;
+            self.shared.with_segments(|segments| self.slices_in(segments, &parts))
+        })?;
+        for slice in &slices {
+            crate::metrics::bytes_read(slice.len());
+        }
+        Ok(slices)
+    }
+
+    /// Calls `read` with the offsets that `bounds` names and with those that consumers see. Repeats
+    /// it if a truncation or retention has outdated the result.
+    pub(super) fn read_visible<T>(
+        &self,
+        (start, end): (Option<Offset>, Option<Offset>),
+        read: impl Fn(Range<Offset>, Range<Offset>) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        let shared = &*self.shared;
         loop {
             shared.check_open()?;
             let truncations = shared.flusher.commits().lower_count();
             // A truncation lowers the log end offset first, then the count and the high watermark.
-            let end = self.log_end_offset().min(shared.high_watermark_position()?.offset);
-            let start = self.log_start_offset();
-            let slices = self.readable_parts(bounds, start..end).and_then(|parts| {
-                shared.with_segments(|segments| self.slices_in(segments, &parts))
-            });
-            let is_outdated = end > self.log_end_offset()
+            let visible_end = self.log_end_offset().min(shared.high_watermark_position()?.offset);
+            let min = self.log_start_offset();
+            // A log start offset inside a batch is above the aligned high watermark.
+            let max = visible_end.max(min);
+            let first = self.missing_start().map_or(min, |lost| lost.offsets.start);
+            let result = read(start.unwrap_or(first)..end.unwrap_or(max), min..max);
+            let is_outdated = visible_end > self.log_end_offset()
                 || truncations != shared.flusher.commits().lower_count()
-                || (slices.is_err() && start != self.log_start_offset());
+                || (result.is_err() && min != self.log_start_offset());
             if !is_outdated {
-                let slices = slices?;
-                for slice in &slices {
-                    crate::metrics::bytes_read(slice.len());
-                }
-                return Ok(slices);
+                return result;
             }
         }
     }
 
-    /// Returns the offsets that `bounds` names, without the unreadable ones whose loss is accepted.
-    /// Fails if any others are out of range or lost.
-    fn readable_parts(
+    /// Returns the wanted offsets, without the unreadable ones whose loss is accepted. Fails if any
+    /// others are out of range or lost.
+    pub(super) fn readable_parts(
         &self,
-        (start, end): (Option<Offset>, Option<Offset>),
+        Range { start, end }: Range<Offset>,
         Range { start: min, end: max }: Range<Offset>,
     ) -> Result<Vec<Range<Offset>>, LogError> {
-        // A log start offset inside a batch is above the aligned high watermark.
-        let max = max.max(min);
-        let first = self.missing_start().map_or(min, |lost| lost.offsets.start);
-        let (start, end) = (start.unwrap_or(first), end.unwrap_or(max));
         let (mut parts, mut next, mut corrupt) = (Vec::new(), start, None);
         for gap in self.gaps(start..end, Sign::Unread)? {
             match gap {
@@ -113,7 +123,7 @@ impl Log {
         })
     }
 
-    fn slices_in(
+    pub(super) fn slices_in(
         &self,
         segments: &SegmentList,
         parts: &[Range<Offset>],
@@ -160,7 +170,7 @@ impl Log {
     }
 
     /// Returns the error for a corrupt batch in `offsets`. A reader finds where it ends.
-    fn corrupt_batch_in(&self, segment: &Segment, offsets: Range<Offset>) -> LogError {
+    pub(super) fn corrupt_batch_in(&self, segment: &Segment, offsets: Range<Offset>) -> LogError {
         let Range { start, end } = offsets;
         let mut reader =
             self.reader(ReadOptions::new().offsets(offsets).isolation(Isolation::LogEnd));

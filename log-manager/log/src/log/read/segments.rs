@@ -50,14 +50,12 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 impl Log {
     /// Returns a number that changes whenever a segment is added, deleted or replaced.
-    #[doc(hidden)]
     #[must_use]
     pub fn segment_list_id(&self) -> u64 {
         self.shared.segments().id
     }
 
     /// Returns the [id](Self::segment_list_id) and the segments, oldest first. Never blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn segment_list(&self) -> (u64, Vec<Arc<Segment>>) {
         let list = self.shared.segments();

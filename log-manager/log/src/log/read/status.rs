@@ -59,7 +59,6 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline`.
-    #[doc(hidden)]
     pub fn check_open(&self) -> Result<(), LogError> {
         self.shared.check_open()
     }
@@ -72,7 +71,6 @@ impl Log {
     }
 
     /// Returns the number of segments, including the active one.
-    #[doc(hidden)]
     #[must_use]
     pub fn segment_count(&self) -> usize {
         self.shared.segments().len()

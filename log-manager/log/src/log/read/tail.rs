@@ -1,10 +1,10 @@
-//! A blocking iterator that follows a log until it closes.
+//! Follows a log until it closes.
 
 use alluvium_record_format::Offset;
 
 use crate::log::{Log, LogError};
 use crate::reader::MAX_DECOMPRESSED_BYTES;
-use crate::{Isolation, OwnedRecord, OwnedRecords, ReadError, ReadOptions};
+use crate::{Isolation, LogVersion, OwnedRecord, OwnedRecords, ReadError, ReadOptions};
 
 impl Log {
     /// Returns the records from offset `from` on, and blocks for new ones at the end of the log.
@@ -17,8 +17,9 @@ impl Log {
     /// Startup raises the log start offset past a lost first segment, so a tail from that offset
     /// fails too until the loss is accepted.
     ///
-    /// To wait with a timeout or on an async runtime, use [`reader`](Self::reader) with
-    /// [`changed`](Self::changed).
+    /// To begin with the oldest record, call [`tail_from_start`](Self::tail_from_start). An async
+    /// task calls [`tail_async`](Self::tail_async). To block with a timeout, use
+    /// [`reader`](Self::reader) with [`wait_for_change`](Self::wait_for_change).
     ///
     /// # Errors
     ///
@@ -35,11 +36,11 @@ impl Log {
     /// # Examples
     ///
     /// ```
-    /// use alluvium_log::{Copies, Log, SimpleRecord};
+    /// use alluvium_log::{Copies, Log, Offset, SimpleRecord};
     ///
     /// let disk = tempfile::tempdir()?;
     /// let log = Log::options().copies(Copies::Sole).open(disk.path().join("orders-0"))?;
-    /// let tail = log.tail(log.log_start_offset());
+    /// let tail = log.tail(Offset::new(0));
     /// let consumer = std::thread::spawn(move || tail.collect::<Result<Vec<_>, _>>());
     ///
     /// log.append_records(&[SimpleRecord::new().value(b"placed")])?;
@@ -52,45 +53,87 @@ impl Log {
         &self,
         from: Offset,
     ) -> impl Iterator<Item = Result<OwnedRecord, ReadError>> + Send + use<> {
-        let log = Self { reads_after_close: true, ..Self::borrowing(&self.shared) };
-        let lost = self.missing_start().filter(|_| from == self.log_start_offset());
-        let from = lost.map_or(from, |it| it.offsets.start);
-        let options = ReadOptions::new().offsets(from..).isolation(Isolation::TxnCommitted);
-        // `append_records` applies this limit before compression.
-        let largest = usize::try_from(self.config().max_message_bytes()).unwrap_or(usize::MAX);
-        let options = options.max_decompressed_bytes(largest.max(MAX_DECOMPRESSED_BYTES));
-        let mut tail = Some(Tail { records: log.reader(options).into_iter(), log });
-        std::iter::from_fn(move || {
-            let next = tail.as_mut()?.wait_for_next();
-            if !matches!(next, Some(Ok(_))) {
-                tail = None;
-            }
-            next
-        })
+        Tail::new(self, Some(from)).blocking()
+    }
+
+    /// Returns a [`tail`](Self::tail) from the oldest record that exists when it first reads.
+    ///
+    /// Unlike `tail(log.log_start_offset())`, it does not fail if retention deletes records before
+    /// that read. It still reports lost records, and any that retention deletes later before it has
+    /// read them. In a tiered log, it starts at the oldest local record.
+    pub fn tail_from_start(
+        &self,
+    ) -> impl Iterator<Item = Result<OwnedRecord, ReadError>> + Send + use<> {
+        Tail::new(self, None).blocking()
     }
 }
 
-struct Tail {
-    log: Log,
+/// The position of a blocking or async tail.
+pub(super) struct Tail {
+    pub(super) log: Log,
     records: OwnedRecords,
 }
 
+/// The result of one read of a [`Tail`].
+pub(super) enum TailStep {
+    Record(OwnedRecord),
+    /// No record is readable until the log changes after this version.
+    Wait(LogVersion),
+    /// The tail has ended, because of this error or with its log.
+    End(Option<ReadError>),
+}
+
 impl Tail {
-    fn wait_for_next(&mut self) -> Option<Result<OwnedRecord, ReadError>> {
-        loop {
-            let (seen, is_final) = (self.log.version(), self.log.shared.lifecycle.has_ended());
-            match self.records.next() {
-                Some(Err(ReadError::Log(LogError::Closed { .. }))) if self.is_at_end() => {
-                    return None;
-                }
-                None if !is_final => _ = self.log.wait_for_change(seen, None),
-                next => return next,
+    /// Starts at `from`, or else wherever the log starts. Performs no I/O.
+    pub(super) fn new(log: &Log, from: Option<Offset>) -> Self {
+        let mut options = ReadOptions::new().isolation(Isolation::TxnCommitted);
+        if let Some(from) = from {
+            let lost = log.missing_start().filter(|_| from == log.log_start_offset());
+            options = options.offsets(lost.map_or(from, |it| it.offsets.start)..);
+        }
+        // `append_records` applies this limit before compression.
+        let largest = usize::try_from(log.config().max_message_bytes()).unwrap_or(usize::MAX);
+        let options = options.max_decompressed_bytes(largest.max(MAX_DECOMPRESSED_BYTES));
+        let log = Log { reads_after_close: true, ..Log::borrowing(&log.shared) };
+        Self { records: log.reader(options).into_iter(), log }
+    }
+
+    /// Reads the next record. Can wait for the disk, but not for an append.
+    pub(super) fn step(&mut self) -> TailStep {
+        // Both precede the read, so that it misses no record that arrives meanwhile.
+        let seen = self.log.version();
+        let is_final = self.log.shared.lifecycle.has_ended();
+        match self.records.next() {
+            Some(Ok(record)) => TailStep::Record(record),
+            Some(Err(ReadError::Log(LogError::Closed { .. }))) if self.is_at_end() => {
+                TailStep::End(None)
             }
+            Some(Err(error)) => TailStep::End(Some(error)),
+            None if is_final => TailStep::End(None),
+            None => TailStep::Wait(seen),
         }
     }
 
     fn is_at_end(&self) -> bool {
-        !self.log.shared.lifecycle.is_replaced()
-            && self.records.next_offset() == Some(self.log.last_stable_offset())
+        let next = self.records.next_offset().unwrap_or_else(|| self.log.log_start_offset());
+        !self.log.shared.lifecycle.is_replaced() && next == self.log.last_stable_offset()
+    }
+
+    fn blocking(self) -> impl Iterator<Item = Result<OwnedRecord, ReadError>> + Send {
+        // An ended tail is dropped, which releases the directory.
+        let mut unended = Some(self);
+        std::iter::from_fn(move || {
+            loop {
+                let tail = unended.as_mut()?;
+                match tail.step() {
+                    TailStep::Record(record) => return Some(Ok(record)),
+                    TailStep::Wait(seen) => _ = tail.log.wait_for_change(seen, None),
+                    TailStep::End(error) => {
+                        unended = None;
+                        return error.map(Err);
+                    }
+                }
+            }
+        })
     }
 }

@@ -87,7 +87,6 @@ impl Log {
     /// # Errors
     ///
     /// Fails like [`delete_old_segments`](Self::delete_old_segments).
-    #[doc(hidden)]
     pub fn retain_unless_compacting(&self) -> Result<usize, LogError> {
         self.shared.tasks.periodic.is_retention_due.store(true, Ordering::Release);
         // Deleting the segments of a compaction would cancel it, and a long one would never finish.
@@ -99,7 +98,6 @@ impl Log {
 
     /// Runs the retention pass that a compaction has delayed, if there is one. The caller holds the
     /// [cleaning lock](Self::lock_for_cleaning).
-    #[doc(hidden)]
     pub fn retain_if_due(&self) {
         // The log records a failure.
         drop(self.run_due_retention());

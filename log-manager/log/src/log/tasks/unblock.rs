@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use alluvium_tasks::{Disk, DiskCall, Lane};
 
-use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, offset_after};
+use crate::log::{AppendError, Appended, Committed, LeaderRequest, Log, LogError, offset_after};
 
 /// # Async calls
 impl Log {
     /// Appends like [`append_as_leader`](Self::append_as_leader), on a thread of the log's
     /// [`Disk`]. Never waits for the disk on the calling thread, and works on any runtime.
+    ///
+    /// This is a broker's call. A log without replicas uses
+    /// [`append_records_async`](Self::append_records_async).
     ///
     /// The call queues the append at once. A log's async appends get their offsets in the order of
     /// the calls, whichever future is polled first. Under `flush.messages` or group commit, the
@@ -41,18 +44,28 @@ impl Log {
     ///     Ok(())
     /// }
     /// ```
-    #[doc(alias = "append_async")]
     pub fn append_as_leader_async(
         &self,
         mut batches: Vec<u8>,
         request: LeaderRequest,
     ) -> impl Future<Output = Result<Appended, AppendError>> + Send + use<> {
-        let written = self.unblock(Lane::Append, move |log| {
+        self.append_async(move |log| {
             let appended = log.deferring_syncs().append_as_leader(&mut batches, request)?;
             let unsynced = appended.last_offset.filter(|it| *it >= log.acknowledgeable_offset());
             let appended = Appended { durable_offset: log.durable_offset(), ..appended };
-            Ok::<_, AppendError>((appended, unsynced.map(|it| log.commit_append_async(it))))
-        });
+            Ok((appended, unsynced.map(|it| log.commit_append_async(it))))
+        })
+    }
+
+    /// Queues `write`, and then waits for the commit that it has started, if any.
+    pub(in crate::log) fn append_async<W>(
+        &self,
+        write: W,
+    ) -> impl Future<Output = Result<Appended, AppendError>> + Send + use<W>
+    where
+        W: FnOnce(&Self) -> Result<(Appended, Option<Committed>), AppendError> + Send + 'static,
+    {
+        let written = self.unblock(Lane::Append, write);
         async move {
             let (mut appended, committed) = written.await?;
             let Some(committed) = committed else { return Ok(appended) };
@@ -73,6 +86,9 @@ impl Log {
     /// wait for a stalled disk. Calls on [`Lane::Read`] run concurrently. On any other lane, a
     /// log's calls run in order.
     ///
+    /// Appends and tails have their own async forms. Inside this call, an append would share no
+    /// sync, and a waiting tail would hold one of the disk's few threads.
+    ///
     /// # Cancel safety
     ///
     /// See [`DiskCall`].
@@ -90,14 +106,12 @@ impl Log {
     }
 
     /// Returns the owner of the blocking work on the log's disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk(&self) -> &Disk {
         self.shared.tasks.disk()
     }
 
     /// Returns the lane for a blocking append: [`Lane::Commit`] if the log's appends can sync.
-    #[doc(hidden)]
     #[must_use]
     pub fn append_lane(&self) -> Lane {
         let flushes = self.shared.config.load().flush_messages() < i64::MAX.unsigned_abs();

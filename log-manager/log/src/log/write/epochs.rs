@@ -51,7 +51,6 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service, or the checkpoint's error.
-    #[doc(hidden)]
     pub fn inherit_epochs(&self, old: &Self) -> Result<(), LogError> {
         self.shared.check_open()?;
         let inherited = old.shared.epochs();
@@ -71,7 +70,6 @@ impl Log {
     }
 
     /// Returns the leader epoch in which `offset` was written.
-    #[doc(hidden)]
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.shared.epochs().epoch_for_offset(offset)

@@ -7,7 +7,6 @@ use crate::log::Log;
 
 impl Log {
     /// Returns whether every batch is durable in its segment, and needs no commit journal.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_synced(&self) -> bool {
         !self.shared.has_unsynced_batches()
@@ -15,7 +14,6 @@ impl Log {
 
     /// Closes the files of a [synced](Self::is_synced) log, if none was used since the previous
     /// call. Returns whether all are closed. Reads and appends reopen them on demand.
-    #[doc(hidden)]
     #[must_use]
     pub fn close_unused_files(&self) -> bool {
         let (shared, segments) = (&*self.shared, self.shared.owned_segments());

@@ -1,10 +1,10 @@
 //! Appends for a log without replicas, which builds and publishes the batch itself.
 
-use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
+use alluvium_record_format::{BatchBuilder, BatchSettings, BuildError, Offset, SimpleRecord};
 use alluvium_recovery::Copies;
 
 use super::append::offset_after;
-use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, Shared};
+use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, Running, Shared};
 
 impl Log {
     /// Appends the records as one batch, and shows them to consumers.
@@ -19,7 +19,8 @@ impl Log {
     /// the page cache, where they survive a process crash but not a power failure.
     ///
     /// Several threads can append concurrently. A concurrent [`close`](Self::close) either waits
-    /// for the append, or makes it fail without a write.
+    /// for the append, or makes it fail without a write. An async task calls
+    /// [`append_records_async`](Self::append_records_async) instead.
     ///
     /// # Errors
     ///
@@ -41,25 +42,114 @@ impl Log {
     /// ```
     #[doc(alias = "append", alias = "write")]
     pub fn append_records(&self, records: &[SimpleRecord<'_>]) -> Result<Appended, AppendError> {
-        let shared = &*self.shared;
-        // A close waits for this, so its tails end only after the records are visible.
-        let _running = shared.tasks.in_flight().begin().ok_or_else(|| shared.closed())?;
-        shared.check_sole_writer()?;
-        let (now, mut batch) = (self.now(), BatchBuilder::new(BatchSettings::default()));
+        let (appended, unshown) = self.write_records(self.batch_of(records)?)?;
+        let Some(unshown) = unshown else { return Ok(appended) };
+        // Unlike a flush, a commit succeeds during a close.
+        let durable_offset = self.shared.commit(offset_after(unshown.last, 1))?;
+        unshown.show(&self.shared)?;
+        Ok(Appended { durable_offset, ..appended })
+    }
+
+    /// Appends like [`append_records`](Self::append_records), on a thread of the log's
+    /// [`Disk`](crate::Disk). Never waits for the disk on the calling thread, and works on any
+    /// runtime.
+    ///
+    /// The call copies the records and queues the append at once. A log's async appends get their
+    /// offsets in the order of the calls, whichever future is polled first. Concurrent appends
+    /// share their syncs, and hold no thread while they wait for one.
+    ///
+    /// The queue holds one batch for each live future, so limit the futures to limit the memory.
+    /// An append has a clone of the log until it ends. Dropping the last clone can wait for the
+    /// disk.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future withdraws an append that has not started. One that has started is still
+    /// synced and shown to consumers. After a timeout, the log therefore gets all of the records or
+    /// none, and a retry can store them twice.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `append_records`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_log::{AppendError, Log, Offset, SimpleRecord};
+    /// async fn place(log: &Log, order: &[u8]) -> Result<Option<Offset>, AppendError> {
+    ///     let record = SimpleRecord::new().key(order).value(b"placed");
+    ///     Ok(log.append_records_async(&[record]).await?.first_offset)
+    /// }
+    /// ```
+    #[doc(alias = "append_async")]
+    pub fn append_records_async(
+        &self,
+        records: &[SimpleRecord<'_>],
+    ) -> impl Future<Output = Result<Appended, AppendError>> + Send + use<> {
+        let batch = self.batch_of(records);
+        self.append_async(move |log| {
+            let (appended, unshown) = log.write_records(batch?)?;
+            Ok((appended, unshown.map(|it| log.commit_and_show_async(it))))
+        })
+    }
+
+    fn batch_of(&self, records: &[SimpleRecord<'_>]) -> Result<BatchBuilder, BuildError> {
+        let now = self.now();
+        let mut batch = BatchBuilder::new(BatchSettings::default());
         for record in records {
             batch.append(&record.timestamp_or(now))?;
         }
-        // Unlike a flush, the commit below succeeds during a close.
-        let log = self.deferring_syncs();
-        let appended =
-            log.append_as_leader(batch.finish_mut()?, LeaderRequest::in_latest_epoch())?;
-        let Some(last) = appended.last_offset else { return Ok(appended) };
-        let end = offset_after(last, 1);
-        if end > self.acknowledgeable_offset() {
-            shared.commit(end)?;
+        Ok(batch)
+    }
+
+    /// Writes the batch. Shows it to consumers, or returns it if it needs a commit first.
+    fn write_records(
+        &self,
+        mut batch: BatchBuilder,
+    ) -> Result<(Appended, Option<Unshown>), AppendError> {
+        let shared = &*self.shared;
+        let running = shared.tasks.in_flight().begin().ok_or_else(|| shared.closed())?;
+        shared.check_sole_writer()?;
+        let request = LeaderRequest::in_latest_epoch();
+        let appended = self.deferring_syncs().append_as_leader(batch.finish_mut()?, request)?;
+        let Some(last) = appended.last_offset else { return Ok((appended, None)) };
+        let unshown = Unshown { last, _running: running };
+        if last >= self.acknowledgeable_offset() {
+            return Ok((appended, Some(unshown)));
         }
-        shared.show_appended(end)?;
-        Ok(Appended { durable_offset: self.durable_offset(), ..appended })
+        unshown.show(shared)?;
+        Ok((Appended { durable_offset: self.durable_offset(), ..appended }, None))
+    }
+}
+
+/// A batch that is in the log, but not yet below the high watermark.
+#[derive(Debug)]
+pub(in crate::log) struct Unshown {
+    pub(in crate::log) last: Offset,
+    /// A close waits for this, so its tails end only after the records are visible.
+    _running: Running,
+}
+
+impl Unshown {
+    /// Raises the high watermark past the batch, also during a close.
+    pub(in crate::log) fn show(self, shared: &Shared) -> Result<(), LogError> {
+        let mut writer = shared.lock_writer();
+        // The log that replaces this one may have copied the old high watermark.
+        if writer.is_frozen {
+            return Err(shared.closed());
+        }
+        shared.check_not_abandoned()?;
+        let mut end = offset_after(self.last, 1);
+        // After a truncation, the offsets can belong to another append that is not yet durable.
+        if shared.flusher.commits_appends() {
+            end = end.min(shared.flusher.commits().durable());
+        }
+        if shared.high_watermark() < end {
+            writer.set_high_watermark(shared, end);
+            drop(writer);
+            shared.notifier.notify();
+        }
+        Ok(())
     }
 }
 
@@ -83,24 +173,5 @@ impl Shared {
         }
         let found = Copies::has_store_files(self.health.dir())?;
         Ok(*self.is_in_store.get_or_init(|| found))
-    }
-
-    /// Raises the high watermark to `end`, also during a close.
-    fn show_appended(&self, end: Offset) -> Result<(), LogError> {
-        let mut writer = self.lock_writer();
-        // The log that replaces this one may have copied the old high watermark.
-        if writer.is_frozen {
-            return Err(self.closed());
-        }
-        self.check_not_abandoned()?;
-        // After a truncation, the offsets can belong to another append that is not yet durable.
-        let is_synced = self.flusher.commits_appends();
-        let end = if is_synced { end.min(self.flusher.commits().durable()) } else { end };
-        if self.high_watermark() < end {
-            writer.set_high_watermark(self, end);
-            drop(writer);
-            self.notifier.notify();
-        }
-        Ok(())
     }
 }

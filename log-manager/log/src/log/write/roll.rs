@@ -23,16 +23,14 @@ const MAX_LOCK_WAIT: Duration = Duration::from_micros(500);
 impl Log {
     /// Returns whether a leader append of this batch may do more than write to the page cache.
     ///
-    /// Async code should use [`append_as_leader_async`](Self::append_as_leader_async) instead.
-    ///
-    /// The result is `true`
-    /// if the log uses `flush.messages` or group commit, if the batch would roll a segment, or if
-    /// the writer lock stays held for 0.5 ms.
+    /// The result is `true` if the log uses `flush.messages` or group commit, if the batch would
+    /// roll a segment, or if the writer lock stays held for 0.5 ms.
     ///
     /// This is a hint: a concurrent append can fill the segment first, and the kernel can throttle
     /// any write. The first call on a reopened segment may read its first batch header and indexes.
     /// Without a resume point, one append reads the batch headers after its last time index entry.
     #[doc(hidden)]
+    #[deprecated(since = "0.2.4", note = "use `append_as_leader_async`; any append can block")]
     #[must_use]
     pub fn append_may_block(&self, batch: &BatchHeader) -> bool {
         let shared = &*self.shared;

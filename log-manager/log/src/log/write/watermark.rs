@@ -23,8 +23,9 @@ impl Log {
 
     /// Sets the high watermark, clamped to the log's offset range, and returns the new value.
     ///
-    /// It may move backwards, as followers require. A leader or an unreplicated log should call
-    /// [`Self::advance_high_watermark`] or [`Self::increment_high_watermark`] instead.
+    /// It may move backwards, as followers require. A leader calls
+    /// [`Self::increment_high_watermark`] instead. A log without replicas needs neither, because
+    /// [`Self::append_records`] raises the high watermark.
     ///
     /// Source: `UnifiedLog.updateHighWatermark` in Kafka.
     ///
@@ -43,8 +44,10 @@ impl Log {
 
     /// Advances the high watermark to the log end offset and returns the new value.
     ///
-    /// An unreplicated log calls this after an append to make the records visible to consumers. The
-    /// high watermark never moves backwards, even if several writers call this concurrently.
+    /// This shows whole batches to consumers, such as those copied from another log. It does not
+    /// wait for a sync. To append its own records, a log without replicas calls
+    /// [`Self::append_records`] instead. The high watermark never moves backwards, even if several
+    /// writers call this concurrently.
     ///
     /// # Errors
     ///

@@ -1,12 +1,13 @@
 //! The operations. Calls that only get or set a field are measured together.
 
 use std::num::NonZeroU64;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Instant;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
 use alluvium_log_manager::hosting::{CompactionGuard, LogHost, PeriodicWork};
+use alluvium_log_manager::lifecycle::{CleaningGate, NoCleaner};
 use alluvium_log_manager::{
     Copies, Isolation, Lane, LeaderRequest, Log, LogConfig, LogError, LogManager, OffsetQuery,
     ReadOptions, TopicPartition,
@@ -14,6 +15,8 @@ use alluvium_log_manager::{
 use alluvium_record_format::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, SimpleRecord, Timestamp,
 };
+use alluvium_segment::replace::Replacement;
+use alluvium_segment::{ActiveSegment, Birth, SegmentConfig, Suffix};
 use testkit::block_on;
 
 use super::Meter;
@@ -29,6 +32,7 @@ pub(super) fn run_all(fixture: Fixture, meter: &mut Meter) {
     }
     fixture.manager.write_checkpoints();
     inspect(&log, meter);
+    host(&fixture, &log, meter);
     read(&log, meter);
     write(&fixture, &log, meter);
     replicate(&fixture, &log, meter);
@@ -67,6 +71,55 @@ fn inspect(log: &Log, meter: &mut Meter) {
     meter.repeat("Log::retention_plan", |_| log.retention_plan().unwrap());
 }
 
+/// Measures the calls of `hosting` that leave the log as it is.
+fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
+    meter.repeat("Log::getters(hosting)", |_| {
+        let _ = (log.has_clones(), log.check_open(), log.needs_recovery(), log.missing_at_open());
+        let _ = (log.segment_count(), log.segment_list_id(), log.recovery_bytes(), log.is_synced());
+        let _ = (log.disk(), log.append_lane(), log.deferring_syncs(), log.owes_sync());
+        let _ = (log.acknowledgeable_offset(), log.visible_end_offset(COMMITTED));
+        (log.epoch_for_offset(1.into()), log.appended_since(1.into()), log.compaction_guard())
+    });
+    meter.repeat("Log::setters(hosting)", |_| {
+        log.hold_for_move(false);
+        log.warn_of_long_hold();
+        let _cleaning = log.lock_for_cleaning();
+        log.retain_if_due();
+    });
+    meter.repeat("Log::journal_creation", |_| log.journal_creation().unwrap());
+    meter.repeat("Log::segment_list", |_| log.segment_list());
+    meter.repeat("Log::cleaning_view", |_| log.cleaning_view().unwrap());
+    let first = log.segment_list().1.remove(0);
+    meter.repeat("Log::compaction_lag_start", |_| log.compaction_lag_start(&first).unwrap());
+    meter.repeat("Log::roll_for_compaction", |_| {
+        let _ = (log.compaction_roll_deadline().unwrap(), log.is_compaction_roll_due(NOW).unwrap());
+        log.roll_for_compaction().unwrap()
+    });
+    meter.repeat("Log::retain_unless_compacting", |_| log.retain_unless_compacting().unwrap());
+    meter.repeat("Log::disable_tiering", |_| log.disable_tiering().unwrap());
+
+    let (manager, measured) = (&fixture.manager, TopicPartition::new("measured", 0));
+    meter.repeat("LogManager::getters(hosting)", |_| {
+        let _ = (manager.disks(), manager.clock(), manager.is_running());
+        let _ = (manager.caller_owns_cleanup(), manager.is_idle(&measured));
+        manager.cleaner_checkpoint(&measured).unwrap()
+    });
+    meter.repeat("LogManager::active_partitions", |_| manager.active_partitions());
+    meter.repeat("LogManager::compacted_partitions", |_| manager.compacted_partitions());
+    let gate: Arc<dyn CleaningGate> = Arc::new(NoCleaner::default());
+    meter.repeat("LogManager::add_cleaning_gate", |_| manager.add_cleaning_gate(&gate));
+    let other = TopicPartition::new("other1", 0);
+    meter.repeat("LogManager::set_cleaner_checkpoint", |call| {
+        manager.set_cleaner_checkpoint(&other, i64::from(call % 2 == 0).into()).unwrap();
+    });
+    let idle = fixture.log("spare", 1);
+    meter.repeat("Log::close_unused_files", |_| idle.close_unused_files());
+    meter.repeat("LogManager::mark_idle", |_| {
+        let partition = TopicPartition::new("spare", 1);
+        (manager.mark_idle(&partition, idle.version()), manager.mark_active(&partition))
+    });
+}
+
 fn read(log: &Log, meter: &mut Meter) {
     let (first, last) = (Offset::new(1), Offset::new(BATCHES - 1));
     for (place, offset) in [("first", first), ("last", last)] {
@@ -75,6 +128,7 @@ fn read(log: &Log, meter: &mut Meter) {
         meter
             .repeat(&name("read_bytes"), |_| log.read_bytes(offset, 100, COMMITTED, true).unwrap());
         meter.repeat(&name("read_range"), |_| log.read_range(offset..=offset).unwrap());
+        meter.repeat(&name("read_piece"), |_| log.read_piece(offset.., 100).unwrap().unwrap());
         meter.repeat(&name("tail"), |_| log.tail(offset).next().unwrap().unwrap());
         meter.repeat(&name("wait_for_bytes"), |_| {
             log.readable_bytes(offset, COMMITTED).unwrap();
@@ -82,6 +136,10 @@ fn read(log: &Log, meter: &mut Meter) {
             block_on(log.wait_for_bytes_async(offset, 1, COMMITTED)).unwrap()
         });
     }
+    meter.repeat("Log::tail_from_start", |_| log.tail_from_start().next().unwrap().unwrap());
+    // One read collects many records, so this tail has only the last one ahead.
+    meter.repeat("Log::tail_async", |_| block_on(log.tail_async(last).next()).unwrap().unwrap());
+    meter.repeat("Log::tail_from_start_async", |_| log.tail_from_start_async());
     meter.repeat("Log::reader", |_| log.reader(ReadOptions::new()).next_batch().unwrap().is_some());
     let later = Timestamp::new(NOW.get() + 1);
     meter.repeat("Log::offset_for", |_| {
@@ -231,7 +289,25 @@ fn compact(fixture: &Fixture, meter: &mut Meter) {
     meter.measure("LogCleaner::start_threads", || (cleaner.start_threads(), cleaner.stop()));
     drop(paused);
     manager.alter_topic_config("spare", [("cleanup.policy", Some("compact"))]).unwrap();
-    meter.measure("clean_log", || clean_log(&fixture.log("spare", 0)).unwrap());
+    let log = fixture.log("spare", 0);
+    meter.measure("clean_log", || clean_log(&log).unwrap());
+    let first = log.segment_list().1.remove(0);
+    meter.repeat("Log::keep_segments", |_| log.keep_segments(&[Arc::clone(&first)]).unwrap());
+    let empty_copy = |_| {
+        let old = log.segment_list().1.remove(0);
+        let (base, config) = (old.base_offset(), SegmentConfig::new());
+        let new = ActiveSegment::create_suffixed(
+            log.dir(),
+            base,
+            Suffix::Cleaned,
+            config,
+            Birth::at(NOW),
+        );
+        let new = new.unwrap().seal().unwrap();
+        new.flush().unwrap();
+        Replacement::new(log.dir(), vec![new], vec![old]).unwrap()
+    };
+    meter.prepared("Log::replace_segments", empty_copy, |it| log.replace_segments(it).unwrap());
 }
 
 fn manage(fixture: &Fixture, meter: &mut Meter) {
@@ -302,11 +378,20 @@ fn end_logs(fixture: &Fixture, meter: &mut Meter) {
     meter.repeat("Log::append_records", |_| {
         log.append_records(&[SimpleRecord::new().value(b"value")]).unwrap()
     });
+    meter.repeat("Log::append_records_async", |_| {
+        block_on(log.append_records_async(&[SimpleRecord::new().value(b"value")])).unwrap()
+    });
     meter.measure("Log::retain_in_background", || log.retain_in_background(3_600_000));
     meter.measure("Log::watch", || log.watch(|| Waker::noop().clone()));
     meter.measure("Log::take_name", || log.take_name("alone-1".into()).unwrap());
     meter.measure("Log::close", || log.close().unwrap());
-    let [first, second] = [0, 1].map(|it| fixture.log("ended", it));
+    meter.measure("Log::dir_failed", || {
+        (log.handle_failure(LogError::NotDeletable), log.dir_failed(LogError::NotDeletable))
+    });
+    let [first, second, third] = [0, 1, 2].map(|it| fixture.log("ended", it));
+    meter.repeat("Log::inherit_hold", |_| second.inherit_hold(&first));
+    meter.repeat("Log::inherit_epochs", |_| second.inherit_epochs(&first).unwrap());
+    meter.measure("Log::abandon", || (third.mark_replaced(), third.abandon()));
     let name = format!("ended-0.{:032x}-delete", 1);
     meter.measure("Log::abandon_as", || first.abandon_as(&name).unwrap());
     meter.measure("Log::abandon_at_once", || (second.detach_tasks(), second.abandon_at_once()));

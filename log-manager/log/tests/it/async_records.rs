@@ -1,0 +1,171 @@
+//! `append_records_async` keeps the guarantees of `append_records`, also if it is cancelled.
+
+use std::io::ErrorKind;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, mpsc};
+use std::task::{Context, Wake, Waker};
+use std::thread;
+
+use alluvium_log::{AppendError, Log, LogError};
+use alluvium_segment::IoCall;
+use testkit::{block_on, eventually};
+
+use crate::async_append::stall;
+use crate::batches::NOW;
+use crate::disk::Disk;
+use crate::own_records::{RECORD, consumed, is_log_sync, open, open_synced};
+
+#[test]
+fn consumers_see_the_records_in_the_order_of_the_calls() {
+    for open in [open, open_synced] {
+        let disk = Disk::new();
+        let log = open(&disk);
+        log.assign_epoch(7.into(), 0.into()).unwrap();
+        let appends: Vec<_> =
+            (0..50_u8).map(|it| log.append_records_async(&[RECORD.value(&[it])])).collect();
+        for append in appends.into_iter().rev() {
+            assert!(block_on(append).unwrap().last_offset < Some(log.high_watermark()));
+        }
+        assert_eq!(block_on(log.append_records_async(&[])).unwrap().last_offset, None);
+        let records = consumed(&log);
+        assert!(records.iter().map(|it| it.value.as_ref().unwrap()[0]).eq(0..50));
+        let stamp = (Some(NOW), Some(7.into()));
+        assert!(records.iter().all(|it| (it.timestamp, it.batch.leader_epoch) == stamp));
+    }
+}
+
+#[test]
+fn a_refused_append_fails_like_the_blocking_one() {
+    let disk = Disk::new();
+    let replicated = block_on(disk.open_unclean().append_records_async(&[RECORD]));
+    assert!(matches!(replicated, Err(AppendError::Replicated { .. })));
+    let log = open(&disk);
+    let negative = block_on(log.append_records_async(&[RECORD.timestamp((-5).into())]));
+    assert!(matches!(negative, Err(AppendError::Build { .. })));
+    log.close().unwrap();
+    let late = block_on(log.append_records_async(&[RECORD]));
+    assert!(matches!(late, Err(AppendError::Log { source: LogError::Closed { .. }, .. })));
+    assert_eq!(log.log_end_offset().get(), 0);
+}
+
+#[test]
+fn appends_during_a_sync_share_the_next_one_and_are_visible_only_after_it() {
+    for uses_flush_messages in [false, true] {
+        let disk = Disk::with(|it| if uses_flush_messages { it.flush_messages(1) } else { it });
+        let log = if uses_flush_messages { open(&disk) } else { open_synced(&disk) };
+        log.append_records(&[RECORD]).unwrap();
+        let (release, syncs) = stall(&disk, is_log_sync);
+        let first = log.append_records_async(&[RECORD]);
+        syncs.recv().unwrap();
+        let later = [(); 64].map(|()| log.append_records_async(&[RECORD]));
+        eventually(|| log.log_end_offset().get() == 66);
+        assert_eq!(log.high_watermark().get(), 1);
+        drop(release);
+        for appended in later.into_iter().chain([first]).map(|it| block_on(it).unwrap()) {
+            assert!(Some(appended.durable_offset) > appended.last_offset, "{appended:?}");
+        }
+        assert_eq!((log.high_watermark().get(), syncs.try_iter().count()), (66, 1));
+    }
+}
+
+#[test]
+fn a_cancelled_append_is_either_absent_or_synced_and_visible() {
+    let stalls: [(fn(&IoCall<'_>) -> bool, i64); 2] =
+        [(|it| matches!(it, IoCall::Write { .. }), 2), (is_log_sync, 3)];
+    for (is_stalled, end) in stalls {
+        let disk = Disk::new();
+        let log = open_synced(&disk);
+        log.append_records(&[RECORD]).unwrap();
+        let (release, blocked) = stall(&disk, is_stalled);
+        let started = log.append_records_async(&[RECORD]);
+        blocked.recv().unwrap();
+        let next = log.append_records_async(&[RECORD]);
+        eventually(|| end == 2 || log.log_end_offset().get() == 3);
+        drop((started, next, release));
+        eventually(|| log.high_watermark().get() == end);
+        assert_eq!(log.durable_offset().get(), end);
+        assert_eq!(log.close().unwrap().recovery_point.get(), end);
+    }
+}
+
+#[test]
+fn a_failed_sync_shows_no_record() {
+    let disk = Disk::new();
+    let log = open_synced(&disk);
+    log.append_records(&[RECORD]).unwrap();
+    disk.faults.fail_once(ErrorKind::Other, is_log_sync);
+    for append in [(); 20].map(|()| log.append_records_async(&[RECORD])) {
+        block_on(append).unwrap_err();
+    }
+    assert_eq!(log.high_watermark().get(), 1);
+}
+
+#[test]
+fn a_tail_gets_exactly_the_appends_that_succeed_during_a_close() {
+    for delay in 0..40 {
+        let disk = Disk::new();
+        let log = open_synced(&disk);
+        let tail = log.tail_from_start();
+        let consumer = thread::spawn(move || tail.map(Result::unwrap).count());
+        let appends = [(); 40].map(|()| log.append_records_async(&[RECORD]));
+        while log.log_end_offset().get() < delay {
+            thread::yield_now();
+        }
+        let shown = usize::try_from(log.close().unwrap().high_watermark.get()).unwrap();
+        let succeeded = appends.into_iter().filter_map(|it| block_on(it).ok()).count();
+        assert_eq!((consumer.join().unwrap(), shown), (succeeded, succeeded));
+    }
+}
+
+#[test]
+fn an_append_keeps_its_log_open_without_another_handle() {
+    let disk = Disk::new();
+    for offset in 0..20 {
+        let append = open_synced(&disk).append_records_async(&[RECORD]);
+        assert_eq!(block_on(append).unwrap().durable_offset.get(), offset + 1);
+    }
+}
+
+#[test]
+fn an_append_is_not_acknowledged_once_a_move_has_copied_the_high_watermark() {
+    let disk = Disk::new();
+    let log = open_synced(&disk);
+    log.append_records(&[RECORD]).unwrap();
+    let (release, blocked) = stall(&disk, is_log_sync);
+    let append = log.append_records_async(&[RECORD]);
+    blocked.recv().unwrap();
+    let _frozen = log.freeze();
+    drop(release);
+    block_on(append).unwrap_err();
+    assert_eq!(log.high_watermark().get(), 1);
+}
+
+/// Closes a log on the thread that wakes it, as an executor that runs its tasks inline can.
+struct Closer(Mutex<Option<(Log, mpsc::Sender<i64>)>>);
+
+impl Wake for Closer {
+    fn wake(self: Arc<Self>) {
+        let (log, closed) = self.0.lock().unwrap().take().unwrap();
+        closed.send(log.close().unwrap().high_watermark.get()).unwrap();
+    }
+}
+
+#[test]
+fn a_waker_can_close_the_log_while_other_appends_wait() {
+    let disk = Disk::new();
+    let log = open_synced(&disk);
+    log.append_records(&[RECORD]).unwrap();
+    let (release, blocked) = stall(&disk, is_log_sync);
+    let earlier = log.append_records_async(&[RECORD]);
+    blocked.recv().unwrap();
+    let mut woken = pin!(log.append_records_async(&[RECORD]));
+    let later = [(); 3].map(|()| log.append_records_async(&[RECORD]));
+    eventually(|| log.log_end_offset().get() == 6);
+    let (sender, closed) = mpsc::channel();
+    let waker = Waker::from(Arc::new(Closer(Mutex::new(Some((log, sender))))));
+    assert!(woken.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    drop(release);
+    assert_eq!(closed.recv().unwrap(), 6);
+    block_on(woken).unwrap();
+    later.into_iter().chain([earlier]).for_each(|it| _ = block_on(it).unwrap());
+}
