@@ -6,7 +6,8 @@ use alluvium_log_manager::{Copies, Log, LogConfig, ReadOptions, SimpleRecord};
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let disk = tempfile::tempdir()?;
     let config = LogConfig::from_properties([("cleanup.policy", "compact")])?;
-    let log = Log::options().config(config).copies(Copies::Sole).open(disk.path().join("stock"))?;
+    let options = Log::options().config(config).copies(Copies::Sole);
+    let log = options.open(disk.path().join("stock-0"))?;
     for (key, value) in [("apples", "3"), ("pears", "5"), ("apples", "2")] {
         log.append_records(&[SimpleRecord::new().key(key.as_bytes()).value(value.as_bytes())])?;
     }

@@ -9,7 +9,6 @@ use std::{fs, thread};
 use alluvium_log::{Log, LogError};
 use alluvium_log_manager::segment::{SegmentError, platform};
 use alluvium_log_manager::{BrokerConfig, LogManager};
-use alluvium_record_format::OwnedBatch;
 
 struct Server(Child, String);
 
@@ -32,17 +31,15 @@ impl Server {
         i64::from_be_bytes(self.ask(&[b"A\0\0\0\x01", &[value]]).0)
     }
 
-    fn fetch(&self, offset: usize, wait_ms: u32) -> Vec<u8> {
-        let (len, mut socket) =
-            self.ask(&[b"F", &(offset as u64).to_be_bytes(), &wait_ms.to_be_bytes()]);
-        let mut bytes = vec![0; u32::from_be_bytes(len) as usize];
-        socket.read_exact(&mut bytes).unwrap();
-        let mut rest = bytes.into();
-        let batches: Vec<_> =
-            std::iter::from_fn(|| OwnedBatch::split_from(&mut rest).ok()).collect();
-        assert!(rest.is_empty());
-        let records = batches.iter().flat_map(|it| it.as_batch().records().unwrap());
-        records.map(|it| it.unwrap().value().unwrap()[0]).collect()
+    /// Returns the offset and the first byte of each record from `offset` on.
+    fn subscribe(&self, offset: i64) -> impl Iterator<Item = (i64, u8)> + use<> {
+        let (_, mut socket) = self.ask::<0>(&[b"T", &offset.to_be_bytes()]);
+        std::iter::from_fn(move || {
+            let mut frame = [0; 13];
+            socket.read_exact(&mut frame).ok()?;
+            assert_eq!(frame[8..12], 1_u32.to_be_bytes());
+            Some((i64::from_be_bytes(*frame.first_chunk()?), frame[12]))
+        })
     }
 }
 
@@ -53,23 +50,21 @@ impl Drop for Server {
 }
 
 #[test]
-fn a_long_poll_sees_each_append_and_so_does_a_fetch_after_a_kill() {
+fn a_subscriber_sees_each_append_and_so_does_one_after_a_kill() {
     let dir = tempfile::tempdir().unwrap();
-    let process = Server::start(&dir.path().join("log"));
-    let (server, mut seen) = (&process, Vec::new());
-    assert!(server.fetch(0, 10).is_empty());
+    let process = Server::start(&dir.path().join("log-0"));
+    let (server, mut subscriber) = (&process, process.subscribe(0));
     let offsets: Vec<_> = thread::scope(|scope| {
         let writers: Vec<_> = (0..16).map(|it| scope.spawn(move || server.append(it))).collect();
-        while seen.len() < 16 {
-            let more = server.fetch(seen.len(), 60_000);
-            assert!(!more.is_empty());
-            seen.extend(more);
-        }
         writers.into_iter().map(|it| it.join().unwrap()).collect()
     });
-    assert!(seen.iter().map(|it| offsets[usize::from(*it)]).eq(0..16));
+    let seen: Vec<_> = (&mut subscriber).take(16).collect();
+    assert!(seen.iter().map(|it| it.0).eq(0..16));
+    assert!(seen.iter().all(|(offset, value)| offsets[usize::from(*value)] == *offset));
     drop(process);
-    assert_eq!(Server::start(&dir.path().join("log")).fetch(0, 0), seen);
+    assert_eq!(subscriber.next(), None);
+    let restarted = Server::start(&dir.path().join("log-0"));
+    assert!(restarted.subscribe(3).take(13).eq(seen.into_iter().skip(3)));
 }
 
 #[test]
@@ -109,7 +104,7 @@ fn the_guide_shows_each_program_as_it_is_tested() {
         .split(['(', ')'])
         .filter(|it| it.starts_with("../../") && it.rsplit('.').next() == Some("rs"))
         .collect();
-    assert_eq!((links.len(), guide.matches("```rust").count()), (6, 6));
+    assert_eq!((links.len(), guide.matches("```rust").count()), (8, 8));
     for link in links {
         let source = fs::read_to_string(guides.join(link)).unwrap();
         assert!(source.lines().count() <= 120 && guide.contains(&source), "{link}");

@@ -1,0 +1,59 @@
+//! Copies a log over a socket, with `sendfile`.
+
+use alluvium_log::tasks::Lane;
+use alluvium_log::{Copies, Durability, LeaderEpoch, Log, Offset, SimpleRecord};
+use alluvium_zerocopy_net::{Response, SocketSender};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let disk = tempfile::tempdir()?;
+    let options = Log::options().copies(Copies::Sole).durability(Durability::GroupCommit);
+    let log = options.clone().open(disk.path().join("orders-0"))?;
+    let copy = options.open(disk.path().join("backup-0"))?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let socket = TcpStream::connect(listener.local_addr()?).await?;
+
+    log.append_records_async(&[SimpleRecord::new().value(b"placed")]).await?;
+    let mut copied = copy.tail_from_start_async();
+    tokio::select! {
+        ended = send(listener.accept().await?.0, &log) => ended?,
+        ended = follow(socket, &copy) => ended?,
+        record = copied.next() => assert_eq!(record.ok_or("closed")??.offset.get(), 0),
+    }
+    Ok(())
+}
+
+/// Answers each offset with a length and the next batches, once there are any.
+async fn send(mut socket: TcpStream, log: &Log) -> Result<()> {
+    let mut sender = SocketSender::new();
+    loop {
+        let from = Offset::new(socket.read_i64().await?);
+        let slice = loop {
+            let seen = log.version();
+            match log.unblock(Lane::Read, move |log| log.read_piece(from.., 1 << 20)).await? {
+                Some(piece) => break piece.slice,
+                None => log.changed(seen).await,
+            };
+        };
+        let mut response = Response::new().bytes(slice.len().to_be_bytes()).slice(slice);
+        sender.send_async(&socket, &mut response).await?;
+    }
+}
+
+/// Asks from the end of the copy, which is also right after a crash or a cancelled call.
+async fn follow(mut socket: TcpStream, copy: &Log) -> Result<()> {
+    loop {
+        socket.write_i64(copy.log_end_offset().get()).await?;
+        let mut batches = vec![0; socket.read_u32().await? as usize];
+        socket.read_exact(&mut batches).await?;
+        let append = move |copy: &Log| -> Result<Offset> {
+            copy.append_as_follower(&batches, LeaderEpoch::MAX)?;
+            Ok(copy.advance_high_watermark()?)
+        };
+        copy.unblock(Lane::Commit, append).await?;
+    }
+}
