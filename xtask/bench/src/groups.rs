@@ -8,8 +8,8 @@ use xtask::flags;
 
 use super::iterate::{self, reader};
 use super::{
-    Run, append, async_commit, commit, compact, compressed, leader, lookup, read, recover, rolls,
-    scale, search, store, tail, tuning, verify, walk,
+    Run, append, async_append, async_commit, commit, compact, compressed, leader, lookup, read,
+    recover, rolls, scale, search, store, tail, tuning, verify, walk,
 };
 #[cfg(target_os = "linux")]
 use super::{cold, fetch, serve};
@@ -76,6 +76,7 @@ pub(super) const GROUPS: &[Group] = &[
             compressed::SCANS,
             #[cfg(target_os = "linux")]
             cold::READS,
+            async_append::BENCHES,
             tail::BENCHES,
             tuning::BENCHES,
             rolls::BENCHES,

@@ -6,6 +6,7 @@
 
 mod allocations;
 mod append;
+mod async_append;
 mod async_commit;
 mod batches;
 mod broker;
