@@ -70,9 +70,9 @@ fn appends_during_a_sync_share_the_next_one_and_are_visible_only_after_it() {
 
 #[test]
 fn a_cancelled_append_is_either_absent_or_synced_and_visible() {
-    let stalls: [(fn(&IoCall<'_>) -> bool, i64); 2] =
-        [(|it| matches!(it, IoCall::Write { .. }), 2), (is_log_sync, 3)];
-    for (is_stalled, end) in stalls {
+    let is_write: fn(&IoCall<'_>) -> bool = |it| matches!(it, IoCall::Write { .. });
+    // A stalled write keeps the next append from starting, and a stalled sync does not.
+    for (is_stalled, end) in [(is_write, 2), (is_log_sync, 3)] {
         let disk = Disk::new();
         let log = open_synced(&disk);
         log.append_records(&[RECORD]).unwrap();

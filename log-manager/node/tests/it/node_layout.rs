@@ -92,7 +92,7 @@ fn a_line_in_another_syntax_is_reported_and_sets_nothing() {
     let open = |text: &str| {
         fs::write(root.join("server.properties"), text).unwrap();
         let server = ServerProperties::read(&root.join("server.properties")).unwrap();
-        Node::options().server_properties(server).open(&root.join("d")).unwrap()
+        Node::options().server_properties(server).open(root.join("d")).unwrap()
     };
     let unset = open("").topic_defaults("t");
     for (text, key, nearest) in [
