@@ -17,6 +17,12 @@ const OVERRIDES: [&str; 4] = ["ALLUVIUM_", "PROPTEST_", "SIMULATION_", "MODEL_SE
 /// The number of output lines that the summary repeats for a failed stage.
 const TAIL_LINES: usize = 12;
 
+/// The start of the summary of a test executable.
+const TEST_RESULT: &str = "test result:";
+
+/// The summary of a test executable in which the filter matched no test.
+const NO_TESTS: &str = "test result: ok. 0 passed";
+
 /// A subcommand that the gate or a campaign runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stage {
@@ -66,7 +72,18 @@ pub(crate) struct Outcome {
     pub(crate) seconds: u64,
     /// The last lines of the output, or the reason for a skip.
     pub(crate) tail: VecDeque<String>,
+    /// The last summary of a test executable that ran a test. It may precede the tail.
+    test_count: Option<String>,
     status: Status,
+}
+
+impl Outcome {
+    /// Returns the line that summarizes the stage: the last one, unless it counts no test.
+    pub(crate) fn result(&self) -> Option<&str> {
+        let last = self.tail.back()?;
+        let counted = self.test_count.as_ref().filter(|_| last.starts_with(NO_TESTS));
+        Some(counted.unwrap_or(last).trim())
+    }
 }
 
 impl fmt::Display for Outcome {
@@ -117,8 +134,9 @@ impl Runner {
         }
         // Stages that start a test executable directly do not read `.cargo/config.toml`.
         command.env("PROPTEST_RNG_SEED", "1");
-        let (status, tail) = echo(command)?;
-        let outcome = Outcome { name, task, seconds: start.elapsed().as_secs(), tail, status };
+        let Output { status, tail, test_count } = echo(command)?;
+        let seconds = start.elapsed().as_secs();
+        let outcome = Outcome { name, task, seconds, tail, test_count, status };
         println!("{outcome}");
         self.outcomes.push(outcome);
         Ok(())
@@ -139,7 +157,8 @@ impl Runner {
     pub(crate) fn skip(&mut self, stage: &Stage, reason: String) {
         println!("== {}: skipped, {reason}", stage.name);
         let (name, task, status) = (stage.name, stage.task_with(self.seed), Status::Skipped);
-        self.outcomes.push(Outcome { name, task, seconds: 0, tail: [reason].into(), status });
+        let tail = [reason].into();
+        self.outcomes.push(Outcome { name, task, seconds: 0, tail, test_count: None, status });
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -172,8 +191,15 @@ impl Runner {
     }
 }
 
-/// Runs a command, prints its output, and returns the last lines.
-fn echo(mut command: Command) -> Result<(Status, VecDeque<String>)> {
+/// The fields of an [`Outcome`] that come from the stage's process.
+struct Output {
+    status: Status,
+    tail: VecDeque<String>,
+    test_count: Option<String>,
+}
+
+/// Runs a command and prints its output.
+fn echo(mut command: Command) -> Result<Output> {
     let (reader, mut writer) = io::pipe()?;
     command.stdout(writer.try_clone()?).stderr(writer.try_clone()?);
     let mut child = command.spawn().context("cannot start the stage")?;
@@ -184,10 +210,14 @@ fn echo(mut command: Command) -> Result<(Status, VecDeque<String>)> {
         io::Write::write_all(&mut writer, format!("\n{end}\n").as_bytes()).and(status)
     });
     let mut tail = VecDeque::new();
+    let mut test_count = None;
     for line in BufReader::new(reader).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();
         if line == end {
             break;
+        }
+        if line.starts_with(TEST_RESULT) && !line.starts_with(NO_TESTS) {
+            test_count = Some(line.clone());
         }
         if !line.is_empty() {
             println!("{line}");
@@ -196,7 +226,8 @@ fn echo(mut command: Command) -> Result<(Status, VecDeque<String>)> {
         }
     }
     let has_passed = exit.join().expect("the thread only waits")?.success();
-    Ok((if has_passed { Status::Passed } else { Status::Failed }, tail))
+    let status = if has_passed { Status::Passed } else { Status::Failed };
+    Ok(Output { status, tail, test_count })
 }
 
 #[cfg(test)]

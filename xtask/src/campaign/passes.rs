@@ -71,12 +71,8 @@ impl Passes {
         outcomes: &[Outcome],
     ) {
         let stage = |it: &Outcome| {
-            // The last line of a stage has its counts, unless a filter matched no test of the last
-            // test binary. Paths would be specific to this machine.
-            let counted = it.tail.iter().rfind(|line| is_test_count(line));
-            let last = it.tail.back();
-            let last = counted.filter(|_| last.is_some_and(|it| it.contains(NO_TESTS))).or(last);
-            let result = last.filter(|line| !line.contains('/')).map(|line| line.trim());
+            // Paths would be specific to this machine.
+            let result = it.result().filter(|line| !line.contains('/'));
             json!({ "command": it.task, "result": result, "seconds": it.seconds })
         };
         let pass = json!({
@@ -108,12 +104,6 @@ impl Passes {
     }
 }
 
-const NO_TESTS: &str = " 0 passed";
-
-fn is_test_count(line: &str) -> bool {
-    line.starts_with("test result:") && !line.contains(NO_TESTS)
-}
-
 /// Returns the abbreviated commit that the working tree is based on.
 pub(super) fn head() -> Result<String> {
     let out = workspace::output(workspace::command("git").args(["rev-parse", "--short", "HEAD"]))?;
@@ -123,6 +113,7 @@ pub(super) fn head() -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stage::{Runner, stage};
 
     fn root() -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
@@ -146,6 +137,31 @@ mod tests {
         assert_eq!(passes.failed_seed("fuzz"), Some(2));
         passes.record("fuzz", "new", "commit", 2, &[]);
         assert!(passes.has("fuzz", "new"));
+    }
+
+    /// Returns the recorded result of a stage that prints `output`.
+    fn recorded(output: &str) -> Value {
+        let root = root();
+        let script = root.path().join("stage");
+        fs::write(&script, format!("echo '{output}'")).unwrap();
+        let task = script.display().to_string().leak();
+        let mut runner = Runner::new("sh".into(), 1);
+        runner.run(&stage("stage", task, &[])).unwrap();
+        let mut passes = Passes(Vec::new());
+        passes.record("backup", "fingerprint", "commit", 1, &runner.outcomes);
+        passes.0[0]["stages"][0]["result"].clone()
+    }
+
+    /// With a filter, cargo also runs many executables that have no matching test.
+    #[test]
+    fn the_result_is_the_last_line_that_counts_a_test() {
+        let summary = |count: u32| format!("test result: ok. {count} passed; 0 failed");
+        let executable = |count| format!("running {count} tests\n{}\n", summary(count));
+        let unmatched = executable(0).repeat(20);
+        let output = [executable(3), executable(10), unmatched.clone()].concat();
+        assert_eq!(recorded(&output), summary(10));
+        assert_eq!(recorded(&(output + "model: seed 1 passes")), "model: seed 1 passes");
+        assert_eq!(recorded(&unmatched), summary(0));
     }
 
     #[test]
