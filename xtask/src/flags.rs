@@ -401,6 +401,8 @@ xflags::xflags! {
             optional target: String
             /// Runs all targets for one minute in total. This is the default without a target.
             optional --smoke
+            /// Total duration, on all cores. Targets that reach more code get a larger share.
+            optional --budget seconds: u64
             /// Duration per target.
             optional --minutes minutes: u64
             /// Random seed; default 1.

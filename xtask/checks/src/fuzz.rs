@@ -3,10 +3,13 @@
 //! `cargo fuzz run TARGET --fuzz-dir xtask/fuzz` also works. This task passes the same compiler
 //! flags itself, so cargo-fuzz need not be installed.
 
+mod budget;
 mod seeds;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -35,8 +38,9 @@ pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
     if let Some(reason) = xtask::tools::missing_for_fuzzing() {
         bail!("{reason}");
     }
-    let is_long = flags.minutes.is_some() || flags.target.is_some();
+    let is_long = flags.minutes.is_some() || flags.budget.is_some() || flags.target.is_some();
     ensure!(!(flags.smoke && is_long), "--smoke runs all targets, for a minute");
+    ensure!(flags.minutes.is_none() || flags.budget.is_none(), "`--minutes` excludes `--budget`");
     let every = targets()?;
     let chosen = match &flags.target {
         Some(name) => {
@@ -53,19 +57,15 @@ pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
     if flags.build_only {
         return Ok(());
     }
-    let time = match flags.minutes {
-        Some(minutes) => Duration::from_secs(60 * minutes),
-        None => SMOKE / u32::try_from(chosen.len()).unwrap_or(1),
+    let workers = u32::try_from(thread::available_parallelism()?.get())?;
+    let shares = match flags.minutes {
+        Some(minutes) => chosen.iter().map(|it| (&**it, Duration::from_mins(minutes))).collect(),
+        None => budget::divide(&chosen, flags.budget.map_or(SMOKE, Duration::from_secs), workers),
     };
     let start = Instant::now();
-    let mut inputs = 0;
-    for target in &chosen {
-        inputs += fuzzer.run(target, time, flags.seed.unwrap_or(1))?;
-        if flags.keep {
-            fuzzer.minimise(target)?;
-        }
-    }
+    let inputs = fuzzer.run_all(&shares, workers, flags.seed.unwrap_or(1))?;
     if flags.keep {
+        chosen.iter().try_for_each(|target| fuzzer.minimise(target))?;
         pack(&fuzzer.corpus(), &packed())?;
     }
     let (count, seconds) = (chosen.len(), start.elapsed().as_secs_f64());
@@ -138,6 +138,24 @@ impl Fuzzer {
         self.work.join("corpus")
     }
 
+    /// Runs each target for its duration, `workers` at a time, and returns the number of
+    /// executions. A failure does not stop the other targets, so one run reports every fault.
+    fn run_all(&self, shares: &[(&str, Duration)], workers: u32, seed: u64) -> Result<u64> {
+        let queue = Mutex::new(shares.iter());
+        let next = || queue.lock().expect("taking a target does not panic").next();
+        let work = || -> Vec<_> {
+            std::iter::from_fn(next).map(|(target, time)| self.run(target, *time, seed)).collect()
+        };
+        let results: Vec<_> = thread::scope(|scope| {
+            let threads: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
+            threads.into_iter().flat_map(|it| it.join().expect("a worker only waits")).collect()
+        });
+        let errors = results.iter().filter_map(|it| it.as_ref().err());
+        let failures: Vec<_> = errors.map(|error| format!("{error:#}")).collect();
+        ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+        Ok(results.into_iter().flatten().sum())
+    }
+
     /// Runs one target and returns the number of executions.
     fn run(&self, target: &str, time: Duration, seed: u64) -> Result<u64> {
         let (corpus, found) = (self.corpus().join(target), self.work.join("failing").join(target));
@@ -159,7 +177,7 @@ impl Fuzzer {
         }
         let inputs = stat(&said, "number_of_executed_units")
             .context("libFuzzer printed no execution count")?;
-        println!("  {target:<18} {inputs:>9} inputs");
+        println!("  {target:<18} {inputs:>9} inputs in {:>4} s", time.as_secs().max(1));
         Ok(inputs)
     }
 

@@ -143,10 +143,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
     },
     Campaign {
         name: "fuzz",
-        stages: &[
-            stage("fuzz", "fuzz --build-only", &[Cxx]),
-            stage("fuzz", "fuzz --smoke --seed {n}", &[Cxx]),
-        ],
+        stages: &[stage("fuzz", "fuzz --budget 1800 --seed {n}", &[Cxx])],
         inputs: &[
             CratesAndBelow(&["log-manager", "key-index", "broker/auth"]),
             Paths("xtask", &["fuzz", "checks/src/fuzz"]),
