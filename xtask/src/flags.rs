@@ -209,7 +209,7 @@ xflags::xflags! {
             optional --vs-kafka
             /// Compares with other crates, SQLite and an earlier release of the store instead.
             optional --vs-peers
-            /// Runs the crates' criterion benchmarks instead. Takes only `--only` and `--smoke`.
+            /// Runs the criterion benchmarks instead. Takes only `--only` and `--smoke`.
             optional --micro
             /// Runs the baselines, Kafka's log, the other crates and both brokers.
             optional --all

@@ -38,8 +38,9 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PROGRAM: &str = "alluvium";
 
 /// The crates that may use any library. The runner and the rig in `xtask` use none.
-const EXECUTABLES: [&str; 9] = [
+const EXECUTABLES: [&str; 10] = [
     PROGRAM,
+    "benches",
     "quickstart",
     "long-poll",
     "alluvium-broker",

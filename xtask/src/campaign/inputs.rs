@@ -223,7 +223,8 @@ mod tests {
     #[test]
     fn every_product_crate_is_in_a_campaign() {
         let mut sources = Sources::read().unwrap();
-        for package in workspace::packages().unwrap().iter().filter(|it| it.is_default) {
+        let is_product = |it: &&Package| it.is_default && it.dir.join("src").is_dir();
+        for package in workspace::packages().unwrap().iter().filter(is_product) {
             let path = relative(&package.dir).join("src/new.rs");
             assert_ne!(due_after(&mut sources, path, "fn f() {}"), "", "{}", package.name);
         }

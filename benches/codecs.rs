@@ -1,6 +1,6 @@
 //! Measures each codec's throughput on 16 KiB and 256 KiB batches, reusing codec state.
 //!
-//! Run `cargo bench -p alluvium-record-format --features codecs --bench codecs`.
+//! Run `cargo bench -p benches --bench codecs`.
 
 use std::hint::black_box;
 
