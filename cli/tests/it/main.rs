@@ -66,5 +66,4 @@ mod stray;
 mod topic_configs;
 mod unreadable_evidence;
 mod verify;
-mod verify_flips;
 mod verify_remedies;

@@ -20,7 +20,6 @@ mod hosts;
 mod index_lookups;
 mod io_errors;
 mod lowered_format;
-mod old_formats;
 mod only_copy;
 mod outdated;
 mod own_records;

@@ -5,14 +5,32 @@ use std::fs;
 use std::num::NonZeroUsize;
 use std::path::Path;
 
-use testkit::hex;
-use testkit::three_batches;
+use alluvium_repair::verify;
+use tempfile::TempDir;
+use testkit::{copy_dir, hex, three_batches};
 
-use crate::disk::{copy, scratch};
+/// Writes `files` into a new directory.
+fn scratch(files: &[(&str, &[u8])]) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, bytes) in files {
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+    dir
+}
+
+/// Returns a copy of a compressed partition that Kafka wrote.
+fn compressed() -> TempDir {
+    let golden = "../../cli/tests/golden/4.4.0/disk/clean/codec-zstd-0";
+    let dir = tempfile::tempdir().unwrap();
+    copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join(golden), dir.path(), |_| true);
+    dir
+}
 
 /// Returns whether verifying `path` yields any finding.
 fn is_reported(path: &Path) -> bool {
-    let summary = alluvium::verify(&[path.to_path_buf()], NonZeroUsize::MIN);
+    let summary = verify(&[path.into()], NonZeroUsize::MIN, &mut |_| Ok::<_, ()>(())).unwrap();
     assert_eq!(summary.failures, 0);
     summary.damage + summary.notes > 0
 }
@@ -38,7 +56,7 @@ fn unseen(partition: &Path, file: &str) -> BTreeSet<usize> {
 }
 
 /// With all files present, every bit is protected.
-fn whole() -> tempfile::TempDir {
+fn whole() -> TempDir {
     scratch(&[
         ("t-0/00000000000000000000.log", &three_batches()),
         ("t-0/00000000000000000000.index", &hex("00000005 00000076 00000008 000000ec")),
@@ -86,7 +104,7 @@ fn every_bit_of_an_index_is_checked_against_the_log() {
 
 #[test]
 fn every_bit_of_a_snapshot_is_protected() {
-    let dir = copy("disk/clean/codec-zstd-0");
+    let dir = compressed();
     assert_eq!(unseen(dir.path(), "00000000000000000120.snapshot"), BTreeSet::new());
 }
 
@@ -94,7 +112,7 @@ fn every_bit_of_a_snapshot_is_protected() {
 /// its offsets are unprotected.
 #[test]
 fn flips_in_a_compressed_log_are_seen() {
-    let dir = copy("disk/clean/codec-zstd-0");
+    let dir = compressed();
     let path = dir.path().join("00000000000000000000.log");
     let sound = fs::read(&path).unwrap();
     for byte in 0..sound.len() {

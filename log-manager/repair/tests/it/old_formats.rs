@@ -9,9 +9,9 @@ use alluvium_record_format::{
 use alluvium_repair::{Partition, Salvage};
 
 const MAGIC_0: &[u8] =
-    include_bytes!("../../log/tests/golden/4.4.0/magic0/00000000000000000000.log");
+    include_bytes!("../../../log/tests/golden/4.4.0/magic0/00000000000000000000.log");
 const MAGIC_1: &[u8] =
-    include_bytes!("../../log/tests/golden/4.4.0/magic1/00000000000000000000.log");
+    include_bytes!("../../../log/tests/golden/4.4.0/magic1/00000000000000000000.log");
 
 #[test]
 fn salvage_copies_messages_after_a_batch() {

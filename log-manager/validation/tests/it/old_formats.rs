@@ -8,8 +8,10 @@ use alluvium_validation::{InvalidBatch, LeaderAppend, Prepared, ValidationError}
 
 use crate::batches::NOW;
 
-const MAGIC_0: &[u8] = include_bytes!("../golden/4.4.0/magic0/00000000000000000000.log");
-const MAGIC_1: &[u8] = include_bytes!("../golden/4.4.0/magic1/00000000000000000000.log");
+const MAGIC_0: &[u8] =
+    include_bytes!("../../../log/tests/golden/4.4.0/magic0/00000000000000000000.log");
+const MAGIC_1: &[u8] =
+    include_bytes!("../../../log/tests/golden/4.4.0/magic1/00000000000000000000.log");
 
 type Message = (Option<i64>, Option<Vec<u8>>, Option<Vec<u8>>);
 
