@@ -199,7 +199,7 @@ fn a_lost_topic_id_or_a_narrow_run_hides_no_loss() {
 
 #[test]
 fn the_deletions_of_a_queue_are_no_loss() {
-    let host = Host(tempfile::tempdir().unwrap());
+    let host = Host(testkit::memory_dir());
     for count in [1, 90] {
         let store = Store::open(host.path("d")).unwrap();
         let log = store.log_with("jobs", Config::queue()).unwrap();

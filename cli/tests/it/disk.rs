@@ -37,7 +37,15 @@ pub(crate) fn state_but_lock(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 
 /// Writes `files` into a new directory, with the directories that their names call for.
 pub(crate) fn scratch(files: &[(&str, &[u8])]) -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
+    with_files(testkit::memory_dir(), files)
+}
+
+/// Like [`scratch`], on a disk, for the tests of the page cache and of holes.
+pub(crate) fn scratch_on_disk(files: &[(&str, &[u8])]) -> TempDir {
+    with_files(tempfile::tempdir().unwrap(), files)
+}
+
+fn with_files(dir: TempDir, files: &[(&str, &[u8])]) -> TempDir {
     for (name, bytes) in files {
         let path = dir.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -48,7 +56,7 @@ pub(crate) fn scratch(files: &[(&str, &[u8])]) -> TempDir {
 
 /// Returns a writable copy of a golden folder.
 pub(crate) fn copy(folder: &str) -> TempDir {
-    let (from, dir) = (golden(folder), tempfile::tempdir().unwrap());
+    let (from, dir) = (golden(folder), testkit::memory_dir());
     for file in files(&from) {
         let path = dir.path().join(&file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -89,7 +89,16 @@ pub(crate) struct Host(pub(crate) TempDir);
 impl Host {
     /// Creates `d/t-0` with offsets 0 to 8 in segments 0, 3 and 6, and no metadata log.
     pub(crate) fn new() -> Self {
-        let host = Self(tempfile::tempdir().unwrap());
+        Self::create_in(testkit::memory_dir())
+    }
+
+    /// Like [`Host::new`], on a disk, for the tests of the page cache and of syncs.
+    pub(crate) fn on_disk() -> Self {
+        Self::create_in(tempfile::tempdir().unwrap())
+    }
+
+    fn create_in(dir: TempDir) -> Self {
+        let host = Self(dir);
         host.write("d/meta.properties", KRAFT);
         host.partition("d/t-0");
         host.write("d/replication-offset-checkpoint", "0\n1\nt 0 9\n");

@@ -11,7 +11,7 @@ use crate::fixture::Host;
 
 #[test]
 fn readers_report_pending_records_and_recover_restores_them() {
-    let host = Host::new();
+    let host = Host::on_disk();
     let store = Store::open(host.path("live")).unwrap();
     for name in ["short", "short", "lost"] {
         store.log(name).unwrap().append([Record::unkeyed("acknowledged")]).unwrap();
@@ -48,7 +48,7 @@ fn readers_report_pending_records_and_recover_restores_them() {
 
 #[test]
 fn a_store_with_consumers_is_backed_up_only_while_it_is_closed() {
-    let host = Host::new();
+    let host = Host::on_disk();
     let log = Store::open(host.path("store")).unwrap().log("log").unwrap();
     log.append(["a", "b", "c", "d"].map(Record::unkeyed)).unwrap();
     log.consumer("c").unwrap().ack(1).unwrap();

@@ -33,7 +33,7 @@ const READERS: [&str; 15] = [
 ];
 
 fn running() -> Host {
-    let host = Host::new();
+    let host = Host::on_disk();
     host.remove(MARKER);
     host.remove(&file(9, "snapshot"));
     host.write(POINTS, "0\n1\nt 0 6\n");

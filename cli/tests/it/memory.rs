@@ -4,6 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
 
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Codec, Decompressor, Entries, Entry, Offset, Position,
@@ -12,7 +13,7 @@ use alluvium_record_format::{
 use tempfile::TempDir;
 use testkit::three_batches;
 
-use crate::disk::scratch;
+use crate::disk::scratch_on_disk;
 
 const LOG: &str = "t-0/00000000000000000000.log";
 
@@ -32,7 +33,7 @@ fn limited_to(mib: u32, dir: &Path, args: &str) -> (Option<i32>, String) {
 fn lying_length() -> TempDir {
     let mut log = three_batches();
     log[126..130].copy_from_slice(&0x1800_0000_u32.to_be_bytes());
-    let dir = scratch(&[(LOG, &log)]);
+    let dir = scratch_on_disk(&[(LOG, &log)]);
     let file = File::options().write(true).open(dir.path().join(LOG)).unwrap();
     file.set_len(400 << 20).unwrap();
     file.write_at(&three_batches()[236..], (400 << 20) - 118).unwrap();
@@ -55,7 +56,7 @@ fn a_bomb_takes_no_memory() {
     builder.append(&SimpleRecord::new().value(&zeros)).unwrap();
     let bomb = builder.finish().unwrap();
     assert!(bomb.len() < 100_000);
-    let dir = scratch(&[(LOG, bomb)]);
+    let dir = scratch_on_disk(&[(LOG, bomb)]);
     let (code, text) = limited(dir.path(), "verify t-0");
     assert_eq!(code, Some(0), "{text}");
     let (code, text) = limited(dir.path(), "stat t-0");
@@ -83,7 +84,7 @@ fn an_oversized_record_is_reported_and_later_records_are_shown() {
     let mut next = BatchBuilder::new(BatchSettings::new(Offset::new(2)));
     next.append(&SimpleRecord::new().key(b"behind").value(b"v")).unwrap();
     log.extend_from_slice(next.finish().unwrap());
-    let dir = scratch(&[(LOG, &log)]);
+    let dir = scratch_on_disk(&[(LOG, &log)]);
     let name = "00000000000000000000.log: byte 61: ";
     for args in ["dump", "dump --format kafka --print-data-log", "dump --format jsonl"] {
         let of = if args.ends_with("jsonl") { "t-0" } else { LOG };
@@ -100,38 +101,44 @@ fn an_oversized_record_is_reported_and_later_records_are_shown() {
 /// The map, three times the largest batch, 16 MiB, and what the program itself takes.
 #[test]
 fn compaction_memory_is_independent_of_decompressed_record_size() {
-    let last = SimpleRecord::new().key(b"lost").value(b"2");
-    for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
-        let (value, key) = (huge(0, codec, false), huge(2, codec, true));
-        let largest = value.len().max(key.len());
-        let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(4)));
-        builder.append(&last).unwrap();
-        let log = [&value, &key, builder.finish().unwrap()].concat();
-        let active = "t-0/00000000000000000005.log";
-        let dir = scratch(&[(LOG, &log), (active, b"")]);
-        let mib = 1 + 3 * u32::try_from(largest >> 20).unwrap() + 3 + 16 + 4;
-        let args = "compact --set cleanup.policy=compact --map-bytes 1048576 t-0";
-        let (code, text) = limited_to(mib, dir.path(), args);
-        assert_eq!(code, Some(0), "{codec}, {mib} MiB: {text}");
-        assert!(text.contains("3 kept"), "{text}");
+    thread::scope(|scope| {
+        for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
+            scope.spawn(move || compact_huge_records(codec));
+        }
+    });
+}
 
-        let bytes = std::fs::read(dir.path().join(LOG)).unwrap();
-        let records: Vec<u32> = Entries::new(&bytes, Position::new(0))
-            .map(|entry| {
-                let Entry::Batch(batch) = entry.unwrap() else { panic!("magic 2") };
-                batch.verify_crc().unwrap();
-                let mut decompressor = Decompressor::new();
-                let stream = decompressor.records(&batch, usize::MAX).unwrap();
-                stream.check().unwrap().record_count
-            })
-            .collect();
-        assert_eq!(records, [1, 1, 1], "{codec}");
-    }
+fn compact_huge_records(codec: Codec) {
+    let last = SimpleRecord::new().key(b"lost").value(b"2");
+    let (value, key) = (huge(0, codec, false), huge(2, codec, true));
+    let largest = value.len().max(key.len());
+    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(4)));
+    builder.append(&last).unwrap();
+    let log = [&value, &key, builder.finish().unwrap()].concat();
+    let active = "t-0/00000000000000000005.log";
+    let dir = scratch_on_disk(&[(LOG, &log), (active, b"")]);
+    let mib = 1 + 3 * u32::try_from(largest >> 20).unwrap() + 3 + 16 + 4;
+    let args = "compact --set cleanup.policy=compact --map-bytes 1048576 t-0";
+    let (code, text) = limited_to(mib, dir.path(), args);
+    assert_eq!(code, Some(0), "{codec}, {mib} MiB: {text}");
+    assert!(text.contains("3 kept"), "{text}");
+
+    let bytes = std::fs::read(dir.path().join(LOG)).unwrap();
+    let records: Vec<u32> = Entries::new(&bytes, Position::new(0))
+        .map(|entry| {
+            let Entry::Batch(batch) = entry.unwrap() else { panic!("magic 2") };
+            batch.verify_crc().unwrap();
+            let mut decompressor = Decompressor::new();
+            let stream = decompressor.records(&batch, usize::MAX).unwrap();
+            stream.check().unwrap().record_count
+        })
+        .collect();
+    assert_eq!(records, [1, 1, 1], "{codec}");
 }
 
 #[test]
 fn a_huge_index_of_padding_takes_no_memory() {
-    let dir = scratch(&[(LOG, &three_batches())]);
+    let dir = scratch_on_disk(&[(LOG, &three_batches())]);
     for extension in ["index", "timeindex"] {
         let path = dir.path().join(LOG).with_extension(extension);
         File::create(path).unwrap().set_len(12 * (20 << 20)).unwrap();

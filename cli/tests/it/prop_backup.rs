@@ -334,28 +334,49 @@ fn kept_runs_restore_and_only_real_losses_are_reported() {
         Some("1da2cb2f") => vec![Fault::Guess],
         Some(other) => panic!("release {other} has no known faults"),
     };
-    for seed in first..first + number("BACKUP_HISTORIES", 2) {
-        let mut world = World::new(seed, release);
-        (0..2 * world.logs.len()).for_each(|at| world.append(at / 2));
-        for node in NODES {
-            world.back_up(node, "");
+    let seeds: Vec<_> = (first..first + number("BACKUP_HISTORIES", 2)).collect();
+    // A history runs one command at a time, so it cannot keep two cores busy.
+    for seeds in seeds.chunks(2) {
+        let histories: Vec<_> = thread::scope(|scope| {
+            let start = |&seed: &u64| {
+                // It takes as long as the history. A step of 8 reaches each retention time.
+                let checks_evidence =
+                    release.map_or((seed - first) % 8 == 0, |_| unseen.contains(&Fault::Guess));
+                scope.spawn(move || (seed, faults_of_history(seed, release, checks_evidence)))
+            };
+            let threads: Vec<_> = seeds.iter().map(start).collect();
+            threads.into_iter().map(|it| it.join().unwrap()).collect()
+        });
+        for (seed, faults) in histories {
+            for (fault, text) in &faults {
+                println!("seed {seed}: {fault:?}: {text}");
+                unseen.retain(|it| it != fault);
+            }
+            assert!(release.is_some() || faults.is_empty(), "seed {seed} has faults");
         }
-        (0..50).for_each(|_| world.step());
-        world.check_cluster();
-        // It takes as long as the history. A step of 8 reaches each retention time.
-        if release.map_or((seed - first) % 8 == 0, |_| unseen.contains(&Fault::Guess)) {
-            world.check_evidence();
-        }
-        for (fault, text) in &world.faults {
-            println!("seed {seed}: {fault:?}: {text}");
-            unseen.retain(|it| it != fault);
-        }
-        assert!(release.is_some() || world.faults.is_empty(), "seed {seed} has faults");
         if release.is_some() && unseen.is_empty() {
             return;
         }
     }
     assert!(unseen.is_empty(), "the model has not found {unseen:?}");
+}
+
+fn faults_of_history(
+    seed: u64,
+    release: Option<(&str, &str)>,
+    checks_evidence: bool,
+) -> Vec<(Fault, String)> {
+    let mut world = World::new(seed, release);
+    (0..2 * world.logs.len()).for_each(|at| world.append(at / 2));
+    for node in NODES {
+        world.back_up(node, "");
+    }
+    (0..50).for_each(|_| world.step());
+    world.check_cluster();
+    if checks_evidence {
+        world.check_evidence();
+    }
+    world.faults
 }
 
 /// An election discards a saved commit marker, and the new leader aborts the transaction.

@@ -7,7 +7,7 @@ use alluvium_segment::page_cache;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::disk::scratch;
+use crate::disk::scratch_on_disk;
 use crate::process::run;
 
 const LOG: &str = "t-0/00000000000000000000.log";
@@ -18,7 +18,7 @@ const PAGES: u64 = 64;
 /// Creates an uncached log of zeros. Returns `None` on an in-memory file system.
 fn cold() -> Option<TempDir> {
     alluvium_platform::seccomp::allow_cache_queries();
-    let dir = scratch(&[(LOG, &vec![0; 4096 * usize::try_from(PAGES).unwrap()])]);
+    let dir = scratch_on_disk(&[(LOG, &vec![0; 4096 * usize::try_from(PAGES).unwrap()])]);
     let file = File::open(dir.path().join(LOG)).unwrap();
     file.sync_all().unwrap();
     page_cache::drop_pages(&file, &(0..4096 * PAGES)).unwrap();
@@ -32,7 +32,7 @@ fn objects(dir: &Path, args: &[&str]) -> Vec<Value> {
 
 #[test]
 fn a_log_that_was_just_written_is_in_memory() {
-    let dir = scratch(&[(LOG, &[1; 10_000]), ("t-0/00000000000000000000.index", &[0; 8])]);
+    let dir = scratch_on_disk(&[(LOG, &[1; 10_000]), ("t-0/00000000000000000000.index", &[0; 8])]);
     let lines = objects(dir.path(), &["t-0"]);
     assert_eq!((&lines[0]["pages"], &lines[0]["resident_pages"]), (&3.into(), &3.into()));
     assert_eq!(lines[0]["resident"], serde_json::json!([[0, 3]]));
@@ -68,7 +68,7 @@ fn the_strip_shows_where_the_pages_are_and_asking_brings_none() {
 
 #[test]
 fn residency_accepts_an_empty_log_and_rejects_a_non_kafka_directory() {
-    let dir = scratch(&[(LOG, b""), ("x/y", b"")]);
+    let dir = scratch_on_disk(&[(LOG, b""), ("x/y", b"")]);
     run(dir.path(), &["residency", "t-0"]).exits(0).assert_stdout("[]\n");
     assert_eq!(run(dir.path(), &["residency", "x"]).code, Some(2));
     assert_eq!(run(dir.path(), &["residency", "--width", "0", "t-0"]).code, Some(2));

@@ -130,7 +130,7 @@ fn nothing_starts_on_an_unfinished_restore() {
 
 #[test]
 fn consumer_positions_come_with_their_log_and_spare_the_others() {
-    let host = Host(tempfile::tempdir().unwrap());
+    let host = Host(testkit::memory_dir());
     let consume = |dir| {
         let store = Store::open(host.path(dir)).unwrap();
         ["jobs", "mail"].map(|name| {

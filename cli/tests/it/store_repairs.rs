@@ -227,7 +227,7 @@ fn observe(kind: Kind, host: &Host) -> ([View; 2], BTreeMap<String, Option<Vec<u
 }
 
 fn check(kind: Kind) {
-    let host = Host(tempfile::tempdir().unwrap());
+    let host = Host(testkit::memory_dir());
     let time = fill(kind, &kind.open(&host));
     let ([log, other], limits) = observe(kind, &host);
     host.exits(0, "backup s backup");

@@ -134,7 +134,7 @@ fn indexed_reads_equal_a_scan() {
         (colliding_keys(), env::var("MODEL_SEED").map_or(1, |it| it.parse().unwrap()));
     for seed in first..first + 12 {
         println!("seed {seed}");
-        let dir = tempfile::tempdir().unwrap();
+        let dir = testkit::memory_dir();
         let mut world =
             World { rng: Rng::with_seed(seed), keys: &keys, dir: dir.path(), saved: Vec::new() };
         for _ in 0..4 {

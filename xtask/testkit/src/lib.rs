@@ -5,6 +5,7 @@ pub mod child;
 mod executor;
 mod fork;
 pub mod heap;
+mod memory;
 mod recorder;
 mod samples;
 #[cfg(target_os = "linux")]
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 
 pub use executor::block_on;
 pub use fork::Fork;
+pub use memory::memory_dir;
 pub use recorder::Values;
 pub use samples::{at_offset, one_record, three_batches};
 pub use spans::traced;

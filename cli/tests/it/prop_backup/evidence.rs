@@ -12,6 +12,9 @@ use super::{Fault, SHORT_RETENTION_MS, World};
 
 const METADATA: &str = "__cluster_metadata-0";
 
+/// Divides the 17 cases among three threads.
+const CASES_PER_THREAD: usize = 6;
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Removal {
     Nothing,
@@ -82,11 +85,42 @@ impl World {
         assert!(expected.iter().flatten().any(|it| !it.is_empty()));
         let removals = OF_DESTINATION.map(|it| (Nothing, it)).into_iter();
         let of_backup = OF_BACKUP.map(|it| (it, Nothing)).into_iter().chain([(Config, Config)]);
-        for (of_backup, of_destination) in removals.chain(of_backup) {
+        let cases: Vec<_> = removals.chain(of_backup).collect();
+        let faults: Vec<_> = thread::scope(|scope| {
+            let start = |cases| {
+                let (copy, expected) = (self.copy(), &expected);
+                scope.spawn(move || copy.find_guesses(cases, expected))
+            };
+            let threads: Vec<_> = cases.chunks(CASES_PER_THREAD).map(start).collect();
+            threads.into_iter().flat_map(|it| it.join().unwrap()).collect()
+        });
+        self.faults.extend(faults);
+    }
+
+    /// Returns a world with the same logs and a copy of the files, but without runs or faults.
+    fn copy(&self) -> Self {
+        let copy = Self {
+            release: self.release.clone(),
+            is_basic: self.is_basic,
+            retention_ms: self.retention_ms,
+            logs: self.logs.clone(),
+            ..Self::new(0, None)
+        };
+        testkit::copy_dir(self.host.0.path(), copy.host.0.path(), |_| true);
+        copy
+    }
+
+    /// Runs every restore for each pair of removals, from the backup and from the destination.
+    fn find_guesses(
+        mut self,
+        cases: &[(Removal, Removal)],
+        expected: &[Option<Outcome>],
+    ) -> Vec<(Fault, String)> {
+        for &(of_backup, of_destination) in cases {
             if of_backup != Nothing {
                 self.back_up_without(of_backup);
             }
-            for (restore, expected) in RESTORES.into_iter().zip(&expected) {
+            for (restore, expected) in RESTORES.into_iter().zip(expected) {
                 let Some(expected) = expected else { continue };
                 let found = self.restore_without(restore, of_destination);
                 let Some(found) = found.ok().filter(|it| it != expected) else { continue };
@@ -96,6 +130,7 @@ impl World {
                 self.faults.push((Fault::Guess, text));
             }
         }
+        self.faults
     }
 
     fn back_up_without(&self, removal: Removal) {

@@ -11,7 +11,7 @@ use testkit::{copy_dir, hex, three_batches};
 
 /// Writes `files` into a new directory.
 fn scratch(files: &[(&str, &[u8])]) -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = testkit::memory_dir();
     for (name, bytes) in files {
         let path = dir.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -23,7 +23,7 @@ fn scratch(files: &[(&str, &[u8])]) -> TempDir {
 /// Returns a copy of a compressed partition that Kafka wrote.
 fn compressed() -> TempDir {
     let golden = "../../cli/tests/golden/4.4.0/disk/clean/codec-zstd-0";
-    let dir = tempfile::tempdir().unwrap();
+    let dir = testkit::memory_dir();
     copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join(golden), dir.path(), |_| true);
     dir
 }
