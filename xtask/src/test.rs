@@ -18,13 +18,14 @@ pub(crate) fn run(flags: &flags::Test) -> Result<()> {
         workspace::run(cargo.envs(SEED_VARIABLES.map(|name| (name, &seed))))
     };
     let cargo_test = |args: &[&str]| run(workspace::cargo().args(["test", "--quiet"]), args);
-    let with_features = |targets| run(&mut workspace::cargo_with_all_features("test")?, &[targets]);
     match flags.group.as_deref().unwrap_or("product") {
         "product" => cargo_test(&[]),
-        "cloud" => with_features("--test=cloud"),
+        "cloud" => run(&mut workspace::cargo_with_all_features("test")?, &["--test=cloud"]),
         // `packaged` runs the doctests with all features.
         "all-features" => {
-            let additive = with_features("--tests");
+            // With `TMPDIR` set, the tests that `cargo test` runs on tmpfs also run on a disk.
+            let mut cargo = workspace::cargo_with_all_features("test")?;
+            let additive = run(cargo.env("TMPDIR", std::env::temp_dir()), &["--tests"]);
             // Only record-format calls the LZ4 decoder that the remaining feature replaces.
             let codecs = ["--package=alluvium-record-format", "--all-features", "--tests"];
             additive.and(cargo_test(&codecs))
@@ -118,6 +119,17 @@ fn the_tooling_enables_no_feature_that_the_product_tests_lack() {
         changed.is_empty(),
         "enable the tooling's features of {changed:?} in broker/Cargo.toml"
     );
+}
+
+/// A dev-dependency of a crate with tests is compiled even if no test uses it.
+#[test]
+fn the_product_tests_compile_no_benchmark_library_or_model_checker() {
+    let mut tree = workspace::cargo();
+    tree.args(["tree", "--workspace", "--exclude=benches", "--prefix=none"]);
+    let text = String::from_utf8(workspace::output(&mut tree).unwrap()).unwrap();
+    for name in ["criterion ", "loom ", "shuttle "] {
+        assert!(!text.lines().any(|it| it.starts_with(name)), "`cargo test` compiles {name}");
+    }
 }
 
 #[test]
