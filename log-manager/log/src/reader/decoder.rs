@@ -44,6 +44,13 @@ impl RecordDecoder {
         }
     }
 
+    /// Frees the buffer of decompressed records if it exceeds `bytes`.
+    pub(super) fn shrink_to(&mut self, bytes: usize) {
+        if self.buffer.capacity() > bytes {
+            *self = Self::new(self.limit);
+        }
+    }
+
     /// Passes an entry's records to `visit` until it breaks. Returns the break value.
     ///
     /// A batch that decompresses to more than 4 MiB is streamed one record at a time.

@@ -10,6 +10,9 @@ use super::{OwnedRecord, ReadError, RecordReader};
 /// The most that is copied out of one batch at a time.
 const QUEUE_BYTES: usize = 32 << 20;
 
+/// The size of each buffer that an idle tail keeps. Small appends then need no allocation.
+const IDLE_BYTES: usize = 32 << 10;
+
 /// An iterator over the records of a [`RecordReader`], which copies each one.
 ///
 /// The iterator is not fused: after `None`, it returns the records appended since. An error is
@@ -55,6 +58,13 @@ impl OwnedRecords {
     #[must_use]
     pub fn buffered(&self) -> usize {
         self.queue.len()
+    }
+
+    /// Frees the large buffers that a backlog has left, so that idle tails cost little memory.
+    pub(crate) fn shrink(&mut self) {
+        self.queue.shrink_to(IDLE_BYTES / size_of::<OwnedRecord>());
+        self.reader.chunk.bytes.shrink_to(IDLE_BYTES);
+        self.reader.decoder.shrink_to(IDLE_BYTES);
     }
 
     fn refill(&mut self) -> Result<(), ReadError> {

@@ -4,6 +4,9 @@
 mod growth;
 #[cfg(test)]
 mod hosting;
+// It needs the allocator that `growth` installs.
+#[cfg(all(test, target_os = "linux"))]
+mod idle_tail;
 #[cfg(test)]
 mod serialization;
 #[cfg(test)]

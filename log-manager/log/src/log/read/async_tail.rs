@@ -48,7 +48,8 @@ impl Log {
 /// A tail for async tasks, created by [`Log::tail_async`]. It works on any runtime.
 ///
 /// It reads on the threads of the log's [`Disk`](crate::Disk), and only when the task has taken all
-/// earlier records. While it waits for an append, it holds no thread.
+/// earlier records. While it waits for an append, it holds no thread and no large buffer. While it
+/// catches up, it buffers about 1 MiB, or one larger batch and its records.
 ///
 /// The directory stays locked until the tail ends, or until it is dropped and its read has ended.
 #[must_use = "a tail does nothing until it is polled"]
@@ -104,6 +105,7 @@ impl AsyncTail {
                 }
                 State::Waiting(tail, mut changed) => {
                     if Pin::new(&mut changed).poll(context).is_pending() {
+                        self.records.shrink_to_fit();
                         self.state = State::Waiting(tail, changed);
                         return Poll::Pending;
                     }

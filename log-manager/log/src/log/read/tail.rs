@@ -110,7 +110,10 @@ impl Tail {
             }
             Some(Err(error)) => TailStep::End(Some(error)),
             None if is_final => TailStep::End(None),
-            None => TailStep::Wait(seen),
+            None => {
+                self.records.shrink();
+                TailStep::Wait(seen)
+            }
         }
     }
 
