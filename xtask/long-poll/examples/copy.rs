@@ -1,5 +1,7 @@
 //! Copies a log over a socket, with `sendfile`.
 
+use std::ops::Bound;
+
 use alluvium_log::tasks::Lane;
 use alluvium_log::{Copies, Durability, LeaderEpoch, Log, Offset, SimpleRecord};
 use alluvium_zerocopy_net::{Response, SocketSender};
@@ -31,29 +33,39 @@ async fn main() -> Result<()> {
 async fn send(mut socket: TcpStream, log: &Log) -> Result<()> {
     let mut sender = SocketSender::new();
     loop {
-        let from = Offset::new(socket.read_i64().await?);
+        // An empty copy starts wherever the log starts.
+        let from = match socket.read_i64().await? {
+            0 => Bound::Unbounded,
+            end => Bound::Included(Offset::new(end)),
+        };
         let slice = loop {
             let seen = log.version();
-            match log.unblock(Lane::Read, move |log| log.read_piece(from.., 1 << 20)).await? {
-                Some(piece) => break piece.slice,
-                None => log.changed(seen).await,
-            };
+            let read = move |log: &Log| log.read_piece((from, Bound::Unbounded), 1 << 20);
+            if let Some(piece) = log.unblock(Lane::Read, read).await? {
+                break piece.slice;
+            }
+            tokio::select! {
+                _ = log.changed(seen) => {}
+                _ = socket.read_u8() => return Ok(()), // The follower has left.
+            }
         };
         let mut response = Response::new().bytes(slice.len().to_be_bytes()).slice(slice);
         sender.send_async(&socket, &mut response).await?;
     }
 }
 
-/// Asks from the end of the copy, which is also right after a crash or a cancelled call.
+/// Appends whatever follows the end of the copy.
 async fn follow(mut socket: TcpStream, copy: &Log) -> Result<()> {
+    // This lane is for calls that sync. It runs them in order, also after a cancelled one.
+    let mut end = copy.unblock(Lane::Commit, Log::log_end_offset).await;
     loop {
-        socket.write_i64(copy.log_end_offset().get()).await?;
+        socket.write_i64(end.get()).await?;
         let mut batches = vec![0; socket.read_u32().await? as usize];
         socket.read_exact(&mut batches).await?;
         let append = move |copy: &Log| -> Result<Offset> {
             copy.append_as_follower(&batches, LeaderEpoch::MAX)?;
             Ok(copy.advance_high_watermark()?)
         };
-        copy.unblock(Lane::Commit, append).await?;
+        end = copy.unblock(Lane::Commit, append).await?;
     }
 }

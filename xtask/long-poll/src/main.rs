@@ -22,7 +22,7 @@ async fn main() -> Result<()> {
     println!("{}", listener.local_addr()?);
     loop {
         let served = serve(listener.accept().await?.0, log.clone());
-        tokio::spawn(async { served.await.unwrap_or_else(|error| eprintln!("{error}")) });
+        tokio::spawn(async { served.await.unwrap_or_else(|error| eprintln!("{error:?}")) });
     }
 }
 
