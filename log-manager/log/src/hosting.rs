@@ -5,7 +5,7 @@
 //!
 //! # A manager
 //!
-//! A manager, or host, owns the logs of a log directory, as `LogManager` and the store do.
+//! A manager, or host, owns the logs of a log directory, as `LogManager` does.
 //!
 //! | The host | Calls |
 //! |---|---|
@@ -35,22 +35,30 @@
 //!
 //! # A cleaner
 //!
-//! One pass over a log has these steps:
+//! `alluvium-cleaner` compacts by key. For another rule, one pass over a log has these steps:
 //!
 //! 1. Call [`Log::roll_for_compaction`], because only sealed segments can be replaced.
-//! 2. Hold [`Log::lock_for_cleaning`], and then take a [`Log::cleaning_view`].
+//! 2. Hold [`Log::lock_for_cleaning`], and then take a [`Log::cleaning_view`]. Clean only the
+//!    sealed segments that end at or below its last stable offset.
 //! 3. Find what must stay: ask the [`Log::compaction_guard`], and
 //!    [`PartitionDir::tombstones_held_from`] on [`Log::dir`].
-//! 4. For each group of segments, write the surviving batches to `.cleaned` segments, and call
-//!    [`Log::replace_segments`]. If a group loses nothing, call [`Log::keep_segments`] instead.
-//! 5. Call [`Log::retain_if_due`] before releasing the lock, which delays retention.
-//! 6. Pass an I/O failure in the cleaner's own files to [`Log::handle_failure`].
+//! 4. For each group of segments, call [`remove_cleaned`], and then
+//!    [`ActiveSegment::create_suffixed`] with `Suffix::Cleaned` and [`LogConfig::segment`].
+//! 5. [`Segment::walk`] the old segments, and append the surviving batches. Keep every control
+//!    batch whose transaction has a record left, and each producer's last batch.
+//! 6. Copy each entry of [`Segment::aborted`] with [`Segment::append_aborted`]. **The log does not
+//!    check this, and without the entries, `read_committed` consumers see aborted records.**
+//! 7. Seal the new segment, keep the old age with [`Segment::set_modified`], and flush it.
+//! 8. Pass a [`Replacement`] to [`Log::replace_segments`]. For a group that loses nothing, call
+//!    [`Log::keep_segments`] instead of steps 4 to 8.
+//! 9. Call [`Log::retain_if_due`] before releasing the lock, which delays retention.
 //!
 //! | The cleaner also | Calls |
 //! |---|---|
 //! | Applies the compaction lags | [`Log::compaction_lag_start`], [`Log::appended_since`] |
 //! | Schedules a roll | [`Log::compaction_roll_deadline`], [`Log::is_compaction_roll_due`] |
 //! | Applies retention between passes | [`Log::retain_unless_compacting`] |
+//! | Fails to write a `.cleaned` file | [`Log::handle_failure`] |
 //! | Reports tombstones that cannot expire | [`Log::warn_of_long_hold`] |
 //!
 //! The page of `LogManager` lists the calls for cleaning a manager's logs.
@@ -73,7 +81,10 @@ use std::path::PathBuf;
 pub use alluvium_node::{CheckpointKeeper, OffsetKeeper};
 use alluvium_segment::LockError;
 #[cfg(doc)]
-use alluvium_segment::PartitionDir;
+use alluvium_segment::{
+    ActiveSegment, PartitionDir, Segment,
+    replace::{Replacement, remove_cleaned},
+};
 #[expect(deprecated, reason = "a released path")]
 pub use alluvium_tasks::process_default;
 pub use alluvium_tasks::{Lease, Tracked, backoff_ms, device_default, parallel_map};
@@ -87,7 +98,7 @@ pub use crate::log::{
 };
 pub use crate::reader::{last_match, skip_older};
 #[cfg(doc)]
-use crate::{Log, LogOptions};
+use crate::{Log, LogConfig, LogOptions};
 
 /// Returns the error for a directory that cannot be created, listed or deleted.
 #[must_use]

@@ -90,7 +90,8 @@ impl Log {
     /// Flushes the log, then replaces old segments with cleaned ones.
     ///
     /// The old segments must be sealed and consecutive. The new ones must be durable, have the
-    /// `.cleaned` suffix and stay within the old offset range.
+    /// `.cleaned` suffix and stay within the old offset range. The caller is responsible for their
+    /// records and transaction indexes; see [`hosting`](crate::hosting#a-cleaner).
     ///
     /// Reads in progress continue on the old files, which are unlinked with their obsolete
     /// snapshots after `file.delete.delay.ms`. Appends block only while the list is swapped.

@@ -30,6 +30,9 @@ impl Log {
     ///
     /// Fails like `read_range`. It reports a loss once that is at the start of the range.
     ///
+    /// An offset cannot show that this log was truncated and rewritten since an earlier piece. A
+    /// copy of such a log needs the leader epochs of `alluvium-replication`.
+    ///
     /// # Examples
     ///
     /// ```

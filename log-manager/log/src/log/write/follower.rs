@@ -18,6 +18,7 @@ impl Log {
     /// The call takes any amount of batches, and rolls between them if they need several segments.
     /// Offset gaps are allowed. A batch without an epoch continues the previous epoch. Consumers
     /// see the records once the caller raises the [high watermark](Self::update_high_watermark).
+    /// Like any append, the call waits for the sync of `flush.messages` or group commit.
     ///
     /// The call ignores a trailing partial batch, and stops before the first batch with an epoch
     /// above `leader_epoch`. To copy a log whatever its epochs are, pass [`LeaderEpoch::MAX`].

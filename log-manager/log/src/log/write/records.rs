@@ -7,7 +7,7 @@ use super::append::offset_after;
 use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, Running, Shared};
 
 impl Log {
-    /// Appends the records as one batch, and shows them to consumers.
+    /// Appends the records as one batch, and makes them visible to consumers.
     ///
     /// The records get consecutive offsets and the latest leader epoch. Those without a timestamp
     /// get the time of the log's clock. Readers and recovery see all of them or none. The batch is
@@ -65,7 +65,7 @@ impl Log {
     /// # Cancel safety
     ///
     /// Dropping the future withdraws an append that has not started. One that has started is still
-    /// synced and shown to consumers. After a timeout, the log therefore gets all of the records or
+    /// synced, and becomes visible. After a timeout, the log therefore gets all of the records or
     /// none, and a retry can store them twice.
     ///
     /// # Errors

@@ -44,7 +44,7 @@ impl Log {
 
     /// Advances the high watermark to the log end offset and returns the new value.
     ///
-    /// This shows whole batches to consumers, such as those copied from another log. It does not
+    /// This makes batches visible to consumers, such as those copied from another log. It does not
     /// wait for a sync. To append its own records, a log without replicas calls
     /// [`Self::append_records`] instead. The high watermark never moves backwards, even if several
     /// writers call this concurrently.
