@@ -43,12 +43,11 @@ impl Log {
     /// let (log, copy) = (open("orders-0")?, open("backup-0")?);
     /// log.append_records(&[SimpleRecord::new().value(b"placed")])?;
     ///
-    /// let mut from = copy.log_end_offset();
-    /// while let Some(piece) = log.read_piece(from.., 1 << 20)? {
+    /// // Other readers continue at `piece.next_offset`. A follower append can take less.
+    /// while let Some(piece) = log.read_piece(copy.log_end_offset().., 1 << 20)? {
     ///     let mut batches = Vec::new();
     ///     piece.slice.read_to(&mut batches)?;
     ///     copy.append_as_follower(&batches, LeaderEpoch::MAX)?;
-    ///     from = piece.next_offset;
     /// }
     /// assert_eq!(copy.advance_high_watermark()?, log.high_watermark());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
