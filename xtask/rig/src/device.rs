@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 use xtask::workspace;
 
+use crate::volume::sync_file_system;
 use crate::wire::field;
 
 const BYTES: u64 = 16 << 30;
@@ -102,7 +103,7 @@ impl Device {
     }
 
     pub fn sync(&self) -> Result<()> {
-        Ok(rustix::fs::syncfs(File::open(self.root())?)?)
+        sync_file_system(&self.root())
     }
 
     /// Runs `task` while the file system is frozen, so that every write to it waits.

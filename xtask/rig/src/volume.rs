@@ -1,7 +1,6 @@
 //! A new XFS file system on a loop device, whose image is on the real disk.
 
-use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use fs_err as fs;
@@ -38,7 +37,7 @@ impl Volume {
     }
 
     pub fn sync(&self) -> Result<()> {
-        Ok(rustix::fs::syncfs(File::open(self.root())?)?)
+        sync_file_system(&self.root())
     }
 }
 
@@ -49,4 +48,9 @@ impl Drop for Volume {
             println!("cannot remove the volume: {error:#}");
         }
     }
+}
+
+/// Calls `syncfs` through coreutils, because this crate also compiles for macOS, which lacks it.
+pub(crate) fn sync_file_system(root: &Path) -> Result<()> {
+    workspace::run(command("sync").arg("--file-system").arg(root))
 }

@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use alluvium_segment::page_cache;
 use anyhow::{Context, Result};
 use fs_err as fs;
-use rustix::fs::{Advice, fadvise};
 use xtask::workspace;
 use xtask_rig::cluster::Cluster;
 use xtask_rig::device::Device;
@@ -48,7 +48,8 @@ pub(super) fn prepare(member: &mut Member, prefix: &str) -> Result<Vec<Pair>> {
     let cold = find(&pairs, Load::Cold)?;
     for target in [&cold.healthy, &cold.stalled, &backlog.stalled] {
         for segment in workspace::segments(&dir(cluster, SUBJECT, &target.place)?)? {
-            fadvise(File::open(segment)?, 0, None, Advice::DontNeed)?;
+            let file = File::open(segment)?;
+            page_cache::drop_pages(&file, &(0..file.metadata()?.len()))?;
         }
     }
     cluster.start(&[LAGGARD])?;
