@@ -214,6 +214,10 @@ impl Store {
                 chain.into_iter().map(|it| CertificateDer::from(it.content)).collect();
             self.trusted.extend(chain.first().cloned());
             if with_key && self.key.is_none() {
+                let encrypted = store.get_raw_private_key_entry(&alias);
+                if !encrypted.is_ok_and(|it| der::is_jks_key(&it.private_key)) {
+                    return Err(StoreError::Corrupt);
+                }
                 let entry = store
                     .get_private_key_entry(&alias, &latin1(passwords.key.or(passwords.store))?);
                 self.set_key(&entry.map_err(|_failed| StoreError::KeyPassword)?.private_key)?;

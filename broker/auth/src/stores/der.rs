@@ -1,4 +1,4 @@
-//! Repackages Java's private keys in the structures that `ring` and `p12-keystore` read.
+//! Checks Java's private keys, and repackages them for `ring` and `p12-keystore`.
 
 use pkcs8::der::asn1::{AnyRef, ObjectIdentifier};
 use pkcs8::der::{Decode, Encode, Tag, TagNumber, Tagged};
@@ -7,6 +7,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 const EC_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
 const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
+const JKS_SCHEME: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
 const PKCS12_SCHEMES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1");
 const SHROUDED_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
 
@@ -44,6 +45,13 @@ pub(super) fn as_pkcs12(encrypted_key: &[u8]) -> Option<Vec<u8>> {
         |item: &[u8]| typed(DATA, &encode(Tag::OctetString, &[&encode(Tag::Sequence, &[item])?])?);
     let safe = list_of(&list_of(&typed(SHROUDED_KEY, encrypted_key)?)?)?;
     encode(Tag::Sequence, &[&3_u8.to_der().ok()?, &safe])
+}
+
+/// Returns whether this is an encrypted JKS key whose fields all fit. The `jks` crate panics on
+/// others.
+pub(super) fn is_jks_key(encrypted_key: &[u8]) -> bool {
+    let Some(&[scheme, data]) = fields(encrypted_key).as_deref() else { return false };
+    identifier(scheme) == Some(JKS_SCHEME) && data.tag() == Tag::OctetString
 }
 
 fn fields(sequence: &[u8]) -> Option<Vec<AnyRef<'_>>> {

@@ -272,3 +272,19 @@ fn an_expired_certificate_in_the_trust_store_is_reported_as_expired() {
     let error = tls::check_peers(&config.with("ssl.truststore.certificates", pem)).unwrap_err();
     assert!(error.reason.contains("Expired"), "{error}");
 }
+
+/// Without the store's password, no digest protects the lengths inside the encrypted key.
+#[test]
+fn no_changed_byte_in_the_headers_of_a_jks_store_causes_a_panic() {
+    const ENCRYPTED_KEY_LENGTH: usize = 0x37;
+    let parse = |position: usize, byte: u8| {
+        let mut bytes = STORES[1].to_vec();
+        bytes[position] = byte;
+        Store::parse(&bytes, Passwords { store: None, ..PASSWORDS }, true)
+    };
+    for position in 0..=ENCRYPTED_KEY_LENGTH {
+        (0..=u8::MAX).for_each(|byte| drop(parse(position, byte)));
+    }
+    assert!(parse(ENCRYPTED_KEY_LENGTH, 0x6b).unwrap().key.is_some());
+    assert!(matches!(parse(ENCRYPTED_KEY_LENGTH, 0x7f), Err(StoreError::Corrupt)));
+}
