@@ -127,6 +127,27 @@ fn a_config_that_a_full_disk_refused_is_stored_at_the_end_or_fails_the_close() {
     }
 }
 
+/// After a crash, a host without that config would apply the default retention to the records.
+#[test]
+fn a_new_log_does_not_open_until_its_config_is_stored() {
+    let disk = Disk::new();
+    let open = || disk.options().open(disk.dir());
+    let fill_disk = || {
+        disk.faults.fail_all(ErrorKind::StorageFull, |call| {
+            let is_config = |name: &str| name.contains(files::STORED_CONFIG);
+            matches!(call, IoCall::Write { path, .. } if is_config(&path.to_string_lossy()))
+        });
+    };
+    fill_disk();
+    let refused = open().unwrap_err();
+    assert!(matches!(refused, LogError::File { .. }), "{refused:?}");
+    disk.faults.clear();
+    drop(open().unwrap());
+    // A full disk stops no later open.
+    fill_disk();
+    assert_eq!(open().unwrap().config().retention_ms(), None);
+}
+
 #[test]
 fn a_copy_with_many_gaps_reports_only_a_lost_segment() {
     for (is_synced, is_lost) in [(false, false), (true, false), (true, true)] {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use alluvium_node::{LogConfig, PartitionPath};
+use alluvium_node::{LogConfig, PartitionPath, StoredConfig};
 use alluvium_platform::Shortage;
 use alluvium_recovery::{
     Copies, LoadConfig, LoadReport, LoadedLog, Progress, journal, load, removal, sync_directory,
@@ -96,7 +96,13 @@ impl Log {
         }
         shared.show_durable_records();
         shared.save_state_or_defer()?;
-        drop(shared.defer(TaskKind::Checkpoint, shared.store_config()));
+        // Any other log must open on a full disk, so that retention can free it.
+        let is_new = || shared.log_end().get() == 0 && !StoredConfig::exists(&shared.dir.path());
+        match shared.store_config() {
+            // After a crash, the default retention would apply to the first records.
+            Err(error) if shared.health.tolerates(&error) && is_new() => return Err(error),
+            stored => drop(shared.defer(TaskKind::Checkpoint, stored)),
+        }
         if shared.journaled().is_none() {
             shared.create_durable_offset();
         }
