@@ -132,19 +132,21 @@ fn a_config_that_a_full_disk_refused_is_stored_at_the_end_or_fails_the_close() {
 fn a_new_log_does_not_open_until_its_config_is_stored() {
     let disk = Disk::new();
     let open = || disk.options().open(disk.dir());
-    let fill_disk = || {
-        disk.faults.fail_all(ErrorKind::StorageFull, |call| {
+    let refuse_config = |kind| {
+        disk.faults.fail_all(kind, |call| {
             let is_config = |name: &str| name.contains(files::STORED_CONFIG);
             matches!(call, IoCall::Write { path, .. } if is_config(&path.to_string_lossy()))
         });
     };
-    fill_disk();
-    let refused = open().unwrap_err();
-    assert!(matches!(refused, LogError::File { .. }), "{refused:?}");
+    for kind in [ErrorKind::StorageFull, ErrorKind::FileTooLarge] {
+        refuse_config(kind);
+        let refused = open().unwrap_err();
+        assert!(matches!(refused, LogError::File { .. }), "{refused:?}");
+    }
     disk.faults.clear();
     drop(open().unwrap());
     // A full disk stops no later open.
-    fill_disk();
+    refuse_config(ErrorKind::StorageFull);
     assert_eq!(open().unwrap().config().retention_ms(), None);
 }
 

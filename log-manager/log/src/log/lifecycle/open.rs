@@ -100,7 +100,7 @@ impl Log {
         let is_new = || shared.log_end().get() == 0 && !StoredConfig::exists(&shared.dir.path());
         match shared.store_config() {
             // After a crash, the default retention would apply to the first records.
-            Err(error) if shared.health.tolerates(&error) && is_new() => return Err(error),
+            Err(error) if is_new() => return shared.health.check().and(Err(error)),
             stored => drop(shared.defer(TaskKind::Checkpoint, stored)),
         }
         if shared.journaled().is_none() {
