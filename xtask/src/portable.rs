@@ -37,6 +37,9 @@ const LINUX_ONLY: &[&str] = &[
     "map_faults::a_padded_index_opens",
     // Stores through a mapping. The fallback writes each index entry with `pwrite`.
     "resources::an_append_needs_the_path_only",
+    // Writeback errors that outlive a descriptor. The fallback syncs a file before closing it.
+    "pool::tests::an_unsynced_file_is_closed_only",
+    "writer_calls::an_unsynced_append",
     // `/proc/self/io`.
     "log_metrics::a_tick_updates_the_gauges",
 ];
