@@ -138,7 +138,9 @@ fn read(log: &Log, meter: &mut Meter) {
     }
     meter.repeat("Log::tail_from_start", |_| log.tail_from_start().next().unwrap().unwrap());
     // One read collects many records, so this tail has only the last one ahead.
-    meter.repeat("Log::tail_async", |_| block_on(log.tail_async(last).next()).unwrap().unwrap());
+    let next = |_| block_on(log.tail_async(last).next()).unwrap().unwrap();
+    // On a busy machine, each call can start one of the disk's eight read threads. Nine cannot.
+    (0..3).for_each(|_| meter.repeat("Log::tail_async", next));
     meter.repeat("Log::tail_from_start_async", |_| log.tail_from_start_async());
     meter.repeat("Log::reader", |_| log.reader(ReadOptions::new()).next_batch().unwrap().is_some());
     let later = Timestamp::new(NOW.get() + 1);
