@@ -10,7 +10,7 @@ use testkit::at_offset;
 use crate::batches::{NOW, batch};
 use crate::disk::{Disk, bases};
 use crate::own_records::{RECORD, consumed, open, open_with_segments};
-use crate::ranges::{batches, log_file};
+use crate::ranges::{batches, log_file, open_with_corrupt_batch};
 
 const SEGMENT_BYTES: u32 = 1 << 20;
 
@@ -135,13 +135,7 @@ fn pieces_reach_a_lost_segment_and_pass_it_once_it_is_accepted() {
 #[test]
 fn pieces_reach_a_corrupt_batch_and_pass_it_once_it_is_accepted() {
     let disk = Disk::new();
-    let log = open(&disk);
-    (0..5).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
-    log.commit_all().unwrap();
-    let batch_bytes = usize::try_from(log.size_bytes()).unwrap() / 5;
-    drop(log);
-    testkit::flip(&log_file(&disk, 0), 3 * batch_bytes - 2, 1);
-    let log = open(&disk);
+    let log = open_with_corrupt_batch(&disk);
     let (before, error) = pieces(&log, 0..5, u32::MAX);
     assert!(before == [[0, 1]] && error.is_some(), "{before:?}");
     log.accept_missing(2.into()..3.into()).unwrap();

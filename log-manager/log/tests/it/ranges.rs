@@ -99,17 +99,21 @@ fn lost_records_fail_a_range_until_they_are_accepted() {
     }
 }
 
-#[test]
-fn known_corruption_fails_only_the_ranges_that_contain_it() {
-    let disk = Disk::new();
-    let log = open(&disk);
+/// Opens a log of five synced single-record batches, with a flipped bit in the one at offset 2.
+pub(crate) fn open_with_corrupt_batch(disk: &Disk) -> Log {
+    let log = open(disk);
     (0..5).for_each(|_| _ = log.append_records(&[RECORD]).unwrap());
     log.commit_all().unwrap();
     let batch_bytes = usize::try_from(log.size_bytes()).unwrap() / 5;
     drop(log);
-    testkit::flip(&log_file(&disk, 0), 3 * batch_bytes - 2, 1);
+    testkit::flip(&log_file(disk, 0), 3 * batch_bytes - 2, 1);
+    open(disk)
+}
 
-    let log = open(&disk);
+#[test]
+fn known_corruption_fails_only_the_ranges_that_contain_it() {
+    let disk = Disk::new();
+    let log = open_with_corrupt_batch(&disk);
     for (start, end) in [(0, 5), (2, 5), (0, 3), (2, 3)] {
         assert!(read(&log, start..end).is_err(), "{start}..{end}");
     }
