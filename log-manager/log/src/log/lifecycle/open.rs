@@ -128,7 +128,7 @@ impl LogOptions {
     /// Returns `Lock` if a broker uses the log directory, and `Segment` if the log is already
     /// open. Returns `Directory` if `dir` cannot be created, or would have an invalid partition
     /// name in a broker's log directory. Returns `Load` if recovery fails, and `File` or `Offline`
-    /// if the offsets cannot be read or saved.
+    /// if the offsets cannot be read or saved, or a new log's config cannot be stored.
     pub fn open(self, dir: impl AsRef<Path>) -> Result<Log, LogError> {
         self.open_with_progress(dir, &mut |_| ControlFlow::Continue(())).map(|(log, _)| log)
     }
