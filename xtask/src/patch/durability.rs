@@ -134,8 +134,8 @@ pub const WRITE_FAULTS: &[Fault] = &[
         name: "unsynced-leftovers",
         description: "indexes that a killed process has written are not synced",
         file: "segment/src/segment.rs",
-        old: "opened.mark_indexes_unsynced();",
-        new: "if $on { return Ok(opened); } $old",
+        old: "opened.mark_indexes_unsynced();\n            opened.mark_transactions_unsynced();",
+        new: "if !$on { $old }",
     },
 ];
 
