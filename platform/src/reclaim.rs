@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::iter;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -91,6 +92,20 @@ impl fmt::Debug for Offer {
     }
 }
 
+/// Runs `unlink` on an expired file outside its offer. A write that finds `volumes` full waits for
+/// it, because a file loses its name before its space is free.
+pub fn unlinking<T>(volumes: impl IntoIterator<Item = Volume>, unlink: impl FnOnce() -> T) -> T {
+    struct Taken;
+    impl Expired for Taken {
+        fn try_unlink(&self) -> bool {
+            true
+        }
+    }
+    let offer = Offer::new(volumes, Arc::new(Taken));
+    let _unlinking = lock(&offer.slot);
+    unlink()
+}
+
 /// Runs `write`. While it lacks space or quota, unlinks the oldest expired files of its volume and
 /// runs it again. Calls `volume` only then.
 ///
@@ -108,16 +123,18 @@ pub fn retry_if_full<T>(
     if !is_full(&result) {
         return result;
     }
-    let mut slots = volume().map(slots_of).unwrap_or_default().into_iter().peekable();
-    while is_full(&result)
-        && let Some(slot) = slots.next()
-    {
-        // A concurrent writer may have unlinked the files, so the last attempt is unconditional.
-        if unlink(&slot) || slots.peek().is_none() {
+    let mut is_offered = false;
+    for slot in volume().into_iter().flat_map(slots_of) {
+        is_offered = true;
+        if unlink(&slot) {
             result = write();
+            if !is_full(&result) {
+                return result;
+            }
         }
     }
-    result
+    // Another thread may have unlinked files since the last attempt.
+    if is_offered { write() } else { result }
 }
 
 /// Runs [`retry_if_full`] for a write that creates or changes `path`.
@@ -141,8 +158,15 @@ fn is_full<T>(result: &io::Result<T>) -> bool {
     result.as_ref().is_err_and(|error| Shortage::of(error).is_some_and(Shortage::is_storage))
 }
 
-fn slots_of(volume: Volume) -> Vec<Arc<Slot>> {
-    lock(&OFFERS).range((volume, 0)..=(volume, u64::MAX)).map(|it| Arc::clone(it.1)).collect()
+/// Returns the offers of a volume, with those that are made meanwhile.
+fn slots_of(volume: Volume) -> impl Iterator<Item = Arc<Slot>> {
+    let mut next = 0;
+    iter::from_fn(move || {
+        let offers = lock(&OFFERS);
+        let ((_, number), slot) = offers.range((volume, next)..=(volume, u64::MAX)).next()?;
+        next = number.saturating_add(1);
+        Some(Arc::clone(slot))
+    })
 }
 
 /// Returns whether the slot had files to unlink.

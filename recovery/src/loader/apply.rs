@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use alluvium_platform::reclaim::unlinking;
 use alluvium_record_format::Offset;
 use alluvium_segment::replace::{Replacement, split_overflowed};
 use alluvium_segment::{
@@ -70,6 +71,9 @@ impl PlannedStep {
             }
         }
         match &self.step.change {
+            Change::Remove(file) if file.suffix == Suffix::Deleted => {
+                unlinking(io.volumes(&dir.path()), || remove(io, &path(*file)))
+            }
             Change::Remove(file) => remove(io, &path(*file)),
             Change::Restore(file) => {
                 rename(io, &path(*file), &path(file.with_suffix(Suffix::None)))

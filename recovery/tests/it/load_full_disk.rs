@@ -3,9 +3,13 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Sender};
+use std::time::Duration;
+use std::{fs, thread};
 
+use alluvium_platform::reclaim::{Volume, retry_if_full};
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{LoadedLog, Warning};
+use alluvium_recovery::{LoadedLog, Warning, offer_deleted_files};
 use alluvium_segment::{ActiveSegment, Birth, Io, IoCall, IoHook, IoVerdict};
 use testkit::at_offset;
 use testkit::one_record;
@@ -95,4 +99,45 @@ fn a_full_disk_fails_the_load_by_default() {
     disk.segment(0, &three_batches());
     let loaded = disk.try_load(&unclean());
     assert!(loaded.unwrap_err().is_storage_full());
+}
+
+/// Removes the name of a `.deleted` file some time before its space is free, as the kernel does.
+struct SlowUnlink {
+    name_is_gone: Sender<()>,
+    is_free: AtomicBool,
+}
+
+impl IoHook for SlowUnlink {
+    fn before(&self, call: &IoCall<'_>) -> IoVerdict {
+        if let IoCall::Remove { path, .. } = call
+            && path.ends_with("00000000000000000000.log.deleted")
+        {
+            fs::remove_file(path).unwrap();
+            self.name_is_gone.send(()).unwrap();
+            thread::sleep(Duration::from_millis(200));
+            self.is_free.store(true, Ordering::Relaxed);
+        }
+        IoVerdict::Proceed
+    }
+}
+
+#[test]
+fn a_write_waits_for_the_space_of_a_file_that_a_load_is_unlinking() {
+    let (name_is_gone, gone) = mpsc::channel();
+    let hook = Arc::new(SlowUnlink { name_is_gone, is_free: AtomicBool::new(false) });
+    let io = Io::with_hook(Arc::clone(&hook) as _);
+    let disk = Disk::with_io(io.clone());
+    disk.segment_with_indexes(0, &three_batches());
+    disk.write("00000000000000000000.log.deleted", &three_batches());
+    let path = disk.path();
+    let _offer = offer_deleted_files(&io, &disk.path(), move || vec![path.clone()]);
+    // The hook's own volume, which no other test shares.
+    let volume = io.volumes(&disk.path()).find(|it| matches!(it, Volume::Simulated(_)));
+    thread::scope(|scope| {
+        scope.spawn(|| disk.load(&unclean()));
+        gone.recv().unwrap();
+        let is_free = || hook.is_free.load(Ordering::Relaxed);
+        let write = || is_free().then_some(()).ok_or(ErrorKind::StorageFull.into());
+        retry_if_full(|| volume, write).unwrap();
+    });
 }
