@@ -192,6 +192,8 @@ fn write(fixture: &Fixture, log: &Log, meter: &mut Meter) {
     let committed = |_| append(log, &mut plain(0));
     meter.prepared("Log::flush", committed, |()| log.flush(true).unwrap());
     meter.prepared("Log::checkpoint", committed, |()| log.checkpoint().unwrap());
+    // The tasks that the startup queued are not a cost of the roll.
+    fixture.tasks.run_due();
     meter.prepared("Log::roll", committed, |()| (log.roll().unwrap(), fixture.tasks.run_due()));
 }
 
