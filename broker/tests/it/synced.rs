@@ -1,6 +1,6 @@
 //! Under `flush.messages=1`, appends share their syncs, and no response or fetch precedes one.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write;
 
 use kafka_protocol::messages::ProduceRequest;
@@ -97,11 +97,16 @@ fn a_wide_request_is_synced_with_few_free_descriptors() {
     }
     let limit = Rlimit { current: Some(1024), ..getrlimit(Resource::Nofile) };
     setrlimit(Resource::Nofile, limit).unwrap();
-    let (_dir, _broker, mut client) = TestBroker::with_topic(48);
+    let (dir, _broker, mut client) = TestBroker::with_topic(48);
     let mut request = produce("t", 1, batch(&["a"]));
     let partitions = &mut request.topic_data[0].partition_data;
     *partitions = (0..48).map(|it| partitions[0].clone().with_index(it)).collect();
     client.call(9, &request);
+    // The first appends queue these writes, which would compete for the descriptors.
+    for partition in 0..48 {
+        let epochs = dir.path().join(format!("t-{partition}/leader-epoch-checkpoint"));
+        testkit::eventually(|| fs::read(&epochs).is_ok_and(|it| it == b"0\n1\n0 0\n"));
+    }
     assert_eq!(client.set_config("t", "flush.messages", "1"), 0);
     let mut taken: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
     taken.truncate(taken.len() - 4);
