@@ -6,7 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use std::{env, fs};
 
 use alluvium_key_index::KeyHash;
-use alluvium_store::{Codec, Config, Durability, ErrorKind, Log, Record, Store, StoredRecord};
+use alluvium_store::{
+    Codec, Config, Durability, ErrorKind, KeyRecords, Log, Record, Store, StoredRecord,
+};
 use fastrand::Rng;
 
 use crate::support::key_indexes;
@@ -109,21 +111,29 @@ impl World<'_> {
     }
 
     fn compare(&mut self, log: &Log) {
-        let all: Vec<_> = log.records(..).map(Result::unwrap).collect();
-        for key in self.keys {
+        let list = |it: KeyRecords| it.map(Result::unwrap).collect::<Vec<StoredRecord>>();
+        let scan = || log.records(..).map(Result::unwrap).collect::<Vec<_>>();
+        let offsets = log.start_offset()..=log.end_offset();
+        let queries: Vec<_> =
+            self.keys.iter().map(|key| (key, self.rng.u64(offsets.clone()))).collect();
+        let read = |&(key, from): &(&String, u64)| {
+            let lists = [log.key_records(key), log.key_records_from(key, from)].map(list);
+            (log.latest(key).unwrap(), lists, log.get(from).unwrap())
+        };
+        // The cleaner's thread can start late, and then compacts the log between two reads.
+        let (all, answers) = loop {
+            let (all, answers) = (scan(), queries.iter().map(read).collect::<Vec<_>>());
+            if scan() == all {
+                break (all, answers);
+            }
+        };
+        for ((key, from), (latest, [records, later], got)) in queries.into_iter().zip(answers) {
             let own: Vec<_> = all.iter().filter(|it| it.key_str() == Some(key)).cloned().collect();
             let live = own.rsplit(|it| it.value.is_none()).next().unwrap();
-            let list = |it: alluvium_store::KeyRecords| {
-                it.map(Result::unwrap).collect::<Vec<StoredRecord>>()
-            };
-            assert_eq!(log.latest(key).unwrap().as_ref(), live.last());
-            assert_eq!(list(log.key_records(key)), live);
-            let from = self.rng.u64(log.start_offset()..=log.end_offset());
-            assert_eq!(
-                list(log.key_records_from(key, from)),
-                own[own.partition_point(|it| it.offset < from)..]
-            );
-            assert_eq!(log.get(from).unwrap().as_ref(), all.iter().find(|it| it.offset == from));
+            assert_eq!(latest.as_ref(), live.last());
+            assert_eq!(records, live);
+            assert_eq!(later, own[own.partition_point(|it| it.offset < from)..]);
+            assert_eq!(got.as_ref(), all.iter().find(|it| it.offset == from));
         }
     }
 }
@@ -145,7 +155,6 @@ fn indexed_reads_equal_a_scan() {
             let log = store
                 .log_with("log", config.set("internal.segment.bytes", 700 + seed % 5 * 900))
                 .unwrap();
-            // Afterwards the cleaner's thread has nothing to do.
             store.run_maintenance().unwrap();
             world.compare(&log);
             (0..30).for_each(|_| world.step(&store, &log));
