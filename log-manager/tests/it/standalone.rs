@@ -286,3 +286,32 @@ fn a_log_that_joins_a_compacted_topic_keeps_its_keys_under_the_manager() {
     drop(log);
     assert_eq!(start().unwrap().0.log(&t(1)).unwrap().config().min_compaction_lag_ms(), 5000);
 }
+
+#[test]
+fn a_limit_of_a_log_that_joins_a_compacted_topic_does_not_apply_under_the_manager() {
+    let (time, lag) = ("retention.ms", "min.compaction.lag.ms");
+    for (opened, altered, expected_lag_ms) in [
+        (&[(time, "1000")][..], None, 0),
+        (&[(time, "1000")], Some("604800000"), 0),
+        (&[(time, "2592000000")], None, 0),
+        (&[(time, "1000"), (lag, "5000")], None, 5000),
+    ] {
+        let cluster = Cluster::new(1);
+        let declared = LogConfig::from_properties([("cleanup.policy", "compact,delete")]).unwrap();
+        let start = || cluster.options().topic("t", declared.clone()).start().unwrap().0;
+        let manager = start();
+        fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
+        manager.stop(None).unwrap();
+        drop(manager);
+        fs::write(cluster.path("d1/cleaner-offset-checkpoint"), "0\n1\nt 0 6\n").unwrap();
+
+        let config = LogConfig::from_properties(opened.iter().copied()).unwrap();
+        let log = Log::open(cluster.path("d1/t-1"), config).unwrap();
+        log.alter_config(altered.map(|it| (time, Some(it)))).unwrap();
+        fill(&log);
+        drop(log);
+        let config = start().log(&t(1)).unwrap().config();
+        let found = (config.retention_ms(), config.min_compaction_lag_ms());
+        assert_eq!(found, (None, expected_lag_ms), "{opened:?}, then {altered:?}");
+    }
+}

@@ -271,12 +271,17 @@ fn resolve(
 ) -> Result<(LogConfig, bool), LogError> {
     let (found, path) = (node.config(partition), partition.path());
     found.check_read(path)?;
+    let (assumed, suspended) = (found.config().clone(), found.deletion_config());
     let found = found.with_keys(given)?;
     if let Some(reason) = found.unknown() {
         trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
-        // A sibling's config explains the compaction. The log can then store the caller's keys,
-        // which a manager would otherwise replace by the topic's.
-        if *reason != UnknownConfig::LooksCompacted {
+        // A sibling's config explains the compaction. Without a stored config, a manager gives
+        // the log unlimited retention and the topic's other keys, which may retain too little.
+        let retains_more =
+            |keyed: LogConfig| assumed.raised_to(&keyed).to_properties() != assumed.to_properties();
+        if *reason != UnknownConfig::LooksCompacted
+            || !given.layered_over(&assumed).is_ok_and(retains_more)
+        {
             return Ok((found.config().clone(), false));
         }
     }
@@ -289,7 +294,12 @@ fn resolve(
     {
         let config = found.config().following(&sibling, may_have_records(path));
         let config = config.raised_to(&found.config().keeping(&sibling));
-        return Ok((found.replaced_by(&given.layered_over(&config)?.complete()), true));
+        let mut config = given.layered_over(&config)?;
+        if found.unknown().is_some() {
+            // A stored limit would take effect once a manager names a policy.
+            config = config.raised_to(&suspended);
+        }
+        return Ok((found.replaced_by(&config.complete()), true));
     }
     Ok((found.config().clone(), found.unknown().is_none()))
 }
