@@ -269,16 +269,20 @@ fn a_lost_or_corrupt_derived_file_keeps_the_disk_online() {
     }
 }
 
+/// Leaves `t-0` filled, with the checkpoint entry of a compacted partition.
+fn create_compacted_topic(cluster: &Cluster, manager: LogManager) {
+    fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
+    manager.stop(None).unwrap();
+    drop(manager);
+    fs::write(cluster.path("d1/cleaner-offset-checkpoint"), "0\n1\nt 0 6\n").unwrap();
+}
+
 #[test]
 fn a_log_that_joins_a_compacted_topic_keeps_its_keys_under_the_manager() {
     let cluster = Cluster::new(1);
     let config = |key, value| LogConfig::from_properties([(key, value)]).unwrap();
     let start = || cluster.options().topic("t", config("cleanup.policy", "compact")).start();
-    let manager = start().unwrap().0;
-    fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
-    manager.stop(None).unwrap();
-    drop(manager);
-    fs::write(cluster.path("d1/cleaner-offset-checkpoint"), "0\n1\nt 0 6\n").unwrap();
+    create_compacted_topic(&cluster, start().unwrap().0);
 
     let log = Log::open(cluster.path("d1/t-1"), config("min.compaction.lag.ms", "5000")).unwrap();
     assert!(!log.config().cleanup_policy().deletes());
@@ -299,11 +303,7 @@ fn a_limit_of_a_log_that_joins_a_compacted_topic_does_not_apply_under_the_manage
         let cluster = Cluster::new(1);
         let declared = LogConfig::from_properties([("cleanup.policy", "compact,delete")]).unwrap();
         let start = || cluster.options().topic("t", declared.clone()).start().unwrap().0;
-        let manager = start();
-        fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
-        manager.stop(None).unwrap();
-        drop(manager);
-        fs::write(cluster.path("d1/cleaner-offset-checkpoint"), "0\n1\nt 0 6\n").unwrap();
+        create_compacted_topic(&cluster, start());
 
         let config = LogConfig::from_properties(opened.iter().copied()).unwrap();
         let log = Log::open(cluster.path("d1/t-1"), config).unwrap();

@@ -277,8 +277,7 @@ fn resolve(
         trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
         // A sibling's config explains the compaction. Without a stored config, a manager gives
         // the log unlimited retention and the topic's other keys, which may retain too little.
-        let retains_more =
-            |keyed: LogConfig| assumed.raised_to(&keyed).to_properties() != assumed.to_properties();
+        let retains_more = |keyed: LogConfig| assumed.raised_to(&keyed) != assumed;
         if *reason != UnknownConfig::LooksCompacted
             || !given.layered_over(&assumed).is_ok_and(retains_more)
         {
