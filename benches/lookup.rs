@@ -1,4 +1,5 @@
 //! Lookups among 1.3 million entries, compared with a binary search in a `Vec`.
+#![expect(unsafe_code, reason = "mapping an index needs a `MapPermit`")]
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -71,7 +71,7 @@ impl Batches {
         let view = |end: &usize| {
             let batch = Batch::parse(&self.bytes[start..*end], Position::new(0)).unwrap();
             start = *end;
-            batch
+            batch.skipping_crc()
         };
         self.ends.iter().map(view).collect()
     }

@@ -11,11 +11,12 @@ permissions:
 jobs:
   campaigns:
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    # The campaigns take almost five hours on two cores. This is the limit of a hosted runner.
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
         with:
-          # Some checks build a released commit.
+          # `handover` builds the last release.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the toolchain in rust-toolchain.toml

@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-use alluvium_log_manager::{
-    ConfigError, LogManager, ManagerError, ManagerOptions, NodeKind, ShortagePolicy, StartReport,
-    SystemClock,
-};
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::hosting::ShortagePolicy;
+use alluvium_log_manager::lifecycle::StartReport;
+use alluvium_log_manager::node::NodeKind;
+use alluvium_log_manager::tasks::SystemClock;
+use alluvium_log_manager::{LogManager, ManagerError, ManagerOptions};
 use alluvium_recovery::FileError;
 use alluvium_tiered::Bucket;
 use tokio::net::TcpSocket;
@@ -427,6 +429,12 @@ fn log_report(report: &StartReport) {
         for (partition, reason) in &dir.not_loaded {
             let error = &**reason as &dyn std::error::Error;
             tracing::error!(dir = %dir.path.display(), %partition, error, "failed to load log");
+        }
+        for name in &dir.foreign {
+            tracing::warn!(dir = %dir.path.display(), name, "ignoring a directory that is not a partition");
+        }
+        for name in &dir.stray {
+            tracing::warn!(dir = %dir.path.display(), name, "ignoring a stray partition");
         }
         if let Some(failure) = &dir.failure {
             tracing::error!(dir = %dir.path.display(), failure, "log directory is offline");

@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use alluvium_log_manager::ClusterMarker;
+use alluvium_log_manager::node::ClusterMarker;
 use alluvium_metadata::{Authorizer, BrokerEndpoint, BrokerImage, Configs, MetadataImage};
 use alluvium_record_format::Uuid;
 use kafka_protocol::messages::AllocateProducerIdsRequest;

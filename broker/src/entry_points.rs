@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-use alluvium_log_manager::{
-    CheckpointKeeper, Log, LogConfig, LogManager, MetadataLog, Node, OffsetKeeper,
-    ServerProperties, StoredConfig,
-};
+use alluvium_log_manager::hosting::{CheckpointKeeper, OffsetKeeper};
+use alluvium_log_manager::node::{MetadataLog, Node, ServerProperties, StoredConfig};
+use alluvium_log_manager::{Log, LogConfig, LogManager};
 use alluvium_metadata::Message;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp, Uuid};
 use alluvium_recovery::{PartitionMetadata, TopicPartition};

@@ -1,6 +1,6 @@
 //! The errors that clients receive, and error formatting for the log.
 
-pub(crate) use alluvium_log_manager::with_causes as chain;
+pub(crate) use alluvium_log_manager::node::with_causes as chain;
 use alluvium_log_manager::{AppendError, LogError};
 use alluvium_replication::ReplicationError;
 use kafka_protocol::ResponseError;

@@ -1,7 +1,6 @@
 //! The cluster ID and node ID, stored in each log directory's `meta.properties`.
 
-use std::fs;
-use std::io::{self, Read};
+use std::io;
 use std::path::PathBuf;
 
 use alluvium_record_format::Uuid;
@@ -26,8 +25,6 @@ pub(crate) enum IdentityError {
     Conflict { first: PathBuf, path: PathBuf, source: MetaConflict },
     #[error("{} belongs to node {found}, but `node.id` is {expected}", path.display())]
     OtherNode { path: PathBuf, found: i32, expected: i32 },
-    #[error("cannot read /dev/urandom")]
-    Random { source: io::Error },
 }
 
 impl Identity {
@@ -63,7 +60,7 @@ impl Identity {
         let identity = Self {
             cluster_id: match known.and_then(|meta| meta.cluster_id.clone()) {
                 Some(cluster_id) => cluster_id,
-                None => cluster_id.map_or_else(random_text, |id| Ok(id.to_owned()))?,
+                None => cluster_id.map_or_else(|| random_uuid().to_string(), str::to_owned),
             },
             node_id: known.and_then(|meta| meta.node_id).or(node_id).unwrap_or(FIRST_NODE),
         };
@@ -73,7 +70,7 @@ impl Identity {
             }
             ownership::create_dir_all(dir)
                 .map_err(|source| IdentityError::Create { path: dir.clone(), source })?;
-            let directory_id = random_uuid()?;
+            let directory_id = random_uuid();
             MetaProperties::new(&identity.cluster_id, identity.node_id, directory_id)
                 .write(&io, dir)
                 .map_err(|source| IdentityError::File { source })?;
@@ -82,23 +79,12 @@ impl Identity {
     }
 }
 
-fn random_text() -> Result<String, IdentityError> {
-    random_uuid().map(|uuid| uuid.to_string())
-}
-
 /// Generates a version 4 UUID whose text form does not start with a dash, as Kafka does.
-pub(crate) fn random_uuid() -> Result<Uuid, IdentityError> {
-    let random_bytes = || -> io::Result<[u8; 16]> {
-        let mut bytes = [0; 16];
-        fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-        Ok(bytes)
-    };
+pub(crate) fn random_uuid() -> Uuid {
     loop {
-        let bytes = random_bytes().map_err(|source| IdentityError::Random { source })?;
-        let uuid =
-            Uuid::from_bytes(uuid::Builder::from_random_bytes(bytes).into_uuid().into_bytes());
+        let uuid = Uuid::from_bytes(uuid::Uuid::new_v4().into_bytes());
         if !uuid.to_string().starts_with('-') {
-            return Ok(uuid);
+            return uuid;
         }
     }
 }

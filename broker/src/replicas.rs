@@ -21,7 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{Disk, LogManager};
+use alluvium_log_manager::LogManager;
+use alluvium_log_manager::tasks::Disk;
 use alluvium_metadata::MetadataImage;
 use alluvium_recovery::TopicPartition;
 use alluvium_replication::{Broker, FetchPosition, ManagedLog, PartitionState, ReplicaConfig};

@@ -8,6 +8,7 @@ pub(crate) mod dynamic;
 mod endpoint;
 mod error;
 mod groups;
+mod jaas_file;
 mod layers;
 mod listeners;
 mod providers;
@@ -22,8 +23,9 @@ mod unsupported;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-pub(crate) use alluvium_log_manager::config_def::{Key, Resource, Type, Update, list};
-use alluvium_log_manager::{BrokerConfig, LogConfig, ServerProperties};
+pub(crate) use alluvium_log_manager::config::config_def::{Key, Resource, Type, Update, list};
+use alluvium_log_manager::node::ServerProperties;
+use alluvium_log_manager::{BrokerConfig, LogConfig};
 use alluvium_metadata::Configs;
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
@@ -169,12 +171,8 @@ impl Settings {
         let (config, capitalized) = sources::read(args)?;
         let (logs, unknown) = BrokerConfig::from_properties(config.iter())
             .map_err(|source| SettingsError::Logs { source })?;
-        let own = [GroupSettings::MAX_GROUPS, GroupSettings::MAX_MEMORY];
-        for key in unknown.into_iter().filter(|it| !own.contains(&it.key.as_str())) {
-            // A line of a PEM value becomes a key if the one before it lacks its backslash.
-            let shown =
-                if key.key.contains('.') || key.key.len() < 20 { &key.key } else { "(hidden)" };
-            tracing::warn!(key.key = shown, nearest = key.nearest, "ignoring unknown config");
+        for key in unknown {
+            tracing::warn!("{key}");
         }
         let mut settings = Self::new(logs);
         settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
@@ -291,6 +289,12 @@ impl Settings {
         changed.map_or(Ok(()), |key| {
             Err(SettingsError::Unsupported { key: key.into(), reason: reason.into() })
         })
+    }
+
+    /// Returns whether the config relies on controllers in other processes.
+    pub(crate) fn is_member_config(&self) -> bool {
+        let roles = self.static_config.get("process.roles").unwrap_or_default();
+        roles.trim_matches([',', ' ']).eq_ignore_ascii_case("broker")
     }
 
     /// Returns whether the operator chose the default retention time, or supplied a config file.

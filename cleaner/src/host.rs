@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_log_manager::hosting::{CompactionGuard, DirGaps};
-use alluvium_log_manager::{PartitionPath, StoredConfig};
+use alluvium_log_manager::node::{PartitionPath, StoredConfig};
 use alluvium_platform::file::DiskSpace;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::files::is_managed;

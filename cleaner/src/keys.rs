@@ -118,7 +118,7 @@ impl Reader {
     ) -> Result<Option<Records<'b>>, Corruption> {
         let limit = MAX_BUFFERED_BYTES.min(max_record_bytes);
         self.is_buffered = Some(false);
-        match self.decompressor.inflate(batch, limit, &mut self.buffer) {
+        match self.decompressor.inflate(&batch.skipping_crc(), limit, &mut self.buffer) {
             Ok(records) => {
                 self.is_buffered = Some(true);
                 Ok(Some(records))
@@ -154,7 +154,7 @@ impl Reader {
         mut visit: impl FnMut(Key<'_>) -> bool,
     ) -> Result<(), Corruption> {
         let Self { decompressor, buffer: buffered, long, .. } = self;
-        let mut records = decompressor.records(batch, max_record_bytes)?;
+        let mut records = decompressor.records(&batch.skipping_crc(), max_record_bytes)?;
         loop {
             buffered.clear();
             let (mut hash, mut head) = (None, [0; 4]);
@@ -190,8 +190,11 @@ impl Reader {
         entry: &LegacyEntry<'_>,
         mut visit: impl FnMut(Key<'_>) -> bool,
     ) -> Result<(), Corruption> {
-        let records =
-            self.decompressor.inflate_legacy(entry, MAX_LEGACY_BYTES, &mut self.buffer)?;
+        let records = self.decompressor.inflate_legacy(
+            &entry.skipping_crc(),
+            MAX_LEGACY_BYTES,
+            &mut self.buffer,
+        )?;
         for record in records {
             let record = record?;
             let (offset, is_tombstone) = (record.offset(), record.value().is_none());

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{CleaningView, Log, LogConfig};
+use alluvium_log_manager::hosting::CleaningView;
+use alluvium_log_manager::{Log, LogConfig};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{Segment, SegmentError};
 

@@ -32,9 +32,10 @@ mod transactions;
 mod writeback;
 
 // The lower crates, and their types that appear in this API.
+pub use alluvium_log_manager::tasks::Clock;
 #[doc(no_inline)]
 pub use alluvium_log_manager::{
-    self as log_manager, BrokerConfig, Clock, LogConfig, LogError, LogManager, ManagerError,
+    self as log_manager, BrokerConfig, LogConfig, LogError, LogManager, ManagerError,
 };
 #[doc(no_inline)]
 pub use alluvium_record_format::{

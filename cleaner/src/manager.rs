@@ -20,7 +20,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use alluvium_log_manager::{Clock, LogManager, SystemClock};
+use alluvium_log_manager::LogManager;
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
@@ -223,7 +224,6 @@ impl LogCleaner {
     ///
     /// Calls to `tick` are serialized, but run concurrently with the background threads.
     pub fn tick(&self) -> Round {
-        self.shared.gate.set_attached(true);
         self.shared.round(0, &mut self.shared.ticking.lock())
     }
 
@@ -275,7 +275,6 @@ impl LogCleaner {
     pub fn stop(&self) {
         self.pool.stop();
         self.shared.delete_leftovers(0);
-        self.shared.gate.set_attached(false);
     }
 
     /// Returns the current configuration.

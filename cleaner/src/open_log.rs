@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::hosting::CompactionGuard;
-use alluvium_log_manager::{CleaningView, Log, Shortage};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::hosting::{CleaningView, CompactionGuard};
 use alluvium_platform::file::{DiskSpace, disk_space};
 use alluvium_platform::reclaim::unlink_all;
 use alluvium_record_format::Timestamp;
 use alluvium_segment::Segment;
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::replace::Replacement;
 
 use crate::room::Room;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Node, PartitionPath};
+use alluvium_log_manager::node::{Node, PartitionPath};
 use alluvium_record_format::Offset;
 use alluvium_recovery::FileError;
 use alluvium_recovery::evidence::{Recorded, StateFile, StoredOffsets};

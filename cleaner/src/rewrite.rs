@@ -85,7 +85,7 @@ impl Scratch {
                 }
             }
         } else {
-            let records = reader.decompressor.records(batch, limit)?;
+            let records = reader.decompressor.records(&batch.skipping_crc(), limit)?;
             append_pieces(records, keep, builder)?;
         }
         builder.set_last_offset(batch.header().last_offset())?;
@@ -298,7 +298,8 @@ impl Rewrite<'_> {
     ) -> Result<(), BatchError> {
         let Scratch { reader, retained, builder } = &mut *self.scratch;
         let Reader { decompressor, buffer, .. } = reader;
-        let records = decompressor.inflate_legacy(entry, MAX_LEGACY_BYTES, buffer)?;
+        let records =
+            decompressor.inflate_legacy(&entry.skipping_crc(), MAX_LEGACY_BYTES, buffer)?;
         let mut is_first = true;
         for (record, stays) in records.zip(retained.keep.iter()) {
             let record = record?;

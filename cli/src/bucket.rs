@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::DirKind;
+use alluvium_log_manager::node::DirKind;
 use alluvium_record_format::{Timestamp, Uuid};
 use alluvium_tiered::archive::{
     ArchiveError, ArchivedLog, BackupRun, BucketView, RunChoice, ViewOptions,

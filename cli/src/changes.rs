@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use alluvium_log_manager::LogState;
+use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, LoadPlan, TopicPartition};

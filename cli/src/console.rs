@@ -283,7 +283,7 @@ impl Console {
     /// Reports an error with its causes and sets exit code 2.
     pub(crate) fn failure(&mut self, error: &dyn Error) -> Result<(), CliError> {
         self.failed = true;
-        self.report(format_args!("alluvium: {}", alluvium_log_manager::with_causes(error)))
+        self.report(format_args!("alluvium: {}", alluvium_log_manager::node::with_causes(error)))
     }
 
     /// Returns 2 after a failure, 1 after corruption, and 0 otherwise.

@@ -6,11 +6,11 @@ use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log_manager::hosting::{CheckpointKeeper, LogState};
+use alluvium_log_manager::node::{Checkpoints, DirKind, LogDir};
 use alluvium_log_manager::repair::{Partition, log_dirs};
-use alluvium_log_manager::{
-    CheckpointKeeper, Checkpoints, Clock, Copies, DirKind, Log, LogConfig, LogDir, LogOptions,
-    LogState, SystemClock,
-};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{Copies, Log, LogConfig, LogOptions};
 use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::Evidence;
 use alluvium_recovery::{
@@ -116,22 +116,24 @@ impl DataDir {
         Ok(self.state(partition)?.high_watermark.or_else(|| is_lost.then(Offset::default)))
     }
 
+    /// Returns the state with which its owner would open the partition.
+    pub(crate) fn open_state(&self, partition: &Partition) -> Result<LogState, CliError> {
+        let state = self.state(partition)?;
+        Ok(LogState { high_watermark: Some(state.high_watermark.unwrap_or_default()), ..state })
+    }
+
     /// Returns the options with which its owner would open the partition.
     pub(crate) fn options(
         &self,
         partition: &Partition,
         config: LogConfig,
     ) -> Result<LogOptions, CliError> {
-        let state = self.state(partition)?;
         let options = Log::options()
             .config(config)
             // A repair checks what Kafka would, and writes only what its dry run lists.
             .full_scan(true)
             .recovery_budget_bytes(None)
-            .clean(state.clean)
-            .recovery_point(state.recovery_point)
-            .log_start_offset(state.log_start_offset)
-            .high_watermark(state.high_watermark.unwrap_or_default())
+            .state(self.open_state(partition)?)
             .pool(FilePool::for_this_process());
         Ok(match partition.key() {
             Some(key) => options.offset_keeper(Arc::new(CheckpointKeeper::new(&self.path, key))),
@@ -397,7 +399,7 @@ pub(crate) fn log_dir_of(dir: &Path) -> Result<PathBuf, CliError> {
 
 #[cfg(test)]
 mod tests {
-    use alluvium_log_manager::OffsetKeeper;
+    use alluvium_log_manager::hosting::OffsetKeeper;
 
     use super::*;
 

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
+use alluvium_log_manager::ReadError;
 use alluvium_log_manager::inspect::{InspectError, Inventory, Replica};
-use alluvium_log_manager::{DirKind, LogDir, MetadataLog, Node, ReadError};
+use alluvium_log_manager::node::{DirKind, LogDir, MetadataLog, Node};
 use alluvium_metadata::{InternalLog, MetadataImage};
 use clap::Args;
 
@@ -107,7 +108,7 @@ pub(crate) fn reporting<T>(
 
 pub(crate) fn report(error: InspectError, console: &mut Console) -> Result<(), CliError> {
     match error {
-        InspectError::Read(ReadError::Corrupt { path, source }) => {
+        InspectError::Read(ReadError::Corrupt { path, source, .. }) => {
             console.corruption(&path, source)
         }
         InspectError::File(error) => console.file_error(error),

@@ -4,9 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use alluvium_cleaner::CleanError;
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::node::NodeError;
 use alluvium_log_manager::repair::install::InstallError;
 use alluvium_log_manager::repair::{ImportError, RepairError};
-use alluvium_log_manager::{ConfigError, LogError, NodeError, ReadError};
+use alluvium_log_manager::{LogError, ReadError};
 use alluvium_recovery::{FileError, LoadError, Step};
 use alluvium_segment::{LockError, SegmentError};
 use alluvium_tiered::archive::ArchiveError;

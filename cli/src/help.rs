@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::Command;
 
-use crate::commands::verify::wrap;
+use crate::readable::wrap;
 
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Check", &["doctor", "verify", "diff"]),

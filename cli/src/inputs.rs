@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::PartitionPath;
+use alluvium_log_manager::node::PartitionPath;
 pub(crate) use alluvium_log_manager::repair::kafka_extension as extension;
+use encoding_rs_rw::DecodingReader;
 use tempfile::TempDir;
 
 use crate::data_dir::partition_paths;
@@ -81,12 +82,15 @@ pub(crate) fn logs(path: &Path, topics: &[String]) -> Result<Vec<PathBuf>, CliEr
     Ok(found.into_iter().map(|(_, path)| path).collect())
 }
 
-/// Like [`open_stream`], but buffered, and decompresses gzip.
-pub(crate) fn open_text(path: &Path) -> io::Result<Box<dyn BufRead>> {
+/// Like [`open_stream`], but decompresses gzip, and decodes UTF-8 or UTF-16 with a byte order mark.
+///
+/// The reader returns UTF-8. At invalid text, it fails with [`encoding_rs_rw::MalformedError`].
+pub(crate) fn open_text(path: &Path) -> io::Result<impl BufRead + use<>> {
     let mut stream = BufReader::new(open_stream(path)?);
-    Ok(if stream.fill_buf()?.first() == Some(&0x1f) {
+    let bytes: Box<dyn BufRead> = if stream.fill_buf()?.first() == Some(&0x1f) {
         Box::new(BufReader::new(flate2::bufread::MultiGzDecoder::new(stream)))
     } else {
         Box::new(stream)
-    })
+    };
+    Ok(BufReader::new(DecodingReader::new(bytes, encoding_rs::UTF_8.new_decoder())))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{DirKind, LogDir, PartitionPath};
+use alluvium_log_manager::node::{DirKind, LogDir, PartitionPath};
 use alluvium_recovery::journal::{self, JournalOutcome, JournalReport};
 use alluvium_segment::Io;
 use clap::ArgMatches;

@@ -29,11 +29,9 @@ impl fmt::Display for Preview<'_> {
                 text.chars().nth(self.width).is_some()
             }
             Err(_not_text) => {
-                f.write_str("0x")?;
-                for byte in bytes.iter().take(self.width / 2) {
-                    write!(f, "{byte:02x}")?;
-                }
-                bytes.len() > self.width / 2
+                let shown = &bytes[..bytes.len().min(self.width / 2)];
+                write!(f, "0x{}", hex::encode(shown))?;
+                shown.len() < bytes.len()
             }
         };
         if is_truncated {

@@ -1,8 +1,10 @@
-//! Human-readable times, sizes and counts.
+//! Human-readable times, sizes, counts and paragraphs.
 
+use std::borrow::Cow;
 use std::fmt;
 
 pub(crate) use alluvium_tiered::archive::some_of;
+use textwrap::{Options, WordSplitter};
 
 /// Displays Unix milliseconds in UTC, or as a number if out of range.
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +73,12 @@ impl fmt::Display for Count {
             _ => f.pad(&format!("{count} {thing}s")),
         }
     }
+}
+
+/// Breaks text into lines of at most `width` characters. Flags and paths are never split.
+pub(crate) fn wrap(text: &str, width: usize) -> Vec<Cow<'_, str>> {
+    let options = Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation);
+    textwrap::wrap(text, options)
 }
 
 #[cfg(test)]

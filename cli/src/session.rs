@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{DirKind, Node, PartitionPath};
+use alluvium_log_manager::node::{DirKind, Node, PartitionPath};
 use alluvium_segment::DirLock;
 
 use crate::console::Console;

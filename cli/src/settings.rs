@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{
-    ConfigSource, DirKind, LogConfig, LogDir, Node, NodeError, NodeOptions, ServerProperties,
-    TopicConfig, with_causes,
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::node::{
+    ConfigSource, DirKind, LogDir, Node, NodeError, NodeOptions, ServerProperties, TopicConfig,
+    with_causes,
 };
+use alluvium_log_manager::repair::Partition;
 use clap::Args;
 
 use crate::console::Console;
@@ -175,7 +176,7 @@ impl TopicArgs {
         Ok(options)
     }
 
-    /// Opens the node, rejects an invalid `--config` file and warns about misspelled keys in it.
+    /// Opens the node, rejects an invalid `--config` file and warns about unknown keys in it.
     pub(crate) fn open_checked(&self, dir: &Path, console: &mut Console) -> Result<Node, CliError> {
         let node = self.open(dir)?;
         let Some(path) = &self.node.file else { return Ok(node) };
@@ -192,9 +193,8 @@ impl TopicArgs {
                 format_args!("{key} is a topic key, so Kafka ignores it here"),
             )?;
         }
-        for key in node.misspelled() {
-            let (key, nearest) = (&key.key, key.nearest);
-            console.note(path, None, format_args!("{key}: did you mean {nearest}?"))?;
+        for key in node.unknown_keys() {
+            console.note(path, None, format_args!("{key}"))?;
         }
         Ok(node)
     }

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use alluvium_log_manager::PartitionPath;
 use alluvium_log_manager::inspect::Inventory;
+use alluvium_log_manager::node::PartitionPath;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::Installer;
 use alluvium_segment::files::STORE_STATE_TOPIC;

@@ -2,9 +2,12 @@
 
 use std::io::{self, Write};
 
-use alluvium_log_manager::{Clock, SystemClock, Uuid};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_record_format::Uuid;
+use bytesize::ByteSize;
 use jiff::civil::DateTime;
 use jiff::tz::Offset as UtcOffset;
+use jiff::{Span, SpanRelativeTo};
 
 use crate::readable::Time;
 
@@ -85,7 +88,7 @@ fn time_at(text: &str, now: i64) -> Result<(i64, Option<String>), String> {
 }
 
 /// Points out a number that is more likely in another unit: one that covers the years 2001 to 2286.
-fn unit_hint(millis: i64) -> Option<String> {
+pub(crate) fn unit_hint(millis: i64) -> Option<String> {
     let (unit, meant) = match millis.checked_ilog10()? {
         9 => ("seconds", millis * 1000),
         15 => ("microseconds", millis / 1000),
@@ -114,43 +117,32 @@ fn standard_date(text: &str) -> String {
     }
 }
 
-/// Parses an ISO 8601 duration such as `PT1H` or `P7D`. A day has 24 hours.
-fn iso_duration(text: &str) -> Result<i64, String> {
-    let span: jiff::Span =
-        text.parse().map_err(|_invalid| "expected a duration such as PT1H or P7D")?;
-    let duration = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
-    let millis = duration.ok().and_then(|it| it.as_millis().try_into().ok());
-    millis.ok_or_else(|| "months and years have no fixed length; use days, such as P30D".to_owned())
-}
-
-/// Parses a duration such as `7d`, `1h30m` or `PT1H` into milliseconds.
+/// Parses a duration such as `7d`, `1h30m` or `PT1H` into milliseconds, rounding up. A day has 24
+/// hours.
 pub(crate) fn duration(text: &str) -> Result<i64, String> {
     const EXPECTED: &str = "expected a duration such as 500ms, 30s, 15min, 1h30m, 7d or 2w";
-    let (mut rest, mut total) = (text.trim(), 0_i64);
-    if rest.starts_with(['P', 'p']) {
-        return iso_duration(rest);
+    let text = text.trim();
+    let mut units = text.split(|it: char| !it.is_ascii_alphabetic());
+    if !text.starts_with(['P', 'p']) && units.any(|unit| unit == "M") {
+        return Err("`M` could mean minutes or months; use `min` or `d`".to_owned());
     }
-    loop {
-        let (number, tail) = split_number(rest);
-        let (unit, tail) = tail.split_at(tail.find(char::is_numeric).unwrap_or(tail.len()));
-        let factor = match unit.trim().to_ascii_lowercase().as_str() {
-            _ if unit.trim() == "M" => {
-                return Err("`M` could mean minutes or months; use `min` or `d`".to_owned());
-            }
-            "ms" => 1,
-            "s" | "sec" | "secs" | "second" | "seconds" => 1000,
-            "m" | "min" | "mins" | "minute" | "minutes" => 60_000,
-            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000,
-            "d" | "day" | "days" => 86_400_000,
-            "w" | "week" | "weeks" => 604_800_000,
-            _ => return Err(EXPECTED.to_owned()),
-        };
-        let sum = scale(number, factor).and_then(|millis| total.checked_add_unsigned(millis));
-        (rest, total) = (tail, sum.ok_or(EXPECTED)?);
-        if rest.is_empty() {
-            return Ok(total);
-        }
+    // jiff reads the comma of `1,440min` as a decimal point, which would shorten a retention limit
+    // a thousandfold.
+    if text.contains(',') {
+        return Err("a comma could separate thousands or a fraction; write 1440min or 1.5h".into());
     }
+    let span: Span = text.to_ascii_lowercase().parse().map_err(|_invalid| {
+        format!("{EXPECTED}, with the largest unit first and no fraction of a day or week")
+    })?;
+    // jiff reads `08:53:21` as a duration, but the user may mean a time of day.
+    if span.is_negative() || text.contains(':') {
+        return Err(EXPECTED.to_owned());
+    }
+    let duration = span
+        .to_duration(SpanRelativeTo::days_are_24_hours())
+        .map_err(|_calendar| "months and years have no fixed length; use days, such as 30d")?;
+    let millis = duration.unsigned_abs().as_nanos().div_ceil(1_000_000);
+    Ok(millis.try_into().map_err(|_overflow| EXPECTED)?)
 }
 
 /// Parses a positive number.
@@ -167,16 +159,17 @@ pub(crate) fn period(text: &str) -> Result<std::time::Duration, String> {
 /// Parses a size such as `128M` into bytes. All units are powers of 1024.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
     const EXPECTED: &str = "expected a size such as 4096, 512K, 128M or 1.5G";
-    let (number, unit) = split_number(text.trim().trim_start_matches('+'));
-    let shift = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" if !number.contains('.') => 0,
-        "k" | "kb" | "ki" | "kib" => 10,
-        "m" | "mb" | "mi" | "mib" => 20,
-        "g" | "gb" | "gi" | "gib" => 30,
-        "t" | "tb" | "ti" | "tib" => 40,
-        _ => return Err(EXPECTED.to_owned()),
+    let text = text.trim().trim_start_matches('+').replace('_', "").to_ascii_lowercase();
+    // `bytesize` reads `G` and `GB` as powers of 1000, and rounds a fraction of a byte down.
+    let stem = text.strip_suffix('b').unwrap_or(&text);
+    let binary = match stem.strip_suffix('i').unwrap_or(stem) {
+        stem if stem.ends_with(['k', 'm', 'g', 't']) => format!("{stem}ib"),
+        stem if stem.ends_with(['p', 'e']) || stem.contains('.') => return Err(EXPECTED.to_owned()),
+        _ => text,
     };
-    Ok(scale(number, 1 << shift).ok_or(EXPECTED)?)
+    // `bytesize` saturates on overflow.
+    let bytes = binary.parse().ok().map(|ByteSize(bytes)| bytes).filter(|it| *it < u64::MAX);
+    Ok(bytes.ok_or(EXPECTED)?)
 }
 
 /// Parses a whole percentage, with or without `%`.
@@ -206,20 +199,6 @@ pub(crate) fn setting(text: &str) -> Result<(String, String), String> {
         _ => value.to_owned(),
     };
     Ok((key.to_owned(), value))
-}
-
-fn split_number(text: &str) -> (&str, &str) {
-    let rest = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.' || it == '_');
-    (&text[..text.len() - rest.len()], rest.trim_start())
-}
-
-/// Multiplies a decimal number by `factor`, rounding up.
-fn scale(number: &str, factor: u128) -> Option<u64> {
-    let number = number.replace('_', "");
-    let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-    digits.checked_mul(factor)?.div_ceil(divisor).try_into().ok()
 }
 
 #[cfg(test)]
@@ -263,12 +242,67 @@ mod tests {
     }
 
     #[test]
+    fn durations_have_their_documented_meaning() {
+        for (text, millis) in [
+            ("500ms", 500),
+            ("30s", 30_000),
+            ("15min", 900_000),
+            ("1h30m", 5_400_000),
+            ("1.5 Hours", 5_400_000),
+            ("PT90M", 5_400_000),
+            ("7d", 604_800_000),
+            ("2w", 1_209_600_000),
+            ("0.5ms", 1),
+        ] {
+            assert_eq!(duration(text), Ok(millis), "{text}");
+        }
+        for text in ["", "7", "1M", "1M2d", "1mo", "1y", "-1h", "1h ago", "08:53:21", "1.5d"] {
+            assert!(duration(text).is_err(), "{text}");
+        }
+        for text in ["1,440min", "3,600s", "1,5h", "PT1,000S"] {
+            assert!(duration(text).unwrap_err().contains("comma"), "{text}");
+        }
+    }
+
+    #[test]
+    fn every_size_unit_is_a_power_of_1024() {
+        for (text, bytes) in [
+            ("4096", 4096),
+            ("4_096 B", 4096),
+            ("512K", 512 << 10),
+            ("16 kB", 16 << 10),
+            ("128Mi", 128 << 20),
+            ("1.5G", 3 << 29),
+            ("1GB", 1 << 30),
+            ("1GiB", 1 << 30),
+            ("2t", 2 << 40),
+        ] {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+        for text in [
+            "",
+            "G",
+            "-1",
+            "1.5",
+            "1.000",
+            "1P",
+            "1EB",
+            "1 gigabyte",
+            "10kii",
+            "1,024K",
+            "99999999T",
+        ] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn settings_convert_to_the_unit_of_their_key() {
         for (text, value) in [
             ("retention.ms = 7D", "604800000"),
             ("retention.ms=1h 30m", "5400000"),
             ("retention.ms=-1", "-1"),
-            ("log.retention.hours=1.5d", "36"),
+            ("log.retention.hours=1d12h", "36"),
             ("retention.bytes=1.5 GiB", "1610612736"),
             ("segment.bytes=128m", "134217728"),
             ("min.cleanable.dirty.ratio=5%", "0.05"),

@@ -106,7 +106,6 @@ pub(crate) fn visit_records<B>(
     batch: &Batch<'_>,
     mut visit: impl FnMut(&Record<'_>) -> ControlFlow<B>,
 ) -> Result<Option<B>, Corruption> {
-    batch.verify_crc()?;
     if batch.header().attributes().codec() == Some(Codec::None) {
         for record in batch.records()? {
             if let ControlFlow::Break(value) = visit(&record?) {

@@ -32,12 +32,6 @@ pub trait CleaningGate: fmt::Debug + Send + Sync {
     fn checkpoint_moved(&self, partition: &TopicPartition, to: Option<Offset>) {
         let _ = (partition, to); // most cleaners read the checkpoint on each run
     }
-
-    /// Returns `true` if the cleaner applies retention to compacted logs.
-    #[deprecated(note = "the log manager applies retention to all logs, whatever this returns")]
-    fn runs_retention(&self) -> bool {
-        false
-    }
 }
 
 /// A [`CleaningGate`] that does nothing, for a log manager without a cleaner.

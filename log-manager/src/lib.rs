@@ -24,7 +24,9 @@ pub use manager::{LogManager, ManagerError, ManagerOptions, NewLog};
 #[doc(no_inline)]
 pub use {
     alluvium_metadata as metadata,
-    alluvium_record_format::{self as record_format, Header, Offset, SimpleRecord, Timestamp},
+    alluvium_record_format::{
+        self as record_format, BatchBuilder, BatchSettings, Header, Offset, SimpleRecord, Timestamp,
+    },
     alluvium_recovery::{self as recovery, Copies, TopicPartition},
     alluvium_segment::{self as segment, SegmentSlice},
 };
@@ -75,49 +77,3 @@ pub mod node {
         TopicDefaults, UnknownConfig, with_causes,
     };
 }
-
-// The released paths of the names in the modules and the lower crates.
-#[doc(hidden)]
-pub use {
-    crate::gate::{CleaningGate, NoCleaner},
-    crate::manager::{
-        BrokerIdentity, DeferredLog, DirReport, DirStop, ScrubDamage, ScrubDamageKind, ScrubTick,
-        Scrubber, StartProgress, StartReport, StopReport,
-    },
-    alluvium_log::{
-        AbortFilter, AbortedTransaction, Background, BatchMeta, BatchRecords, Changed,
-        CheckpointKeeper, Chunk, CleaningView, Clock, Closed, Committed, DirHealth, Disk, DiskCall,
-        FetchRequest, FetchedBytes, FoundOffset, Inline, Lane, LogPosition, LogSource, LogState,
-        LogVersion, ManualClock, MissingOffsets, OffsetKeeper, OwnedRecords, Place, ReadBatch,
-        RecordDecoder, RecordRef, RecordSource, RetentionFinding, RetentionPlan, RetentionRule,
-        RetentionState, RetentionVerdict, Scheduler, SegmentFate, ShortagePolicy, SystemClock,
-        Task, TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
-    },
-    alluvium_metadata::MetadataImage,
-    alluvium_node::{
-        BrokerConfigBuilder, BrokerFile, BrokerLogDirs, BrokerTopics, Checkpoints, CleanupPolicy,
-        ClusterMarker, CompressionType, ConfigError, ConfigSource, ConfigValue, DirKind, Expected,
-        LogConfigBuilder, LogDir, MetadataLog, MetadataProblem, Node, NodeError, NodeKind,
-        NodeOptions, PartitionPath, ServerProperties, StoredConfig, TieringConfig, TieringEvidence,
-        TopicConfig, TopicDefaults, UnknownConfig, UnknownKey, config_def, with_causes,
-    },
-    alluvium_record_format::{
-        Batch, BatchBuilder, BatchSettings, BuildError, Codec, Corruption, LeaderEpoch, Position,
-        ProducerId, TimestampType, Uuid,
-    },
-    alluvium_recovery::{
-        CheckpointKind, CleanShutdown, FileError, LoadError, LoadReport, MetaConflict,
-        ProducerEntry, ProducerError, ProducerStateConfig, Progress, QuarantinedFile, ScanConfig,
-        VerificationGuard, VerificationRequest,
-    },
-    alluvium_segment::platform::Shortage,
-    alluvium_segment::replace::Replacement,
-    alluvium_segment::{
-        DirLock, FilePool, FoundRecord, Io, LockError, PartitionDir, PartitionDirName, Segment,
-        SegmentConfig, SegmentError,
-    },
-    alluvium_validation::{
-        AppendOrigin, ErrorCode, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
-        ValidationError,
-    },
-};

@@ -36,8 +36,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
-use alluvium_log::hosting::{CommitJournal, InFlight};
-use alluvium_log::{Clock, DirHealth, Disk, Log, TaskBoard};
+use alluvium_log::Log;
+use alluvium_log::hosting::{CommitJournal, DirHealth, InFlight};
+use alluvium_log::tasks::{Clock, Disk, TaskBoard};
 use alluvium_node::{BrokerConfig, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{OffsetCheckpoint, ProducerStateConfig, TopicPartition};
@@ -45,8 +46,8 @@ use alluvium_segment::FilePool;
 use dashmap::{DashMap, DashSet};
 use parking_lot::{Mutex, RwLock};
 
-use crate::CleaningGate;
 use crate::gate::{Gates, OwnedCleanerPause};
+use crate::lifecycle::CleaningGate;
 
 pub use create::NewLog;
 pub use deferred::DeferredLog;

@@ -2,10 +2,11 @@
 
 use std::fmt::{Formatter, Result, Write as _};
 
+use base64::display::Base64Display;
+use base64::engine::general_purpose::STANDARD;
+
 use crate::schema::{Field, Type};
 use crate::{Message, Struct, TransactionState, Value, schemas};
-
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 pub(crate) fn write_struct(
     f: &mut Formatter<'_>,
@@ -59,7 +60,7 @@ fn write_value(
         (Value::Float(number), _) => write_double(f, *number),
         (Value::Uuid(id), _) => write!(f, "\"{id}\""),
         (Value::String(text), _) => write_string(f, text),
-        (Value::Bytes(bytes), _) => write_base64(f, bytes),
+        (Value::Bytes(bytes), _) => write!(f, "\"{}\"", Base64Display::new(bytes, &STANDARD)),
         (Value::Struct(body), Type::Struct(fields)) => {
             write_struct(f, fields, body, version, expand)
         }
@@ -101,18 +102,6 @@ fn write_string(f: &mut Formatter<'_>, text: &str) -> Result {
             ..' ' => write!(f, "\\u{:04X}", u32::from(character)),
             _ => f.write_char(character),
         }?;
-    }
-    f.write_char('"')
-}
-
-fn write_base64(f: &mut Formatter<'_>, bytes: &[u8]) -> Result {
-    f.write_char('"')?;
-    for chunk in bytes.chunks(3) {
-        let [a, b, c] = [0, 1, 2].map(|index| chunk.get(index).copied().unwrap_or(0));
-        for (index, bits) in [a >> 2, a << 4 | b >> 4, b << 2 | c >> 6, c].into_iter().enumerate() {
-            let digit = BASE64.get(usize::from(bits & 63)).filter(|_| index <= chunk.len());
-            f.write_char(digit.copied().map_or('=', char::from))?;
-        }
     }
     f.write_char('"')
 }

@@ -49,14 +49,6 @@ pub fn check_mincore(file: &File) -> io::Result<()> {
     if resident[0] & 1 == 0 { Ok(()) } else { Err(rustix::io::Errno::PERM.into()) }
 }
 
-/// Returns whether reading the byte at `position` may wait for the disk (`RWF_NOWAIT`).
-///
-/// Needs only read access. The fallback returns `true`.
-#[must_use]
-pub fn read_may_block(file: &File, position: u64) -> bool {
-    !matches!(try_read_cached(file, &mut [0], position), Some(Ok(_)))
-}
-
 /// Reads without waiting for the disk (`RWF_NOWAIT`). Returns `None` if that is unsupported.
 ///
 /// The read fails with `WouldBlock` if the first page is uncached or still being loaded. Such a

@@ -10,7 +10,6 @@ use std::path::Path;
 
 pub use self::open::{OpenMode, open_without_atime};
 use crate::file_system::FileSystem;
-pub use crate::sys::lock_owner;
 use crate::{return_on_linux, sys};
 
 /// The capacity of a file system.
@@ -51,15 +50,6 @@ impl DiskSpace {
 /// Returns the error from `statvfs`.
 pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     Ok(DiskSpace::of(&rustix::fs::statvfs(path)?))
-}
-
-/// Returns the capacity of the file system that contains `file`.
-///
-/// # Errors
-///
-/// Returns the error from `fstatvfs`.
-pub fn disk_space_of(file: &File) -> io::Result<DiskSpace> {
-    Ok(DiskSpace::of(&rustix::fs::fstatvfs(file)?))
 }
 
 /// Returns a position in `range` from which the rest of the range is a hole, or else its end.

@@ -226,18 +226,6 @@ pub(crate) fn set_socket_option(
     if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Returns the pid that `F_GETLK` reports for a conflicting lock, or `None` if there is none.
-///
-/// The pid is negative for a remote or open-file-description lock, which rustix's `Pid` cannot
-/// represent, and 0 for a process outside this pid namespace.
-///
-/// # Errors
-///
-/// Returns the error from `fcntl`.
-pub fn lock_owner(file: &File) -> io::Result<Option<libc::pid_t>> {
-    Ok(conflicting_lock(file, libc::F_GETLK)?.map(|lock| lock.l_pid))
-}
-
 /// Returns a lock that prevents a write lock on the whole file. `command` is `F_GETLK` or
 /// `F_OFD_GETLK`.
 pub(crate) fn conflicting_lock(

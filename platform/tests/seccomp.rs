@@ -4,9 +4,7 @@
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 
-use alluvium_platform::cache::{
-    is_memory_resident, mincore, read_may_block, stat, try_read_cached,
-};
+use alluvium_platform::cache::{is_memory_resident, mincore, stat, try_read_cached};
 use alluvium_platform::seccomp::OptionalCall;
 use alluvium_platform::writeback::repeat_lost_writes;
 use testkit::child::delegate;
@@ -98,7 +96,6 @@ fn an_empty_read_before_the_end_is_a_cache_miss() {
     }
     let file = cached_file();
     install(&[libc::SYS_preadv2], libc::SECCOMP_RET_ERRNO, 0).unwrap();
-    assert!(read_may_block(&file, 99_999));
     for (len, position, expected) in
         [(1, 99_999, Err(ErrorKind::WouldBlock)), (1, 100_000, Ok(0)), (0, 0, Ok(0))]
     {

@@ -8,7 +8,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     builder.append(&SimpleRecord::new().key(b"order-1").value(b"shipped"))?;
 
     let batch = Batch::parse(builder.finish()?, Position::new(0))?;
-    batch.verify_crc()?;
     // The buffer receives the records of a compressed batch, up to the limit.
     let mut buffer = Vec::new();
     let last = batch.inflate(1 << 20, &mut buffer)?.last().ok_or("no record")??;

@@ -72,6 +72,7 @@ impl<'a> Entry<'a> {
             Self::Legacy(entry) => {
                 let mut buffer = alloc::vec::Vec::new();
                 let first = entry
+                    .skipping_crc()
                     .inflate(LegacyEntry::MAX_WRAPPED_BYTES, &mut buffer)?
                     .next()
                     .transpose()?;
@@ -86,6 +87,17 @@ impl<'a> Entry<'a> {
         match self {
             Self::Batch(batch) => batch.header().last_offset(),
             Self::Legacy(entry) => entry.offset(),
+        }
+    }
+
+    /// Returns this entry, with its records readable whether or not the CRC matches.
+    ///
+    /// Use it if the CRC is already verified, or to inspect corrupt data.
+    #[must_use]
+    pub const fn skipping_crc(self) -> Self {
+        match self {
+            Self::Batch(batch) => Self::Batch(batch.skipping_crc()),
+            Self::Legacy(entry) => Self::Legacy(entry.skipping_crc()),
         }
     }
 
@@ -105,8 +117,8 @@ impl<'a> Entry<'a> {
 /// An iterator over the entries in a buffer, validated as by [`Walker`].
 ///
 /// Yields complete entries followed by at most one error. The error is
-/// [`Truncated`](crate::CorruptKind::Truncated) if the buffer ends inside an entry. CRCs are not
-/// verified; call [`Entry::verify_crc`].
+/// [`Truncated`](crate::CorruptKind::Truncated) if the buffer ends inside an entry. A CRC is
+/// verified only when the entry's records are read, or by [`Entry::verify_crc`].
 ///
 /// # Examples
 ///

@@ -1,8 +1,6 @@
 //! Errors for malformed data.
 
-use core::num::NonZeroI64;
-
-use crate::{Codec, Offset, Position};
+use crate::{Codec, Position};
 
 /// An error that describes malformed data and its byte position.
 ///
@@ -25,28 +23,13 @@ use crate::{Codec, Offset, Position};
 pub struct Corruption {
     position: Position,
     kind: CorruptKind,
-    /// Never 0, because it follows a record.
-    #[cfg_attr(feature = "serde", serde(skip))]
-    resume_offset: Option<NonZeroI64>,
 }
 
 impl Corruption {
     /// Creates an error of `kind` at `position` in a file or buffer.
     #[must_use]
     pub const fn new(position: Position, kind: CorruptKind) -> Self {
-        Self { position, kind, resume_offset: None }
-    }
-
-    /// Returns this error with the offset at which a read can continue.
-    #[must_use]
-    pub const fn resuming_at(self, offset: Offset) -> Self {
-        Self { resume_offset: NonZeroI64::new(offset.get()), ..self }
-    }
-
-    /// Returns the offset at which a read can continue, if the reader of a log has determined it.
-    #[must_use]
-    pub fn resume_offset(&self) -> Option<Offset> {
-        self.resume_offset.map(|it| Offset::new(it.get()))
+        Self { position, kind }
     }
 
     /// Returns the position of the malformed data. For an error inside a compressed batch, this is

@@ -2,6 +2,14 @@
 
 use core::fmt;
 
+use base64::display::Base64Display;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{Engine, alphabet};
+
+/// Like Java's decoder, this ignores the four unused bits of the last character.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
+
 /// A 128-bit topic or directory ID, displayed as in Kafka: 22 characters of URL-safe base64.
 ///
 /// # Examples
@@ -34,17 +42,9 @@ impl Uuid {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_suffix("==").unwrap_or(text);
-        if digits.len() != TEXT_LEN {
-            return None;
-        }
-        // 22 digits encode 132 bits. The last four bits are padding.
-        let mut value = 0_u128;
-        for (index, character) in digits.bytes().enumerate() {
-            let digit = u128::from(digit(character)?);
-            let is_last = index == TEXT_LEN.saturating_sub(1);
-            value = if is_last { value << 2 | digit >> 4 } else { value << 6 | digit };
-        }
-        Some(Self(value.to_be_bytes()))
+        let mut bytes = [0; 16];
+        let len = BASE64.decode_slice(digits, &mut bytes).ok()?;
+        (len == bytes.len()).then_some(Self(bytes))
     }
 
     /// Returns the big-endian bytes.
@@ -56,29 +56,36 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for chunk in self.0.chunks(3) {
-            let [a, b, c] = [0, 1, 2].map(|at| chunk.get(at).copied().unwrap_or(0));
-            let digits = [a >> 2, (a << 4 | b >> 4) & 63, (b << 2 | c >> 6) & 63, c & 63];
-            for digit in digits.into_iter().take(chunk.len().saturating_add(1)) {
-                write!(f, "{}", character(digit))?;
-            }
-        }
-        Ok(())
+        Base64Display::new(&self.0, &BASE64).fmt(f)
     }
 }
 
-/// Length of the base64 form without padding.
-const TEXT_LEN: usize = 22;
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
-/// Decodes one base64 character.
-fn digit(character: u8) -> Option<u8> {
-    let index = DIGITS.iter().position(|&known| known == character)?;
-    u8::try_from(index).ok()
-}
-
-/// Encodes six bits as a base64 character.
-fn character(digit: u8) -> char {
-    DIGITS.get(usize::from(digit)).copied().map_or('?', char::from)
+    /// The results are those of `Uuid.fromString` in Kafka 4.4.0.
+    #[test]
+    fn parse_accepts_the_same_text_as_kafka() {
+        let id = Uuid::from_bytes([0xfb, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff]);
+        for text in ["-wAAAAAAAAAAAAAAAAAA_w", "-wAAAAAAAAAAAAAAAAAA_w==", "-wAAAAAAAAAAAAAAAAAA__"]
+        {
+            assert_eq!(Uuid::parse(text), Some(id), "{text}");
+        }
+        for text in [
+            "",
+            "==",
+            "-wAAAAAAAAAAAAAAAAAA",
+            "-wAAAAAAAAAAAAAAAAAA_",
+            "-wAAAAAAAAAAAAAAAAAA_w=",
+            "-wAAAAAAAAAAAAAAAAAA_w====",
+            "-wAAAAAAAAAAAAAAAAAA_wA",
+            "-wAAAAAAAAAAAAAAAAAA_wAA",
+            "-wAAAAAAAAAAAAAAAAAA_wAAAAAAAAAAAAAAAAAAAAAA",
+            "+wAAAAAAAAAAAAAAAAAA/w",
+            "-wAAAAAAAAAAAAAAAAAA\u{e9}",
+        ] {
+            assert_eq!(Uuid::parse(text), None, "{text}");
+        }
+    }
 }

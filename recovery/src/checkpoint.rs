@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::Offset;
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState, files};
 
-pub use self::raised::{RaisedOffsets, RaisedStarts};
+pub use self::raised::RaisedOffsets;
 use crate::durable::{probe_replacement, read_file, replace_file};
 use crate::text::{MAX_TEXT_BYTES, is_space, read_entries, write_entries};
 use crate::{Damage, FileError};

@@ -148,6 +148,12 @@ pub enum DamageKind {
     /// A binary file does not start with its magic bytes.
     #[error("the file does not start with the expected header")]
     Magic,
+    /// A user's text file has an unsupported encoding.
+    #[error("the text is neither UTF-8 nor UTF-16 with a byte order mark; save the file as UTF-8")]
+    Encoding,
+    /// A user's text file has a NUL character.
+    #[error("the text has a NUL character; if the file is UTF-16, save it as UTF-8")]
+    Nul,
 }
 
 impl DamageKind {

@@ -43,12 +43,9 @@ pub use alluvium_segment::{
 };
 #[doc(no_inline)]
 pub use alluvium_sparse_index::{self as sparse_index, BatchInfo};
-pub use checkpoint::{
-    CheckpointKind, OffsetCheckpoint, RaisedOffsets, RaisedStarts, TopicPartition,
-};
+pub use checkpoint::{CheckpointKind, OffsetCheckpoint, RaisedOffsets, TopicPartition};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};
-#[doc(hidden)]
 pub use deleted_files::offer_deleted_files;
 pub use durable::{replace_file, stage_file, sync_directory};
 pub use epochs::{

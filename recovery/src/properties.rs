@@ -4,13 +4,12 @@ mod file;
 
 use std::fmt::Write;
 
-use crate::text::{ByteLine, ByteLines};
+use crate::text::ByteLines;
 use crate::{Damage, DamageKind};
 
 /// The keys and values of a Java properties file, in file order.
 ///
-/// Supports the full syntax of `java.util.Properties`: comments, continuation lines, escapes and
-/// Latin-1.
+/// Supports the full syntax of `java.util.Properties`: comments, continuation lines and escapes.
 ///
 /// # Examples
 ///
@@ -32,12 +31,22 @@ impl Properties {
         Self { entries: Vec::new() }
     }
 
-    /// Parses the contents of a properties file.
+    /// Parses the contents of a properties file as Latin-1, as Java does.
+    ///
+    /// Use [`read`](Self::read) for a file that a user wrote.
     ///
     /// # Errors
     ///
     /// Returns [`DamageKind::Escape`] for a malformed `\u` escape. Any other input is valid.
     pub fn parse(bytes: &[u8]) -> Result<Self, Damage> {
+        Self::parse_with(bytes, |field| Ok(field.iter().copied().map(char::from).collect()))
+    }
+
+    /// Parses bytes in a superset of ASCII. `decode` gets each key and value, but no comment.
+    fn parse_with(
+        bytes: &[u8],
+        decode: fn(&[u8]) -> Result<String, DamageKind>,
+    ) -> Result<Self, Damage> {
         let mut entries = Vec::new();
         let mut lines = ByteLines::new(bytes);
         while let Some(line) = lines.next() {
@@ -47,7 +56,9 @@ impl Properties {
             }
             let text = join_continued(text, &mut lines);
             let (key, value) = split_key(&text);
-            entries.push((unescape(key, &line)?, unescape(value, &line)?));
+            let at_line = |kind| Damage::at_line(line.number, line.position, kind);
+            let field = |bytes| decode(bytes).and_then(unescape).map_err(at_line);
+            entries.push((field(key)?, field(value)?));
         }
         Ok(Self { entries })
     }
@@ -112,47 +123,40 @@ fn split_key(text: &[u8]) -> (&[u8], &[u8]) {
     (key, trim_start(rest.strip_prefix(b"=").or(rest.strip_prefix(b":")).unwrap_or(rest)))
 }
 
-/// Decodes Latin-1 and escapes. Each `\u` escape is one UTF-16 code unit.
-fn unescape(bytes: &[u8], line: &ByteLine<'_>) -> Result<String, Damage> {
-    if let Ok(text) = str::from_utf8(bytes)
-        && text.is_ascii()
-        && !text.contains('\\')
-    {
-        return Ok(text.to_owned());
+/// Replaces the escapes. Each `\u` escape is one UTF-16 code unit.
+fn unescape(text: String) -> Result<String, DamageKind> {
+    if !text.contains('\\') {
+        return Ok(text);
     }
-    let bad = || Damage::at_line(line.number, line.position, DamageKind::Escape);
-    let mut units: Vec<u16> = Vec::with_capacity(bytes.len());
-    let mut rest = bytes;
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        if byte != b'\\' {
-            units.push(byte.into());
-            continue;
-        }
-        let Some((&escape, after)) = rest.split_first() else { break };
-        rest = after;
-        units.push(match escape {
-            b't' => b'\t'.into(),
-            b'n' => b'\n'.into(),
-            b'r' => b'\r'.into(),
-            b'f' => 0x0c,
-            b'u' => {
-                let (digits, after) = rest.split_at_checked(4).ok_or_else(bad)?;
-                rest = after;
-                hexadecimal(digits).ok_or_else(bad)?
-            }
-            other => other.into(),
-        });
+    let mut units: Vec<u16> = Vec::with_capacity(text.len());
+    let mut chars = text.chars();
+    while let Some(first) = chars.next() {
+        let literal = match first {
+            '\\' => match chars.next() {
+                None => break,
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('f') => '\x0c',
+                Some('u') => {
+                    let rest = chars.as_str().split_at_checked(4);
+                    let (digits, after) = rest.ok_or(DamageKind::Escape)?;
+                    units.push(code_unit(digits).ok_or(DamageKind::Escape)?);
+                    chars = after.chars();
+                    continue;
+                }
+                Some(other) => other,
+            },
+            other => other,
+        };
+        units.extend_from_slice(literal.encode_utf16(&mut [0; 2]));
     }
     Ok(String::from_utf16_lossy(&units))
 }
 
-fn hexadecimal(digits: &[u8]) -> Option<u16> {
-    let digits = std::str::from_utf8(digits).ok()?;
-    if !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    u16::from_str_radix(digits, 16).ok()
+fn code_unit(digits: &str) -> Option<u16> {
+    // `from_str_radix` also accepts a sign.
+    u16::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
 }
 
 fn escape(text: &str, is_key: bool, out: &mut String) {

@@ -108,8 +108,6 @@ pub struct ActiveSegment {
     /// Whether the writer has been idle since its last write.
     was_idle: bool,
     counted: Option<CountedWriter>,
-    /// Whether this writer has appended only magic 0 and 1 messages, starting at position 0.
-    is_legacy: bool,
     trimmed: Trimmed,
     /// A reusable buffer for the index entries of one append.
     due: Vec<DueEntries>,

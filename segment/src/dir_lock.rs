@@ -227,13 +227,6 @@ impl DirLock {
     pub(crate) const fn permit(&self) -> &MapPermit {
         &self.permit
     }
-
-    /// Returns whether both values refer to the same held lock.
-    #[deprecated(since = "0.1.6", note = "compare the directories of the locks")]
-    #[must_use]
-    pub fn same_as(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.held, &other.held)
-    }
 }
 
 /// The process that holds the lock on a log directory.

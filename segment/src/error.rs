@@ -14,11 +14,7 @@ use crate::LockHolder;
 #[non_exhaustive]
 pub enum SegmentError {
     /// The data violates the format. Retrying cannot help.
-    #[error(
-        "{} is corrupt{}",
-        path.display(),
-        source.resume_offset().map(|it| format!("; resume at offset {it}")).unwrap_or_default()
-    )]
+    #[error("{} is corrupt", path.display())]
     #[non_exhaustive]
     Corrupt {
         /// The file.

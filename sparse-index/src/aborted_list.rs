@@ -12,7 +12,6 @@ const FANOUT: usize = 16;
 /// A binary search would not do. A long transaction keeps the scan going past entries that do not
 /// overlap, and no check guarantees the order of a file's entries.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct AbortedList {
     txns: Vec<AbortedTxn>,
     /// Level 0 has a span for each complete run of [`FANOUT`] entries. Each further level has one

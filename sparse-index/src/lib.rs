@@ -41,7 +41,6 @@ pub use alluvium_record_format::{
     self as record_format, BatchHeader, Corruption, Offset, Position, ProducerId, Timestamp,
 };
 
-#[doc(hidden)]
 pub use aborted_list::AbortedList;
 pub use builder::{BuiltIndexes, IndexBuilder};
 pub use claim::DirClaim;

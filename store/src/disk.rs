@@ -13,7 +13,8 @@ pub(crate) mod tiering;
 
 use std::sync::{Arc, OnceLock};
 
-use alluvium_log_manager::{Clock, Log as RawLog, LogConfig, LogManager, NewLog};
+use alluvium_log_manager::tasks::Clock;
+use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, NewLog};
 use alluvium_recovery::{OffsetCheckpoint, TopicPartition};
 
 use self::deletion_locks::DeletionLocks;

@@ -10,10 +10,11 @@ mod values;
 
 /// The layer below this crate. See [`Log::raw`].
 pub use alluvium_log_manager as log_manager;
-pub use alluvium_log_manager::{Shortage, TaskFailure, TaskKind, TaskStatus};
+pub use alluvium_log_manager::tasks::{TaskFailure, TaskKind, TaskStatus};
 /// The batch format and the unit types that [`log_manager`] uses.
 pub use alluvium_record_format as record_format;
 pub use alluvium_record_format::{Codec, Header, Headers};
+pub use alluvium_segment::platform::Shortage;
 pub use handles::atomic::AtomicWrite;
 pub use handles::consumer::Consumer;
 pub use handles::deferred::PendingAppend;

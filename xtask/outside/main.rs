@@ -3,10 +3,9 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{
-    BatchBuilder, BatchSettings, Clock, Isolation, LeaderEpoch, LeaderRequest, Log, LogConfig,
-    Offset, SimpleRecord, SystemClock,
-};
+use alluvium_log_manager::record_format::{BatchBuilder, BatchSettings, LeaderEpoch};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig, Offset, SimpleRecord};
 use alluvium_store::{Record, Store};
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -42,7 +42,7 @@ const CHECKS: &[Stage] = &[
     stage("replay", "replay", &[]),
     stage("compaction", "replay-compaction", &[]),
     stage("compat", "compat", &[Java, Maven]),
-    stage("semver", "semver", &[]),
+    stage("frozen", "frozen", &[]),
     stage("round-trip", "oracle --only rounds", &[Java, Maven]),
     stage("round-trip", "oracle --only brokers", &[Java, Maven]),
     stage("crash", "crash --traces 3 --twice --seed 1", &[Strace]),
@@ -137,6 +137,7 @@ pub(crate) fn check_patches() -> Result<()> {
 fn patches() -> Vec<patch::Patch> {
     let mut patches = patch::durability::patches();
     patches.extend(schedules::mutants::patches());
+    patches.extend(patch::models::patches());
     patches.extend(patch::replication::patches());
     patches
 }

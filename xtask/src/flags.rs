@@ -77,7 +77,7 @@ xflags::xflags! {
         cmd conventions house {}
         /// Checks that every format page section cited in the code exists.
         cmd spec {}
-        /// Checks that the patches of the crash and schedule mutants apply.
+        /// Checks that the patches of the mutants apply.
         cmd patches {}
         /// Checks and tests the Prometheus alert rules with promtool.
         cmd alerts {}
@@ -99,13 +99,6 @@ xflags::xflags! {
         /// Type-checks record-format for wasm32 and Windows, and tests the lower crates on aarch64.
         cmd targets {}
 
-        /// Builds each release against the current crates that Cargo would resolve for it.
-        cmd mixes {}
-        /// Runs the last release's integration tests and examples against the current crates.
-        cmd released {
-            /// Runs only those of this crate, such as `alluvium-segment`.
-            repeated --package name: String
-        }
         /// Type-checks each published crate with the lowest versions that it requires.
         cmd minimal {}
         /// Runs the doctests of the packaged crates, and an outside project that uses them.
@@ -119,9 +112,9 @@ xflags::xflags! {
             /// Skips the advisories, whose result changes from day to day.
             optional --offline
         }
-        /// Checks that the data, flags, metric names and finding codes of each release still work.
+        /// Checks that the data of each release still opens.
         cmd compat {
-            /// Skips the broker's directory and flags. The other checks need no Java.
+            /// Skips the broker's directory. The other checks need no Java.
             optional --no-broker
             /// Writes a fixture with the current code into this new directory instead.
             optional --write dir: PathBuf
@@ -130,14 +123,11 @@ xflags::xflags! {
             /// Internal: makes an atomic write to this store, during which the parent kills it.
             optional --write-in dir: PathBuf
         }
-        /// Compares each library's public API with older commits. Any removal or change fails.
-        cmd semver {
-            /// Tags or commits; default: the committed listing of every release.
-            repeated baselines: String
-            /// Checks one crate instead of all published libraries.
-            optional --package name: String
-            /// First rebuilds the committed listings of the named releases, or of all.
-            optional --write
+        /// Runs the programs of the last release's user docs, and checks its flags, metric names
+        /// and finding codes.
+        cmd frozen {
+            /// Rewrites the lists of flags from the current executables instead, for a release.
+            optional --write-flags
         }
         /// Runs the lock-free code under the shuttle and loom model checkers.
         cmd schedules {
@@ -207,7 +197,7 @@ xflags::xflags! {
             optional --full
             /// Compares with Kafka's log in a warm JVM instead, using the same batches.
             optional --vs-kafka
-            /// Compares with other crates, SQLite and an earlier release of the store instead.
+            /// Compares with other crates and SQLite instead.
             optional --vs-peers
             /// Runs the criterion benchmarks instead. Takes only `--only` and `--smoke`.
             optional --micro
@@ -240,18 +230,14 @@ xflags::xflags! {
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64
-            /// Requires the model to find the known faults of de766fc0 and d5596a08.
-            optional --release
         }
         /// Hands one directory between a manager, a log, `load` and `clean`, against models and
-        /// the last three releases.
+        /// the last release.
         cmd handover {
             /// The number of histories; default 600.
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64
-            /// Requires the checks to find the known faults of d5596a08, 1da2cb2f and d9e2c472.
-            optional --release
         }
         /// Checks concurrent calls on a store for linearizability and progress.
         cmd histories {
@@ -259,8 +245,6 @@ xflags::xflags! {
             optional --count count: u64
             /// The seed of the first history; default 1.
             optional --seed seed: u64
-            /// Checks that the wrong results of releases de766fc0 and d5596a08 are found.
-            optional --release
         }
         /// Simulates a year of a log, a manager and three replicas, against a model and limits.
         cmd years {
@@ -268,8 +252,11 @@ xflags::xflags! {
             optional --count count: u64
             /// The seed of the first year; default 1.
             optional --seed seed: u64
-            /// Requires the checker to find the known faults of 689a62e1.
-            optional --release
+        }
+        /// Checks that `histories`, `backups`, `handover` and `years` catch their mutants.
+        cmd model-mutants {
+            /// Runs one mutant of `xtask/src/patch/models.rs`.
+            optional --only name: String
         }
         /// Fails the system calls of a running store for lack of space, descriptors or memory.
         cmd shortages {

@@ -12,11 +12,14 @@ const GROUPS: [(&str, &str); 10] = [
     ("Benchmark and fuzz", "bench fuzz demo many-partitions"),
     ("Check a change", "ci campaign test fmt lint"),
     ("Crashes and faults", "crash inject kill power-cut shortages file-systems years"),
-    ("Concurrency and models", "handover histories schedules simulate load raft-example mutants"),
+    (
+        "Concurrency and models",
+        "handover histories schedules simulate load raft-example mutants model-mutants",
+    ),
     ("Compare with Kafka", "conformance replay replay-compaction oracle live golden schemas"),
     ("Broker", "clients cluster strace ktls alerts"),
     ("Tiered storage and backups", "tiered backups drills"),
-    ("Releases", "compat semver mixes released minimal packaged git-dependency deny"),
+    ("Releases", "compat frozen minimal packaged git-dependency deny"),
     ("Platforms and features", "features fallbacks msrv macos targets"),
     ("Repository", "layers conventions docs spec stages patches workflows lint-tools"),
 ];

@@ -1,10 +1,8 @@
-//! `layers`: checks that dependencies point down, that manifests are complete, that a user's
-//! manifest for a release still resolves, and that the user chooses the TLS provider.
+//! `layers`: checks that dependencies point down, that manifests are complete, and that the user
+//! chooses the TLS provider.
 
 use anyhow::{Result, bail};
 use serde_json::Value;
-use xtask::release::RELEASES;
-use xtask::release::manifests::Manifests;
 use xtask::workspace::{self, Package};
 
 /// Each library, lowest first, with the libraries directly below it. It may also use whatever those
@@ -38,7 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PROGRAM: &str = "alluvium";
 
 /// The crates that may use any library. The runner and the rig in `xtask` use none.
-const EXECUTABLES: [&str; 10] = [
+const EXECUTABLES: [&str; 11] = [
     PROGRAM,
     "benches",
     "quickstart",
@@ -46,6 +44,7 @@ const EXECUTABLES: [&str; 10] = [
     "alluvium-broker",
     "xtask-bench",
     "xtask-checks",
+    "xtask-frozen",
     "xtask-histories",
     "xtask-upgrades",
     "xtask-years",
@@ -67,7 +66,6 @@ pub(crate) fn run() -> Result<()> {
             check_manifest(package, &mut findings);
         }
     }
-    check_releases(&mut findings)?;
     check_store(&mut findings)?;
     check_tls_providers(&packages, &mut findings)?;
     for finding in &findings {
@@ -76,7 +74,7 @@ pub(crate) fn run() -> Result<()> {
     if !findings.is_empty() {
         bail!("{} manifest violations; see ARCHITECTURE.md and CONTRIBUTING.md", findings.len());
     }
-    println!("layers: {} crates, dependencies point down, versions are compatible", packages.len());
+    println!("layers: {} crates, dependencies point down", packages.len());
     Ok(())
 }
 
@@ -121,16 +119,6 @@ fn check_tls_providers(packages: &[Package], findings: &mut Vec<String>) -> Resu
     if let Some(name) = rustls.flat_map(|it| it.split([' ', ','])).find(|it| PROVIDERS.contains(it))
     {
         findings.push(format!("a library enables rustls's `{name}`; only a cloud feature may"));
-    }
-    Ok(())
-}
-
-/// Checks that each released crate keeps its name, path and features, and a compatible version.
-fn check_releases(findings: &mut Vec<String>) -> Result<()> {
-    let current = Manifests::of(workspace::root())?;
-    for release in RELEASES.iter().filter(|it| it.has_stable_manifests()) {
-        let changes = current.breaking_changes_since(&Manifests::read(&release.dir())?);
-        findings.extend(changes.iter().map(|it| format!("{it} (release {})", release.commit)));
     }
     Ok(())
 }

@@ -22,14 +22,12 @@ mod layers;
 mod lint;
 mod micro;
 mod minimal;
-mod mixes;
+mod model_mutants;
 mod mutants;
 mod packaged;
 mod portable;
 mod raft_example;
-mod released;
 mod schedules;
-mod semver;
 mod shortages;
 mod simulate;
 mod spec;
@@ -93,16 +91,14 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Macos(_) => portable::macos(),
         Cmd::Msrv(_) => targets::msrv(),
         Cmd::Targets(_) => targets::run(),
-        Cmd::Mixes(_) => mixes::run(),
         Cmd::Minimal(_) => minimal::run(),
-        Cmd::Released(flags) => released::run(&flags),
         Cmd::Packaged(_) => packaged::run(),
         Cmd::GitDependency(_) => git_dependency::run(),
         Cmd::Deny(deny) => deny::run(&deny),
-        Cmd::Semver(semver) => semver::run(&semver),
         Cmd::Schedules(schedules) => schedules::run(&schedules),
         Cmd::Simulate(simulate) => simulate::run(&simulate),
         Cmd::Mutants(mutants) => mutants::run(&mutants),
+        Cmd::ModelMutants(flags) => model_mutants::run(&flags),
         Cmd::Backups(flags) => backups::run(&flags),
         Cmd::Handover(flags) => handover::run(&flags),
         Cmd::Histories(flags) => histories::run(&flags),

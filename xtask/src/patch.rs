@@ -1,6 +1,7 @@
 //! Source patches that turn a copy of the workspace into a mutant.
 
 pub mod durability;
+pub mod models;
 pub mod replication;
 
 use std::path::Path;

@@ -1,14 +1,12 @@
 //! The commits that count as released.
 
-pub mod manifests;
-
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
 use crate::workspace;
 
-/// A baseline for the API and for the data.
+/// A commit whose data every later release must open.
 #[derive(Debug)]
 pub struct Release {
     pub commit: &'static str,
@@ -19,7 +17,7 @@ pub struct Release {
 }
 
 /// The releases, oldest first.
-pub const RELEASES: [Release; 7] = [
+pub const RELEASES: [Release; 8] = [
     Release { commit: "5075ebe", format: 1, fixture: "alluvium-0.1.0" },
     Release { commit: "c1e464c", format: 2, fixture: "alluvium-format-2" },
     Release { commit: "de766fc0", format: 3, fixture: "alluvium-format-3" },
@@ -27,18 +25,13 @@ pub const RELEASES: [Release; 7] = [
     Release { commit: "1da2cb2f", format: 5, fixture: "alluvium-format-5" },
     Release { commit: "d9e2c472", format: 6, fixture: "alluvium-format-6" },
     Release { commit: "689a62e1", format: 7, fixture: "alluvium-format-7" },
+    Release { commit: "c3140153", format: 8, fixture: "alluvium-format-8" },
 ];
 
 impl Release {
-    /// Returns the directory with the release's data, names and API listing.
+    /// Returns the directory with the release's data.
     pub fn dir(&self) -> PathBuf {
         workspace::root().join("xtask/golden").join(self.fixture)
-    }
-
-    /// Returns whether a manifest that was written for this release must keep working. The step to
-    /// version 0.2 excludes the releases before format 4.
-    pub fn has_stable_manifests(&self) -> bool {
-        self.format >= 4
     }
 }
 

@@ -32,7 +32,8 @@ pub(crate) fn run(flags: &flags::Test) -> Result<()> {
         }
         "build" => {
             let args = ["build", "--quiet", "--workspace", "--tests", "--example=quickstart"];
-            let programs = ["--bin=xtask-checks", "--bin=xtask-histories", "--bin=xtask-years"];
+            let programs =
+                ["checks", "frozen", "histories", "years"].map(|it| format!("--bin=xtask-{it}"));
             workspace::run(workspace::cargo().args(args).args(programs))
         }
         "tools" => tools(),

@@ -243,13 +243,8 @@ pub fn name(path: &Path) -> String {
 
 /// Returns the members of this workspace.
 pub fn packages() -> Result<Vec<Package>> {
-    packages_in(root())
-}
-
-/// Returns the members of the workspace in `dir`.
-pub fn packages_in(dir: &Path) -> Result<Vec<Package>> {
     let mut cargo = cargo();
-    cargo.current_dir(dir).args(["metadata", "--format-version", "1", "--no-deps"]);
+    cargo.args(["metadata", "--format-version", "1", "--no-deps"]);
     let metadata: Value = serde_json::from_slice(&output(&mut cargo)?)?;
     let package = |json: &Value| {
         Some(Package {

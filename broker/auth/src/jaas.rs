@@ -56,8 +56,8 @@ pub fn parse_module(text: &str) -> Result<LoginModule, SyntaxError> {
 ///
 /// Fails on invalid syntax, or if a section is repeated.
 pub fn parse_file(text: &str) -> Result<Sections, SyntaxError> {
-    let (mut tokens, mut sections) =
-        (tokenize(text.trim_start_matches('\u{feff}'))?, Sections::new());
+    let mut tokens = tokenize(text)?;
+    let mut sections = Sections::new();
     while tokens.rest.peek().is_some() {
         let (name, mut modules) = (tokens.word("a section name")?, Vec::new());
         if sections.contains_key(&name) {

@@ -10,6 +10,7 @@ pub mod jaas;
 pub mod principal;
 pub mod sasl;
 pub mod stores;
+pub mod text;
 pub mod tls;
 
 pub use config::{Config, ConfigError};

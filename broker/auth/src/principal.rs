@@ -1,7 +1,5 @@
 //! Derives a principal's name from a client certificate.
 
-use std::fmt::Write;
-
 use regex_lite::{Captures, Regex};
 use x509_parser::asn1_rs::{Tag, ToDer};
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate};
@@ -56,7 +54,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     };
     let Some(text): Option<String> = text else {
         out.push('#');
-        value.to_der_vec().ok()?.iter().try_for_each(|byte| write!(out, "{byte:02x}")).ok()?;
+        out.push_str(&hex::encode(value.to_der_vec().ok()?));
         return Some(out);
     };
     let blank = [' ', '\r'];

@@ -202,13 +202,6 @@ fn step<V: Validation>(
     Ok((output, state.is_finished()))
 }
 
-/// Returns whether a SCRAM client's first message has fields after the nonce.
-#[deprecated(note = "`ServerExchange` accepts extensions")]
-#[must_use]
-pub fn has_scram_extensions(message: &[u8]) -> bool {
-    matches!(message, [b'n' | b'y', b',', ..]) && message.split(|it| *it == b',').count() > 4
-}
-
 /// Checks the outline of a SCRAM response, because `rsasl` panics on a field shorter than `x=`.
 fn check_outline(mechanism: Mechanism, message: &[u8]) -> Result<(), Failed> {
     let is_valid = message.split(|byte| *byte == b',').all(|field| match field {

@@ -19,8 +19,14 @@ const TO_PKCS12: &str = "convert it with `keytool -importkeystore -srckeystore O
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
+    /// The store has no bytes.
+    #[error("the file is empty")]
+    Empty,
     /// The content has an unknown format.
-    #[error("the format is not PEM, PKCS12 or JKS; {TO_PKCS12}")]
+    #[error(
+        "the format is not PKCS12, JKS, or PEM in UTF-8 or in UTF-16 with a byte order mark; save \
+         a PEM file as UTF-8, and for another store, {TO_PKCS12}"
+    )]
     Format,
     /// The store ends early or has an invalid structure.
     #[error("the store is incomplete or corrupt")]
@@ -86,12 +92,15 @@ impl Store {
         with_key: bool,
     ) -> Result<Self, StoreError> {
         let mut store = Self::default();
+        let text = crate::text::decode(bytes);
         if bytes.starts_with(&JKS_MAGIC) {
             store.read_jks(bytes, passwords, with_key)?;
-        } else if bytes.windows(11).any(|it| it == b"-----BEGIN ") {
-            store.read_pem(&String::from_utf8_lossy(bytes), passwords, with_key)?;
+        } else if text.contains("-----BEGIN ") {
+            store.read_pem(&text, passwords, with_key)?;
         } else if bytes.first() == Some(&DER_SEQUENCE) {
             store.read_pkcs12(bytes, passwords, with_key)?;
+        } else if bytes.is_empty() {
+            return Err(StoreError::Empty);
         } else {
             return Err(StoreError::Format);
         }

@@ -27,10 +27,9 @@ impl From<&TopicError> for ApiError {
             | TopicError::MinInSync { .. } => ResponseError::InvalidConfig.code(),
             TopicError::Manager { source } => source.code().code(),
             TopicError::Log { source } => source.code().code(),
-            TopicError::File { .. }
-            | TopicError::MissingPartitions
-            | TopicError::Catalog(_)
-            | TopicError::Id { .. } => ResponseError::KafkaStorageError.code(),
+            TopicError::File { .. } | TopicError::MissingPartitions | TopicError::Catalog(_) => {
+                ResponseError::KafkaStorageError.code()
+            }
         };
         Self { code, message: Some(chain(error)) }
     }

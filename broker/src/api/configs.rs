@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use alluvium_log_manager::{BrokerConfig, LogConfig, ServerProperties};
+use alluvium_log_manager::node::ServerProperties;
+use alluvium_log_manager::{BrokerConfig, LogConfig};
 use alluvium_metadata::Configs;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Lane, Log};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::tasks::Lane;
 use alluvium_record_format::Offset;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_response::{

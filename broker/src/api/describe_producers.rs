@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use alluvium_log_manager::Lane;
+use alluvium_log_manager::tasks::Lane;
 use alluvium_record_format::Offset;
 use alluvium_recovery::ProducerEntry;
 use alluvium_segment::validate_topic;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::Disk;
+use alluvium_log_manager::tasks::Disk;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 

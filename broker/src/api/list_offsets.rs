@@ -5,7 +5,9 @@ use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{FoundOffset, Isolation, Lane, OffsetQuery};
+use alluvium_log_manager::read::FoundOffset;
+use alluvium_log_manager::tasks::Lane;
+use alluvium_log_manager::{Isolation, OffsetQuery};
 use alluvium_platform::blocking;
 use alluvium_record_format::Timestamp;
 use bytes::BytesMut;

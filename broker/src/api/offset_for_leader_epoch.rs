@@ -1,6 +1,7 @@
 //! `OffsetForLeaderEpoch`: returns the end offset of a leader epoch.
 
-use alluvium_log_manager::{Lane, Log};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::tasks::Lane;
 use alluvium_record_format::LeaderEpoch;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{

@@ -12,7 +12,9 @@ mod verify;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{AppendError, Appended, Disk, LeaderRequest, Log, ValidationError};
+use alluvium_log_manager::append::ValidationError;
+use alluvium_log_manager::tasks::Disk;
+use alluvium_log_manager::{AppendError, Appended, LeaderRequest, Log};
 use alluvium_record_format::{BatchHeader, Codec, Offset, Position, Timestamp, Uuid};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{
@@ -258,7 +260,7 @@ fn record_errors(error: &AppendError) -> Vec<BatchIndexAndErrorMessage> {
     else {
         return Vec::new();
     };
-    let of = |record: &alluvium_log_manager::RecordError| {
+    let of = |record: &alluvium_log_manager::append::RecordError| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(i32::try_from(record.index).unwrap_or(i32::MAX))
             .with_batch_index_error_message(Some(StrBytes::from_string(chain(&record.reason))))

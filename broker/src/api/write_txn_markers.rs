@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log_manager::{Clock, LeaderRequest, Log, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{LeaderRequest, Log};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, TxnOutcome,
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Disk, Lane};
+use alluvium_log_manager::tasks::{Disk, Lane};
 
 use super::Usage;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::LocalKey;
 
-use alluvium_log_manager::Disk;
+use alluvium_log_manager::tasks::Disk;
 use alluvium_platform::blocking;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};

@@ -1,6 +1,7 @@
 //! The only way to start a task, so that none can block a runtime thread on a disk.
 //!
-//! `cargo xtask conventions` rejects tokio's own calls in the other modules.
+//! `broker/clippy.toml` rejects tokio's own calls in the other modules.
+#![expect(clippy::disallowed_methods, reason = "this module wraps tokio's own calls")]
 
 use std::ops::{Deref, DerefMut};
 

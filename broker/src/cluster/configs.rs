@@ -1,6 +1,8 @@
 //! Feeds the metadata image to the config resolver, and adds the settings of replication.
 
-use alluvium_log_manager::{CleanupPolicy, LogConfig, TopicDefaults};
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::CleanupPolicy;
+use alluvium_log_manager::node::TopicDefaults;
 use alluvium_metadata::{Configs, MetadataImage};
 
 use super::support::topic_refusal;

@@ -12,7 +12,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{ClusterMarker, LogManager};
+use alluvium_log_manager::LogManager;
+use alluvium_log_manager::node::ClusterMarker;
 use alluvium_record_format::Offset;
 use alluvium_segment::Io;
 use tokio::runtime::Builder;

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{
-    BrokerIdentity, ClusterMarker, Copies, LogDir, LogManager, ManagerOptions, Node, NodeKind,
-    StartReport,
-};
+use alluvium_log_manager::lifecycle::{BrokerIdentity, StartReport};
+use alluvium_log_manager::node::{ClusterMarker, LogDir, Node, NodeKind};
+use alluvium_log_manager::{Copies, LogManager, ManagerOptions};
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{CleanShutdown, MetaProperties};
 use alluvium_segment::{Io, PartitionDirState, files};

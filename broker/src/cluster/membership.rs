@@ -64,6 +64,7 @@ impl Membership {
             (observer.metadata.subscribe(), Arc::clone(&observer.last_error));
         let failure = Failure::default();
         let (refused, reported) = (failure.clone(), failure.clone());
+        #[expect(clippy::disallowed_methods, reason = "the control runtime has no other worker")]
         control.spawn(supervise(reported, async move {
             // Record the reason before the other tasks see the observer's channels close.
             fail(&refused, observer.run().await.to_string());
@@ -93,7 +94,7 @@ impl Membership {
             inter_broker: load(settings.outbound()[1], &dynamic)?,
             node_id: settings.node_id,
             cluster_id: active.cluster_id.clone(),
-            incarnation_id: random_uuid()?,
+            incarnation_id: random_uuid(),
             forwarder: controller.separate(FORWARD_TIMEOUT),
             broker_epoch: AtomicI64::new(-1),
             previous_epoch: OnceLock::new(),

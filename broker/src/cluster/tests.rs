@@ -1,6 +1,6 @@
 //! Tests of the control plane's decisions.
 
-use alluvium_log_manager::CleanupPolicy;
+use alluvium_log_manager::config::CleanupPolicy;
 use alluvium_metadata::{BrokerImage, ImageBuilder, Message, MetadataImage, Struct, schemas};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp, Uuid,

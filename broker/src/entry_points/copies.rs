@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use alluvium_log_manager::{Copies, Log, LogManager, PartitionPath};
+use alluvium_log_manager::node::PartitionPath;
+use alluvium_log_manager::{Copies, Log, LogManager};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::files;
 use alluvium_store::{Config, Record, Store};

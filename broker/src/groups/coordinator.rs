@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Instant;
 
-use alluvium_log_manager::{Lane, Log};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::tasks::Lane;
 use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use alluvium_log_manager::{Isolation, Log, ReadOptions, RecordRef};
+use alluvium_log_manager::read::RecordRef;
+use alluvium_log_manager::{Isolation, Log, ReadOptions};
 use alluvium_metadata::{GroupType, GroupsImage, Message, MetadataError, schemas};
 use alluvium_record_format::ControlRecord;
 use anyhow::Context;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use alluvium_log_manager::{Clock, Log, SystemClock};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_record_format::{Codec, Uuid};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;

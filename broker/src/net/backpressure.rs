@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use alluvium_log_manager::{Disk, Lane};
+use alluvium_log_manager::tasks::{Disk, Lane};
 use tokio::time::{Instant, sleep};
 
 use super::{Budget, Disconnect, Reservation};

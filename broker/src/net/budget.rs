@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::Disk;
+use alluvium_log_manager::tasks::Disk;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

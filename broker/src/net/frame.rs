@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use alluvium_log_manager::Disk;
+use alluvium_log_manager::tasks::Disk;
 use bytes::BytesMut;
 use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncReadExt};

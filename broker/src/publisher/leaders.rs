@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use alluvium_log_manager::Disk;
+use alluvium_log_manager::tasks::Disk;
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
 use tokio::time::sleep;

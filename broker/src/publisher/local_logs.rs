@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{Log, ManagerError, NewLog, Shortage};
+use alluvium_log_manager::{Log, ManagerError, NewLog};
 use alluvium_metadata::{MetadataImage, PartitionImage};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{PartitionMetadata, TopicPartition};
 use alluvium_segment::Io;
+use alluvium_segment::platform::Shortage;
 use parking_lot::Mutex;
 
 use super::offsets::Offsets;

@@ -63,7 +63,8 @@ fn omits_offsets(batches: &[u8], mut next: Offset) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use alluvium_log_manager::{LogConfig, ManualClock};
+    use alluvium_log_manager::LogConfig;
+    use alluvium_log_manager::tasks::ManualClock;
     use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, SimpleRecord};
 
     use super::*;

@@ -3,9 +3,10 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use alluvium_log_manager::{AppendError, Appended, LeaderRequest, LogError, Shortage};
+use alluvium_log_manager::{AppendError, Appended, LeaderRequest, LogError};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_replication::{Acks, PendingCommit, ReplicationError};
+use alluvium_segment::platform::Shortage;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 

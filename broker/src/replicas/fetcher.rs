@@ -9,7 +9,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{Committed, Lane, LogError};
+use alluvium_log_manager::LogError;
+use alluvium_log_manager::append::Committed;
+use alluvium_log_manager::tasks::Lane;
 use alluvium_replication::{FetchOutcome, FetchPosition, FetchResponse, ReplicationError};
 use anyhow::Context;
 use bytes::Bytes;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alluvium_auth::{Config, ConfigError, tls};
+use alluvium_auth::{Config, ConfigError, text, tls};
 use alluvium_metadata::Configs;
 use anyhow::{Result, bail};
 use parking_lot::Mutex;
@@ -150,9 +150,12 @@ impl Source {
     fn config(&self, dynamic: &Configs) -> Result<Config> {
         let config = self.settings.scoped(&self.channel, dynamic)?.only("ssl.");
         let Some((chain, key)) = &self.pem else { return Ok(config) };
-        let read = |flag, path: &Path| {
-            let bytes = tls::read_file(flag, &path.to_string_lossy());
-            bytes.map(|it| String::from_utf8_lossy(&it).into_owned())
+        let read = |flag, path: &Path| match text::read(flag, &path.to_string_lossy())? {
+            // An empty value would count as an unset key.
+            pem if pem.is_empty() => {
+                Err(ConfigError::new(flag, format!("{}: the file is empty", path.display())))
+            }
+            pem => Ok(pem),
         };
         let config = config.with(tls::KEY_STORE, "").with(tls::CHAIN, read("--tls-cert", chain)?);
         Ok(config.with(tls::KEY, read("--tls-key", key)?))

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use alluvium_log_manager::ServerProperties;
-use alluvium_log_manager::config_def::split_voter;
+use alluvium_log_manager::config::config_def::split_voter;
+use alluvium_log_manager::node::ServerProperties;
 use alluvium_metadata::Authorizer;
 
 use super::listeners::host_and_port;

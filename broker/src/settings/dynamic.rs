@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use alluvium_auth::tls::STORE_KEYS;
-use alluvium_log_manager::config_def::{Support, split_listener};
-use alluvium_log_manager::{BrokerConfig, CleanupPolicy};
+use alluvium_log_manager::BrokerConfig;
+use alluvium_log_manager::config::CleanupPolicy;
+use alluvium_log_manager::config::config_def::{Support, split_listener};
 
 use super::connections::{self, MAX, PER_IP, RATE};
 use super::listeners::PROTOCOL_MAP;

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use alluvium_log_manager::ConfigError;
+use alluvium_log_manager::config::ConfigError;
 use alluvium_recovery::Damage;
 
 /// An error reading or validating the settings.

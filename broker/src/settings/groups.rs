@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::node::ServerProperties;
 use alluvium_record_format::Codec;
 
 use super::{SettingsError, integer};

@@ -2,7 +2,7 @@
 
 use std::iter::successors;
 
-use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::node::ServerProperties;
 use alluvium_metadata::Configs;
 
 use super::Key;

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use alluvium_log_manager::ServerProperties;
-use alluvium_log_manager::config_def::split_address;
+use alluvium_log_manager::config::config_def::split_address;
+use alluvium_log_manager::node::ServerProperties;
 
 use super::{Channel, Protocol, SettingsError, list};
 

@@ -2,12 +2,13 @@
 
 use std::path::{Component, Path};
 
-use alluvium_auth::{ConfigError, tls};
-use alluvium_log_manager::ServerProperties;
-use alluvium_recovery::Properties;
+use alluvium_auth::{ConfigError, text};
+use alluvium_log_manager::node::ServerProperties;
+use alluvium_recovery::{DamageKind, Properties};
 
 use super::security::{is_security_key, unusable};
 use super::{SettingsError, list};
+use crate::error::chain;
 
 /// Resolves every config except the TLS and SASL ones, which each reload resolves again.
 ///
@@ -61,18 +62,19 @@ fn read(
     ) {
         (Some("FileConfigProvider"), Some((path, name))) => {
             check(path)?;
-            let file = Properties::read(Path::new(path));
-            // A parse error could quote the file.
-            let file =
-                file.map_err(|_other| error(format!("cannot read {path} as a properties file")))?;
+            // The error has a line number, but does not quote the file.
+            let file = Properties::read(Path::new(path)).map_err(|it| error(chain(&it)))?;
             let value = file.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
             value.ok_or_else(|| error(format!("{path} has no key `{name}`")))
         }
         (Some("DirectoryConfigProvider"), Some((dir, name))) => {
             let path = format!("{dir}/{name}");
             check(&path)?;
-            let bytes = tls::read_file(key, &path)?;
-            String::from_utf8(bytes).map_err(|_other| error(format!("{path} is not UTF-8")))
+            let secret = text::read(key, &path)?;
+            if secret.contains(char::REPLACEMENT_CHARACTER) {
+                return Err(error(format!("{path}: {}", DamageKind::Encoding)));
+            }
+            Ok(secret)
         }
         _ => Err(error(
             "a `${...}` reference names an unset variable, or a provider other than Kafka's file, \

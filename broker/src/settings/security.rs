@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use alluvium_auth::jaas::{self, LoginModule, Sections};
-use alluvium_auth::sasl::{Login, Mechanism, login_modules};
+use alluvium_auth::jaas::LoginModule;
+use alluvium_auth::sasl::{Login, Mechanism};
 use alluvium_auth::{Config, ConfigError, tls};
-use alluvium_log_manager::ServerProperties;
-use alluvium_log_manager::config_def::split_mechanism;
+use alluvium_log_manager::config::config_def::split_mechanism;
+use alluvium_log_manager::node::ServerProperties;
 use alluvium_metadata::{Authorizer, Configs};
 
+use super::jaas_file::JaasFile;
 use super::listeners::is_controller;
 use super::{Args, ClusterSettings, Endpoint, SettingsError, providers, unsupported};
 
@@ -95,7 +96,7 @@ pub(crate) struct Offer {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SecuritySettings {
     config: ServerProperties,
-    jaas: Sections,
+    jaas: JaasFile,
     /// The inter-broker listener, in cluster mode.
     pub(crate) inter_broker: Option<Channel>,
 }
@@ -107,15 +108,11 @@ pub(crate) fn is_security_key(key: &str) -> bool {
 
 impl SecuritySettings {
     pub(super) fn read(config: &ServerProperties, args: &Args) -> Result<Self, SettingsError> {
-        let read = |path: &std::path::PathBuf| {
-            let (flag, path) = ("--jaas-config", path.to_string_lossy());
-            // As in Java, a comment may have another encoding. `login_modules` checks the values.
-            jaas::parse_file(&String::from_utf8_lossy(&tls::read_file(flag, &path)?))
-                .map_err(|error| ConfigError::new(flag, format!("{path}: {error}")))
-        };
-        let jaas =
-            args.jaas_config.as_ref().map(read).transpose().map_err(|it| unusable(None, it))?;
-        Ok(Self { config: config.clone(), jaas: jaas.unwrap_or_default(), inter_broker: None })
+        let mut settings = Self { config: config.clone(), ..Self::default() };
+        if let Some(path) = &args.jaas_config {
+            settings.jaas = JaasFile::read(path).map_err(|it| unusable(None, it))?;
+        }
+        Ok(settings)
     }
 
     /// Returns the configs that a channel uses. Listener-prefixed keys override the others, and
@@ -200,7 +197,7 @@ impl SecuritySettings {
             let ms = ms.map_err(|_other| ConfigError::new(REAUTH, "expected milliseconds"))?;
             Ok(Offer {
                 mechanism,
-                modules: login_modules((&channel.name, config), mechanism, &self.jaas)?,
+                modules: self.jaas.login_modules(channel, config, mechanism)?,
                 lifetime: u64::try_from(ms).ok().filter(|it| *it > 0).map(Duration::from_millis),
             })
         };
@@ -217,7 +214,7 @@ impl SecuritySettings {
     ) -> Result<Option<Login>, SettingsError> {
         let login = || {
             let mechanism = Mechanism::parse(key, config.get(key).unwrap_or(DEFAULT_MECHANISM))?;
-            Login::new(mechanism, &login_modules((&channel.name, config), mechanism, &self.jaas)?)
+            Login::new(mechanism, &self.jaas.login_modules(channel, config, mechanism)?)
         };
         channel
             .protocol

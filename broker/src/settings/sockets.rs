@@ -4,8 +4,8 @@
 //! partial config only where that cannot expose a socket.
 
 use alluvium_auth::tls;
-use alluvium_log_manager::ServerProperties;
-use alluvium_log_manager::config_def::{split_listener, split_mechanism};
+use alluvium_log_manager::config::config_def::{split_listener, split_mechanism};
+use alluvium_log_manager::node::ServerProperties;
 
 use super::listeners::{
     self, ADVERTISED, DEFAULT_NAME, INTER_BROKER, INTER_BROKER_PROTOCOL, LISTENERS, Listeners,

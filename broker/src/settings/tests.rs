@@ -19,6 +19,13 @@ fn only_the_log_directory_is_required() {
 }
 
 #[test]
+fn a_quoted_log_directory_is_refused() {
+    let args = Args { set: vec![r#"log.dirs="/d""#.into()], ..Args::default() };
+    let error = Settings::read(&args).unwrap_err().to_string();
+    assert_eq!(error, r#"`log.dirs` is "/d", expected paths without quotes"#);
+}
+
+#[test]
 fn server_properties_keys_are_applied() {
     let settings = read(&[
         "listeners=PLAINTEXT://:19092,CONTROLLER://:9093",

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use alluvium_log_manager::{ConfigError, LogConfig, ServerProperties};
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::node::ServerProperties;
 use alluvium_tiered::{Bucket, BucketOptions, TieredError};
 
 use super::backends::Plugin;

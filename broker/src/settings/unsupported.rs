@@ -3,8 +3,10 @@
 //! A setting stops startup if ignoring it would provide less protection than Kafka does. Errors
 //! omit the value, which can be a password.
 
-use alluvium_log_manager::ServerProperties;
-use alluvium_log_manager::config_def::{Support, is_sasl_key, split_listener, split_mechanism};
+use alluvium_log_manager::config::config_def::{
+    Support, is_sasl_key, split_listener, split_mechanism,
+};
+use alluvium_log_manager::node::ServerProperties;
 
 use super::listeners::is_controller;
 use super::security::{ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS};
@@ -78,12 +80,6 @@ pub(super) fn check(
     match config.get("process.roles").map(|it| it.trim_matches([',', ' '])) {
         Some(roles) if roles.eq_ignore_ascii_case("controller") => {
             Err(SettingsError::value("process.roles", roles, "a list that includes `broker`"))
-        }
-        Some(roles) if !is_cluster && roles.eq_ignore_ascii_case("broker") => {
-            tracing::warn!(
-                "running standalone despite `process.roles=broker`; use --cluster to join"
-            );
-            Ok(())
         }
         _ => Ok(()),
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use alluvium_log_manager::{BrokerFile, BrokerTopics};
+use alluvium_log_manager::node::{BrokerFile, BrokerTopics};
 use alluvium_recovery::FileError;
 use alluvium_segment::{Io, files};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use alluvium_log_manager::{LogDir, PartitionPath};
+use alluvium_log_manager::node::{LogDir, PartitionPath};
 use alluvium_segment::{FileKind, Io, Listing, PartitionDirState};
 
 use crate::identity::random_uuid;
@@ -50,6 +50,6 @@ fn has_topic_id(partition: &PartitionPath) -> bool {
 fn set_aside(partition: &PartitionPath) -> anyhow::Result<()> {
     let _lock = LogDir::new(partition.log_dir()).lock()?;
     let Some(name) = partition.name().filter(|_| is_empty(partition)) else { return Ok(()) };
-    let stray = name.to_stray(u128::from_be_bytes(random_uuid()?.into_bytes()));
+    let stray = name.to_stray(u128::from_be_bytes(random_uuid().into_bytes()));
     Ok(Io::new().rename(partition.path(), &partition.log_dir().join(stray.to_string()))?)
 }

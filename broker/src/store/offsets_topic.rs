@@ -1,6 +1,7 @@
 //! The offsets topic of a single node, which leads every partition and is its only replica.
 
-use alluvium_log_manager::{LeaderRequest, Log, ReadOptions, StartReport};
+use alluvium_log_manager::lifecycle::StartReport;
+use alluvium_log_manager::{LeaderRequest, Log, ReadOptions};
 use kafka_protocol::ResponseError;
 use tokio::sync::OnceCell;
 

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use alluvium_log_manager::{BrokerFile, ManagerOptions};
+use alluvium_log_manager::ManagerOptions;
+use alluvium_log_manager::node::BrokerFile;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, TopicPartition};
 use alluvium_segment::{Io, files};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use alluvium_log_manager::{MetadataLog, Node, NodeError, NodeKind};
+use alluvium_log_manager::node::{MetadataLog, Node, NodeError, NodeKind};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::FileError;
 
@@ -36,6 +36,11 @@ pub(crate) enum DiskError {
         point.display()
     )]
     NotMounted { path: PathBuf, point: PathBuf },
+    #[error(
+        "`process.roles=broker` describes a cluster member; start the broker with --cluster, or \
+         remove that key to run it standalone"
+    )]
+    MemberConfig,
     #[error("{0} (--allow-unsupported-metadata serves the disk anyway)")]
     Unsupported(Unsupported),
 }
@@ -86,6 +91,13 @@ pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
     let node = options.open_dirs(&settings.logs.log_dirs())?;
     if let Some(error) = node.errors().first() {
         return Err(DiskError::InvalidConfig(crate::error::chain(error)));
+    }
+    if settings.is_member_config() {
+        // No other node would ever see the records. A Kafka disk has its own checks below.
+        if node.kind() == NodeKind::Standalone {
+            return Err(DiskError::MemberConfig);
+        }
+        tracing::warn!("running standalone despite `process.roles=broker`; use --cluster to join");
     }
     let found = match (node.metadata_log(), node.kind()) {
         (Some(log), _) => check_metadata(&node, log, settings),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{Clock, Disk, Lane};
+use alluvium_log_manager::tasks::{Clock, Disk, Lane};
 use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ const BLOCK: i64 = 1000;
 
 #[cfg(test)]
 mod tests {
-    use alluvium_log_manager::ManualClock;
+    use alluvium_log_manager::tasks::ManualClock;
     use alluvium_record_format::Timestamp;
 
     use super::*;

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use alluvium_log_manager::{
-    BrokerLogDirs, BrokerTopics, ConfigError, ConfigSource, LogConfig, Node, NodeKind,
-    TieringEvidence, TopicConfig, UnknownConfig,
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::node::{
+    BrokerLogDirs, BrokerTopics, ConfigSource, Node, NodeKind, TieringEvidence, TopicConfig,
+    UnknownConfig,
 };
 use alluvium_recovery::FileError;
 use alluvium_segment::Io;

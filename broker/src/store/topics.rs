@@ -5,8 +5,8 @@ mod startup;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alluvium_log_manager::Log;
-use alluvium_log_manager::{ConfigError, LogConfig, LogError, LogManager, ManagerError, NewLog};
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::{Log, LogConfig, LogError, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{LeaderEpoch, Uuid};
 use alluvium_recovery::{FileError, TopicPartition};
 use alluvium_segment::{NameError, validate_topic};
@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::partition_counts::PartitionCounts;
 use super::{CLUSTER_METADATA, TopicConfigs, config_with};
-use crate::identity::{IdentityError, random_uuid};
+use crate::identity::random_uuid;
 use crate::tiered::Tiering;
 use crate::topic::{NewTopic, OFFSETS_TOPIC, Overrides, Topic, is_internal};
 
@@ -58,8 +58,6 @@ pub(crate) enum TopicError {
          --recreate-lost-partitions"
     )]
     MissingPartitions,
-    #[error("cannot generate a topic ID")]
-    Id { source: IdentityError },
 }
 
 /// The broker's topics.
@@ -193,7 +191,7 @@ impl Topics {
     pub(crate) fn create(&self, new: &NewTopic) -> Result<Arc<Topic>, TopicError> {
         let mut counts = self.counts.lock();
         self.check_new(new)?;
-        let id = random_uuid().map_err(|source| TopicError::Id { source })?;
+        let id = random_uuid();
         self.configure(&new.name, new.overrides.clone())?;
         let topic = Topic { name: Arc::from(new.name.as_str()), id, logs: Vec::new() };
         self.add_partitions(&mut counts, topic, new.partition_count)

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::RecordDecoder;
+use alluvium_log_manager::read::RecordDecoder;
 use alluvium_record_format::{Entries, Position, Uuid};
 use alluvium_tiered::{PartitionId, RemoteSegment, SegmentSet};
 use anyhow::{Context, ensure};

@@ -7,7 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{FoundOffset, Isolation, Log, OffsetQuery};
+use alluvium_log_manager::read::FoundOffset;
+use alluvium_log_manager::{Isolation, Log, OffsetQuery};
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_tiered::{Catalog, RemoteFetch, TieredError, TieredLog};
 use kafka_protocol::ResponseError;

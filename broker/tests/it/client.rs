@@ -1,4 +1,5 @@
 //! An in-process test broker and a client that can send any request version.
+#![expect(clippy::disallowed_methods, reason = "the tests host a broker as an application does")]
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

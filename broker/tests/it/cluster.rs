@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 
 use alluvium_broker::{Args, Broker, Settings};
-use alluvium_log_manager::{MetadataLog, Node, UnknownConfig};
+use alluvium_log_manager::node::{MetadataLog, Node, UnknownConfig};
 use alluvium_metadata::{Message, schemas};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{CleanShutdown, PartitionMetadata};

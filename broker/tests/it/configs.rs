@@ -30,12 +30,12 @@ fn only_validated_changes_reach_the_controller() {
         ("", "unclean.leader.election.enable=true", 0),
         ("", "num.replica.fetchers", 0),
         ("1", "leader.replication.throttled.rate=5", 0),
-        ("", "log.retention.ms=5", 40),
-        ("", "log.retention.ms", 40),
-        ("", "max.connections.per.ip=0", 40),
-        ("1", "max.connections=0", 40),
-        ("1", "log.remote.copy.lag.ms=8000000001", 40),
-        ("1", "leader.replication.throttled.rate=-5", 40),
+        ("", "log.retention.ms=5", 42),
+        ("", "log.retention.ms", 42),
+        ("", "max.connections.per.ip=0", 42),
+        ("1", "max.connections=0", 42),
+        ("1", "log.remote.copy.lag.ms=8000000001", 42),
+        ("1", "leader.replication.throttled.rate=-5", 42),
         ("", "num.replica.fetchers=4", 42),
         ("", "auto.create.topics.enable=false", 42),
         ("", "allow.everyone.if.no.acl.found=true", 42),
@@ -97,7 +97,7 @@ fn a_default_must_suit_a_fenced_java_broker_and_the_change_before_it() {
         Message::broker_config(Some(2), "log.local.retention.ms", Some("9")),
     ]);
     let broker = TestBroker::with_settings(settings(&quorum, 1, disk.path("d").as_ref(), &[]));
-    for (text, code) in [("num.replica.fetchers", 42), ("log.retention.ms=8", 40)] {
+    for (text, code) in [("num.replica.fetchers", 42), ("log.retention.ms=8", 42)] {
         assert_eq!(broker.client().call(1, &change("", text)).responses[0].error_code, code);
     }
     quorum.state().stores_defaults = true;
@@ -108,7 +108,7 @@ fn a_default_must_suit_a_fenced_java_broker_and_the_change_before_it() {
     });
     let codes = clients
         .map(|mut it| it.receive::<IncrementalAlterConfigsRequest>(1).responses[0].error_code);
-    assert!(matches!(codes, [0, 40] | [40, 0]), "{codes:?}");
+    assert!(matches!(codes, [0, 42] | [42, 0]), "{codes:?}");
 }
 
 #[test]

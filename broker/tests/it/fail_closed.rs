@@ -1,7 +1,9 @@
 //! Security and safety settings are enforced, or they stop startup before any write.
 
+use std::process::{Command, Stdio};
+
 use crate::client::{batch, produce};
-use crate::disk::Disk;
+use crate::disk::{Disk, Killed, stderr_lines};
 
 #[test]
 fn secure_listener_is_never_served_as_plaintext() {
@@ -110,6 +112,32 @@ fn file_encoding_and_key_case_do_not_hide_a_setting() {
         disk.write("config", bytes);
         let config = format!("--config={}", disk.path("config"));
         disk.assert_refused("d", &[&config], "authorizer.class.name");
+    }
+}
+
+#[test]
+fn a_member_config_does_not_run_as_a_cluster_of_its_own() {
+    let disk = Disk::new();
+    let member = ["process.roles=broker", "node.id=4", "controller.listener.names=CONTROLLER"];
+    disk.assert_refused("d", &member, "start the broker with --cluster");
+    assert!(disk.start("d", &member[1..]).stop());
+    disk.assert_refused("d", &member, "start the broker with --cluster");
+}
+
+#[test]
+fn ignored_directories_are_named_at_startup() {
+    let disk = Disk::new();
+    let stray = format!("orders-0.{:032}-stray", 7);
+    for dir in ["payments", &stray] {
+        disk.write(&format!("d/{dir}/file"), "data");
+    }
+    let mut command = Command::new(env!("CARGO_BIN_EXE_alluvium-broker"));
+    command.args(["--listen=127.0.0.1:0", "--data", &disk.path("d")]).env_remove("RUST_LOG");
+    let mut broker = Killed(command.stderr(Stdio::piped()).spawn().unwrap());
+    let startup = stderr_lines(&mut broker.0).take_while(|it| !it.contains("listening="));
+    let ignored: Vec<_> = startup.filter(|it| it.contains("ignoring")).collect();
+    for dir in ["payments", &stray] {
+        assert!(ignored.iter().any(|it| it.contains(dir)), "{dir}: {ignored:?}");
     }
 }
 

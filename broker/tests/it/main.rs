@@ -29,6 +29,7 @@ mod slow_disk;
 mod stalls;
 mod state_files;
 mod synced;
+mod text_files;
 mod thread_limit;
 mod tiered;
 mod tls;

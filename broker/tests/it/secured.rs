@@ -21,8 +21,8 @@ use crate::tls::Certificate;
 
 const USERS: &str = r#"required user_app="s3cret" user_admin="s3cret";"#;
 const PLAINTEXT_NAMES: &str = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT";
-const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
-const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+pub(crate) const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 /// Returns the settings of a listener `CLIENT` with PLAIN and SCRAM-SHA-512.
 fn listener(protocol: &str, extra: &[&str]) -> Vec<String> {
@@ -35,11 +35,11 @@ fn listener(protocol: &str, extra: &[&str]) -> Vec<String> {
     own.into_iter().chain(extra.iter().map(|it| (*it).to_owned())).collect()
 }
 
-fn standalone(protocol: &str, extra: &[&str]) -> Vec<String> {
+pub(crate) fn standalone(protocol: &str, extra: &[&str]) -> Vec<String> {
     listener(protocol, &[&["listeners=CLIENT://127.0.0.1:0"], extra].concat())
 }
 
-fn refs(settings: &[String]) -> Vec<&str> {
+pub(crate) fn refs(settings: &[String]) -> Vec<&str> {
     settings.iter().map(String::as_str).collect()
 }
 
@@ -59,7 +59,7 @@ fn handshake<S: Read + Write>(
 }
 
 /// Authenticates, and returns the last response.
-fn login<S: Read + Write>(
+pub(crate) fn login<S: Read + Write>(
     client: &mut Client<S>,
     mechanism: Mechanism,
     user: &str,

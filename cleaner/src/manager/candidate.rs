@@ -2,7 +2,8 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use alluvium_log_manager::{CleaningView, Log};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::hosting::CleaningView;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 

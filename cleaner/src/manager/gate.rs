@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::CleaningGate;
+use alluvium_log_manager::lifecycle::CleaningGate;
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Condvar, Mutex};
 
@@ -21,7 +20,6 @@ use parking_lot::{Condvar, Mutex};
 pub struct CleanerGate {
     states: Mutex<HashMap<TopicPartition, State>>,
     changed: Condvar,
-    attached: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,11 +36,7 @@ impl CleanerGate {
     /// Creates a gate to share between one log manager and one cleaner.
     #[must_use]
     pub fn new() -> Arc<Self> {
-        Arc::new(Self {
-            states: Mutex::default(),
-            changed: Condvar::new(),
-            attached: AtomicBool::new(false),
-        })
+        Arc::new(Self { states: Mutex::default(), changed: Condvar::new() })
     }
 
     /// Returns `true` if compaction of `partition` is paused.
@@ -56,11 +50,6 @@ impl CleanerGate {
     pub fn in_progress(&self) -> Vec<TopicPartition> {
         let states = self.states.lock();
         states.iter().filter(|(_, state)| state.busy).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Sets whether a cleaner is running, which the deprecated `runs_retention` reports.
-    pub(super) fn set_attached(&self, yes: bool) {
-        self.attached.store(yes, Ordering::Release);
     }
 
     /// Claims a log for exclusive work. Returns `None` if it is already claimed or is paused.
@@ -116,10 +105,6 @@ impl CleaningGate for CleanerGate {
                 states.remove(partition);
             }
         }
-    }
-
-    fn runs_retention(&self) -> bool {
-        self.attached.load(Ordering::Acquire)
     }
 }
 

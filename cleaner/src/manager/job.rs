@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use alluvium_log_manager::hosting::{CompactionGuard, Tracked};
-use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
+use alluvium_log_manager::tasks::TaskKind;
+use alluvium_log_manager::{Log, LogError};
 use alluvium_platform::file::DiskSpace;
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::replace::Replacement;
 use alluvium_segment::{Segment, SegmentError};
 

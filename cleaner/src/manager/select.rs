@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::slice;
 use std::sync::atomic::Ordering;
 
-use alluvium_log_manager::{Log, LogError, ManagerError, Shortage, TaskKind};
+use alluvium_log_manager::tasks::TaskKind;
+use alluvium_log_manager::{Log, LogError, ManagerError};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
+use alluvium_segment::platform::Shortage;
 
 use super::candidate::{Candidate, DirtyRange};
 use super::job::{Job, catch_panic, disk_failed};

@@ -90,15 +90,10 @@ impl ThreadPool {
             state.wanted = Some(wanted);
             (1..=wanted).filter(|number| !state.alive.contains(number)).collect()
         };
-        self.shared.gate.set_attached(wanted > 0);
         self.wake();
         threads.retain(|thread| !thread.is_finished());
         for number in missing {
-            let spawned = self.spawn(number);
-            if spawned.is_err() {
-                self.shared.gate.set_attached(threads.len() >= self.shared.dirs.len());
-            }
-            threads.push(spawned?);
+            threads.push(self.spawn(number)?);
         }
         Ok(())
     }

@@ -5,10 +5,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Log, Shortage, TaskKind};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::tasks::TaskKind;
 use alluvium_platform::file::disk_space;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
+use alluvium_segment::platform::Shortage;
 
 use super::Shared;
 use super::candidate::{Candidate, DirtyRange};

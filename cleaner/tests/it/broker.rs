@@ -6,9 +6,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, RetryPolicy};
+use alluvium_log_manager::config::{CleanupPolicy, LogConfigBuilder};
+use alluvium_log_manager::hosting::ShortagePolicy;
+use alluvium_log_manager::tasks::{Inline, ManualClock};
 use alluvium_log_manager::{
-    BrokerConfig, CleanupPolicy, Inline, Isolation, LeaderRequest, Log, LogConfig,
-    LogConfigBuilder, LogManager, ManualClock, NewLog, ShortagePolicy,
+    BrokerConfig, Isolation, LeaderRequest, Log, LogConfig, LogManager, NewLog,
 };
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use alluvium_cleaner::Outcome;
-use alluvium_log_manager::{CleaningGate, Log, NewLog};
+use alluvium_log_manager::{Log, NewLog};
 use alluvium_record_format::Offset;
 use testkit::within;
 
@@ -94,16 +94,13 @@ fn threads_clean_all_logs_and_can_be_added_and_removed() {
 
 /// Shrinking and immediately growing the pool must not count an exiting thread as alive.
 #[test]
-#[expect(deprecated, reason = "the released call must keep its result")]
 fn the_pool_can_shrink_and_grow_immediately() {
     let broker = Broker::new(1);
     broker.cleaner.reconfigure(settings().threads(2)).unwrap();
     broker.cleaner.start_threads().unwrap();
     for _ in 0..300 {
         broker.cleaner.reconfigure(settings().threads(0)).unwrap();
-        assert!(!broker.gate.runs_retention());
         broker.cleaner.reconfigure(settings().threads(2)).unwrap();
-        assert!(broker.gate.runs_retention());
         assert_eq!(broker.cleaner.stats().dead_threads, 0);
     }
     broker.dirty(0, 3);
@@ -124,7 +121,6 @@ fn a_log_that_is_deleted_ends_the_cleaning_that_waits_for_its_rate() {
 }
 
 #[test]
-#[expect(deprecated, reason = "the released call must keep its result")]
 fn shutdown_ends_a_throttled_cleaning() {
     let (broker, log) = Broker::with_dirty_log(3);
     broker.cleaner.reconfigure(settings().max_bytes_per_second(Some(1))).unwrap();
@@ -134,5 +130,4 @@ fn shutdown_ends_a_throttled_cleaning() {
     assert!(broker.gate.in_progress().is_empty());
     assert_eq!(values(&log)[&b"k"[..]], b"2");
     assert!(!broker.gate.is_paused(&t(0)));
-    assert!(!broker.gate.runs_retention());
 }

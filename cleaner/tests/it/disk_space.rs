@@ -7,9 +7,9 @@ use alluvium_cleaner::{
     CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, DiskSpace, LeaveOld,
     Progress, Replacement,
 };
-use alluvium_log_manager::Shortage;
 use alluvium_platform::file::disk_space;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, TxnOutcome};
+use alluvium_segment::platform::Shortage;
 
 use crate::invalid_batches::with_crc;
 use crate::support::{

@@ -1,14 +1,14 @@
 //! A failing log must not stop compaction of the others.
 
 use std::error::Error;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fs, io};
 
 use alluvium_cleaner::Outcome;
-use alluvium_log_manager::{CleanupPolicy, Log};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::config::CleanupPolicy;
 use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::broker::{Broker, compacted, files, t, values};

@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use alluvium_cleaner::Outcome;
+use alluvium_log_manager::ManagerError;
+use alluvium_log_manager::config::CleanupPolicy;
 use alluvium_log_manager::hosting::CompactionGuard;
-use alluvium_log_manager::{CleaningGate, CleanupPolicy, ManagerError};
+use alluvium_log_manager::lifecycle::CleaningGate;
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
 

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
+use alluvium_log_manager::tasks::ManualClock;
 use alluvium_log_manager::{
-    BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager, ManualClock, NewLog,
-    TopicPartition,
+    BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager, NewLog, TopicPartition,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord};
 

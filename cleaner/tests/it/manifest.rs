@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_cleaner::clean_log;
-use alluvium_log_manager::{Copies, Inline, Log, LogConfig, ReadOptions, RecordReader};
+use alluvium_log_manager::tasks::Inline;
+use alluvium_log_manager::{Copies, Log, LogConfig, ReadOptions, RecordReader};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoVerdict};

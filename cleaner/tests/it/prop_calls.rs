@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanOptions, clean, clean_log};
-use alluvium_log_manager::{Copies, Inline, Isolation, Log, LogConfig, ReadOptions};
+use alluvium_log_manager::tasks::Inline;
+use alluvium_log_manager::{Copies, Isolation, Log, LogConfig, ReadOptions};
 use alluvium_record_format::{BatchBuilder, BatchSettings, EndTxnMarker, SimpleRecord, TxnOutcome};
 use alluvium_recovery::{LoadConfig, load};
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, PartitionDir, Segment};

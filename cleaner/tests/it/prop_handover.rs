@@ -1,8 +1,7 @@
 //! Hands one directory between a manager, a standalone log, `load` and `clean`.
 //!
 //! A record may disappear only by a rule that a caller named, or by the defaults that its log was
-//! created with. `cargo xtask handover --release` runs this file against d5596a08, so it uses only
-//! that release's API and no other test module.
+//! created with.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -11,11 +10,13 @@ use std::sync::Arc;
 
 use alluvium_cleaner::{CleanOptions, clean, clean_log};
 use alluvium_log_manager::recovery::{LoadConfig, LoadedLog, load};
+use alluvium_log_manager::tasks::{Clock, Inline, ManualClock};
 use alluvium_log_manager::{
-    BatchBuilder, BatchSettings, BrokerConfig, Clock, Copies, DirLock, FilePool, Inline,
-    LeaderRequest, Log, LogConfig, LogManager, ManualClock, NewLog, PartitionDir, ReadOptions,
+    BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager, NewLog, ReadOptions,
     SimpleRecord, Timestamp, TopicPartition,
 };
+use alluvium_record_format::{BatchBuilder, BatchSettings};
+use alluvium_segment::{DirLock, FilePool, PartitionDir};
 use fastrand::Rng;
 use tempfile::TempDir;
 

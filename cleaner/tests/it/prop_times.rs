@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::clean_log;
+use alluvium_log_manager::tasks::Inline;
 use alluvium_log_manager::{
-    Copies, Inline, LeaderRequest, Log, LogConfig, OffsetQuery, ReadOptions, RecordReader,
+    Copies, LeaderRequest, Log, LogConfig, OffsetQuery, ReadOptions, RecordReader,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord, Timestamp};
 use fastrand::Rng;

@@ -1,8 +1,9 @@
 //! A log's periodic work does not depend on its compaction, or on that of other logs.
 
 use alluvium_cleaner::{Outcome, clean_log};
+use alluvium_log_manager::config::CleanupPolicy;
 use alluvium_log_manager::hosting::PeriodicWork;
-use alluvium_log_manager::{CleanupPolicy, LeaderRequest, Log};
+use alluvium_log_manager::{LeaderRequest, Log};
 use alluvium_record_format::LeaderEpoch;
 use alluvium_segment::IoVerdict;
 use testkit::within;

@@ -5,8 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::{LogCleaner, Outcome};
-use alluvium_log_manager::{Clock, Log, ManualClock, Shortage, TaskKind};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::tasks::{Clock, ManualClock, TaskKind};
 use alluvium_record_format::{Offset, Timestamp};
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::broker::{Broker, files, settings, t, values};

@@ -8,11 +8,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use alluvium_cleaner::LogCleaner;
+use alluvium_log_manager::tasks::Scheduler;
 use alluvium_log_manager::{
-    BrokerConfig, LeaderRequest, Log, LogManager, NewLog, OffsetQuery, Scheduler, TopicPartition,
-    Uuid,
+    BrokerConfig, LeaderRequest, Log, LogManager, NewLog, OffsetQuery, TopicPartition,
 };
-use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
+use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, Uuid};
 use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoVerdict};
 use parking_lot::{Condvar, Mutex};
 use testkit::{block_on, within};

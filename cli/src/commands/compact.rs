@@ -11,9 +11,11 @@ use alluvium_cleaner::{
     CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, CompactionLags,
     Offline, Progress,
 };
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::CleanupPolicy;
 use alluvium_log_manager::hosting::CompactionGuard;
+use alluvium_log_manager::node::{ConfigSource, Node, UnknownConfig};
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{CleanupPolicy, ConfigSource, LogConfig, Node, UnknownConfig};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::CheckpointKind;
 use alluvium_segment::replace::Replacement;
@@ -27,11 +29,9 @@ use crate::console::Console;
 use crate::data_dir::{log_start_of, must_be_partition};
 use crate::each::{each, each_of};
 use crate::error::CliError;
-use crate::live;
-use crate::progress;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
-use crate::{store_state, values};
+use crate::{live, progress, store_state, values};
 
 /// Compact a partition offline, as the broker's log cleaner would
 ///

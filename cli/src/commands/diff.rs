@@ -4,8 +4,9 @@ mod node;
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::OwnedRecord;
 use alluvium_log_manager::inspect::{ReplicaDiff, diff};
-use alluvium_log_manager::{DirKind, OwnedRecord, PartitionPath};
+use alluvium_log_manager::node::{DirKind, PartitionPath};
 use alluvium_tiered::archive::{ArchivedLog, ScratchDir, Selection};
 use clap::Args;
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use alluvium_log_manager::LogDir;
 use alluvium_log_manager::inspect::{GroupLag, Inventory, PartitionLag};
+use alluvium_log_manager::node::LogDir;
 use alluvium_metadata::{GroupType, InternalLog};
 use alluvium_record_format::{Offset, Timestamp, Uuid};
 use alluvium_segment::files;

@@ -1,5 +1,6 @@
 //! `alluvium import`: builds a partition from a JSON Lines export.
 
+mod field;
 mod line;
 
 use std::collections::BTreeMap;
@@ -7,17 +8,19 @@ use std::error::Error;
 use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::node::StoredConfig;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, parent};
 use alluvium_log_manager::repair::{Import, Partition};
-use alluvium_log_manager::{LogConfig, StoredConfig};
 use alluvium_record_format::{Offset, Uuid};
-use alluvium_recovery::MetaProperties;
+use alluvium_recovery::{DamageKind, MetaProperties};
 use alluvium_segment::{Io, PartitionDirName};
 use alluvium_store::StoreState;
 use clap::Args;
+use encoding_rs_rw::MalformedError;
 use serde_json::json;
 
-use self::line::{Fields, Header};
+use self::line::{ExportLine, Header, RecordLine};
 use crate::commands::dump::Encoding;
 use crate::console::Console;
 use crate::error::CliError;
@@ -105,6 +108,7 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
         records: 0,
         next: None,
         is_complete: true,
+        unit_hint: None,
     };
     let parent = parent(&args.out);
     let installer = Installer::open(parent, args.node.options()?, Locking::IfLogDir)?;
@@ -140,6 +144,9 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
     if !header.marks_transactions && !args.assume_committed {
         let text = "not a --lossless export: records without `batch` were imported as committed";
         console.note(&args.file, None, text)?;
+    }
+    if let Some(hint) = &loader.unit_hint {
+        console.note(&args.file, None, format_args!("the timestamp {hint}"))?;
     }
     if topic_id.is_none() && parent.join(MetaProperties::FILE_NAME).exists() {
         console.note(&args.out, None, "no topic ID, which a KRaft broker needs; see --topic-id")?;
@@ -190,50 +197,71 @@ struct Loader<'a> {
     next: Option<Offset>,
     /// Whether no trailer has marked the export as incomplete.
     is_complete: bool,
+    /// A note on the first timestamp that is probably not in milliseconds.
+    unit_hint: Option<String>,
 }
+
+type LineError = Box<dyn Error + Send + Sync>;
 
 impl Loader<'_> {
     fn read(&mut self, mut input: impl BufRead) -> Result<(), CliError> {
-        let (path, mut bytes) = (&self.args.file, Vec::new());
+        let path = &self.args.file;
+        let mut bytes = Vec::new();
         for line in 1.. {
             bytes.clear();
-            let read = (&mut input).take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes);
-            let loaded = match read.map_err(CliError::io("read", path))? as u64 {
-                0 => break,
-                MAX_LINE_BYTES => Err("the line exceeds the limit of 512 MiB".into()),
-                _ => self.line(&bytes),
+            // `read_line` would call the text invalid if the limit splits a character.
+            let loaded = match (&mut input).take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes) {
+                Ok(0) => break,
+                Ok(len) if len as u64 == MAX_LINE_BYTES => {
+                    Err("the line exceeds the limit of 512 MiB".into())
+                }
+                Ok(_) => self.line(&bytes),
+                Err(error) if MalformedError::wrapped_in(&error).is_some() => {
+                    Err(DamageKind::Encoding.into())
+                }
+                Err(error) => return Err(CliError::io("read", path)(error)),
             };
             loaded.map_err(|source| CliError::Line { path: path.clone(), line, source })?;
         }
         Ok(())
     }
 
-    fn line(&mut self, bytes: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let Some(fields) = Fields::parse(bytes)? else { return Ok(()) };
-        if let Some(is_complete) = fields.trailer()? {
-            self.is_complete &= is_complete;
-            return Ok(());
-        }
-        let (import, header) = match &mut self.state {
-            Some(_) if fields.is_header() => {
+    fn line(&mut self, bytes: &[u8]) -> Result<(), LineError> {
+        match ExportLine::parse(str::from_utf8(bytes)?)? {
+            ExportLine::Blank => {}
+            ExportLine::Trailer(trailer) => self.is_complete &= trailer.complete,
+            ExportLine::Header(_) if self.state.is_some() => {
                 return Err("a second export starts here; import one partition at a time".into());
             }
+            ExportLine::Header(line) => {
+                let header = line.header(self.args.keys, self.args.values)?;
+                let import = Import::stage(&self.args.out, self.config.clone(), header.begin)?;
+                self.state = Some((import, header));
+            }
+            ExportLine::Record(line) => self.record(*line)?,
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, line: RecordLine) -> Result<(), LineError> {
+        let (import, header) = match &mut self.state {
             Some(state) => state,
             state @ None => {
-                let header = fields.header(self.args.keys, self.args.values)?;
+                let header = line.implied_header(self.args.keys, self.args.values)?;
                 let import = Import::stage(&self.args.out, self.config.clone(), header.begin)?;
                 state.insert((import, header))
             }
         };
-        if !fields.is_header() {
-            let record = fields.record(header)?;
-            if fields.flag("maybe_aborted")? && !self.args.assume_committed {
-                return Err(MAYBE_ABORTED.into());
-            }
-            import.append(&record)?;
-            self.next = record.offset.max(record.batch.last_offset).checked_add(1);
-            self.records += 1;
+        if line.may_be_aborted() && !self.args.assume_committed {
+            return Err(MAYBE_ABORTED.into());
         }
+        let record = line.into_record(header)?;
+        import.append(&record)?;
+        if self.unit_hint.is_none() {
+            self.unit_hint = record.timestamp.and_then(|it| values::unit_hint(it.get()));
+        }
+        self.next = record.offset.max(record.batch.last_offset).checked_add(1);
+        self.records += 1;
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, ProducerEntry, Warning};
 use clap::Args;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::Copies;
 use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadReport, Progress as LoadProgress, Reason, Warning, plan, read_epochs};
@@ -164,7 +165,9 @@ fn recover(
         .lock(lock.clone())
         .keep_corruption(copies.is_sole());
     if args.all {
-        options = options.clean(false).recovery_point(Offset::default());
+        let stored = data.open_state(partition)?;
+        options =
+            options.state(LogState { clean: false, recovery_point: Offset::default(), ..stored });
     }
     let epochs = || read_epochs(&Io::new(), &partition.path).ok();
     let epochs_before = epochs();

@@ -6,9 +6,10 @@ mod show;
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::node::{Node, UnknownConfig};
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::Installer;
-use alluvium_log_manager::{Clock, Node, SystemClock, UnknownConfig};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_record_format::Timestamp;
 use alluvium_store::{OfflineLog, StoreState};
 use clap::Args;

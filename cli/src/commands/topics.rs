@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use alluvium_log_manager::inspect::{DiskUsage, Replica};
-use alluvium_log_manager::{ConfigSource, PartitionPath, TopicConfig, UnknownConfig};
+use alluvium_log_manager::node::{ConfigSource, PartitionPath, TopicConfig, UnknownConfig};
 use alluvium_metadata::{Configs, InternalLog, PartitionImage, TopicImage};
 use clap::Args;
 

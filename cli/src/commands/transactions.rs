@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use alluvium_log_manager::inspect::{OpenTransaction, TransactionCheck, TransactionStatus};
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_metadata::InternalLog;
 use clap::Args;
 use serde_json::{Value, json};

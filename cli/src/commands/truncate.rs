@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::inspect::Inventory;
+use alluvium_log_manager::node::{Node, NodeKind};
 use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
-use alluvium_log_manager::{Inline, LogConfig, Node, NodeKind};
+use alluvium_log_manager::tasks::Inline;
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::Offset;
 use alluvium_recovery::LoadPlan;

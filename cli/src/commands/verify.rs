@@ -18,6 +18,7 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::inputs::Inputs;
 use crate::progress::Progress;
+use crate::readable::wrap;
 use crate::settings::NodeArgs;
 
 /// Check files, partitions, log directories or a bucket for corruption
@@ -126,22 +127,4 @@ fn help() -> String {
     }
     text.push_str("\nExit codes: 0 valid, 1 corruption found, 2 usage or I/O error.");
     text
-}
-
-/// Breaks text into lines of at most `width` characters, at spaces.
-pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let last = lines.len() - 1;
-        let line = &mut lines[last];
-        if line.is_empty() {
-            line.push_str(word);
-        } else if line.len() + 1 + word.len() <= width {
-            line.push(' ');
-            line.push_str(word);
-        } else {
-            lines.push(word.to_owned());
-        }
-    }
-    lines
 }

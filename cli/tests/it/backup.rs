@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{DirLock, Log, Offset};
+use alluvium_log_manager::{Log, Offset};
+use alluvium_segment::DirLock;
 use alluvium_tiered::Bucket;
 use alluvium_tiered::archive::Backup;
 use serde_json::Value;

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{DirLock, Node};
+use alluvium_segment::DirLock;
 use alluvium_tiered::Bucket;
 use alluvium_tiered::archive::{Backup, BackupEvent, Cut, Findings, NodeBackup};
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::sync::Barrier;
 use std::time::Duration;
 
-use alluvium_log_manager::Node;
+use alluvium_log_manager::node::Node;
 use alluvium_tiered::Bucket;
 use alluvium_tiered::archive::{ArchiveError, Lease};
 

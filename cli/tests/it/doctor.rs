@@ -263,6 +263,7 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
     }),
     ("misspelled-setting", |patient| patient.setting("log.retention.hour=1")),
     ("misspelled-setting", |patient| patient.setting("retention.ms=1")),
+    ("misspelled-setting", |patient| patient.setting("export log.retention.hours=1")),
     ("startup-failure", |patient| patient.setting("node.id=7")),
     ("unserved-partition", |patient| {
         patient.write("disk/log-start-offset-checkpoint", "0\n1\nt 0 50\n");

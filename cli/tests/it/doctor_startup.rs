@@ -73,3 +73,11 @@ fn a_whole_config_is_validated_as_kafka_reads_it() {
             .assert_stdout(answer);
     }
 }
+
+#[test]
+fn a_key_that_a_plugin_may_read_gets_a_note_and_no_finding() {
+    let host = Host::with_topic(&[]);
+    host.write("broker", "log.dirs=d\nmy.plugin.setting=x\n");
+    host.exits(0, "doctor d --config broker --root none --ignore free-space")
+        .assert_stderr("unknown key `my.plugin.setting`");
+}

@@ -47,7 +47,14 @@ fn a_malformed_line_is_named_and_leaves_nothing() {
         (r#"{"offset":6,"value":{"len":1,"crc32c":2}}"#, "--lossless"),
         (r#"{"offset":6,"value":null,"kye":"a"}"#, "unknown field"),
         (r#"{"offset":6,"value":null,"epoch":1}"#, "leader epoch"),
-        (r#"{"offset":6,"value":null,"headers":[["a"]]}"#, "pairs"),
+        (r#"{"offset":6,"value":null,"headers":[["a"]]}"#, "`headers[0]`: invalid length 1"),
+        (r#"{"offset":6,"value":null,"headers":[[null,"a"]]}"#, "`headers` is null"),
+        (r#"{"offset":6,"value":7}"#, "`value`: expected a string"),
+        (r#"{"offset":6,"value":null,"value":"YQ"}"#, "duplicate field `value`"),
+        (r#"{"offset":1e17,"value":null}"#, "`offset`: expected a non-negative 64-bit integer"),
+        (r#"{"offset":6,"value":null,"batch":{"producer_epoch":32768}}"#, "`batch.producer_epoch`"),
+        ("[6,null]", "one JSON object"),
+        ("{\"offset\":6,\"value\":null}\r{}", "ended by LF or CRLF"),
         (r#"{"offset":6,"value":null,"batch":{"base_offset":7,"last_offset":8}}"#, "outside"),
         (HEADER, "second export"),
     ] {
@@ -71,6 +78,40 @@ fn an_edited_export_replaces_stale_checkpoints() {
 }
 
 #[test]
+fn an_export_has_the_same_records_in_each_supported_encoding() {
+    let host = Host::new();
+    // The key spans several read buffers.
+    let key = "\u{e9}\u{1f600}\u{fffd}".repeat(5000);
+    let text = format!("\u{feff}{HEADER}\r\n{{\"offset\":5,\"key\":\"{key}\",\"value\":null}}\r\n");
+    let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<_>>();
+    let encoded = [text.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
+    for (index, bytes) in encoded.iter().enumerate() {
+        host.write("in", bytes);
+        host.exits(0, &format!("import in out/u-{index}"));
+        assert_eq!(host.json(&format!("dump --json --keys utf8 out/u-{index}"))[1]["key"], key);
+    }
+    let latin1 = [HEADER.as_bytes(), b"\n{\"offset\":5,\"key\":\"\xe9\",\"value\":null}"].concat();
+    let lone_surrogate = [&encoded[1][..], b"\x00\xd8\n\x00"].concat();
+    let unmarked = encoded[1][2..].to_vec();
+    for (bytes, expected) in [
+        (latin1, "in: line 2: the text is neither UTF-8"),
+        (lone_surrogate, "in: line 3: the text is neither UTF-8"),
+        (unmarked, "in: line 1: the text has a NUL character"),
+    ] {
+        host.write("in", bytes);
+        host.refuses("import in out/v-0", expected);
+    }
+}
+
+#[test]
+fn a_timestamp_in_seconds_is_kept_and_pointed_out() {
+    let host = Host::new();
+    host.write("in", r#"{"offset":0,"timestamp":1760086401,"value":null}"#);
+    host.exits(0, "import in out/u-0").assert_stderr("if you meant seconds");
+    assert_eq!(host.json("dump --json out/u-0")[1]["timestamp"], 1_760_086_401);
+}
+
+#[test]
 fn import_never_overwrites_or_guesses() {
     let host = Host::new();
     host.write("in", FIRST);
@@ -78,6 +119,8 @@ fn import_never_overwrites_or_guesses() {
     host.refuses("import in d/u", "TOPIC-PARTITION");
     host.refuses("import in d/u-0", "--values base64");
     host.refuses("import /dev/null d/u-0", "empty");
+    host.write("null", r#"{"begin":null}"#);
+    host.refuses("import null d/u-0", "`begin` is missing");
     let _broker = DirLock::acquire(&host.path("d")).unwrap();
     host.refuses("import in d/u-0 --keys utf8 --values utf8", "lock");
 }

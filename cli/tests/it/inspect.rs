@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use alluvium_log_manager::MetadataLog;
+use alluvium_log_manager::node::MetadataLog;
 use alluvium_metadata::{Message, schemas};
 use serde_json::{Value, json};
 

@@ -173,7 +173,7 @@ fn commits_follow_the_topic_and_never_lie_past_its_end() {
     assert!(host.exits(0, "restore b replicated").stderr.contains("--print commits"));
     assert_eq!(host.text(&format!("replicated/{OFFSETS}-0/{:020}.log", 0)), "");
     let script = host.exits(0, "restore b --print commits --to-time 1004").text().to_owned();
-    assert!(script.contains(r"reset 'it'\''s'") && script.contains("\nt,0,5\n"), "{script}");
+    assert!(script.contains(r#"reset "it's""#) && script.contains("\nt,0,5\n"), "{script}");
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Lost segments in `verify`, `doctor`, `backup` and `salvage`, and gaps that are valid.
 
-use alluvium_log_manager::{LeaderEpoch, Log, LogConfig, MissingOffsets, Offset, ReadOptions};
+use alluvium_log_manager::read::MissingOffsets;
+use alluvium_log_manager::{Log, LogConfig, Offset, ReadOptions};
 use alluvium_record_format::{
-    BatchBuilder, BatchSettings, ProducerEpoch, ProducerId, Sequence, SimpleRecord,
+    BatchBuilder, BatchSettings, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, SimpleRecord,
 };
 use alluvium_recovery::{DurableOffset, Io};
 

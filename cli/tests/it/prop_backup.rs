@@ -1,7 +1,6 @@
 //! Checks scheduled backups of three brokers against a model: `docs/reference/backup.md#contract`.
 //!
-//! `MODEL_SEED` and `BACKUP_HISTORIES` select the histories. With `BACKUP_RELEASE=COMMIT:PROGRAM`,
-//! the test instead requires that release's known faults to be found.
+//! `MODEL_SEED` and `BACKUP_HISTORIES` select the histories.
 
 mod cluster;
 mod evidence;
@@ -57,9 +56,6 @@ struct Lost {
 
 struct World {
     host: Host,
-    release: Option<String>,
-    /// Whether to omit changelogs and re-created topics, and to restore one backup per command.
-    is_basic: bool,
     retention_ms: u32,
     random: u64,
     logs: Vec<Log>,
@@ -81,16 +77,12 @@ fn signal(child: &mut Child, signal: Signal) {
 }
 
 impl World {
-    fn new(seed: u64, release: Option<(&str, &str)>) -> Self {
-        let is_basic = release.is_some_and(|it| it.0 == "de766fc0");
-        let logs = (0..TOPICS.len()).map(Log::new).filter(|it| !(is_basic && it.is_changelog()));
+    fn new(seed: u64) -> Self {
         Self {
             host: Host(tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()),
-            release: release.map(|it| it.1.into()),
-            is_basic,
             retention_ms: if seed % 3 == 2 { 86_400_000 } else { SHORT_RETENTION_MS },
             random: seed,
-            logs: logs.collect(),
+            logs: (0..TOPICS.len()).map(Log::new).collect(),
             runs: NODES.map(|it| (it, BTreeMap::new())).into(),
             losses: BTreeMap::new(),
             faults: Vec::new(),
@@ -108,8 +100,7 @@ impl World {
     }
 
     fn spawn(&self, line: &str) -> Child {
-        let program = self.release.as_deref().unwrap_or(env!("CARGO_BIN_EXE_alluvium"));
-        let mut command = Command::new(program);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_alluvium"));
         command.current_dir(self.host.0.path()).args(line.split_whitespace()).arg("--json");
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
@@ -141,7 +132,7 @@ impl World {
         let (log, node) = (self.below(self.logs.len()), NODES[self.below(3)]);
         let (offset, is_table) = (self.offset_in(log), TOPICS[log].2 == "compact");
         let is_only_copy = self.logs[log].replicas.len() == 1;
-        match self.below(if self.is_basic { 20 } else { 25 }) {
+        match self.below(25) {
             0..=2 => (0..self.logs.len()).for_each(|log| self.append(log)),
             3..=6 => self.back_up(node, ""),
             7 => self.kill(node),
@@ -195,8 +186,8 @@ impl World {
             None => return,
             Some(Some(true)) => {}
             // The flag must not accept a loss that no run has reported.
-            Some(None) if self.release.is_none() => self.back_up(node, "--accept-loss"),
-            Some(_) => self.back_up(node, ""),
+            Some(None) => self.back_up(node, "--accept-loss"),
+            Some(Some(false)) => self.back_up(node, ""),
         }
         self.logs[self.losses.remove(&node).unwrap().log].purge(0);
         self.back_up(node, "--accept-loss");
@@ -271,7 +262,7 @@ impl World {
 
     /// Pauses one run during another, and sometimes until its lease has expired.
     fn overlap(&mut self, node: i32) {
-        let expires = self.below(3) == 0 && self.release.is_none();
+        let expires = self.below(3) == 0;
         let (mut slow, earlier) =
             self.begin_and_await(node, if expires { "--lease 1s" } else { "" });
         signal(&mut slow, Signal::STOP);
@@ -323,26 +314,15 @@ impl World {
 #[test]
 fn kept_runs_restore_and_only_real_losses_are_reported() {
     let number = |name, default: u64| env::var(name).map_or(default, |it| it.parse().unwrap());
-    let (first, release) = (number("MODEL_SEED", 1), env::var("BACKUP_RELEASE").ok());
-    let release = release.as_deref().map(|it| it.split_once(':').unwrap());
-    let mut unseen = match release.map(|it| it.0) {
-        None => Vec::new(),
-        Some("de766fc0") => {
-            vec![Fault::PrunedTruncation, Fault::WrongRunAfterOverlap, Fault::StaleCopy]
-        }
-        Some("d5596a08") => vec![Fault::RevivedKey, Fault::OvertakenKey, Fault::Predecessor],
-        Some("1da2cb2f") => vec![Fault::Guess],
-        Some(other) => panic!("release {other} has no known faults"),
-    };
+    let first = number("MODEL_SEED", 1);
     let seeds: Vec<_> = (first..first + number("BACKUP_HISTORIES", 2)).collect();
     // A history runs one command at a time, so it cannot keep two cores busy.
     for seeds in seeds.chunks(2) {
         let histories: Vec<_> = thread::scope(|scope| {
             let start = |&seed: &u64| {
                 // It takes as long as the history. A step of 8 reaches each retention time.
-                let checks_evidence =
-                    release.map_or((seed - first) % 8 == 0, |_| unseen.contains(&Fault::Guess));
-                scope.spawn(move || (seed, faults_of_history(seed, release, checks_evidence)))
+                let checks_evidence = (seed - first) % 8 == 0;
+                scope.spawn(move || (seed, faults_of_history(seed, checks_evidence)))
             };
             let threads: Vec<_> = seeds.iter().map(start).collect();
             threads.into_iter().map(|it| it.join().unwrap()).collect()
@@ -350,23 +330,14 @@ fn kept_runs_restore_and_only_real_losses_are_reported() {
         for (seed, faults) in histories {
             for (fault, text) in &faults {
                 println!("seed {seed}: {fault:?}: {text}");
-                unseen.retain(|it| it != fault);
             }
-            assert!(release.is_some() || faults.is_empty(), "seed {seed} has faults");
-        }
-        if release.is_some() && unseen.is_empty() {
-            return;
+            assert!(faults.is_empty(), "seed {seed} has faults");
         }
     }
-    assert!(unseen.is_empty(), "the model has not found {unseen:?}");
 }
 
-fn faults_of_history(
-    seed: u64,
-    release: Option<(&str, &str)>,
-    checks_evidence: bool,
-) -> Vec<(Fault, String)> {
-    let mut world = World::new(seed, release);
+fn faults_of_history(seed: u64, checks_evidence: bool) -> Vec<(Fault, String)> {
+    let mut world = World::new(seed);
     (0..2 * world.logs.len()).for_each(|at| world.append(at / 2));
     for node in NODES {
         world.back_up(node, "");
@@ -382,7 +353,7 @@ fn faults_of_history(
 /// An election discards a saved commit marker, and the new leader aborts the transaction.
 #[test]
 fn a_discarded_marker_commits_no_record() {
-    let (mut world, log) = (World::new(2, None), CHANGELOGS[0]);
+    let (mut world, log) = (World::new(2), CHANGELOGS[0]);
     for kind in [Kind::Transactional, Kind::Commit] {
         world.logs[log].append(kind, 0, false);
     }

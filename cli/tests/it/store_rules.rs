@@ -1,7 +1,7 @@
 //! Repairs of a store that has lagging consumers, has lost records or has crashed.
 
-use alluvium_log_manager::Node;
 use alluvium_log_manager::inspect::Inventory;
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::install::{Installer, Locking};
 use alluvium_store::{Config, Log, Record, Store};
 

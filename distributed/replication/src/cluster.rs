@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use alluvium_log_manager::LeaderEpoch;
 use alluvium_log_manager::metadata::PartitionImage;
+use alluvium_log_manager::record_format::LeaderEpoch;
 
 /// The local broker's view of the cluster, shared by all its partitions.
 ///

@@ -1,6 +1,7 @@
 //! Replication errors and their Kafka protocol codes.
 
-use alluvium_log_manager::{AppendError, LeaderEpoch, LogError, ManagerError, Offset};
+use alluvium_log_manager::record_format::LeaderEpoch;
+use alluvium_log_manager::{AppendError, LogError, ManagerError, Offset};
 
 /// The Kafka error codes that this crate produces or interprets.
 pub(crate) mod code {

@@ -1,6 +1,7 @@
 //! One partition's part of the `Fetch` exchange between a follower and its leader.
 
-use alluvium_log_manager::{LeaderEpoch, Offset};
+use alluvium_log_manager::Offset;
+use alluvium_log_manager::record_format::LeaderEpoch;
 
 /// The position from which a follower fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

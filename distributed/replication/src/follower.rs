@@ -2,8 +2,8 @@
 //!
 //! Source: `AbstractFetcherThread` and `ReplicaFetcherThread` in Kafka.
 
-use alluvium_log_manager::record_format::Entry;
-use alluvium_log_manager::{LeaderEpoch, Offset, Position};
+use alluvium_log_manager::Offset;
+use alluvium_log_manager::record_format::{Entry, LeaderEpoch, Position};
 
 use crate::error::{Result, code};
 use crate::{EpochEnd, FetchOutcome, FetchPosition, FetchResponse, Storage};

@@ -2,7 +2,8 @@
 
 use std::borrow::Borrow;
 
-use alluvium_log_manager::{Appended, LeaderEpoch, LeaderRequest, Log, Offset};
+use alluvium_log_manager::record_format::LeaderEpoch;
+use alluvium_log_manager::{Appended, LeaderRequest, Log, Offset};
 use parking_lot::MappedRwLockReadGuard;
 
 use crate::error::Result;

@@ -15,10 +15,11 @@ mod storage;
 mod sync;
 
 // The lower crate, and its types that appear in this API.
+pub use alluvium_log_manager::record_format::LeaderEpoch;
 #[doc(no_inline)]
 pub use alluvium_log_manager::{
-    self as log_manager, AppendError, Appended, LeaderEpoch, LeaderRequest, Log, LogError,
-    LogManager, ManagerError, Offset, TopicPartition,
+    self as log_manager, AppendError, Appended, LeaderRequest, Log, LogError, LogManager,
+    ManagerError, Offset, TopicPartition,
 };
 
 pub use cluster::{Broker, Cluster, PartitionState, ReplicaConfig};

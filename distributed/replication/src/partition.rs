@@ -4,7 +4,8 @@ use std::cmp;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use alluvium_log_manager::{LeaderEpoch, Log};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::record_format::LeaderEpoch;
 use parking_lot::RwLockReadGuard;
 
 use crate::error::Result;

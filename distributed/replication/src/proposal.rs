@@ -1,6 +1,6 @@
 //! One partition's part of the `AlterPartition` exchange between a leader and the controller.
 
-use alluvium_log_manager::LeaderEpoch;
+use alluvium_log_manager::record_format::LeaderEpoch;
 
 /// An ISR change for the controller to commit.
 ///

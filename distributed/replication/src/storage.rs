@@ -2,7 +2,8 @@
 
 use std::borrow::Borrow;
 
-use alluvium_log_manager::{LeaderEpoch, Log, LogManager, Offset, TopicPartition};
+use alluvium_log_manager::record_format::LeaderEpoch;
+use alluvium_log_manager::{Log, LogManager, Offset, TopicPartition};
 
 use crate::error::Result;
 

@@ -1,12 +1,11 @@
 //! Backs up partitions, and reads and restores them from the bucket alone (feature `archive`).
 //!
-//! - [`NodeBackup`] backs up a node, with the following steps in their safe order.
+//! - [`NodeBackup`] backs up a node, and [`BackupRun`] describes one such backup.
 //! - [`Backup`] copies a partition directory incrementally, also while a broker uses it.
-//! - [`BackupRun`] names the backup of a whole node, and adds its metadata log.
-//! - [`Cut`] fixes the end offsets of a run, and [`Lease`] keeps other writers away.
+//! - [`Cut`] fixes the end offsets of several partitions, and [`Lease`] keeps other writers away.
 //! - [`Selection`] finds the partitions in a bucket.
 //! - [`ArchivedLog`] reads one of them, whether it was tiered or backed up.
-//! - [`RestorePlan`] checks and restores a node or a cluster, and [`Restore`] one partition.
+//! - [`RestorePlan`] checks and restores a node or a cluster.
 //! - [`RestoreSource::check`] compares a node with its backup, also while the broker runs.
 //!
 //! Every fallible function returns an [`ArchiveError`] that names the object or file.
@@ -26,6 +25,7 @@ mod generation;
 mod history;
 mod identity;
 mod lease;
+mod lines;
 mod listing;
 mod log;
 mod loss;
@@ -48,7 +48,7 @@ mod unproven;
 mod view;
 
 pub use backup::{Backup, BackupProgress, BackupSummary};
-pub use cut::{Cut, SplitTransaction};
+pub use cut::Cut;
 pub use error::ArchiveError;
 pub use finding::{Finding, FindingKind, Findings, Severity, some_of};
 pub(crate) use lease::Holder;
@@ -57,7 +57,8 @@ pub use listing::Selection;
 pub use log::{ArchivedLog, Extent};
 pub use loss::Loss;
 pub use node_backup::{AcceptLoss, BackupEvent, BackupPlan, BackupReport, NodeBackup};
-pub use restore::{Restore, RestoreSummary};
+use restore::Restore;
+pub use restore::RestoreSummary;
 pub use restore_plan::{
     NextStep, PlannedPartition, RestoreObserver, RestorePlan, RestoreReport, RestoredPartition,
 };

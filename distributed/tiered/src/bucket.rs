@@ -3,13 +3,13 @@
 mod availability;
 mod batches;
 mod blocks;
+mod cache;
 mod client;
 mod cloud;
 mod executor;
 #[cfg(feature = "gcs")]
 mod federation;
 mod long_names;
-mod lru;
 mod metadata;
 #[cfg(feature = "archive")]
 mod objects;
@@ -22,10 +22,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use batches::Batches;
+use cache::WeightedCache;
 use client::Client;
 use executor::{Executor, Task};
 use futures_util::{StreamExt, TryStreamExt};
-use lru::Lru;
 use object_store::ObjectStoreExt;
 pub use options::BucketOptions;
 use parking_lot::Mutex;
@@ -58,8 +58,8 @@ struct Shared {
     lease: Mutex<std::sync::Weak<crate::archive::Holder>>,
     client: Arc<Client>,
     executor: Executor,
-    manifests: Arc<Mutex<Lru<SegmentKey, Task<Arc<Manifest>>>>>,
-    indexes: Mutex<Lru<SegmentKey, SegmentIndexes>>,
+    manifests: Arc<Mutex<WeightedCache<SegmentKey, Task<Arc<Manifest>>>>>,
+    indexes: Mutex<WeightedCache<SegmentKey, SegmentIndexes>>,
     cursors: Mutex<batches::Cursors>,
     blocks: Mutex<blocks::BlockCache>,
 }

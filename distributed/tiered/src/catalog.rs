@@ -1,5 +1,6 @@
 //! The durable record of a partition's remote segments.
 
+mod line;
 mod local;
 
 use std::collections::BTreeMap;

@@ -5,7 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use alluvium_log_manager::{FileError, LogError, Offset, ReadError, SegmentError};
+use alluvium_log_manager::{LogError, Offset, ReadError};
+use alluvium_recovery::FileError;
+use alluvium_segment::SegmentError;
 
 /// A result with a [`TieredError`].
 pub type Result<T, E = TieredError> = std::result::Result<T, E>;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_log_manager::{Log, Offset};
+use alluvium_platform::Shortage;
 use alluvium_recovery::EpochEntry;
 use parking_lot::Mutex;
 
@@ -47,9 +48,12 @@ pub struct TieredLog {
 
 /// Lets the owner of a [`TieredLog`] order its retention with other deletions.
 pub trait DeletionGuard: fmt::Debug + Send + Sync {
-    /// Calls `delete` once while no other deletion runs, or not at all to put it off. It raises the
-    /// log start offset or deletes local segments, and does not wait for the bucket.
-    fn permit(&self, delete: &mut dyn FnMut());
+    /// Calls `delete` while no other deletion runs, or not at all to put it off. It raises the log
+    /// start offset or deletes local segments, and does not wait for the bucket.
+    ///
+    /// `delete` returns the shortage that made it fail, if any. Even a deletion can need disk
+    /// space, so the guard may free some and call it again.
+    fn permit(&self, delete: &mut dyn FnMut() -> Option<Shortage>);
 }
 
 #[derive(Debug, Default)]
@@ -101,7 +105,10 @@ impl TieredLog {
     fn guarded<T: Default>(&self, delete: impl Fn() -> Result<T>) -> Result<T> {
         let Some(guard) = &self.guard else { return delete() };
         let mut result = Ok(T::default());
-        guard.permit(&mut || result = delete());
+        guard.permit(&mut || {
+            result = delete();
+            Shortage::of(result.as_ref().err()?)
+        });
         result
     }
 

@@ -5,10 +5,11 @@ mod chunks;
 use std::ops::Range;
 
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 use crate::error::Fault;
-use crate::json::{decode_segment, encode_segment, invalid, number};
+use crate::json::{self, SegmentJson, invalid};
 use crate::{RemoteSegment, SegmentIndexes, SegmentKey};
 pub(crate) use chunks::Chunks;
 
@@ -18,7 +19,7 @@ const MAX_INDEXES_BYTES: usize = 128 << 20;
 /// The unit in which the plugin fetches and caches our segments.
 const CHUNK_BYTES: u32 = 4 << 20;
 
-const PARTS: [&str; 5] = ["offset", "timestamp", "producerSnapshot", "leaderEpoch", "transaction"];
+const VERSION: &str = "1";
 
 /// The validated description of a segment's objects.
 #[derive(Debug)]
@@ -75,68 +76,153 @@ impl Manifest {
     }
 
     pub(crate) fn parse(key: &SegmentKey, bytes: &[u8]) -> Result<Self, Fault> {
-        let json: Value = serde_json::from_slice(bytes).map_err(Fault::corrupt)?;
-        if json["version"] != "1" {
+        let preamble: Preamble = json::parse(bytes)?;
+        if preamble.version != VERSION {
             return Err(Fault::corrupt("only manifest `version` 1 is supported"));
         }
-        if !json["encryption"].is_null() {
+        if preamble.encryption.is_some() {
             return Err(Fault::Encrypted);
         }
-        let index = &json["chunkIndex"];
-        let size_bytes = u32::try_from(number::<i32>(index, "originalFileSize")?)
-            .map_err(|_negative| invalid("originalFileSize"))?;
-        let chunks = match (json["compression"].as_bool(), index["type"].as_str()) {
-            (Some(false), Some("fixed")) => None,
-            (Some(true), Some("variable")) => Some(Chunks::parse(index, size_bytes)?),
+        let json: ManifestJson = json::parse(bytes)?;
+        let index = &json.chunk_index;
+        let size_bytes = index.original_file_size;
+        if i32::try_from(size_bytes).is_err() {
+            return Err(invalid("originalFileSize"));
+        }
+        let chunks = match (json.compression, index.kind) {
+            (false, ChunkIndexKind::Fixed) => None,
+            (true, ChunkIndexKind::Variable) => Some(Chunks::parse(index)?),
             _ => return Err(Fault::corrupt("`compression` does not match the chunk index `type`")),
         };
-        let metadata = Some(&json["remoteLogSegmentMetadata"]).filter(|it| !it.is_null());
-        let segment = metadata.map(|json| decode_segment(json, size_bytes)).transpose()?;
+        let metadata = json.remote_log_segment_metadata;
+        let segment = metadata.map(|it| it.into_segment(size_bytes)).transpose()?;
         let key = SegmentKey { prefix: None, ..key.clone() };
         if segment.as_ref().is_some_and(|segment| segment.key != key) {
             return Err(Fault::corrupt("it describes another segment"));
         }
-        Ok(Self { segment, size_bytes, chunks, parts: parse_parts(&json["segmentIndexes"])? })
+        Ok(Self { segment, size_bytes, chunks, parts: json.segment_indexes.ranges()? })
     }
 
     pub(crate) fn encode(segment: &RemoteSegment, indexes: &SegmentIndexes) -> String {
-        let (mut parts, mut position) = (json!({ "transaction": null }), 0);
-        for (name, part) in PARTS.into_iter().zip(indexes.parts()) {
-            parts[name] = json!({ "position": position, "size": part.len() });
-            position += part.len();
-        }
         let last = segment.size_bytes.checked_sub(1).map_or(0, |last| last % CHUNK_BYTES + 1);
-        let manifest = json!({
-            "version": "1",
-            "chunkIndex": {
-                "type": "fixed",
-                "originalChunkSize": CHUNK_BYTES,
-                "originalFileSize": segment.size_bytes,
-                "transformedChunkSize": CHUNK_BYTES,
-                "finalTransformedChunkSize": last,
+        json::encode(&ManifestJson {
+            chunk_index: ChunkIndexJson {
+                final_transformed_chunk_size: Some(last),
+                original_chunk_size: CHUNK_BYTES,
+                original_file_size: segment.size_bytes,
+                transformed_chunk_size: Some(CHUNK_BYTES),
+                transformed_chunks: None,
+                kind: ChunkIndexKind::Fixed,
             },
-            "segmentIndexes": parts,
-            "compression": false,
-            "remoteLogSegmentMetadata": encode_segment(segment),
-        });
-        manifest.to_string()
+            compression: false,
+            remote_log_segment_metadata: Some(SegmentJson::of(segment)),
+            segment_indexes: IndexesJson::of(indexes),
+            version: VERSION.into(),
+        })
     }
 }
 
-fn parse_parts(json: &Value) -> Result<[Range<usize>; 5], Fault> {
-    let (mut parts, mut end) = (<[Range<usize>; 5]>::default(), 0_usize);
-    for (range, name) in parts.iter_mut().zip(PARTS) {
-        let (part, start) = (&json[name], end);
-        if name != "transaction" || !part.is_null() {
-            if part["position"] != start {
-                return Err(invalid(name));
-            }
-            end = end.saturating_add(number(part, "size")?);
+/// The members that decide whether the others can be parsed.
+#[derive(Deserialize)]
+struct Preamble {
+    version: String,
+    encryption: Option<IgnoredAny>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ManifestJson {
+    chunk_index: ChunkIndexJson,
+    compression: bool,
+    remote_log_segment_metadata: Option<SegmentJson>,
+    segment_indexes: IndexesJson,
+    version: String,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ChunkIndexJson {
+    /// Only the plugin reads this and `transformed_chunk_size`.
+    #[serde(skip_deserializing)]
+    final_transformed_chunk_size: Option<u32>,
+    original_chunk_size: u32,
+    original_file_size: u32,
+    #[serde(skip_deserializing)]
+    transformed_chunk_size: Option<u32>,
+    /// Only a variable index has this member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transformed_chunks: Option<String>,
+    #[serde(rename = "type")]
+    kind: ChunkIndexKind,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ChunkIndexKind {
+    Fixed,
+    Variable,
+}
+
+/// The layout of the `.indexes` object.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct IndexesJson {
+    leader_epoch: IndexJson,
+    offset: IndexJson,
+    producer_snapshot: IndexJson,
+    timestamp: IndexJson,
+    transaction: Option<IndexJson>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct IndexJson {
+    position: usize,
+    size: usize,
+}
+
+impl IndexesJson {
+    fn of(indexes: &SegmentIndexes) -> Self {
+        let mut end = 0;
+        let mut place = |part: &Bytes| {
+            let index = IndexJson { position: end, size: part.len() };
+            end += part.len();
+            index
+        };
+        // The fields are evaluated in this order, which is their order in the object.
+        Self {
+            offset: place(&indexes.offset),
+            timestamp: place(&indexes.time),
+            producer_snapshot: place(&indexes.producer_snapshot),
+            leader_epoch: place(&indexes.leader_epochs),
+            transaction: indexes.transaction.as_ref().map(place),
         }
-        *range = start..end;
     }
-    if end > MAX_INDEXES_BYTES {
-        return Err(Fault::Corrupt(format!("{end} bytes of indexes exceed the limit of 128 MiB")));
+
+    /// Returns the range of each index, and fails unless they are consecutive.
+    fn ranges(&self) -> Result<[Range<usize>; 5], Fault> {
+        let indexes = [
+            ("offset", Some(self.offset)),
+            ("timestamp", Some(self.timestamp)),
+            ("producerSnapshot", Some(self.producer_snapshot)),
+            ("leaderEpoch", Some(self.leader_epoch)),
+            ("transaction", self.transaction),
+        ];
+        let mut ranges = <[Range<usize>; 5]>::default();
+        let mut end = 0_usize;
+        for (range, (name, index)) in ranges.iter_mut().zip(indexes) {
+            let start = end;
+            if let Some(index) = index {
+                if index.position != start {
+                    return Err(invalid(name));
+                }
+                end = end.saturating_add(index.size);
+            }
+            *range = start..end;
+        }
+        if end > MAX_INDEXES_BYTES {
+            let reason = format!("{end} bytes of indexes exceed the limit of 128 MiB");
+            return Err(Fault::Corrupt(reason));
+        }
+        Ok(ranges)
     }
-    Ok(parts)
 }

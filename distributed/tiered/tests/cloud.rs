@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::thread::{self, JoinHandle};
 
-use alluvium_log_manager::{Offset, Uuid};
+use alluvium_log_manager::Offset;
+use alluvium_record_format::Uuid;
 use alluvium_tiered::{Bucket, BucketOptions, PartitionId, SegmentKey};
 
 /// Answers `N` requests and returns them. `respond` receives the number and text of each.

@@ -12,9 +12,9 @@ use alluvium_record_format::{
 use alluvium_segment::{DirLock, FilePool};
 use tempfile::TempDir;
 
-use crate::{
-    Appended, Durability, Isolation, LeaderRequest, Log, LogError, ManualClock, TaskQueue,
-};
+use crate::hosting::LogState;
+use crate::tasks::{ManualClock, TaskQueue};
+use crate::{Appended, Durability, Isolation, LeaderRequest, Log, LogError};
 
 /// The time in all tests.
 const NOW: Timestamp = Timestamp::new(1_760_000_000_000);
@@ -48,7 +48,7 @@ impl Fixture {
             .lock(DirLock::acquire(root.path()).unwrap())
             .pool(FilePool::new(16))
             .durability(durability)
-            .clean(true)
+            .state(LogState { clean: true, ..LogState::default() })
             .open(root.path().join("orders-0"));
         Self { log: log.unwrap(), tasks, root }
     }

@@ -11,8 +11,8 @@ use shuttle::thread;
 
 use super::explore;
 use super::fixture::{Fixture, append};
-use crate::Changed;
 use crate::notify::Notifier;
+use crate::read::Changed;
 
 #[test]
 fn a_change_wakes_every_thread_that_waits_for_it() {

@@ -47,7 +47,7 @@ impl MissingOffsets {
     /// The names of the files in a partition directory that record its valid gaps and its start.
     pub const FILE_NAMES: [&'static str; 2] = [Ledger::FILE_NAME, StartFile::FILE_NAME];
 
-    /// Describes a loss of flushed records, for a [`RecordSource`](crate::RecordSource).
+    /// Describes a loss of flushed records, for a [`RecordSource`](crate::read::RecordSource).
     #[must_use]
     pub fn new(partition: &str, offsets: Range<Offset>) -> Self {
         let partition = partition.to_owned();

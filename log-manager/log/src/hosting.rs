@@ -85,9 +85,7 @@ use alluvium_segment::{
     ActiveSegment, PartitionDir, Segment,
     replace::{Replacement, remove_cleaned},
 };
-#[expect(deprecated, reason = "a released path")]
-pub use alluvium_tasks::process_default;
-pub use alluvium_tasks::{Lease, Tracked, backoff_ms, device_default, parallel_map};
+pub use alluvium_tasks::{Lease, Tracked, backoff_ms, parallel_map};
 
 use crate::LogError;
 pub use crate::gaps::DirGaps;

@@ -55,22 +55,3 @@ pub mod tasks {
         TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
     };
 }
-
-// The released paths of the names in the modules.
-#[doc(hidden)]
-pub use {
-    hosting::{CheckpointKeeper, CleaningView, DirHealth, LogState, OffsetKeeper, ShortagePolicy},
-    read::{
-        AbortFilter, AbortedTransaction, BatchMeta, BatchRecords, Changed, Chunk, FetchRequest,
-        FetchedBytes, FoundOffset, LogPosition, LogSource, LogVersion, MissingOffsets,
-        OwnedRecords, Place, ReadBatch, RecordDecoder, RecordRef, RecordSource,
-    },
-    retention::{
-        RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict,
-        SegmentFate,
-    },
-    tasks::{
-        Background, Clock, Disk, DiskCall, Inline, Lane, ManualClock, Scheduler, SystemClock, Task,
-        TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
-    },
-};

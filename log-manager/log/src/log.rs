@@ -20,9 +20,10 @@ use std::sync::{Arc, OnceLock};
 use alluvium_recovery::LoadReport;
 use alluvium_segment::{PartitionDir, SegmentError};
 
+use crate::Copies;
 use crate::notify::Notifier;
 use crate::sync::Mutex;
-use crate::{Clock, Copies};
+use crate::tasks::Clock;
 
 pub use durability::async_commit::Committed;
 pub use durability::commit::Durability;
@@ -100,7 +101,7 @@ use write::view::View;
 /// Clones are cheap and share the same log. Writers are serialized by a lock. Readers never block:
 /// they hold an immutable segment list and keep the files they read open, even if those are deleted
 /// concurrently. Flushes after a roll and file deletions run outside the writer lock, on the log's
-/// [`Background`](crate::Background) executor.
+/// [`Background`](crate::tasks::Background) executor.
 ///
 /// Dropping the last clone waits for running background tasks and saves the offsets, but does not
 /// flush. Call [`close`](Self::close) so that the next open can skip recovery.

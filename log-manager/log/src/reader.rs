@@ -237,6 +237,8 @@ impl RecordReader {
 
     fn batch(&mut self, index: usize, from: Offset) -> Result<Option<ReadBatch<'_>>, ReadError> {
         let entry = self.chunk.entry(index).map_err(ReadError::corrupt(&self.chunk.path))?;
+        // The reader has verified the CRC before it advanced to this batch.
+        let entry = entry.skipping_crc();
         let selection = Selection { from, end: self.end, times: self.options.times };
         let (path, decoder) = (&*self.chunk.path, &mut self.decoder);
         Ok(self.meta.as_ref().map(|meta| ReadBatch { entry, meta, path, selection, decoder }))

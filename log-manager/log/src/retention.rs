@@ -283,7 +283,7 @@ impl SegmentFate {
 /// # Examples
 ///
 /// ```
-/// # use alluvium_log::{RetentionPlan, RetentionState};
+/// # use alluvium_log::retention::{RetentionPlan, RetentionState};
 /// # use alluvium_node::LogConfig;
 /// # use alluvium_record_format::{Offset, Timestamp};
 /// let state = RetentionState::new(Offset::new(0), Offset::new(0), Timestamp::new(0));

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Codec, TimestampType};
 use alluvium_segment::SegmentConfig;
 
-pub use broker::{BrokerConfig, BrokerConfigBuilder, UnknownKey};
+pub use broker::{BrokerConfig, BrokerConfigBuilder};
 pub use error::{ConfigError, Expected};
 pub(crate) use floors::{DELETION_KEYS, limit, raised};
 pub(crate) use layers::{LIMITS, POLICY};
@@ -28,6 +28,7 @@ pub(crate) use properties::{is_log_synonym, is_static_only, topic_values};
 pub use tiering::TieringConfig;
 pub use value::{CleanupPolicy, CompressionType};
 
+pub use keys::UnknownKey;
 use keys::nearest;
 use macros::settings;
 use value::{Bounds, Setting};

@@ -86,7 +86,7 @@ pub struct Node {
     has_retention_time: bool,
     overrides: values::Values,
     evidence: evidence::Evidence,
-    misspelled: Vec<UnknownKey>,
+    unknown_keys: Vec<UnknownKey>,
 }
 
 /// Where a node keeps its topic configs.
@@ -182,10 +182,10 @@ impl Node {
         &self.defaults.errors
     }
 
-    /// Returns the keys in `server.properties` that look misspelled or are in another syntax.
+    /// Returns the unknown keys in `server.properties`.
     #[must_use]
-    pub fn misspelled(&self) -> &[UnknownKey] {
-        &self.misspelled
+    pub fn unknown_keys(&self) -> &[UnknownKey] {
+        &self.unknown_keys
     }
 
     /// Resolves a partition like [`PartitionPath::resolve`]. If `path` is the target of a symlink

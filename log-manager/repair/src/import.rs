@@ -5,7 +5,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log::{AppendError, BatchMeta, Inline, Log, LogError};
+use alluvium_log::hosting::LogState;
+use alluvium_log::read::BatchMeta;
+use alluvium_log::tasks::Inline;
+use alluvium_log::{AppendError, Log, LogError};
 use alluvium_node::{LogConfig, Node, PartitionPath};
 use alluvium_record_format::{
     BatchBuilder, BatchHeader, BatchSettings, BuildError, Codec, ControlRecord, Header,
@@ -127,7 +130,10 @@ impl Import {
         let dir = staging.root().join(STAGED);
         ownership::create_dir_all(&dir).map_err(RepairError::io("create", &dir))?;
         let options = Log::options().config(config).background(Arc::new(Inline::default()));
-        let log = options.clean(false).lock(DirLock::acquire(staging.root())?).open(&dir)?;
+        let log = options
+            .state(LogState::default())
+            .lock(DirLock::acquire(staging.root())?)
+            .open(&dir)?;
         if start.get() > 0 {
             log.truncate_fully_and_start_at(start, None)?;
         }

@@ -23,18 +23,15 @@ mod verify;
 pub use alluvium_node::{cache_checkpoints, read_io, set_max_read_rate};
 pub use error::RepairError;
 pub use import::{Import, ImportError, ImportRecord};
-pub use live::{is_deleted, is_live};
+pub use live::{is_deleted, is_live, rechecks};
 pub use log_end::LogEnd;
-pub use log_file::LogFile;
-pub use parallel::default_jobs;
-pub use partition::{FileInfo, OtherFile, Partition, SegmentFiles, log_dirs, partition_paths};
+pub use log_file::{LogFile, kafka_extension};
+pub use parallel::{default_jobs, run_ordered};
+pub use partition::{
+    FileInfo, OtherFile, Partition, SegmentFiles, is_state_file, log_dirs, partition_paths,
+};
+pub use payload::PayloadReader;
 pub use salvage::{Loss, Salvage, SalvageEvent, SalvageSummary};
 pub use scanner::{ScanStep, Scanner};
 pub use search::{RecordFilter, Search, SearchEvent};
 pub use verify::{Finding, FindingKind, Severity, VerifyEvent, VerifySummary, verify};
-// Only the `alluvium` command needs these. They stay public because they were released.
-#[doc(hidden)]
-pub use {
-    live::rechecks, log_file::kafka_extension, parallel::run_ordered, partition::is_state_file,
-    payload::PayloadReader,
-};

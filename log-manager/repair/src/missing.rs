@@ -1,7 +1,7 @@
 //! Finds the offsets that a partition has lost.
 
-use alluvium_log::MissingOffsets;
 use alluvium_log::hosting::DirGaps;
+use alluvium_log::read::MissingOffsets;
 use alluvium_node::TopicConfig;
 use alluvium_record_format::Offset;
 use alluvium_segment::Suffix;

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use alluvium_log::LogState;
+use alluvium_log::hosting::LogState;
 use alluvium_node::{DirKind, LogDir, PartitionPath};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{CheckpointKind, FileError, TopicPartition};
@@ -198,12 +198,6 @@ impl Partition {
     #[must_use]
     pub fn is_metadata_log(&self) -> bool {
         self.topic() == "__cluster_metadata"
-    }
-
-    /// Returns whether [`PartitionPath::copies`] shows that the log is the only copy.
-    #[must_use]
-    pub fn keeps_corruption(&self) -> bool {
-        matches!(self.location.copies(), Ok(Some(copies)) if copies.is_sole())
     }
 
     /// Returns the offset in a checkpoint file, or in a standalone log's state file.

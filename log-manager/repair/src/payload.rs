@@ -17,9 +17,10 @@ const MAX_WRAPPER_BYTES: usize = 64 * 1024 * 1024;
 /// The largest payload that is decompressed whole, which is faster than streaming.
 const MAX_WHOLE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Inspects payloads in their stored format, reusing its buffers.
+/// Inspects payloads in their stored format, reusing its buffers. It does not verify CRCs, so that
+/// it can show and salvage corrupt data.
 ///
-/// To read records regardless of magic, use [`RecordDecoder`](alluvium_log::RecordDecoder).
+/// To read records regardless of magic, use [`RecordDecoder`](alluvium_log::read::RecordDecoder).
 #[derive(Debug, Default)]
 pub struct PayloadReader {
     decompressor: Decompressor,
@@ -29,12 +30,12 @@ pub struct PayloadReader {
 impl PayloadReader {
     /// Streams the records of a batch, each up to 256 MiB.
     pub fn records<'s>(&'s mut self, batch: &Batch<'s>) -> Result<RecordStream<'s>, Corruption> {
-        self.decompressor.records(batch, MAX_BUFFERED_BYTES)
+        self.decompressor.records(&batch.skipping_crc(), MAX_BUFFERED_BYTES)
     }
 
     /// Returns a stream for partial reads, which buffer no record.
     fn parts<'s>(&'s mut self, batch: &Batch<'s>) -> Result<RecordStream<'s>, Corruption> {
-        self.decompressor.records(batch, MAX_RECORD_BYTES)
+        self.decompressor.records(&batch.skipping_crc(), MAX_RECORD_BYTES)
     }
 
     /// Decompresses the messages of a magic 0 or 1 entry, up to 64 MiB.
@@ -42,15 +43,15 @@ impl PayloadReader {
         &'b mut self,
         entry: &LegacyEntry<'b>,
     ) -> Result<LegacyRecords<'b>, Corruption> {
-        self.decompressor.inflate_legacy(entry, MAX_WRAPPER_BYTES, &mut self.buffer)
+        self.decompressor.inflate_legacy(&entry.skipping_crc(), MAX_WRAPPER_BYTES, &mut self.buffer)
     }
 
     /// Parses all records. Returns their offset range, unless the batch is empty or is streamed.
     pub(super) fn check(&mut self, batch: &Batch<'_>) -> Result<Option<OffsetRange>, Corruption> {
         if batch.header().attributes().codec() == Some(Codec::None) {
-            return batch.records()?.check_offsets();
+            return batch.skipping_crc().records()?.check_offsets();
         }
-        match self.decompressor.inflate(batch, MAX_WHOLE_BYTES, &mut self.buffer) {
+        match self.decompressor.inflate(&batch.skipping_crc(), MAX_WHOLE_BYTES, &mut self.buffer) {
             Err(corruption) if matches!(corruption.kind(), CorruptKind::OutputLimit { .. }) => {}
             records => return records?.check_offsets(),
         }

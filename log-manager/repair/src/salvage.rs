@@ -8,7 +8,9 @@ mod sources;
 
 use std::path::{Path, PathBuf};
 
-use alluvium_log::{AppendError, Log, MissingOffsets};
+use alluvium_log::hosting::LogState;
+use alluvium_log::read::MissingOffsets;
+use alluvium_log::{AppendError, Log};
 use alluvium_node::LogConfig;
 use alluvium_record_format::{
     Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, LegacyEntry, Offset, Position,
@@ -182,7 +184,7 @@ impl<'a> Salvage<'a> {
         if let Some((base, _)) = self.sources.first().filter(|_| is_tiered) {
             output::keep_open_transactions(self.partition, *base, out)?;
         }
-        let log = Log::options().config(config).clean(false).lock(lock).open(out)?;
+        let log = Log::options().config(config).state(LogState::default()).lock(lock).open(out)?;
         let payloads = PayloadReader::default();
         let aborts = Aborts::read(self.partition)?;
         let mut copier = Copier { listener, aborts, log, payloads, summary, epoch: None };

@@ -15,7 +15,7 @@ use alluvium_segment::EntryHead;
 
 pub use self::filter::RecordFilter;
 use crate::{LogFile, Partition, RepairError, ScanStep, Scanner, default_jobs, run_ordered};
-use alluvium_log::{AbortFilter, RecordDecoder, RecordRef};
+use alluvium_log::read::{AbortFilter, RecordDecoder, RecordRef};
 
 /// The number of segments that are open at a time.
 const OPEN_SEGMENTS: usize = 64;
@@ -249,7 +249,7 @@ impl Piece<'_> {
                 emit(start..end, SearchEvent::Record(record, codec))
             };
             let entry = walk.entry(&head)?.and_then(|it| it.verify_crc().map(|()| it));
-            stop = match entry.map(|it| decoder.visit(&it, visit)) {
+            stop = match entry.map(|it| decoder.visit(&it.skipping_crc(), visit)) {
                 Ok(Ok(stop)) => stop,
                 Ok(Err(fault)) | Err(fault) => {
                     emit(start..end, SearchEvent::Corrupt(fault)).break_value()

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
 
-use alluvium_log::{Changed, LogVersion};
+use alluvium_log::read::{Changed, LogVersion};
 use alluvium_recovery::TopicPartition;
 use parking_lot::Mutex;
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use alluvium_log::{Log, LogError, TaskKind};
+use alluvium_log::tasks::TaskKind;
+use alluvium_log::{Log, LogError};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
 use dashmap::DashMap;
@@ -14,29 +15,14 @@ impl LogManager {
     /// Checkpoints the recovery points, log start offsets and high watermarks of all online logs.
     ///
     /// A directory that cannot be written goes offline, unless its
-    /// [`ShortagePolicy`](alluvium_log::ShortagePolicy) lets a later tick retry. Does nothing after
-    /// shutdown.
+    /// [`ShortagePolicy`](alluvium_log::hosting::ShortagePolicy) lets a later tick retry. Does
+    /// nothing after shutdown.
     pub fn write_checkpoints(&self) {
         for dir in self.shared.dirs.iter().filter(|dir| dir.is_live()) {
             // A failure is recorded in the directory's health.
             drop(self.shared.write_checkpoints(dir));
         }
         self.shared.retire_failed_dirs();
-    }
-
-    /// Durably stores the log start offsets of all logs, so that deleted records stay deleted.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Stopped`, or the first failure to write a checkpoint.
-    #[doc(hidden)]
-    #[deprecated(
-        since = "0.2.4",
-        note = "use `write_checkpoints`, or `Log::checkpoint` for one log"
-    )]
-    pub fn checkpoint_log_start_offsets(&self) -> Result<(), ManagerError> {
-        let write = |dir| self.shared.write_checkpoint(dir, CheckpointKind::LogStart);
-        self.shared.dirs.iter().try_for_each(write)
     }
 
     /// Sets whether a change to one log leaves the checkpoint files to the periodic task, so that

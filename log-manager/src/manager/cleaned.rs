@@ -29,9 +29,9 @@ impl LogManager {
     /// Durably records a log's first dirty offset. If that rewrites the checkpoint, it also prunes
     /// the entries of logs that left the directory.
     ///
-    /// Call this only while the [`CleaningGate`](crate::CleaningGate) allows cleaning the log. The
-    /// manager adjusts the entry itself on truncation, move and deletion. An unchanged offset
-    /// causes no write.
+    /// Call this only while the [`CleaningGate`](crate::lifecycle::CleaningGate) allows cleaning
+    /// the log. The manager adjusts the entry itself on truncation, move and deletion. An unchanged
+    /// offset causes no write.
     ///
     /// Source: `LogCleanerManager.updateCheckpoints` in Kafka.
     ///

@@ -56,13 +56,6 @@ impl LogManager {
         self.shared.set_topic_config(topic, config)
     }
 
-    /// Like [`try_set_topic_config`](Self::try_set_topic_config), but only logs a failure.
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.1", note = "use `alter_topic_config`, or `try_set_topic_config`")]
-    pub fn set_topic_config(&self, topic: &str, config: LogConfig) {
-        warn_unstored(self.try_set_topic_config(topic, config));
-    }
-
     /// Like [`try_set_topic_config`](Self::try_set_topic_config), but applies the config only once
     /// it is stored.
     ///

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use alluvium_log::hosting::{CommitJournal, SharedSync};
-use alluvium_log::{Background, Copies, DirHealth, Disk, LogError, LogState, OffsetKeeper};
+use alluvium_log::hosting::{CommitJournal, DirHealth, LogState, OffsetKeeper, SharedSync};
+use alluvium_log::tasks::{Background, Disk};
+use alluvium_log::{Copies, LogError};
 use alluvium_node::with_causes;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};

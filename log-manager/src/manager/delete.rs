@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use alluvium_log::LogError;
 use alluvium_log::hosting::{self, backoff_ms};
-use alluvium_log::{LogError, TaskKind};
+use alluvium_log::tasks::TaskKind;
 use alluvium_platform::reclaim::Offer;
 use alluvium_recovery::{FileAction, FileError, TopicPartition, removal, sync_directory};
 use alluvium_segment::{PartitionDirName, Segment, files};

@@ -20,6 +20,9 @@ pub enum ManagerError {
         /// The underlying error.
         source: LockError,
     },
+    /// The config names no log directory.
+    #[error("`log.dirs` is not set; name a directory that survives a reboot")]
+    NoLogDirs,
     /// Two of the log directories are the same, or a move's destination is its source.
     #[error("duplicate log directory {}; each must be listed once, and a move needs another one", path.display())]
     #[non_exhaustive]
@@ -83,6 +86,13 @@ pub enum ManagerError {
     Unformatted {
         /// The directory.
         path: PathBuf,
+    },
+    /// The thread that runs the background tasks could not be spawned.
+    #[error("cannot start the background thread of the log manager")]
+    #[non_exhaustive]
+    Thread {
+        /// The underlying error.
+        source: std::io::Error,
     },
     /// All log directories are offline.
     #[error("every log directory is offline")]

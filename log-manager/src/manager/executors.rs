@@ -1,12 +1,12 @@
 //! The executors of a manager's background tasks.
 
 use std::collections::VecDeque;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread;
 
 use alluvium_log::hosting::Lease;
-use alluvium_log::{Background, Disk, Task};
+use alluvium_log::tasks::{Background, Disk, Task};
 use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
@@ -23,24 +23,34 @@ pub(super) struct Executors {
 }
 
 impl Executors {
-    pub(super) fn new(supplied: Option<Arc<dyn Background>>, dirs: &[Arc<DataDir>]) -> Self {
+    pub(super) fn new(
+        supplied: Option<Arc<dyn Background>>,
+        dirs: &[Arc<DataDir>],
+    ) -> io::Result<Self> {
         let lease = |dir: &Arc<DataDir>| {
-            let share = |executor| {
-                let waiting = (dirs.len() > 1).then(Arc::default);
+            let share = |executor: Arc<dyn Background>| {
+                // An inline task takes no thread from the executor, and must not wait for a turn.
+                let waiting = (dirs.len() > 1 && executor.has_timers()).then(Arc::default);
                 Arc::new(Share { executor, disk: dir.disk.clone(), waiting }) as _
             };
-            Arc::new(Lease::on_disk(supplied.clone().map(share), &dir.disk))
+            Lease::on_disk(supplied.clone().map(share), &dir.disk).map(Arc::new)
         };
-        Self {
-            dirs: dirs.iter().map(lease).collect(),
-            // No log directory has this ID.
-            monitor: Lease::on_disk(supplied.clone(), &Disk::nth(0, usize::MAX)),
-            any_dir: Lease::new(supplied),
-        }
+        Ok(Self {
+            dirs: dirs.iter().map(lease).collect::<io::Result<_>>()?,
+            // No log directory has these IDs.
+            monitor: Lease::on_disk(supplied.clone(), &Disk::nth(0, usize::MAX))?,
+            any_dir: Lease::on_disk(supplied, &Disk::of(0))?,
+        })
     }
 
     pub(super) fn of(&self, dir: &DataDir) -> Arc<dyn Background> {
         Arc::<Lease>::clone(&self.dirs[dir.index])
+    }
+
+    /// Returns whether a task can schedule itself again. Without timers, it would recurse.
+    pub(super) fn have_timers(&self) -> bool {
+        // Either the caller's executor serves all, or each has timers.
+        self.any_dir.has_timers()
     }
 
     pub(super) fn release(&self) {
@@ -55,7 +65,7 @@ impl Executors {
 struct Share {
     executor: Arc<dyn Background>,
     disk: Disk,
-    /// `None` for a manager's only directory, which may use every thread.
+    /// `None` for a manager's only directory, which may use every thread, or an inline executor.
     waiting: Option<Arc<Waiting>>,
 }
 
@@ -65,17 +75,15 @@ type Waiting = Mutex<Option<VecDeque<Task>>>;
 impl Background for Share {
     fn after(&self, delay_ms: u64, task: Task) {
         let (disk, waiting, name) = (self.disk.clone(), self.waiting.clone(), task.name());
-        let this_call = Arc::new(thread::current().id());
-        let caller = Arc::downgrade(&this_call);
-        let work = move || {
-            // An inline task takes no thread from the executor, and its caller expects it to run.
-            let is_inline = caller.upgrade().is_some_and(|it| *it == thread::current().id());
-            match waiting.filter(|_| !is_inline) {
-                Some(waiting) => run_in_turn(&waiting, &disk, task),
-                None => run(&disk, task),
-            }
+        let work = move || match waiting {
+            Some(waiting) => run_in_turn(&waiting, &disk, task),
+            None => run(&disk, task),
         };
         self.executor.after(delay_ms, Task::new(name, work));
+    }
+
+    fn has_timers(&self) -> bool {
+        self.executor.has_timers()
     }
 }
 

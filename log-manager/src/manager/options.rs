@@ -5,15 +5,16 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log::hosting::{CommitJournal, SharedSync};
-use alluvium_log::{Background, Clock, Copies, ShortagePolicy, SystemClock};
+use alluvium_log::Copies;
+use alluvium_log::hosting::{CommitJournal, SharedSync, ShortagePolicy};
+use alluvium_log::tasks::{Background, Clock, SystemClock};
 use alluvium_node::{BrokerConfig, LogConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{OffsetCheckpoint, TopicPartition};
 use alluvium_segment::FilePool;
 
 use super::{BrokerIdentity, StartProgress};
-use crate::{CleaningGate, NoCleaner};
+use crate::lifecycle::{CleaningGate, NoCleaner};
 
 /// Startup progress callback.
 pub(super) type OnProgress = Arc<dyn Fn(StartProgress) + Send + Sync>;
@@ -69,7 +70,7 @@ pub struct ManagerOptions {
     pub(super) journal: Option<Arc<StartJournal>>,
     pub(super) copies: Option<Copies>,
     pub(super) records_copies: bool,
-    pub(super) shortage_policy: ShortagePolicy,
+    pub(super) shortage_policy: Option<ShortagePolicy>,
     pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) background: Option<Arc<dyn Background>>,
@@ -100,7 +101,7 @@ impl ManagerOptions {
             journal: None,
             copies: None,
             records_copies: false,
-            shortage_policy: ShortagePolicy::FailOver,
+            shortage_policy: None,
             metadata_log_dir: None,
             clock: Arc::new(SystemClock),
             background: None,
@@ -151,9 +152,10 @@ impl ManagerOptions {
     }
 
     /// Sets whether a full disk takes its log directory offline. Defaults to
+    /// [`ShortagePolicy::Retry`] for a directory with [only copies](Self::copies), and otherwise to
     /// [`ShortagePolicy::FailOver`], as in Kafka.
     pub fn shortage_policy(mut self, policy: ShortagePolicy) -> Self {
-        self.shortage_policy = policy;
+        self.shortage_policy = Some(policy);
         self
     }
 

@@ -7,8 +7,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log::Background;
-use alluvium_log::Task;
+use alluvium_log::tasks::{Background, Task};
 use alluvium_record_format::{Corruption, Offset, Position, Timestamp};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::SegmentError;
@@ -176,14 +175,16 @@ impl Scrubber {
     }
 
     /// Ticks every `every_ms` milliseconds on the manager's background executor, until the manager
-    /// stops or the scrubber is dropped.
+    /// stops or the scrubber is dropped. An executor without timers ticks once.
     pub fn tick_in_background(self: &Arc<Self>, every_ms: u64) {
         let weak = Arc::downgrade(self);
         let work = move || {
             let Some(scrubber) = weak.upgrade() else { return };
             if scrubber.logs.shared.check_running().is_ok() {
                 scrubber.tick();
-                scrubber.tick_in_background(every_ms);
+                if scrubber.logs.shared.executors.have_timers() {
+                    scrubber.tick_in_background(every_ms);
+                }
             }
         };
         self.logs.shared.executors.any_dir.after(every_ms, Task::new("scrub", work));

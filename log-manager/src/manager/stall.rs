@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use alluvium_log::Disk;
+use alluvium_log::tasks::Disk;
 use parking_lot::Mutex;
 
 /// The age of a pending operation from which a directory counts as stalled.

@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use alluvium_log::hosting;
-use alluvium_log::{DirHealth, LogError, ShortagePolicy, TaskBoard};
+use alluvium_log::hosting::{DirHealth, ShortagePolicy};
+use alluvium_log::tasks::TaskBoard;
+use alluvium_log::{LogError, hosting};
 use alluvium_node::{BrokerConfig, LogDir, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::journal::{self, JournalReport};
 use alluvium_recovery::{
-    CleanShutdown, FileError, LoadReport, ProducerStateConfig, QuarantinedFile, TopicPartition,
-    removal, sync_directory,
+    CleanShutdown, Copies, FileError, LoadReport, ProducerStateConfig, QuarantinedFile,
+    TopicPartition, removal, sync_directory,
 };
 use alluvium_segment::{DirLock, FilePool, Io, LockError, ownership};
 use dashmap::{DashMap, DashSet};
@@ -78,7 +79,7 @@ pub struct DirReport {
     /// The lost offsets that loading revealed.
     /// [`Log::missing_offsets`](alluvium_log::Log::missing_offsets) finds the others.
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::as_text::each"))]
-    pub missing_offsets: Vec<alluvium_log::MissingOffsets>,
+    pub missing_offsets: Vec<alluvium_log::read::MissingOffsets>,
     /// What the replay of a store's commit journal restored or set aside.
     pub journal: JournalReport,
 }
@@ -135,8 +136,9 @@ impl ManagerOptions {
     /// Returns `Locked` if a directory is in use, `SameDir` or `SamePartition` for duplicates, and
     /// `AllOffline` if no directory is usable. Under [`ShortagePolicy::Retry`], that is `Unusable`
     /// with the cause instead. `OtherBroker`, `DirsDiffer` and `Unformatted` are returned before
-    /// any data is changed, as is `Node` for a partition or volume in `log.dirs`.
-    pub fn start(self) -> Result<(LogManager, StartReport), ManagerError> {
+    /// any data is changed, as are `NoLogDirs`, `Node` for a partition or volume in `log.dirs`, and
+    /// `Thread`.
+    pub fn start(mut self) -> Result<(LogManager, StartReport), ManagerError> {
         alluvium_node::DirKind::check_log_dirs(&self.config.log_dirs())
             .map_err(|error| ManagerError::Node { source: Box::new(error) })?;
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
@@ -145,13 +147,15 @@ impl ManagerOptions {
         let dirs = self.open_dirs(&io, &tasks)?;
         let node = self.read_node()?;
         identity::check(&dirs, &io, self.identity.as_ref())?;
+        // Before any file changes, so that a failure leaves the clean-shutdown marker.
+        let executors = Executors::new(self.background.take(), &dirs)
+            .map_err(|source| ManagerError::Thread { source })?;
         let mut deleted_files = Vec::new();
         for dir in dirs.iter().filter(|dir| dir.is_live()) {
             deleted_files.push(dir.offer_deleted_files(&io));
             self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
         }
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
-        let executors = Executors::new(self.background, &dirs);
         let journal = self.journal.as_deref().filter(|_| dirs.len() == 1);
         for dir in &dirs {
             dir.share_syncs(io.clone(), executors.of(dir), journal);
@@ -207,8 +211,14 @@ impl ManagerOptions {
     }
 
     fn open_dirs(&self, io: &Io, tasks: &TaskBoard) -> Result<Vec<Arc<DataDir>>, ManagerError> {
+        if self.config.log_dirs().is_empty() {
+            return Err(ManagerError::NoLogDirs);
+        }
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
-        let health = |path| DirHealth::sharing(path, self.shortage_policy, tasks.clone());
+        let health = |path: PathBuf| {
+            let policy = self.shortage_policy_of(&path);
+            DirHealth::sharing(path, policy, tasks.clone())
+        };
         for path in self.config.log_dirs() {
             let dir = open_dir(&path, io, |path, lock| DataDir::new(health(path), lock, &dirs))?;
             if dirs.iter().any(|other| other.path() == dir.path()) {
@@ -219,9 +229,22 @@ impl ManagerOptions {
         Ok(dirs)
     }
 
+    /// Returns the caller's policy, or else `Retry` where no replica can take over.
+    fn shortage_policy_of(&self, log_dir: &Path) -> ShortagePolicy {
+        self.shortage_policy.unwrap_or_else(|| match self.copies_of(log_dir) {
+            Ok(Some(Copies::Sole)) => ShortagePolicy::Retry,
+            // `resolve_copies` takes the directory offline after an error.
+            _ => ShortagePolicy::FailOver,
+        })
+    }
+
+    /// Returns the caller's declaration, or else the one that the directory has recorded.
+    fn copies_of(&self, log_dir: &Path) -> Result<Option<Copies>, FileError> {
+        self.copies.map_or_else(|| LogDir::new(log_dir).copies(), |copies| Ok(Some(copies)))
+    }
+
     fn resolve_copies(&self, dir: &DataDir, io: &Io) -> Result<(), FileError> {
-        let resolve = || LogDir::new(dir.path()).copies().transpose();
-        if let Some(copies) = self.copies.map(Ok).or_else(resolve).transpose()? {
+        if let Some(copies) = self.copies_of(dir.path())? {
             dir.copies.get_or_init(|| copies);
         }
         match self.copies.filter(|_| self.records_copies).map(|it| it.record(io, dir.path())) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_log::hosting::{PeriodicWork, backoff_ms};
-use alluvium_log::{Background, Task};
+use alluvium_log::tasks::{Background, Task};
 use alluvium_node::BrokerConfig;
 use alluvium_recovery::CheckpointKind;
 use parking_lot::{MutexGuard, ReentrantMutex};
@@ -100,7 +100,7 @@ impl LogManager {
     }
 
     /// Does the work of [`tick`](Self::tick) every `every_ms` milliseconds on the background
-    /// executor, until the manager is stopped or dropped.
+    /// executor, until the manager is stopped or dropped. An executor without timers ticks once.
     ///
     /// Each log directory has its own task, so a stalled one delays no other. A further task
     /// updates the gauges. It warns, at most once a minute, of a directory with an operation that
@@ -155,7 +155,7 @@ fn schedule_tick(shared: &Arc<Shared>, ticks: &Arc<Ticks>, index: usize, every_m
             } else {
                 shared.monitor();
             }
-            if shared.check_running().is_ok() {
+            if shared.executors.have_timers() && shared.check_running().is_ok() {
                 schedule_tick(&shared, &ticks, index, every_ms);
             }
         }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log::TaskKind;
+use alluvium_log::tasks::TaskKind;
 use alluvium_recovery::{FileAction, FileError, TopicPartition};
 use alluvium_segment::PartitionDirName;
 

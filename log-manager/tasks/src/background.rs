@@ -6,7 +6,7 @@ mod backoff;
 mod queue;
 mod scheduler;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use parking_lot::Mutex;
@@ -54,47 +54,11 @@ impl fmt::Debug for Task {
 pub trait Background: fmt::Debug + Send + Sync {
     /// Schedules `task` to run once, at least `delay_ms` milliseconds from now.
     fn after(&self, delay_ms: u64, task: Task);
-}
 
-/// Returns a shared executor with one thread. It runs tasks [`Inline`] for as long as the thread
-/// cannot be spawned.
-///
-/// The thread ends, and discards its pending tasks, when the last returned handle is dropped.
-#[deprecated(since = "0.1.5", note = "use `device_default`, so that no disk delays another")]
-#[must_use]
-pub fn process_default() -> Arc<dyn Background> {
-    default_for(&Disk::of(0))
-}
-
-fn default_for(disk: &Disk) -> Arc<dyn Background> {
-    disk.background().unwrap_or_else(|error| {
-        tracing::warn!(target: "alluvium_log_manager::log", %error, "cannot spawn a background thread; running tasks inline");
-        Arc::new(Unstarted(disk.clone(), OnceLock::new()))
-    })
-}
-
-/// Returns the executor that the logs on a device (`st_dev`) share: [`Disk::background`].
-///
-/// # Errors
-///
-/// Returns an error if the thread cannot be spawned.
-pub fn device_default(device: u64) -> io::Result<Arc<dyn Background>> {
-    Disk::of(device).background()
-}
-
-/// The default executor of a device, whose thread each task tries to spawn until it runs.
-#[derive(Debug)]
-struct Unstarted(Disk, OnceLock<Arc<dyn Background>>);
-
-impl Background for Unstarted {
-    fn after(&self, delay_ms: u64, task: Task) {
-        if let Some(started) = self.1.get() {
-            return started.after(delay_ms, task);
-        }
-        match self.0.background() {
-            Ok(started) => self.1.get_or_init(|| started).after(delay_ms, task),
-            Err(_) => task.run(),
-        }
+    /// Returns `false` if [`after`](Self::after) runs each task before it returns, whatever the
+    /// delay. A task must not reschedule itself on such an executor, because that would recurse.
+    fn has_timers(&self) -> bool {
+        true
     }
 }
 
@@ -104,22 +68,14 @@ impl Background for Unstarted {
 pub struct Lease(Mutex<Option<Arc<dyn Background>>>);
 
 impl Lease {
-    /// Holds `background`, or else the [`device_default`] of device 0.
-    #[must_use]
-    pub fn new(background: Option<Arc<dyn Background>>) -> Self {
-        Self::on_device(background, 0)
-    }
-
-    /// Holds `background`, or else the [`device_default`], so that a stalled disk delays no other.
-    #[must_use]
-    pub fn on_device(background: Option<Arc<dyn Background>>, device: u64) -> Self {
-        Self::on_disk(background, &Disk::of(device))
-    }
-
-    /// Holds `background`, or else the disk's own executor.
-    #[must_use]
-    pub fn on_disk(background: Option<Arc<dyn Background>>, disk: &Disk) -> Self {
-        Self(Mutex::new(Some(background.unwrap_or_else(|| default_for(disk)))))
+    /// Holds `background`, or else the [disk's own executor](Disk::background).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the thread of the disk's executor cannot be spawned.
+    pub fn on_disk(background: Option<Arc<dyn Background>>, disk: &Disk) -> io::Result<Self> {
+        let background = background.map_or_else(|| disk.background(), Ok)?;
+        Ok(Self(Mutex::new(Some(background))))
     }
 
     /// Drops the handle, which can wait for a running task. Later tasks are discarded.
@@ -136,6 +92,10 @@ impl Background for Lease {
             background.after(delay_ms, task);
         }
     }
+
+    fn has_timers(&self) -> bool {
+        self.0.lock().as_ref().is_none_or(|background| background.has_timers())
+    }
 }
 
 /// An executor that runs each task immediately on the calling thread, ignoring its delay.
@@ -147,14 +107,8 @@ impl Background for Inline {
     fn after(&self, _delay_ms: u64, task: Task) {
         task.run();
     }
-}
 
-#[test]
-fn an_executor_that_could_not_start_tries_again() {
-    let (late, (sender, receiver)) =
-        (Unstarted(Disk::of(1), OnceLock::new()), std::sync::mpsc::channel());
-    for sender in [sender.clone(), sender] {
-        late.after(0, Task::new("test", move || sender.send(std::thread::current()).unwrap()));
-        assert_eq!(receiver.recv().unwrap().name(), Some("log-task"));
+    fn has_timers(&self) -> bool {
+        false
     }
 }

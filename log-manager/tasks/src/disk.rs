@@ -133,14 +133,6 @@ impl Disk {
         DiskCall::start(self.pool(lane), |pool, job| pool.submit_or_run(Some(key), job), work)
     }
 
-    /// Runs `work` on the calling thread if the lane has no other work, or else returns `None`.
-    ///
-    /// This saves a lone caller two thread switches. A stalled disk holds at most one such caller
-    /// per lane. On a tokio worker, call `block_in_place` inside `work`.
-    pub fn run_if_idle<T>(&self, lane: Lane, work: impl FnOnce() -> T) -> Option<T> {
-        self.pool(lane).run_if_idle(work)
-    }
-
     /// Queues work that no future awaits. The caller must bound the number of such jobs.
     pub fn spawn(&self, lane: Lane, work: impl FnOnce() + Send + 'static) {
         self.pool(lane).submit(None, once(work));

@@ -9,11 +9,7 @@ mod parallel;
 mod pool;
 mod task_board;
 
-#[expect(deprecated, reason = "a released path")]
-pub use background::process_default;
-pub use background::{
-    Background, Inline, Lease, Scheduler, Task, TaskQueue, backoff_ms, device_default,
-};
+pub use background::{Background, Inline, Lease, Scheduler, Task, TaskQueue, backoff_ms};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use disk::{Disk, DiskCall, Lane, Tracked};
 pub use elastic_pool::ElasticPool;

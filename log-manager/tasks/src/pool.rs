@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -69,19 +69,6 @@ impl Pool {
         }
         self.staff(state);
         ticket
-    }
-
-    /// Runs `work` on the calling thread as the pool's job, unless the pool has another.
-    pub(crate) fn run_if_idle<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
-        let mut state = self.state.lock();
-        if !state.is_idle() {
-            return None;
-        }
-        let ticket = state.ticket(None);
-        state.running.push(ticket);
-        let result = MutexGuard::unlocked(&mut state, || catch_unwind(AssertUnwindSafe(work)));
-        state.running.retain(|it| it.number != ticket.number);
-        Some(result.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Removes a job that has not started.

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex, OnceLock};
 
-use alluvium_log_manager::{CleaningGate, LogManager, NewLog};
+use alluvium_log_manager::lifecycle::CleaningGate;
+use alluvium_log_manager::{LogManager, NewLog};
 use alluvium_record_format::Offset;
 use alluvium_recovery::TopicPartition;
 

@@ -4,10 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    BrokerConfig, LogConfig, LogManager, ManagerError, ManagerOptions, ManualClock, StartReport,
-    TaskQueue,
-};
+use alluvium_log_manager::lifecycle::StartReport;
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{BrokerConfig, LogConfig, LogManager, ManagerError, ManagerOptions};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::{FilePool, Io};
 use tempfile::TempDir;

@@ -2,7 +2,8 @@
 
 use std::io::ErrorKind;
 
-use alluvium_log_manager::{LogConfig, ManagerError, NewLog, StoredConfig};
+use alluvium_log_manager::node::StoredConfig;
+use alluvium_log_manager::{LogConfig, ManagerError, NewLog};
 use alluvium_segment::IoCall;
 
 use crate::cluster::{Cluster, t};

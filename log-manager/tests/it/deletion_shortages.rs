@@ -2,7 +2,8 @@
 
 use std::io::ErrorKind;
 
-use alluvium_log_manager::{Log, LogManager, NewLog, ShortagePolicy};
+use alluvium_log_manager::hosting::ShortagePolicy;
+use alluvium_log_manager::{Log, LogManager, NewLog};
 use alluvium_record_format::Offset;
 use alluvium_recovery::Copies;
 use alluvium_segment::IoCall;
@@ -67,5 +68,23 @@ fn a_failed_removal_keeps_the_files_and_is_retried_only_after_a_shortage() {
         manager.remove_deleted_logs().unwrap();
         assert_eq!(is_left(), !is_retried);
         assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n0\n");
+    }
+}
+
+#[test]
+fn a_full_disk_takes_only_replicas_offline() {
+    for copies in [Copies::Sole, Copies::Replicated] {
+        let cluster = Cluster::new(1);
+        // The second startup finds the declaration in the log directory.
+        for options in [cluster.options().copies(copies), cluster.options()] {
+            let (manager, _) = options.start().unwrap();
+            fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
+            cluster.faults.fail_once(ErrorKind::StorageFull, |it| {
+                matches!(it, IoCall::Write { .. })
+                    && format!("{it:?}").contains("offset-checkpoint")
+            });
+            manager.write_checkpoints();
+            assert_eq!(manager.offline_dirs().is_empty(), copies.is_sole(), "{copies:?}");
+        }
     }
 }

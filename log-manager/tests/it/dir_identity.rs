@@ -3,10 +3,9 @@
 use std::fs;
 use std::io::ErrorKind;
 
-use alluvium_log_manager::{
-    BrokerIdentity, Closed, ErrorCode, LeaderRequest, Log, LogConfig, LogManager, ManagerError,
-    NewLog,
-};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::lifecycle::{BrokerIdentity, Closed};
+use alluvium_log_manager::{LeaderRequest, Log, LogConfig, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
 use alluvium_recovery::{MetaProperties, TopicPartition};
 use alluvium_segment::{DirLock, Io, IoCall};
@@ -289,7 +288,7 @@ fn a_log_that_was_closed_can_be_opened_again_at_once() {
     let mut closed = append_and_close(&log, 0);
     drop(log);
     for epoch in 1..100 {
-        let log = Log::options().config(config.clone()).after_close(&closed).open(&dir).unwrap();
+        let log = Log::options().config(config.clone()).state(closed.into()).open(&dir).unwrap();
         closed = append_and_close(&log, epoch);
     }
     assert_eq!(closed.recovery_point, Offset::new(100));

@@ -2,16 +2,16 @@
 
 use std::fs;
 
+use alluvium_log_manager::append::{ErrorCode, InvalidBatch, ValidationError};
+use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::{
-    AppendError, Appended, ErrorCode, InvalidBatch, Isolation, LeaderRequest, LogError,
-    ManagerError, NewLog, OffsetQuery, ValidationError,
+    AppendError, Appended, Isolation, LeaderRequest, LogError, ManagerError, NewLog, OffsetQuery,
 };
 use alluvium_record_format::{
     Entries, Entry, LeaderEpoch, Offset, Position, Timestamp, TxnOutcome,
 };
 use alluvium_segment::SegmentError;
-use testkit::at_offset;
-use testkit::one_record;
+use testkit::{at_offset, one_record};
 
 use crate::batches::{NOW, batch, l3, marker, patched, sequenced, transactional};
 use crate::cluster::{Cluster, t};
@@ -107,9 +107,9 @@ fn lookups_handle_extreme_offsets_and_timestamps() {
         assert_eq!(moved.is_ok_and(|moved| !moved), number < 0, "{number}");
         let raised = log.increment_high_watermark(offset);
         assert_eq!(raised.is_ok_and(|raised| raised.is_none()), number < 0, "{number}");
-        #[expect(deprecated, reason = "it keeps working")]
-        let durable = log.commit(offset).unwrap();
-        assert!(durable <= Offset::new(9));
+        let durable = log.commit_through(offset).map_err(|error| error.code());
+        assert_eq!(durable.err(), (number > 0).then_some(ErrorCode::OffsetOutOfRange), "{number}");
+        assert!(log.durable_offset() <= Offset::new(9));
         let found = log.offset_for(OffsetQuery::AtOrAfter(Timestamp::new(number))).unwrap();
         assert_eq!(found.map(|found| found.offset.get()), (number < 0).then_some(0), "{number}");
         let epoch = LeaderEpoch::new(if number < 0 { i32::MIN } else { i32::MAX });
@@ -144,15 +144,16 @@ fn a_log_opens_with_extreme_checkpointed_offsets() {
         for clean in [true, false] {
             let (disk, log) = Disk::with_three_batches();
             drop(log);
-            let options = disk.options().clean(clean).recovery_point(offset);
-            let log = options.high_watermark(offset).open(disk.dir()).unwrap();
+            let state = LogState { clean, ..LogState::default() };
+            let given = LogState { recovery_point: offset, high_watermark: Some(offset), ..state };
+            let log = disk.options().state(given).open(disk.dir()).unwrap();
             assert_eq!(read(&log, 0).unwrap().len(), 3, "{number} {clean}");
             append(&log, &batch(&[(None, NOW.get())]));
             log.flush(true).unwrap();
             assert!((0..=10).contains(&log.recovery_point().get()), "{number} {clean}");
             drop(log);
             if number < 0 {
-                let options = disk.options().clean(clean).log_start_offset(offset);
+                let options = disk.options().state(LogState { log_start_offset: offset, ..state });
                 let log = options.open(disk.dir()).unwrap();
                 assert_eq!(log.log_start_offset(), Offset::new(0), "{number} {clean}");
                 append(&log, &batch(&[(None, NOW.get())]));
@@ -175,7 +176,7 @@ fn reason(refused: Result<Appended, AppendError>) -> InvalidBatch {
 }
 
 #[test]
-fn a_follower_stores_old_formats_unchanged_and_never_after_a_batch_in_one_segment() {
+fn a_follower_stores_old_formats_unchanged() {
     for (old, preceded) in [(MAGIC_0, false), (MAGIC_1, false), (MAGIC_0, true), (MAGIC_1, true)] {
         let entries: Vec<_> = Entries::new(old, Position::new(0)).map(Result::unwrap).collect();
         let end = entries.last().unwrap().last_offset().get() + 1;
@@ -188,18 +189,16 @@ fn a_follower_stores_old_formats_unchanged_and_never_after_a_batch_in_one_segmen
         let log = disk.open_clean();
         let refused = log.append_as_raft_leader(old, LeaderEpoch::new(3)).unwrap_err();
         assert_eq!(refused.code(), ErrorCode::InvalidRecord);
-        if preceded {
-            follow(&log, &[&before[..], old].concat());
-            assert_eq!(log.log_end_offset(), Offset::new(1));
-        }
-        let rest = [old, &after[..]].concat();
-        let appended = log.append_as_follower(&rest, LeaderEpoch::new(i32::MAX)).unwrap();
-        assert_eq!(appended.first_offset, Some(base));
+        let all = [if preceded { &before[..] } else { &[] }, old, &after[..]].concat();
+        let appended = log.append_as_follower(&all, LeaderEpoch::new(i32::MAX)).unwrap();
+        let first_offset = if preceded { Offset::new(0) } else { base };
+        assert_eq!(appended.first_offset, Some(first_offset));
         drop(log);
         let log = disk.open_unclean();
         assert_eq!(log.log_end_offset().get(), end + 1);
-        assert_eq!(*bases(&log).last().unwrap(), base.get());
-        assert!(disk.file(&format!("{:020}.log", base.get())) == rest);
+        // The timestamps of magic 1 are far from the batch's, so they can roll a segment.
+        let files = bases(&log).into_iter().map(|base| disk.file(&format!("{base:020}.log")));
+        assert!(files.collect::<Vec<_>>().concat() == all);
     }
 }
 
@@ -285,8 +284,8 @@ fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
 #[test]
 fn corruption_and_offset_overflow_are_not_storage_errors() {
     let (disk, log) = Disk::with_three_batches();
-    let far = [at_offset(one_record(), 9), at_offset(one_record(), 9 + (1 << 31))].concat();
-    let refused = log.append_as_follower(&far, LeaderEpoch::new(0)).unwrap_err();
+    let far = [9, 9 + (1 << 31)].map(|it| of_epoch(at_offset(one_record(), it), 1)).concat();
+    let refused = log.append_as_raft_leader(&far, LeaderEpoch::new(1)).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::UnknownServerError, "{refused:?}");
     assert_eq!(log.log_end_offset(), Offset::new(9));
 

@@ -3,7 +3,8 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, NewLog, Scheduler};
+use alluvium_log_manager::tasks::Scheduler;
+use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, NewLog};
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
 

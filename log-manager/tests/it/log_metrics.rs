@@ -5,14 +5,14 @@ use std::io::{ErrorKind, Write};
 use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex};
 
+use alluvium_log_manager::lifecycle::StartProgress;
 use alluvium_log_manager::metrics::{
     BYTES_IN, BYTES_OUT, DAMAGES_FOUND, DISK_READ_BYTES, FLUSH_SECONDS, LOGS, LOGS_TO_LOAD,
     OFFLINE_DIRS, OFFLINE_LOGS, OLDEST_PENDING_SECONDS, ROLLS, SCRUBBED_BYTES, SEGMENTS,
     SEGMENTS_DELETED, SIZE_BYTES, describe_metrics,
 };
-use alluvium_log_manager::{
-    LogManager, ManagerError, ManualClock, NewLog, StartProgress, TaskQueue,
-};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{LogManager, ManagerError, NewLog};
 use alluvium_segment::{FilePool, Io, IoCall};
 use testkit::Values;
 

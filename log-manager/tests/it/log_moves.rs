@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use alluvium_log_manager::{
-    CleaningGate, ErrorCode, Isolation, Log, LogManager, ManagerError, NewLog,
-};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::lifecycle::CleaningGate;
+use alluvium_log_manager::{Isolation, Log, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::IoCall;

@@ -4,7 +4,9 @@ use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 
-use alluvium_log_manager::{CleanupPolicy, ErrorCode, LogConfig, LogManager, ManagerError, NewLog};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::config::CleanupPolicy;
+use alluvium_log_manager::{LogConfig, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::{DirLock, IoCall};

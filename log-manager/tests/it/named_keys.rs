@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use alluvium_log_manager::{BrokerConfig, ErrorCode, Log, LogConfig, LogManager, NewLog};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
 
 use crate::cluster::t;
 use crate::standalone::fill;

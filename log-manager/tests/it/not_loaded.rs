@@ -6,7 +6,8 @@ use std::os::unix::fs::{FileTypeExt, symlink};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{ErrorCode, LogError, LogManager, ManagerError, NewLog};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::{LogError, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
 use alluvium_recovery::LoadError;
 use alluvium_segment::{Io, IoCall, IoVerdict, SegmentError};

@@ -1,16 +1,13 @@
 //! Disk failures and crashes during startup.
 
-use std::env;
-use std::fs;
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
+use std::{env, fs, thread};
 
-use alluvium_log_manager::{
-    BrokerConfig, LogConfig, LogError, LogManager, ManagerError, NewLog, StartProgress,
-};
+use alluvium_log_manager::lifecycle::StartProgress;
+use alluvium_log_manager::{BrokerConfig, LogConfig, LogError, LogManager, ManagerError, NewLog};
 use alluvium_record_format::Offset;
 use alluvium_recovery::CleanShutdown;
 use alluvium_segment::{Io, IoCall};

@@ -1,14 +1,12 @@
 //! Hands topics between managers with changing defaults and standalone logs, and compares every
 //! key with a plain map of overrides.
-//!
-//! `cargo xtask handover --release` runs this file against 1da2cb2f, so it uses only that release's
-//! API and no other test module.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use alluvium_log_manager::node::StoredConfig;
 use alluvium_log_manager::{
-    BrokerConfig, Log, LogConfig, LogManager, LogOptions, NewLog, StoredConfig, TopicPartition,
+    BrokerConfig, Log, LogConfig, LogManager, LogOptions, NewLog, TopicPartition,
 };
 use fastrand::Rng;
 use tempfile::TempDir;

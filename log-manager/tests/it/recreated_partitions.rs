@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use alluvium_log_manager::{Log, LogManager, NewLog, StartReport};
+use alluvium_log_manager::lifecycle::StartReport;
+use alluvium_log_manager::{Log, LogManager, NewLog};
 use alluvium_record_format::Offset;
 
 use crate::cluster::{Cluster, t};

@@ -4,7 +4,8 @@ use std::fs;
 use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex};
 
-use alluvium_log_manager::{LogManager, NewLog, ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber};
+use alluvium_log_manager::lifecycle::{ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber};
+use alluvium_log_manager::{LogManager, NewLog};
 use alluvium_record_format::Offset;
 
 use crate::batches::{NOW, batch};

@@ -4,12 +4,14 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use alluvium_log_manager::hosting::{CheckpointKeeper, DirHealth, ShortagePolicy};
+use alluvium_log_manager::tasks::{Clock, Inline, ManualClock, TaskKind};
 use alluvium_log_manager::{
-    AppendError, BrokerConfig, CheckpointKeeper, Clock, DirHealth, Durability, Inline, Isolation,
-    Log, LogConfig, LogError, LogManager, ManualClock, NewLog, Shortage, ShortagePolicy, TaskKind,
+    AppendError, BrokerConfig, Durability, Isolation, Log, LogConfig, LogError, LogManager, NewLog,
 };
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, TxnOutcome};
 use alluvium_recovery::TopicPartition;
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::batches::{NOW, batch, marker, sequenced, transactional};

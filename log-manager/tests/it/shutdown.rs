@@ -6,7 +6,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use alluvium_log_manager::{Clock, Log, LogConfig, LogManager, ManagerError, ManualClock, NewLog};
+use alluvium_log_manager::tasks::{Clock, ManualClock};
+use alluvium_log_manager::{Log, LogConfig, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::IoCall;

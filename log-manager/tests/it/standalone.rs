@@ -2,9 +2,15 @@
 
 use std::fs;
 use std::io::ErrorKind;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use alluvium_log_manager::{Log, LogConfig, LogError, LogManager, LogState, NewLog};
+use alluvium_log_manager::hosting::LogState;
+use alluvium_log_manager::tasks::Inline;
+use alluvium_log_manager::{
+    BrokerConfig, Log, LogConfig, LogError, LogManager, ManagerError, NewLog,
+};
 use alluvium_record_format::Offset;
 use alluvium_segment::IoCall;
 use testkit::flip;
@@ -216,6 +222,28 @@ fn any_directory_name_works_except_in_a_managed_log_directory() {
         Log::open(&inside, LogConfig::default()).unwrap_err();
         assert!(!inside.exists());
     }
+}
+
+#[test]
+fn a_manager_without_log_dirs_does_not_start() {
+    for keys in [&[][..], &[("logs.dirs", "data")]] {
+        let (config, _) = BrokerConfig::from_properties(keys.iter().copied()).unwrap();
+        let refused = LogManager::start(config).unwrap_err();
+        assert!(matches!(refused, ManagerError::NoLogDirs), "{refused}");
+    }
+}
+
+#[test]
+fn an_executor_without_timers_ticks_once() {
+    let cluster = Cluster::new(2);
+    let options = LogManager::options(cluster.config()).background(Arc::new(Inline::default()));
+    let (manager, _) = options.start().unwrap();
+    let log = manager.get_or_create(&t(0), &NewLog::new()).unwrap();
+    fill(&log);
+    manager.tick_in_background(1);
+    Arc::new(manager.scrubber(NonZeroU64::MIN)).tick_in_background(1);
+    assert_eq!(offsets(&log), [0, 9, 9]);
+    manager.stop(None).unwrap();
 }
 
 #[test]

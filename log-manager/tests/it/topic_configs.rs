@@ -4,10 +4,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    BrokerConfig, CleanupPolicy, ErrorCode, Log, LogConfig, LogManager, ManualClock, NewLog,
-    OffsetQuery, StoredConfig,
-};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::config::CleanupPolicy;
+use alluvium_log_manager::node::StoredConfig;
+use alluvium_log_manager::tasks::ManualClock;
+use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog, OffsetQuery};
 use alluvium_metadata::Message;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp, Uuid};
 use alluvium_recovery::TopicPartition;

@@ -3,7 +3,8 @@
 use std::io::ErrorKind;
 use std::thread;
 
-use alluvium_log_manager::{ErrorCode, Log, LogConfig, LogManager, NewLog, TopicPartition};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::{Log, LogConfig, LogManager, NewLog, TopicPartition};
 
 use crate::cluster::{Cluster, t};
 use crate::disk::append_records;

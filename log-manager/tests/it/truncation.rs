@@ -4,9 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use alluvium_log_manager::{
-    DirHealth, ErrorCode, Isolation, LogError, NewLog, OffsetKeeper, OffsetQuery,
-};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::hosting::{DirHealth, LogState, OffsetKeeper};
+use alluvium_log_manager::{Isolation, LogError, NewLog, OffsetQuery};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, TxnOutcome};
 use alluvium_recovery::{FileError, replace_file};
 use alluvium_segment::{Io, IoCall, IoVerdict};
@@ -312,7 +312,12 @@ fn a_lowered_recovery_point_is_checkpointed_before_truncation() {
     let disk = Disk::new();
     let keeper = Keeper::of(&disk, false);
     let kept: Arc<dyn OffsetKeeper> = Arc::<Keeper>::clone(&keeper);
-    let log = disk.options().clean(true).offset_keeper(kept).open(disk.dir()).unwrap();
+    let log = disk
+        .options()
+        .state(LogState { clean: true, ..LogState::default() })
+        .offset_keeper(kept)
+        .open(disk.dir())
+        .unwrap();
     let told = || std::mem::take(&mut *keeper.told.lock().unwrap());
     follow(&log, &l3().concat());
     log.truncate_to(Offset::new(6)).unwrap();
@@ -332,7 +337,12 @@ fn a_lowered_recovery_point_is_checkpointed_before_truncation() {
 fn truncation_fails_if_the_recovery_point_cannot_be_lowered() {
     let disk = Disk::new();
     let keeper = Keeper::of(&disk, true);
-    let log = disk.options().clean(true).offset_keeper(keeper).open(disk.dir()).unwrap();
+    let log = disk
+        .options()
+        .state(LogState { clean: true, ..LogState::default() })
+        .offset_keeper(keeper)
+        .open(disk.dir())
+        .unwrap();
     follow(&log, &l3()[0]);
     log.flush(false).unwrap();
     let refused = log.truncate_to(Offset::new(0)).unwrap_err();
@@ -352,7 +362,10 @@ fn opening_fails_if_the_recovery_point_cannot_be_lowered() {
         let keeper = Keeper::of(&disk, fails);
         let kept: Arc<dyn OffsetKeeper> = Arc::<Keeper>::clone(&keeper);
         let health = DirHealth::new(disk.dir().parent().unwrap());
-        let options = disk.options().recovery_point(Offset::new(6)).offset_keeper(kept);
+        let options = disk
+            .options()
+            .state(LogState { recovery_point: Offset::new(6), ..LogState::default() })
+            .offset_keeper(kept);
         let opened = options.health(health.clone()).open(disk.dir());
         assert_eq!(*keeper.told.lock().unwrap(), [(3, 118)], "the file is cut by then");
         assert_eq!(health.failure().is_some(), fails);

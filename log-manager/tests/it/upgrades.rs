@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog, StoredConfig};
+use alluvium_log_manager::node::StoredConfig;
+use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
 
 use crate::cluster::t;
 

@@ -11,4 +11,4 @@ pub use alluvium_recovery::AppendOrigin;
 pub use error::{InvalidBatch, InvalidRecord, RecordError, ValidationError};
 pub use prepare::{LeaderAppend, Prepared};
 
-pub use analysis::{Analysis, analyze_replicated, require_complete};
+pub use analysis::{Analysis, analyze_replicated, check_batch_size, require_complete};

@@ -10,6 +10,6 @@ pub use {alluvium_node::LogConfig, alluvium_record_format as record_format};
 
 pub use append::{
     Analysis, AppendOrigin, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
-    ValidationError, analyze_replicated, require_complete,
+    ValidationError, analyze_replicated, check_batch_size, require_complete,
 };
 pub use error_code::ErrorCode;

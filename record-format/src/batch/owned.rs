@@ -58,7 +58,12 @@ impl OwnedBatch {
     /// Returns a view, which reads the records.
     #[must_use]
     pub fn as_batch(&self) -> Batch<'_> {
-        Batch { header: &self.header, bytes: &self.bytes, position: Position::new(0) }
+        Batch {
+            header: &self.header,
+            bytes: &self.bytes,
+            position: Position::new(0),
+            skips_crc: false,
+        }
     }
 
     /// Returns the header.

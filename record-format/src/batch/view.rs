@@ -17,7 +17,6 @@ use crate::{Codec, CorruptKind, Corruption, Position, Records, crc32c};
 /// builder.append(&SimpleRecord::new().value(b"hello"))?;
 ///
 /// let batch = Batch::parse(builder.finish()?, Position::new(0))?;
-/// batch.verify_crc()?;
 /// let record = batch.records()?.next().unwrap()?;
 /// assert_eq!(record.offset(), Offset::new(40));
 /// assert_eq!(record.value(), Some(&b"hello"[..]));
@@ -29,10 +28,10 @@ pub struct Batch<'a> {
     pub(super) header: &'a BatchHeader,
     pub(super) bytes: &'a [u8],
     pub(super) position: Position,
+    pub(super) skips_crc: bool,
 }
 
-#[expect(clippy::elidable_lifetime_names, reason = "`semver` compares it with the derived impl")]
-impl<'a> core::fmt::Debug for Batch<'a> {
+impl core::fmt::Debug for Batch<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Batch")
             .field("offsets", &(self.header.base_offset()..=self.header.last_offset()))
@@ -45,8 +44,8 @@ impl<'a> core::fmt::Debug for Batch<'a> {
 impl<'a> Batch<'a> {
     /// Parses the batch at the start of `bytes`. `at` is its file position, used in errors.
     ///
-    /// Ignores any bytes after the batch. Checks only the magic and length; call
-    /// [`verify_crc`](Self::verify_crc) to check the contents.
+    /// Ignores any bytes after the batch. Checks only the magic and length. Reading the records
+    /// verifies the CRC; to rely on the header or the bytes, call [`verify_crc`](Self::verify_crc).
     ///
     /// # Errors
     ///
@@ -57,7 +56,7 @@ impl<'a> Batch<'a> {
         let need = usize::try_from(header.size_bytes()).unwrap_or(usize::MAX);
         let have = bytes.len();
         let bytes = bytes.get(..need).ok_or(CorruptKind::Truncated { need, have }.at(at))?;
-        Ok(Self { header, bytes, position: at })
+        Ok(Self { header, bytes, position: at, skips_crc: false })
     }
 
     /// Returns the header.
@@ -111,6 +110,19 @@ impl<'a> Batch<'a> {
         Err(CorruptKind::Crc { stored, computed }.at(at))
     }
 
+    /// Returns this batch, with its records readable whether or not the CRC matches.
+    ///
+    /// Use it if the CRC is already verified, or to inspect corrupt data.
+    #[must_use]
+    pub const fn skipping_crc(self) -> Self {
+        Self { skips_crc: true, ..self }
+    }
+
+    /// Verifies the CRC before records are read, unless the caller skips that.
+    pub(crate) fn check_readable(&self) -> Result<(), Corruption> {
+        if self.skips_crc { Ok(()) } else { self.verify_crc() }
+    }
+
     /// Returns an iterator over the records of an uncompressed batch.
     ///
     /// Use [`inflate`](Self::inflate) if the batch may be compressed. A batch with a record count
@@ -118,10 +130,11 @@ impl<'a> Batch<'a> {
     ///
     /// # Errors
     ///
-    /// Returns [`CorruptKind::NotInflated`] if the batch is compressed,
-    /// [`CorruptKind::UnknownCodec`] if its codec is undefined, and [`CorruptKind::RecordCount`] if
-    /// its record count is negative.
+    /// Returns [`CorruptKind::Crc`] if the CRC does not match, [`CorruptKind::NotInflated`] if the
+    /// batch is compressed, [`CorruptKind::UnknownCodec`] if its codec is undefined, and
+    /// [`CorruptKind::RecordCount`] if its record count is negative.
     pub fn records(&self) -> Result<Records<'a>, Corruption> {
+        self.check_readable()?;
         if self.header.is_empty() {
             return Records::new(self.header, &[], self.payload_position());
         }

@@ -105,15 +105,16 @@ impl Decompressor {
     ///
     /// # Errors
     ///
-    /// Returns [`CorruptKind::UnknownCodec`] if the codec is undefined,
-    /// [`CorruptKind::RecordCount`] if the record count is negative, and any error from
-    /// [`decompress`](Self::decompress).
+    /// Returns [`CorruptKind::Crc`] if the CRC does not match, [`CorruptKind::UnknownCodec`] if the
+    /// codec is undefined, [`CorruptKind::RecordCount`] if the record count is negative, and any
+    /// error from [`decompress`](Self::decompress).
     pub fn inflate<'b>(
         &mut self,
         batch: &Batch<'b>,
         limit: usize,
         buffer: &'b mut Vec<u8>,
     ) -> Result<Records<'b>, Corruption> {
+        batch.check_readable()?;
         let (header, at) = (batch.header(), batch.payload_position());
         if header.record_count() == 0 {
             return Records::new(header, &[], at);
@@ -138,14 +139,15 @@ impl Decompressor {
     ///
     /// # Errors
     ///
-    /// Returns [`CorruptKind::UnknownCodec`] if the codec is undefined,
-    /// [`CorruptKind::RecordCount`] if the record count is negative, and any error from
-    /// [`decoder`](Self::decoder).
+    /// Returns [`CorruptKind::Crc`] if the CRC does not match, [`CorruptKind::UnknownCodec`] if the
+    /// codec is undefined, [`CorruptKind::RecordCount`] if the record count is negative, and any
+    /// error from [`decoder`](Self::decoder).
     pub fn records<'s>(
         &'s mut self,
         batch: &Batch<'s>,
         max_record_bytes: usize,
     ) -> Result<RecordStream<'s>, Corruption> {
+        batch.check_readable()?;
         let (payload, at) = (batch.payload(), batch.payload_position());
         let window = match batch.header().record_count() {
             ..=0 => Window::stored(&[]),

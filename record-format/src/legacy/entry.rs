@@ -21,7 +21,6 @@ use crate::{Codec, CorruptKind, Corruption, Offset, Position, Prefix, Timestamp,
 /// bytes.extend(message);
 ///
 /// let entry = LegacyEntry::parse(&bytes, Position::new(0))?;
-/// entry.verify_crc()?;
 /// assert_eq!(entry.offset(), Offset::new(7));
 /// assert_eq!(entry.record()?.value(), Some(&b"hi"[..]));
 /// # Ok::<(), alluvium_record_format::Corruption>(())
@@ -32,6 +31,7 @@ pub struct LegacyEntry<'a> {
     prefix: &'a Prefix,
     bytes: &'a [u8],
     position: Position,
+    skips_crc: bool,
 }
 
 impl<'a> LegacyEntry<'a> {
@@ -51,7 +51,7 @@ impl<'a> LegacyEntry<'a> {
         let need = usize::try_from(prefix.size_bytes()).unwrap_or(usize::MAX);
         let have = bytes.len();
         let bytes = bytes.get(..need).ok_or(CorruptKind::Truncated { need, have }.at(at))?;
-        Ok(Self { prefix, bytes, position: at })
+        Ok(Self { prefix, bytes, position: at, skips_crc: false })
     }
 
     /// Returns the entry's 17-byte prefix.
@@ -144,6 +144,19 @@ impl<'a> LegacyEntry<'a> {
         Err(CorruptKind::Crc { stored, computed }.at(at))
     }
 
+    /// Returns this entry, with its records readable whether or not the CRC matches.
+    ///
+    /// Use it if the CRC is already verified, or to inspect corrupt data.
+    #[must_use]
+    pub const fn skipping_crc(self) -> Self {
+        Self { skips_crc: true, ..self }
+    }
+
+    /// Verifies the CRC before records are read, unless the caller skips that.
+    pub(crate) fn check_readable(&self) -> Result<(), Corruption> {
+        if self.skips_crc { Ok(()) } else { self.verify_crc() }
+    }
+
     /// Returns the outer message.
     ///
     /// A wrapper's value is its compressed message set. Use [`inflate`](Self::inflate) to read the
@@ -151,9 +164,10 @@ impl<'a> LegacyEntry<'a> {
     ///
     /// # Errors
     ///
-    /// Returns [`CorruptKind::RecordLength`] or [`CorruptKind::RecordCut`] if the key or value
-    /// extends past the entry.
+    /// Returns [`CorruptKind::Crc`] if the CRC does not match, and [`CorruptKind::RecordLength`] or
+    /// [`CorruptKind::RecordCut`] if the key or value extends past the entry.
     pub fn record(&self) -> Result<LegacyRecord<'a>, Corruption> {
+        self.check_readable()?;
         LegacyRecord::of(*self).map_err(|kind| kind.at(self.position))
     }
 

@@ -98,7 +98,8 @@ impl Decompressor {
     ///
     /// # Errors
     ///
-    /// All errors are positioned at the start of the entry.
+    /// Returns [`CorruptKind::Crc`] if the CRC does not match. The other errors are positioned at
+    /// the start of the entry:
     ///
     /// - [`CorruptKind::LegacyWrapper`] if the wrapper uses zstd, has a null value or no messages,
     ///   or has an offset below that of its last message.
@@ -110,6 +111,7 @@ impl Decompressor {
         limit: usize,
         buffer: &'b mut Vec<u8>,
     ) -> Result<LegacyRecords<'b>, Corruption> {
+        entry.check_readable()?;
         let records = match entry.codec() {
             Some(Codec::None) => return Ok(LegacyRecords { outer: *entry, state: State::Plain }),
             Some(Codec::Zstd) => Err(CorruptKind::LegacyWrapper),

@@ -4,6 +4,7 @@ mod batch_edits;
 #[cfg(feature = "codecs")]
 mod builder_codecs;
 mod builder_rules;
+mod checked_reads;
 #[cfg(feature = "codecs")]
 mod codec;
 mod control_records;

@@ -152,7 +152,7 @@ fn an_unknown_codec_is_refused_by_iterators_and_stepped_over_by_headers() {
 fn records_rejects_a_compressed_batch() {
     let mut bytes = testkit::one_record();
     bytes[22] = Codec::Zstd.id();
-    let batch = Batch::parse(&bytes, START).unwrap();
+    let batch = Batch::parse(&bytes, START).unwrap().skipping_crc();
     let error = batch.records().unwrap_err();
     assert!(matches!(error.kind(), CorruptKind::NotInflated { codec: Codec::Zstd, .. }));
 }
@@ -216,6 +216,11 @@ fn corruption_is_reported_at_the_first_byte_of_its_record() {
     let mut bytes = testkit::three_batches();
     bytes.truncate(118);
     bytes[80] = 0x60; // the second record starts at byte 80
-    let error = Batch::parse(&bytes, START).unwrap().records().unwrap().find_map(Result::err);
+    let error = Batch::parse(&bytes, START)
+        .unwrap()
+        .skipping_crc()
+        .records()
+        .unwrap()
+        .find_map(Result::err);
     assert_eq!(error.expect("an error").position(), Position::new(80));
 }

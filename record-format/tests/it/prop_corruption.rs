@@ -27,7 +27,7 @@ fn read_all(bytes: &[u8]) {
             }
         };
         let _verdict = entry.verify_crc();
-        match entry {
+        match entry.skipping_crc() {
             Entry::Batch(batch) => read_batch(&batch, &mut decompressor),
             Entry::Legacy(entry) => read_legacy(&entry, &mut decompressor),
             other => panic!("{other:?}"),

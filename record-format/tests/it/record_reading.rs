@@ -132,7 +132,7 @@ fn the_next_offset_is_that_of_the_batch_not_of_its_last_record() {
         "00000000000000000000003a000000000236de3c0900000000000900000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000110000006026b027600",
     );
-    let batch = Batch::parse(&bytes, START).unwrap();
+    let batch = Batch::parse(&bytes, START).unwrap().skipping_crc();
     let last = batch.records().unwrap().last().unwrap().unwrap();
     assert_eq!(last.offset(), Offset::new(3));
     assert_eq!(batch.header().next_offset(), Offset::new(10));
@@ -326,7 +326,7 @@ fn size_hints_are_bounded_by_the_payload() {
     let mut claims = with_deltas(&[0, 1, 2]);
     claims[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
     for (bytes, items) in [(with_deltas(&[0, 1, 2]), 3), (claims, 4), (testkit::one_record(), 1)] {
-        let batch = Batch::parse(&bytes, START).unwrap();
+        let batch = Batch::parse(&bytes, START).unwrap().skipping_crc();
         let most = batch.payload().len() / 7 + 1;
         let mut records = batch.records().unwrap();
         let mut keys = batch.records().unwrap().keys();

@@ -11,7 +11,7 @@ use crate::text::MAX_TEXT_BYTES;
 use crate::{Damage, FileError, checked_lines};
 
 /// The start of a checkpoint to which the raised offsets apply. No other writer puts zeros before
-/// the entry count, so any rewrite by Kafka or an earlier release invalidates them.
+/// the entry count, so any rewrite by Kafka invalidates them.
 const EXTENDED: &str = "0\n00";
 
 /// The checkpoint is rewritten once the appended lines outnumber both its own and this.
@@ -28,12 +28,6 @@ pub struct RaisedOffsets {
     is_used: bool,
     /// The number of offsets that this writer has appended to the current file.
     count: usize,
-}
-
-/// The [`RaisedOffsets`] of the log start checkpoint.
-#[derive(Debug)]
-pub struct RaisedStarts {
-    offsets: RaisedOffsets,
 }
 
 impl RaisedOffsets {
@@ -118,49 +112,6 @@ impl RaisedOffsets {
             // The lines may or may not count. The plain form invalidates them atomically.
             Err(_) => replace_file(io, &path, text.as_bytes()).and_then(|()| discard_raised()),
         }
-    }
-}
-
-impl Default for RaisedStarts {
-    fn default() -> Self {
-        Self { offsets: RaisedOffsets::new(CheckpointKind::LogStart) }
-    }
-}
-
-impl RaisedStarts {
-    /// Calls [`RaisedOffsets::raise`] for one entry.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`FileError::Io`]. The entry may be raised regardless.
-    pub fn raise(
-        &mut self,
-        io: &Io,
-        dir: &Path,
-        current: &OffsetCheckpoint,
-        entry: (&TopicPartition, Offset),
-    ) -> Result<bool, FileError> {
-        self.offsets.raise(io, dir, current, [entry].into_iter())
-    }
-
-    /// See [`RaisedOffsets::is_used`].
-    #[must_use]
-    pub const fn is_used(&self) -> bool {
-        self.offsets.is_used
-    }
-
-    /// See [`RaisedOffsets::write`].
-    ///
-    /// # Errors
-    ///
-    /// Returns [`FileError::Io`].
-    pub fn write(
-        &mut self,
-        io: &Io,
-        dir: &Path,
-        checkpoint: &OffsetCheckpoint,
-    ) -> Result<(), FileError> {
-        self.offsets.write(io, dir, checkpoint)
     }
 }
 

@@ -7,7 +7,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::OffsetCheckpoint;
 
-/// The device and inode of a log directory, or `None` for all of them.
+/// The device and inode of a log directory, or `None` if it cannot be read, which locks all.
 type Scope = Option<(u64, u64)>;
 
 static LOCKED: Mutex<Vec<Scope>> = Mutex::new(Vec::new());
@@ -19,14 +19,6 @@ impl OffsetCheckpoint {
     #[must_use]
     pub fn lock_updates_in(log_dir: &Path) -> impl Sized + use<> {
         UpdateLock::acquire(log_dir.metadata().ok().map(|it| (it.dev(), it.ino())))
-    }
-
-    /// Locks the checkpoints of every log directory.
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.4", note = "use `lock_updates_in`, so that no disk delays another")]
-    #[must_use]
-    pub fn lock_updates() -> impl Sized {
-        UpdateLock::acquire(None)
     }
 }
 

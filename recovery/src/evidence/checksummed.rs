@@ -9,7 +9,7 @@ use alluvium_segment::Io;
 use crate::FileError;
 use crate::durable::read_file;
 
-/// The limit of every release. A full ledger fits.
+/// A full ledger fits.
 const MAX_BYTES: u64 = 64 << 10;
 
 /// The content of a file.

@@ -20,10 +20,6 @@ const KEYS: [&str; 7] = [
     "copied",
 ];
 
-/// The `lost.start` of a ledger with a manifest and no such loss. A release that does not maintain
-/// the manifest clears this value when it opens the log, and so rewrites the file without both.
-const NO_LOST_START: &str = "-1..-1";
-
 /// Above this number, the two oldest ranges are merged.
 const MAX_RANGES: usize = 256;
 
@@ -70,6 +66,7 @@ impl Ledger {
                 ledger.tombstones_from = kept.parse().ok().map(Offset::new);
                 ledger.compacted_below = Offset::new(compacted_below.parse().unwrap_or(0));
                 accepted.split(',').filter_map(parse_range).for_each(|range| ledger.accept(range));
+                // Formats 5 to 8 write `-1..-1` for no loss.
                 ledger.lost_start = parse_range(&lost_start).filter(|it| !it.is_empty());
                 ledger.manifest = Manifest::parse(&cleaned, &segments);
             }
@@ -103,11 +100,9 @@ impl Ledger {
                 .collect::<Vec<_>>()
                 .join(",")
         };
-        let (accepted, mut lost_start) = (list(&self.accepted), list(self.lost_start.as_slice()));
+        let accepted = list(&self.accepted);
+        let lost_start = list(self.lost_start.as_slice());
         let segments = self.manifest.encode_entries();
-        if lost_start.is_empty() && !segments.is_empty() {
-            lost_start.push_str(NO_LOST_START);
-        }
         let [compacted, cleaned] =
             [self.compacted_below, self.manifest.cleaned_below].map(|it| it.to_string());
         let kept = self.tombstones_from.map(|it| it.to_string()).unwrap_or_default();

@@ -27,7 +27,7 @@ pub struct ManifestEntry {
 }
 
 impl Manifest {
-    /// The most entries that keep the ledger within the size that every release reads.
+    /// The most entries that keep the ledger within the size limit of its reader.
     pub const MAX_ENTRIES: usize = 1000;
 
     /// Returns the entries that overlap `offsets`, in order.

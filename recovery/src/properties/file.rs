@@ -6,8 +6,9 @@ use std::path::Path;
 
 use alluvium_record_format::Position;
 use alluvium_segment::Io;
+use encoding_rs::UTF_8;
 
-use super::{Properties, escape_unicode};
+use super::Properties;
 use crate::durable::read_file;
 use crate::{Damage, DamageKind, FileAction, FileError};
 
@@ -17,13 +18,13 @@ const MAX_BYTES: u64 = 64 << 20;
 impl Properties {
     /// Reads a file or pipe that a person wrote, such as `server.properties`.
     ///
-    /// The encoding is Latin-1, as in Kafka, unless the file is UTF-16 or starts with a UTF-8 byte
-    /// order mark.
+    /// The encoding is UTF-8, or UTF-16 if a byte order mark says so. Comments can have any bytes.
     ///
     /// # Errors
     ///
-    /// Returns [`FileError::Io`], or [`FileError::Corrupt`] for a malformed escape or a file
-    /// larger than 64 MiB.
+    /// Returns [`FileError::Io`], or [`FileError::Corrupt`] for a key or value in another
+    /// encoding, a malformed escape or a file larger than 64 MiB. The error's position counts the
+    /// bytes of the decoded text.
     pub fn read(path: &Path) -> Result<Self, FileError> {
         let mut bytes = Vec::new();
         let file = File::open(path).map_err(|e| FileError::io(path, FileAction::Open, e))?;
@@ -34,37 +35,45 @@ impl Properties {
             let kind = DamageKind::TooLarge { found, max: MAX_BYTES };
             return Err(FileError::corrupt(path, Damage::at_byte(Position::new(0), kind)));
         }
-        Self::parse(&to_latin1(bytes)).map_err(|e| FileError::corrupt(path, e))
+        Self::decode(&bytes, valid_text).map_err(|e| FileError::corrupt(path, e))
     }
 
     /// Reads a state file in a log directory, or returns `None` if it does not exist.
     ///
+    /// The encoding is that of [`read`](Self::read). Invalid bytes become U+FFFD, so that the
+    /// caller can still use the other entries of a corrupt file.
+    ///
     /// # Errors
     ///
-    /// Fails like [`read`](Self::read).
+    /// Returns [`FileError::Io`], or [`FileError::Corrupt`] for a malformed escape or a file
+    /// larger than 64 MiB.
     pub fn read_optional(io: &Io, path: &Path) -> Result<Option<Self>, FileError> {
         let bytes = match read_file(io, path, MAX_BYTES) {
             Err(error) if error.is_not_found() => return Ok(None),
             read => read?,
         };
-        Self::parse(&to_latin1(bytes)).map(Some).map_err(|e| FileError::corrupt(path, e))
+        let any_text = |field: &[u8]| Ok(String::from_utf8_lossy(field).into_owned());
+        Self::decode(&bytes, any_text).map(Some).map_err(|e| FileError::corrupt(path, e))
+    }
+
+    fn decode(
+        bytes: &[u8],
+        field: fn(&[u8]) -> Result<String, DamageKind>,
+    ) -> Result<Self, Damage> {
+        let (text, _encoding, _has_errors) = UTF_8.decode(bytes);
+        Self::parse_with(text.as_bytes(), field)
     }
 }
 
-/// Converts Unicode text to the escaped form that the parser reads.
-fn to_latin1(bytes: Vec<u8>) -> Vec<u8> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let text = match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, ..] => String::from_utf8_lossy(&bytes).into_owned(),
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes),
-        _ => return bytes,
-    };
-    let mut escaped = String::new();
-    for c in text.trim_start_matches('\u{feff}').chars() {
-        if c.is_ascii() { escaped.push(c) } else { escape_unicode(c, &mut escaped) }
+/// Rejects a key or value that has U+FFFD, which replaces invalid bytes, or NUL, which is every
+/// other byte of UTF-16 without a byte order mark.
+fn valid_text(field: &[u8]) -> Result<String, DamageKind> {
+    let text = String::from_utf8_lossy(field);
+    if text.contains('\0') {
+        return Err(DamageKind::Nul);
     }
-    escaped.into_bytes()
+    if text.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(DamageKind::Encoding);
+    }
+    Ok(text.into_owned())
 }

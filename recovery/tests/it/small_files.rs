@@ -196,3 +196,52 @@ fn properties_follow_the_rules_of_java() {
     let damage = Properties::parse(b"a=b\nc=\\u00g0\n").unwrap_err();
     assert_eq!((damage.kind(), damage.line()), (DamageKind::Escape, Some(2)));
 }
+
+fn read_user_file(bytes: &[u8]) -> Result<Properties, FileError> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, bytes).unwrap();
+    Properties::read(file.path())
+}
+
+#[test]
+fn a_user_file_has_the_same_values_in_each_supported_encoding() {
+    let text = "dir=/Donn\u{e9}es/\\\u{c9}\u{1f600}\r\nescaped=\\u00e9\\uFFFD\r\n";
+    let marked = format!("\u{feff}{text}");
+    let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect::<Vec<_>>();
+    for bytes in [
+        text.into(),
+        marked.clone().into(),
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
+        [b"# J\xfcrgen\x92s\n", text.as_bytes()].concat(),
+    ] {
+        let properties = read_user_file(&bytes).unwrap();
+        let pairs: Vec<_> = properties.iter().collect();
+        assert_eq!(
+            pairs,
+            [("dir", "/Donn\u{e9}es/\u{c9}\u{1f600}"), ("escaped", "\u{e9}\u{fffd}")]
+        );
+    }
+}
+
+#[test]
+fn a_user_file_in_another_encoding_is_refused_with_its_line() {
+    for (bytes, kind, line) in [
+        (&b"a=b\ndir=/donn\xe9es"[..], DamageKind::Encoding, 2),
+        (b"\xe9=b", DamageKind::Encoding, 1),
+        (b"\xff\xfea\0=\0\x00\xd8", DamageKind::Encoding, 1),
+        (b"#\0\n\0a\0=\0b\0", DamageKind::Nul, 2),
+        (b"\0a\0=\0b", DamageKind::Nul, 1),
+    ] {
+        let damage = *read_user_file(bytes).unwrap_err().damage().unwrap();
+        assert_eq!((damage.kind(), damage.line()), (kind, Some(line)), "{bytes:?}");
+    }
+}
+
+#[test]
+fn a_state_file_with_invalid_text_keeps_its_other_entries() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, b"a=\\u00E9\nb=\xff\n\0\0\0").unwrap();
+    let properties = Properties::read_optional(&Io::new(), file.path()).unwrap().unwrap();
+    assert_eq!([properties.value("a"), properties.value("b")], [Some("\u{e9}"), Some("\u{fffd}")]);
+}

@@ -21,12 +21,11 @@ struct Plan {
     last_offset: Offset,
     first_timestamp: Option<Timestamp>,
     rule: IndexRule,
-    is_legacy: bool,
 }
 
 impl ActiveSegment {
     /// Appends one or more complete batches and returns the position of the first. Magic 0 and 1
-    /// messages are accepted too; see [`takes_legacy`](Self::takes_legacy).
+    /// messages are accepted too.
     ///
     /// The caller assigns offsets. This verifies each header and CRC, and issues one `pwrite`.
     /// If the write fails, the partial data is truncated and the append can be retried.
@@ -91,7 +90,7 @@ impl ActiveSegment {
         if size == 0 {
             self.first_timestamp = FirstTimestamp::Known(plan.first_timestamp);
         }
-        (self.last_offset, self.is_legacy) = (Some(plan.last_offset), plan.is_legacy);
+        self.last_offset = Some(plan.last_offset);
         if plan.rule.max_timestamp() != self.rule.max_timestamp() {
             self.segment.set_largest(plan.rule.max_timestamp());
         }
@@ -103,13 +102,6 @@ impl ActiveSegment {
             self.postponed.append(&mut self.due);
         }
         Ok(Position::new(size))
-    }
-
-    /// Returns whether the segment is known to have no v2 batch. Versions up to 0.1.2 take a
-    /// magic 0 or 1 message after one for corruption, so roll first if they must read the file.
-    #[must_use]
-    pub fn takes_legacy(&self) -> bool {
-        self.is_legacy || self.segment.size_bytes() == 0
     }
 
     /// Sets whether appends bypass the page cache. Off by default.
@@ -144,12 +136,11 @@ impl ActiveSegment {
         let mut last_offset = self.last_offset;
         let mut first_timestamp = None;
         self.due.clear();
-        let (mut done, mut is_legacy) = (0, self.takes_legacy());
+        let mut done = 0;
         while done < bytes.len() {
             let at = Position::new(size).saturating_add_len(done);
             let corrupt = |damage| SegmentError::corrupt(self.segment.path(FileKind::Log), damage);
             let is_message = Prefix::parse(&bytes[done..], at).is_ok_and(|it| it.magic() < 2);
-            is_legacy &= is_message;
             let (first_offset, batch) = if is_message {
                 whole_message(&bytes[done..], at).map_err(corrupt)?
             } else {
@@ -165,7 +156,7 @@ impl ActiveSegment {
             done += to_usize(batch.size_bytes);
         }
         let last_offset = last_offset.unwrap_or(self.segment.base_offset());
-        Ok(Plan { bytes: total - size, last_offset, first_timestamp, rule, is_legacy })
+        Ok(Plan { bytes: total - size, last_offset, first_timestamp, rule })
     }
 
     fn total_size(&self, bytes: &[u8], size: u32) -> Result<u32, SegmentError> {

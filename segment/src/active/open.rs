@@ -176,7 +176,6 @@ impl ActiveSegment {
             has_excess: false,
             was_idle: false,
             counted: None,
-            is_legacy: false,
             trimmed: Trimmed::Nothing,
             due: Vec::new(),
         })

@@ -1,4 +1,5 @@
 //! Arbitrary calls, also wrong ones: each fails and changes nothing, or matches a list of entries.
+#![expect(unsafe_code, reason = "mapping an index needs a `MapPermit`")]
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! Shared test fixtures.
+#![expect(unsafe_code, reason = "mapping an index needs a `MapPermit`")]
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,7 +6,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alluvium_log_manager::{AppendError, AppendOrigin, LeaderAppend, LogConfig, Prepared};
+use alluvium_log_manager::append::{AppendOrigin, LeaderAppend, Prepared};
+use alluvium_log_manager::{AppendError, LogConfig};
 use alluvium_record_format::{
     BatchSettings, EndTxnMarker, LeaderEpoch, Offset, ProducerEpoch, Sequence, TxnOutcome,
 };

@@ -6,9 +6,10 @@ pub(crate) mod worker;
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, ready};
 use std::thread::{self, JoinHandle};
 
 use parking_lot::{Condvar, Mutex};
@@ -104,7 +105,7 @@ impl Job {
     }
 
     fn is_awaited(&self) -> bool {
-        self.reply.0.as_ref().is_some_and(|slot| !slot.lock().is_dropped)
+        self.reply.0.as_ref().is_some_and(|sender| !sender.is_closed())
     }
 
     /// Records the result of the write. Only a failure or a deferred append replies at once.
@@ -116,70 +117,49 @@ impl Job {
     }
 }
 
-/// The offsets or the error of a job, or the task that waits for them.
-#[derive(Debug, Default)]
-struct Slot {
-    result: Option<Result<Range<u64>>>,
-    waker: Option<Waker>,
-    is_answered: bool,
-    /// Whether the ticket is gone.
-    is_dropped: bool,
-}
+/// The offsets or the error of a job.
+type Answer = Result<Range<u64>>;
 
 /// Completes a [`Ticket`]. Dropping it unanswered fails the ticket, so that no task waits forever.
 #[derive(Debug)]
-struct Reply(Option<Arc<Mutex<Slot>>>);
+struct Reply(Option<oneshot::Sender<Answer>>);
 
 impl Reply {
-    fn send(&mut self, result: impl FnOnce() -> Result<Range<u64>>) {
-        let Some(slot) = self.0.take() else { return };
-        let result = result();
-        let mut slot = slot.lock();
-        (slot.result, slot.is_answered) = (Some(result), true);
-        let waker = slot.waker.take();
-        drop(slot);
-        if let Some(waker) = waker {
-            waker.wake();
+    fn send(&mut self, answer: impl FnOnce() -> Answer) {
+        if let Some(sender) = self.0.take() {
+            // The caller may have dropped the ticket.
+            drop(sender.send(answer()));
         }
-    }
-}
-
-impl Drop for Reply {
-    fn drop(&mut self) {
-        self.send(|| Err(closed()));
     }
 }
 
 /// A submitted job. Dropping it withdraws a job that waits for room in the queue or in its log.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    slot: Arc<Mutex<Slot>>,
+    /// `None` once the answer has been returned.
+    receiver: Option<oneshot::AsyncReceiver<Answer>>,
     queue: Arc<Queue>,
     waiting: Option<u64>,
 }
 
-impl Ticket {
-    pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<Result<Range<u64>>> {
-        let mut slot = self.slot.lock();
-        if let Some(result) = slot.result.take() {
-            return Poll::Ready(result);
-        }
-        if !slot.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
-            slot.waker = Some(context.waker().clone());
-        }
-        Poll::Pending
+impl Future for Ticket {
+    type Output = Answer;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+        let receiver = self.receiver.as_mut().expect("`Ticket` polled after completion");
+        let answer = ready!(Pin::new(receiver).poll(context));
+        self.receiver = None;
+        Poll::Ready(answer.unwrap_or_else(|_unanswered| Err(closed())))
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut slot = self.slot.lock();
-        slot.is_dropped = true;
-        if !slot.is_answered {
-            drop(slot);
-            drop(self.waiting.and_then(|number| self.queue.jobs.lock().waiting.remove(&number)));
-            self.queue.retry_parked();
-        }
+        let Some(receiver) = self.receiver.take().filter(|it| !it.has_message()) else { return };
+        // First, so that the commit thread finds a parked job no longer awaited when it wakes.
+        drop(receiver);
+        drop(self.waiting.and_then(|number| self.queue.jobs.lock().waiting.remove(&number)));
+        self.queue.retry_parked();
     }
 }
 
@@ -267,8 +247,8 @@ impl CommitQueue {
 
     /// Queues a job behind all earlier ones.
     pub(crate) fn submit(&self, log: Arc<OpenLog>, work: Work) -> Result<Ticket> {
-        let slot = Arc::<Mutex<Slot>>::default();
-        let job = Job::new(log, work, Reply(Some(Arc::clone(&slot))));
+        let (sender, receiver) = oneshot::async_channel();
+        let job = Job::new(log, work, Reply(Some(sender)));
         let jobs = &mut *self.queue.jobs.lock();
         self.start_locked(jobs)?;
         let mut waiting = None;
@@ -280,7 +260,7 @@ impl CommitQueue {
             jobs.waiting.insert(jobs.waiting_count, job);
             waiting = Some(jobs.waiting_count);
         }
-        Ok(Ticket { slot, queue: Arc::clone(&self.queue), waiting })
+        Ok(Ticket { receiver: Some(receiver), queue: Arc::clone(&self.queue), waiting })
     }
 
     /// Commits a log in the background. There is at most one such job per log.

@@ -8,7 +8,7 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::DeferredLog;
+use alluvium_log_manager::lifecycle::DeferredLog;
 use alluvium_record_format::{Offset, crc32c, crc32c_append};
 use alluvium_recovery::{OffsetCheckpoint, TopicPartition, checked_lines, replace_file};
 use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix, files};

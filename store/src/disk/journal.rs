@@ -15,10 +15,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use alluvium_log_manager::LogError;
 use alluvium_log_manager::hosting::{
     CommitJournal, GroupCommit, InFlight, JournalMember, SharedSync, WeakLog,
 };
-use alluvium_log_manager::{Background, LogError};
+use alluvium_log_manager::tasks::Background;
 use alluvium_recovery::journal::{Entry, HEADER_BYTES, header};
 use parking_lot::Mutex;
 

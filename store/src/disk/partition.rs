@@ -1,6 +1,6 @@
 //! Operations on one partition, which the logs and the state log share.
 
-use alluvium_log_manager::{Appended, LeaderRequest, Log as RawLog, LogConfig, LogError};
+use alluvium_log_manager::{Appended, LeaderRequest, Log as RawLog, LogError};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Timestamp,
 };
@@ -81,10 +81,7 @@ pub(crate) fn marker_batch_at(
 
 /// Unlinks the log's deleted segments, unless its config asks for a delay.
 pub(crate) fn free_space(log: &RawLog) -> Result<()> {
-    // Earlier releases stored Kafka's default of one minute in every config.
-    if [0, LogConfig::default().file_delete_delay_ms()]
-        .contains(&log.config().file_delete_delay_ms())
-    {
+    if log.config().file_delete_delay_ms() == 0 {
         log.delete_pending_files()?;
     }
     Ok(())

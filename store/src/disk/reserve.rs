@@ -123,7 +123,7 @@ impl Reserve {
         {
             tracing::debug!(dir = %self.dir.display(), %error, "cannot restore the disk reserve");
             // Any other error would recur on every append.
-            let is_temporary = alluvium_log_manager::Shortage::of(&error).is_some();
+            let is_temporary = alluvium_segment::platform::Shortage::of(&error).is_some();
             self.is_short.fetch_or(is_temporary, Ordering::AcqRel);
         }
     }

@@ -14,7 +14,9 @@ pub(crate) mod worker;
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, TieringConfig};
+use alluvium_log_manager::config::TieringConfig;
+use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager};
+use alluvium_platform::Shortage;
 
 use crate::values::error::{Error, Result};
 use crate::values::options::Options;
@@ -24,8 +26,11 @@ pub(crate) use disabled::Tiering;
 #[cfg(feature = "tiered")]
 pub(crate) use enabled::Tiering;
 
+/// A deletion by a tiering pass. It returns the shortage that made it fail, if any.
+pub(crate) type Delete<'a> = &'a mut dyn FnMut() -> Option<Shortage>;
+
 /// Runs a deletion while it holds the permit of the log with this name.
-pub(crate) type WithPermit = dyn Fn(&str, &mut dyn FnMut()) + Send + Sync;
+pub(crate) type WithPermit = dyn Fn(&str, Delete<'_>) + Send + Sync;
 
 const ADVICE: &str = "pass the bucket's URL to `Options::tiered_storage` (feature `tiered`)";
 
@@ -79,12 +84,7 @@ pub(crate) fn configure(
     if is_default && config.retention_bytes().is_none_or(|bytes| bytes > 1 << 30) {
         tiering.local_retention_bytes = 1 << 30;
     }
-    let mut builder = config.to_builder().remote_storage(true).tiering(tiering);
-    if config.file_delete_delay_ms() == LogConfig::default().file_delete_delay_ms() {
-        // A minute of appends could be many times the local retention.
-        builder = builder.file_delete_delay_ms(0);
-    }
-    let config = builder.build()?;
+    let config = config.to_builder().remote_storage(true).tiering(tiering).build()?;
     config.check_tiering()?;
     Ok(config)
 }

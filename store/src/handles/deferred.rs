@@ -1,6 +1,6 @@
 //! Async appends, and appends whose durability is awaited later.
 
-use std::future::{IntoFuture, poll_fn};
+use std::future::IntoFuture;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -152,8 +152,7 @@ impl Log {
     }
 
     pub(crate) async fn submit(&self, work: Work) -> Result<Range<u64>> {
-        let ticket = self.engine.commits.submit(Arc::clone(&self.open), work)?;
-        poll_fn(|context| ticket.poll(context)).await
+        self.engine.commits.submit(Arc::clone(&self.open), work)?.await
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{CleaningGate, MissingOffsets, TaskKind};
+use alluvium_log_manager::lifecycle::CleaningGate;
+use alluvium_log_manager::read::MissingOffsets;
+use alluvium_log_manager::tasks::TaskKind;
 
 use super::log::Log;
 use crate::values::error::Result;

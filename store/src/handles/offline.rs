@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::hosting::CompactionGuard;
-use alluvium_log_manager::{LogConfig, LogDir, PartitionPath};
+use alluvium_log_manager::node::{LogDir, PartitionPath};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, TopicPartition};
 use alluvium_segment::{Io, PartitionDirState, files};
@@ -38,7 +39,7 @@ fn encode((key, value): Change) -> StateChange {
 /// # Examples
 ///
 /// ```
-/// use alluvium_store::log_manager::PartitionPath;
+/// use alluvium_store::log_manager::node::PartitionPath;
 /// use alluvium_store::{Config, Store, StoreState};
 ///
 /// let dir = tempfile::tempdir()?;

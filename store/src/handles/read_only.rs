@@ -4,9 +4,9 @@ use std::ops::{Range, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{DirLock, LogDir, PartitionPath};
+use alluvium_log_manager::node::{LogDir, PartitionPath};
 use alluvium_recovery::{CheckpointKind, TopicPartition};
-use alluvium_segment::{Io, PartitionDirState, files, validate_topic};
+use alluvium_segment::{DirLock, Io, PartitionDirState, files, validate_topic};
 
 use super::read::{Records, latest};
 use super::store::Store;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::StartReport;
+use alluvium_log_manager::lifecycle::StartReport;
 
 use super::log::Log;
 use crate::disk::entries::LOST;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use alluvium_log_manager::LogVersion;
+use alluvium_log_manager::read::LogVersion;
 use parking_lot::Mutex;
 
 use super::OpenLog;

@@ -10,9 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use alluvium_log_manager::{
-    CleaningView, Log, MissingOffsets, ReadError, StoredConfig, TieringConfig,
-};
+use alluvium_log_manager::config::TieringConfig;
+use alluvium_log_manager::hosting::CleaningView;
+use alluvium_log_manager::node::StoredConfig;
+use alluvium_log_manager::read::MissingOffsets;
+use alluvium_log_manager::{Log, ReadError};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::Offset;
 use alluvium_recovery::TopicPartition;

@@ -6,7 +6,8 @@ pub(crate) mod scan;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use alluvium_log_manager::{OwnedRecords, RecordReader};
+use alluvium_log_manager::RecordReader;
+use alluvium_log_manager::read::OwnedRecords;
 use alluvium_record_format::Timestamp;
 
 use super::OpenLog;
@@ -181,7 +182,7 @@ impl Cursor {
         loop {
             let mut reader = self.open()?;
             let (log, epoch, next) = (&self.log, self.epoch, &mut self.next);
-            let checked = |record: alluvium_log_manager::RecordRef<'_>| {
+            let checked = |record: alluvium_log_manager::read::RecordRef<'_>| {
                 if log.as_ref().is_some_and(|it| it.history.epoch() != epoch) {
                     return ControlFlow::Break(None);
                 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod holds;
 
+use alluvium_platform::Shortage;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::OpenLog;
@@ -12,6 +13,7 @@ use super::cursor::Cursor;
 use super::record_gaps::skip;
 use crate::disk::deletion_locks::Shared;
 use crate::disk::source::Source;
+use crate::disk::tiering::Delete;
 use crate::values::error::Result;
 use crate::values::units::from_offset;
 
@@ -140,12 +142,15 @@ impl OpenLog {
     }
 
     /// Runs a deletion by the tiering thread, which a backup pauses.
-    pub(crate) fn permit_tiering(&self, delete: &mut dyn FnMut()) {
+    pub(crate) fn permit_tiering(&self, delete: Delete<'_>) {
         // The key indexes are copied from the local segments.
         self.follow_uploads();
         let store = [None, Some(self.disk.deletions.admit_nested())];
-        if let Ok(Some(_permit)) = self.permit_with(Cause::Retention, store) {
-            delete();
+        let Ok(Some(_permit)) = self.permit_with(Cause::Retention, store) else { return };
+        // An uploaded segment is deleted only once the leader epoch checkpoint is current, and the
+        // disk can fill before the background flush has written it.
+        if delete().is_some_and(Shortage::is_storage) {
+            self.disk.reserve.lend(delete);
         }
     }
 

@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_log_manager::{LogError, Replacement};
+use alluvium_log_manager::LogError;
 use alluvium_platform::file::disk_space;
-use alluvium_segment::replace::split_by_size;
+use alluvium_segment::replace::{Replacement, split_by_size};
 
 use super::OpenLog;
 use super::backup_copy::Threat;

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use alluvium_cleaner::LogCleaner;
+use alluvium_log_manager::Timestamp;
 use alluvium_log_manager::hosting::PeriodicWork;
-use alluvium_log_manager::{Shortage, TaskKind, Timestamp};
+use alluvium_log_manager::tasks::TaskKind;
+use alluvium_segment::platform::Shortage;
 
 use super::OpenLog;
 use super::consumers::slowest;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Waker;
 
-use alluvium_log_manager::{DeferredLog, Log as RawLog};
+use alluvium_log_manager::Log as RawLog;
+use alluvium_log_manager::lifecycle::DeferredLog;
 use alluvium_record_format::crc32c_append;
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, MutexGuard};

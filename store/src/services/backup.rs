@@ -6,10 +6,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{CleaningGate, Copies, LogManager, Shortage, ShortagePolicy};
+use alluvium_log_manager::hosting::ShortagePolicy;
+use alluvium_log_manager::lifecycle::CleaningGate;
+use alluvium_log_manager::{Copies, LogManager};
 use alluvium_recovery::evidence::StartFile;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
+use alluvium_segment::platform::Shortage;
 use parking_lot::Mutex;
 
 use super::engine::{Engine, broker_config, stop_manager};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanError, Uncleanable};
-use alluvium_log_manager::Shortage;
+use alluvium_segment::platform::Shortage;
 
 use super::maintenance::Maintenance;
 use crate::disk::deletion_locks::Shared;

@@ -5,11 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-use alluvium_log_manager::hosting::device_default;
-use alluvium_log_manager::{
-    BrokerConfig, CleanShutdown, Copies, LogManager, ShortagePolicy, StartReport,
-};
-use alluvium_recovery::{CheckpointKind, OffsetCheckpoint};
+use alluvium_log_manager::lifecycle::StartReport;
+use alluvium_log_manager::{BrokerConfig, Copies, LogManager};
+use alluvium_recovery::{CheckpointKind, CleanShutdown, OffsetCheckpoint};
 use alluvium_segment::Io;
 use parking_lot::Mutex;
 
@@ -62,15 +60,12 @@ impl Engine {
         // The log manager reports a failure.
         let listed_starts =
             OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, &path).unwrap_or_default();
-        // Without a thread, nothing would retry after a shortage.
-        let (device, background) = (lock.device(), device_default(lock.device())?);
+        let device = lock.device();
         drop(lock);
         // Tiering needs every log.
         let listed = (!options.has_bucket()).then(|| Arc::clone(&idle_list));
         let (gate, is_synced) = (CleanerGate::new(), options.durability == Durability::Synced);
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
-            .shortage_policy(ShortagePolicy::Retry)
-            .background(background)
             .copies(Copies::Sole)
             .caller_owns_cleanup(true)
             .clock(Arc::clone(&options.clock.0))
@@ -110,7 +105,7 @@ impl Engine {
         let queue = Arc::<Queue>::default();
         let logs = Registry::new(Arc::clone(&disk), Arc::clone(&queue).into());
         let registry = Arc::downgrade(&logs);
-        let permit = move |name: &str, delete: &mut dyn FnMut()| {
+        let permit = move |name: &str, delete: tiering::Delete<'_>| {
             let log = registry.upgrade().and_then(|it| it.lock().get(name).cloned());
             log.inspect(|it| it.permit_tiering(delete));
         };

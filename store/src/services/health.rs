@@ -6,10 +6,12 @@ use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use alluvium_log_manager::{Log as RawLog, ManagerError, Shortage, TaskKind, TaskStatus};
+use alluvium_log_manager::tasks::{TaskKind, TaskStatus};
+use alluvium_log_manager::{Log as RawLog, ManagerError};
 use alluvium_platform::file::disk_space;
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::PartitionDirName;
+use alluvium_segment::platform::Shortage;
 
 use self::log_status::LogStatus;
 use super::engine::Engine;

@@ -5,7 +5,8 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use alluvium_log_manager::{CleanupPolicy, LogConfig, TieringConfig};
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::{CleanupPolicy, TieringConfig};
 use alluvium_record_format::Codec;
 
 use super::error::{Error, Result};

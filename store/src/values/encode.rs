@@ -3,7 +3,8 @@
 use std::borrow::Borrow;
 use std::cell::Cell;
 
-use alluvium_log_manager::{CompressionType, LogConfig};
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::CompressionType;
 use alluvium_platform::cache::prefetch;
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Header, Offset, SimpleRecord, Timestamp,

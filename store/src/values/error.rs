@@ -5,13 +5,14 @@ use std::ops::Range;
 use std::path::Path;
 use std::{fmt, io, iter};
 
-use alluvium_log_manager::{
-    AppendError, ConfigError, LogError, ManagerError, MissingOffsets, NodeError, ReadError,
-    Shortage,
-};
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::node::NodeError;
+use alluvium_log_manager::read::MissingOffsets;
+use alluvium_log_manager::{AppendError, LogError, ManagerError, ReadError};
 use alluvium_platform::shortage::is_storage_full;
 use alluvium_record_format::BuildError;
 use alluvium_recovery::FileError;
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::{LockError, NameError, SegmentError};
 
 use super::units::from_offset;

@@ -4,7 +4,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{BrokerConfig, Clock, SystemClock};
+use alluvium_log_manager::BrokerConfig;
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 
 /// Controls what an append or commit guarantees when it returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -117,7 +118,7 @@ impl Options {
     /// Sets the clock for record timestamps, retention, compaction and idle logs. Defaults to the
     /// system clock.
     ///
-    /// A test can advance a [`ManualClock`](crate::log_manager::ManualClock), and then call
+    /// A test can advance a [`ManualClock`](crate::log_manager::tasks::ManualClock), and then call
     /// [`run_maintenance`](crate::Store::run_maintenance).
     pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = Arc::new(AssertUnwindSafe(clock));

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use alluvium_log_manager::StoredConfig;
+use alluvium_log_manager::node::StoredConfig;
 use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Result, Store, TaskKind};
 use tempfile::TempDir;
 

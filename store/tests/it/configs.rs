@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
 
-use alluvium_store::log_manager::StoredConfig;
+use alluvium_store::log_manager::node::StoredConfig;
 use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Store};
 
 use crate::support::{eventually, open, open_busy, values};

@@ -125,7 +125,7 @@ fn a_store_that_is_copied_over_its_older_copy_changes_no_answer() {
 fn a_program_that_ignores_the_side_files_causes_no_false_loss() {
     let (old, mut files) = history();
     let right = right_answers(&files);
-    let names = alluvium_store::log_manager::MissingOffsets::FILE_NAMES;
+    let names = alluvium_store::log_manager::read::MissingOffsets::FILE_NAMES;
     files.extend(old.into_iter().filter(|it| names.iter().any(|name| it.0.ends_with(name))));
     assert_eq!(right_answers(&files), right);
 }

@@ -4,10 +4,10 @@
 use std::fs;
 use std::time::{Duration, SystemTime};
 
-use alluvium_store::{Config, Error, ErrorKind, Log, Record, Store, TaskKind};
+use alluvium_store::{Config, Durability, Error, ErrorKind, Log, Record, Store, TaskKind};
 
 use crate::support::{eventually, values};
-use crate::tight_resources::{fill_disk, is_on_small_disk, options};
+use crate::tight_resources::{fill_disk, is_on_small_disk, options, settle};
 
 const PATH: &str = "disk/store";
 const MIB: u64 = 1 << 20;
@@ -27,7 +27,8 @@ fn put(log: &Log, bytes: usize) -> Result<u64, Error> {
 /// Appends until not even a small record fits.
 fn fill_log(log: &Log) {
     for bytes in [60_000, 500] {
-        let error = std::iter::repeat_with(|| put(log, bytes)).find_map(Result::err).unwrap();
+        let append = || put(log, bytes).inspect(|_| settle(log));
+        let error = std::iter::repeat_with(append).find_map(Result::err).unwrap();
         assert_eq!(error.kind(), ErrorKind::Storage);
         assert!(error.is_storage_full() && !error.must_reopen(), "{error}");
     }
@@ -112,7 +113,8 @@ fn a_config_that_cannot_be_stored_does_not_apply() {
     if !is_on_small_disk() {
         return;
     }
-    let store = open();
+    // A background pass that replaces a checkpoint could free a block after the disk is filled.
+    let store = options().durability(Durability::Synced).open(PATH).unwrap();
     let log = store.log_with("events", segments()).unwrap();
     fill_log(&log);
     // Without the reserve, nothing can be written.
@@ -134,20 +136,55 @@ fn a_config_that_cannot_be_stored_does_not_apply() {
 
 #[test]
 fn a_size_limit_bounds_disk_use_however_fast_the_writer_is() {
-    // The second delay is the one that earlier releases stored by default.
-    for delay_ms in [0, 60_000] {
-        let dir = tempfile::tempdir().unwrap();
-        let store = options().open(&dir).unwrap();
-        let config = segments().retention_bytes(2 * MIB).set("file.delete.delay.ms", delay_ms);
-        let log = store.log_with("events", config).unwrap();
-        for _ in 0..80 {
-            put(&log, 100_000).unwrap();
-            let disk = store.health().disk;
-            assert!(disk.used_bytes.unwrap() <= 4 * MIB, "{disk:?}");
-            assert!(log.start_offset() == 0 || disk.log_bytes >= 2 * MIB, "{disk:?}");
-        }
-        assert!(store.health().task(TaskKind::Retention).unwrap().progress >= 4);
+    let dir = tempfile::tempdir().unwrap();
+    let store = options().open(&dir).unwrap();
+    let log = store.log_with("events", segments().retention_bytes(2 * MIB)).unwrap();
+    for _ in 0..80 {
+        put(&log, 100_000).unwrap();
+        let disk = store.health().disk;
+        assert!(disk.used_bytes.unwrap() <= 4 * MIB, "{disk:?}");
+        assert!(log.start_offset() == 0 || disk.log_bytes >= 2 * MIB, "{disk:?}");
     }
+    assert!(store.health().task(TaskKind::Retention).unwrap().progress >= 4);
+}
+
+/// Every log of a format 2 store has this delay, which is Kafka's default.
+#[test]
+fn a_delay_of_one_minute_keeps_deleted_segments_until_the_disk_is_full() {
+    if !is_on_small_disk() {
+        return;
+    }
+    let store = options().open(PATH).unwrap();
+    let config = segments().retention_bytes(2 * MIB).set("file.delete.delay.ms", 60_000);
+    let log = store.log_with("events", config).unwrap();
+    while log.start_offset() == 0 {
+        put(&log, 100_000).unwrap();
+    }
+    store.run_maintenance().unwrap();
+    let first = store.path().join("events-0/00000000000000000000.log.deleted");
+    assert!(first.exists());
+
+    // Three times the size of the disk.
+    for _ in 0..250 {
+        put(&log, 100_000).unwrap();
+    }
+    assert!(!first.exists());
+}
+
+#[cfg(feature = "tiered")]
+#[test]
+fn local_retention_honours_the_delete_delay() {
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = dir.path().join("bucket").display().to_string();
+    let store = options().tiered_storage(bucket).open(dir.path().join("store")).unwrap();
+    let config = segments().local_retention_bytes(1).set("file.delete.delay.ms", 60_000);
+    let log = store.log_with("events", config).unwrap();
+    for _ in 0..3 {
+        put(&log, 600_000).unwrap();
+    }
+    store.run_maintenance().unwrap();
+    assert_eq!(log.raw().config().file_delete_delay_ms(), 60_000);
+    assert!(store.path().join("events-0/00000000000000000000.log.deleted").exists());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use alluvium_store::log_manager::MissingOffsets;
+use alluvium_store::log_manager::read::MissingOffsets;
 use alluvium_store::{Config, Error, ErrorKind, Log, Record, Result, Store, read_partition};
 use tempfile::TempDir;
 

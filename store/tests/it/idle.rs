@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_segment::files;
-use alluvium_store::log_manager::{Clock, ManualClock, SystemClock};
+use alluvium_store::log_manager::tasks::{Clock, ManualClock, SystemClock};
 use alluvium_store::{Config, ErrorKind, Log, Record, Store, read_partition};
 use tempfile::TempDir;
 

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_recovery::journal::JournalOutcome::{self, Conflict, Repaired, Restored};
-use alluvium_store::log_manager::{
-    self, BrokerConfig, Clock, LogManager, ManualClock, SystemClock,
-};
+use alluvium_store::log_manager::tasks::{Clock, ManualClock, SystemClock};
+use alluvium_store::log_manager::{self, BrokerConfig, LogManager};
 use alluvium_store::record_format::Offset;
 use alluvium_store::{Config, ErrorKind, Log, Record, Store, read_partition};
 use tempfile::TempDir;

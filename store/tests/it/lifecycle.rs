@@ -2,9 +2,11 @@
 
 use std::fs;
 
+use alluvium_log_manager::{BrokerConfig, Log as RawLog, LogError, LogManager, ManagerError};
+use alluvium_platform::Shortage;
 use alluvium_store::{Config, ErrorKind, Record, Store};
 
-use crate::support::{open, values};
+use crate::support::{child, child_argument, open, values};
 
 #[test]
 fn handles_keep_the_store_open_and_the_last_one_closes_it_cleanly() {
@@ -18,6 +20,29 @@ fn handles_keep_the_store_open_and_the_last_one_closes_it_cleanly() {
     assert!(error.to_string().contains("drop its logs and iterators"), "{error}");
     assert_eq!(records.map(Result::unwrap).count(), 1);
     assert!(Store::open(&dir).unwrap().recovery_report().dirs[0].was_clean);
+}
+
+#[test]
+fn an_open_that_cannot_start_its_thread_fails_and_leaves_the_store_clean() {
+    if child_argument().is_some() {
+        let error = Store::open("store").unwrap_err();
+        assert!(error.to_string().contains("cannot start the background thread"), "{error}");
+        assert_eq!(error.shortage(), Some(Shortage::Memory));
+        let config = BrokerConfig::builder().log_dirs(vec!["managed".into()]).build().unwrap();
+        assert!(matches!(LogManager::start(config), Err(ManagerError::Thread { .. })));
+        assert!(matches!(RawLog::options().open("logs/a-0"), Err(LogError::Thread { .. })));
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
+    Store::open(&path).unwrap().log("log").unwrap();
+    let test = "lifecycle::an_open_that_cannot_start_its_thread_fails_and_leaves_the_store_clean";
+    let mut command = child(test, dir.path(), "no-threads");
+    // No address space holds such a stack. Unlike a process limit, this also applies to root.
+    command.env("RUST_MIN_STACK", (1_u64 << 60).to_string()).arg("--test-threads=1");
+    let output = command.output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+    assert!(Store::open(&path).unwrap().recovery_report().dirs[0].was_clean);
 }
 
 #[test]

@@ -7,7 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::Io;
-use alluvium_store::log_manager::{ManualClock, Offset, Timestamp};
+use alluvium_store::log_manager::tasks::ManualClock;
+use alluvium_store::log_manager::{Offset, Timestamp};
 use alluvium_store::{
     Config, Durability, ErrorKind, Log, Record, Result, Store, StoredRecord, TaskKind,
 };

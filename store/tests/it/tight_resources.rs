@@ -6,7 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 use std::{fs, io};
 
-use alluvium_store::{Config, Durability, Options, Record, Store};
+#[cfg(feature = "tiered")]
+use alluvium_record_format::LeaderEpoch;
+use alluvium_store::{Config, Durability, Log, Options, Record, Store};
 
 use crate::support::{child, child_argument, eventually, run_child};
 
@@ -56,12 +58,19 @@ pub(crate) fn fill_disk(free_bytes: u64) {
     file.set_len(file.metadata().unwrap().len() - free_bytes).unwrap();
 }
 
+/// Does the work of a log's background flush now. That flush writes the leader epoch checkpoint and
+/// frees the preallocation of sealed segments, so it would otherwise change the free space later.
+pub(crate) fn settle(log: &Log) {
+    log.raw().flush(false).unwrap();
+}
+
 fn put(store: &Store, keys: impl IntoIterator<Item = u32>) {
     let table = store.log("table").unwrap();
     for key in keys {
         table.append([Record::new(key.to_be_bytes(), vec![1; 50_000])]).unwrap();
     }
     table.raw().roll().unwrap();
+    settle(&table);
 }
 
 #[test]
@@ -161,6 +170,28 @@ fn a_tiered_store_drains_and_deletes_on_a_full_disk() {
     store.run_maintenance().unwrap();
     let topic = fs::read_dir("bucket").unwrap().next().unwrap().unwrap().path();
     assert_eq!(fs::read_dir(topic.join("0")).unwrap().count(), 0);
+}
+
+/// The disk can fill before the background flush has written the leader epoch checkpoint. A new
+/// epoch on a full disk leaves the checkpoint in that state, whatever the timing.
+#[cfg(feature = "tiered")]
+#[test]
+fn local_retention_frees_a_full_disk_whose_leader_epochs_are_unwritten() {
+    if !is_on_small_disk() {
+        return;
+    }
+    let config = crate::support::small_segments(Config::new()).local_retention_bytes(16 << 10);
+    let store = options().tiered_storage("bucket").open("disk/store").unwrap();
+    let log = store.log_with("log", config).unwrap();
+    for _ in 0..20 {
+        log.append([Record::unkeyed(vec![1; 12_000])]).unwrap();
+    }
+    settle(&log);
+    fill_disk(0);
+    log.raw().assign_epoch(LeaderEpoch::new(1), log.raw().log_end_offset()).unwrap();
+    store.run_maintenance().unwrap();
+    assert!(log.raw().segment_count() <= 3);
+    assert_eq!(log.records(..).map(Result::unwrap).count(), 20);
 }
 
 #[cfg(feature = "tiered")]

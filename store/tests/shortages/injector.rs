@@ -1,4 +1,5 @@
 //! Fails the system calls of the calling thread and its descendants, with a seccomp listener.
+#![expect(unsafe_code, reason = "a seccomp listener has no safe wrapper")]
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64};

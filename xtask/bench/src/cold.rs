@@ -7,9 +7,9 @@ use std::path::Path;
 use alluvium_log_manager::{Isolation, ReadOptions};
 use alluvium_record_format::{BatchHeader, Position, crc32c};
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use rustix::fs::{Advice, fadvise};
 use xtask::workspace;
-use xtask_rig::rng::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches};
@@ -60,7 +60,7 @@ fn random_read(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let (dir, batches) = (LogDir::new(name)?, Batches::build(bench.size(BATCHES), BATCH_BYTES)?);
     let path = dir.closed_log("ours-0", &batches, 1)?;
     let mut wanted: Vec<_> = batches.iter().zip(&batches.ends).collect();
-    Rng::new(3).shuffle(&mut wanted);
+    Rng::with_seed(3).shuffle(&mut wanted);
     wanted.truncate(bench.size(256));
     let mut buffer = Vec::new();
     Contest::rate(bench, name, float(wanted.len()), "/s").rounds(0, 5).run(|turn| {

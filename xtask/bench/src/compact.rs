@@ -12,9 +12,9 @@ use alluvium_segment::{
     ActiveSegment, Birth, FileKind, PartitionDir, Segment, SegmentConfig, SegmentFileName,
 };
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use xtask::workspace;
 use xtask_rig::procfs;
-use xtask_rig::rng::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, codec_of, encode};
@@ -161,8 +161,8 @@ pub(super) fn link(dir: &Path, from: &str, to: &str) -> Result<()> {
 /// Writes sealed segments followed by an empty one, and returns their uncompressed size.
 pub(super) fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> Result<u64> {
     workspace::empty_dir(&dir.path().join(partition))?;
-    let mut random = Rng::new(5);
-    let key = |_| random.below(bytes / BYTES_PER_KEY);
+    let mut random = Rng::with_seed(5);
+    let key = |_| random.u64(..bytes / BYTES_PER_KEY);
     Ok(extend(&dir.partition(partition)?, Offset::new(0), (bytes, codec), key)?.0)
 }
 

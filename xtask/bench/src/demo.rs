@@ -56,7 +56,7 @@ fn fill(partition: &Path, table: &mut Table) -> Result<()> {
     ensure!(segments >= 3, "expected at least 3 segments, found {segments}");
     let closed = log.close()?;
     drop(log);
-    let log = Log::options().config(config()?).after_close(&closed).open(partition)?;
+    let log = Log::options().config(config()?).state(closed.into()).open(partition)?;
     ensure!(log.log_end_offset().get() == RECORDS, "the log ends at {}", log.log_end_offset());
     read::every_record(&log, "read every record and compare it", table)?;
     read::by_offset(&log, table)?;

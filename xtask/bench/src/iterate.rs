@@ -4,7 +4,7 @@ pub(super) mod reader;
 
 use alluvium_record_format::{Batch, Codec, Position, SimpleRecord, Timestamp};
 use anyhow::{Result, bail, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches};
@@ -23,7 +23,7 @@ const COUNT: usize = 64;
 
 /// Uses keyless 100-byte records instead of the corpus, to show the effect of the record shape.
 fn uniform(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let (mut random, mut value) = (Rng::new(7), [0; 100]);
+    let (mut random, mut value) = (Rng::with_seed(7), [0; 100]);
     let batches = Batches::with(COUNT, Codec::None, |builder| {
         for time in 0..150 {
             random.fill(&mut value);
@@ -58,7 +58,7 @@ fn check_validation(batches: &Batches) -> Result<()> {
 fn iterate(batches: &[Batch<'_>]) -> Result<u64> {
     let mut sum = 0_u64;
     for batch in batches {
-        for record in batch.records()? {
+        for record in batch.skipping_crc().records()? {
             let record = record?;
             let bytes = record.value().map_or(0, <[u8]>::len);
             sum = sum.wrapping_add(record.offset().get().unsigned_abs() + bytes as u64);

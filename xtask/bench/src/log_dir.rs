@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::{LeaderRequest, Log, LogOptions};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::ScanConfig;
@@ -58,12 +59,16 @@ impl LogDir {
 
     /// Returns log options that share this lock and file pool and skip recovery.
     pub(super) fn options(&self) -> LogOptions {
-        Log::options().lock(self.lock.clone()).pool(Arc::clone(&self.pool)).clean(true)
+        Log::options()
+            .lock(self.lock.clone())
+            .pool(Arc::clone(&self.pool))
+            .state(LogState { clean: true, ..LogState::default() })
     }
 
     /// Returns options that recover whole segments, and neither use nor store a resume point.
     pub(super) fn full_scan(&self, threads: usize) -> LogOptions {
-        let options = self.options().clean(false).scan(ScanConfig::new().threads(threads));
+        let options =
+            self.options().state(LogState::default()).scan(ScanConfig::new().threads(threads));
         options.full_scan(true).recovery_budget_bytes(None)
     }
 

@@ -4,7 +4,7 @@
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
 use alluvium_segment::{ActiveSegment, SegmentConfig};
 use anyhow::{Context, Result, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::Run;
 use super::log_dir::LogDir;
@@ -25,7 +25,7 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let active = fill(&dir, bench.size(ENTRIES))?;
     let segment = active.segment();
     let entries = collect(&active)?;
-    let mut random = (Rng::new(3), Rng::new(5));
+    let mut random = (Rng::with_seed(3), Rng::with_seed(5));
     let span = entries.len() as u64;
     let count = u32::try_from(COUNT)?;
     bench.pair(
@@ -35,7 +35,7 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
         || {
             let mut sum = 0;
             for _ in 0..COUNT {
-                let wanted = i64::try_from(random.0.below(span))?;
+                let wanted = i64::try_from(random.0.u64(..span))?;
                 let found = segment.index_entry(Offset::new(wanted))?;
                 sum += found.map_or(0, |entry| u64::from(entry.position.get()));
             }
@@ -44,7 +44,7 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
         || {
             let mut sum = 0;
             for _ in 0..COUNT {
-                let wanted = u32::try_from(random.1.below(span))?;
+                let wanted = u32::try_from(random.1.u64(..span))?;
                 let above = entries.partition_point(|(offset, _)| *offset <= wanted);
                 sum += above.checked_sub(1).map_or(0, |at| u64::from(entries[at].1));
             }

@@ -55,7 +55,6 @@ mod units;
 mod verify;
 mod vs_kafka;
 mod vs_peers;
-mod vs_release;
 mod walk;
 mod workers;
 
@@ -118,10 +117,6 @@ fn run(flags: &flags::Bench) -> Result<()> {
                 results.measure(name, || run(&bench, name))?;
             }
         }
-    }
-    if all || flags.vs_peers {
-        results.heading("compared with an earlier release");
-        vs_release::run(&bench, &mut results)?;
     }
     #[cfg(target_os = "linux")]
     run_named(flags, &bench, &mut results)?;

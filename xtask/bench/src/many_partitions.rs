@@ -9,8 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use alluvium_log_manager::lifecycle::StartReport;
 use alluvium_log_manager::{
-    BrokerConfig, Isolation, LeaderRequest, LogConfig, LogManager, ManagerOptions, StartReport,
+    BrokerConfig, Isolation, LeaderRequest, LogConfig, LogManager, ManagerOptions,
 };
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::FilePool;

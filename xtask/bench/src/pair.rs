@@ -11,7 +11,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 
 pub(super) use super::outcome::{Outcome, Quartiles, Target};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 /// The minimum number of rounds.
 pub(super) const MIN_ROUNDS: usize = 501;
@@ -144,7 +144,7 @@ impl Bench {
     ) -> Result<[Vec<f64>; TURNS]> {
         let mut times = [const { Vec::new() }; TURNS];
         let mut order: [usize; TURNS] = std::array::from_fn(|turn| turn);
-        let mut random = Rng::new(7);
+        let mut random = Rng::with_seed(7);
         let warm_up = self.rounds / 10;
         for round in 0..warm_up + self.rounds {
             random.shuffle(&mut order);

@@ -8,7 +8,7 @@ use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{BatchHeader, LeaderEpoch, Offset};
 use alluvium_segment::Io;
 use anyhow::{Context, Result, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches, ONE_RECORD};
@@ -127,12 +127,12 @@ impl Filled {
         count: usize,
         seed: u64,
     ) -> impl FnMut() -> Result<u64> + Send + use<> {
-        let (batches, mut random) = (Arc::clone(&self.batches), Rng::new(seed));
+        let (batches, mut random) = (Arc::clone(&self.batches), Rng::with_seed(seed));
         move || {
             let mut sum = 0;
             let mut header = [0; BatchHeader::LEN];
             for _ in 0..count {
-                let (file, at) = &batches[usize::try_from(random.below(batches.len() as u64))?];
+                let (file, at) = &batches[usize::try_from(random.u64(..batches.len() as u64))?];
                 file.read_exact_at(&mut header, *at).context("cannot read")?;
                 sum += u64::from(header[7]);
             }
@@ -143,12 +143,12 @@ impl Filled {
 
 /// Returns a slice that resolves `count` random offsets.
 pub(super) fn reader(log: Log, count: usize, seed: u64) -> impl FnMut() -> Result<u64> + Send {
-    let mut random = Rng::new(seed);
+    let mut random = Rng::with_seed(seed);
     let end = log.log_end_offset().get().unsigned_abs();
     move || {
         let mut sum = 0;
         for _ in 0..count {
-            let offset = Offset::new(i64::try_from(random.below(end))?);
+            let offset = Offset::new(i64::try_from(random.u64(..end))?);
             let found = log.read(offset, 1 << 20, Isolation::LogEnd, true)?;
             let slice = found.slice.context("the read returned no data")?;
             ensure!(slice.base_offset() <= offset, "{offset} is before the returned slice");

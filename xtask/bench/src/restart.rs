@@ -5,6 +5,7 @@
 mod appends;
 mod broker;
 mod loads;
+mod program;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,7 +22,6 @@ use super::broker::client::current_batches;
 use super::log_dir::LogDir;
 use super::pair::Bench;
 use super::results::{Results, RunWith};
-use super::vs_release::Program;
 
 /// In this order, each `load` row extends the logs of the previous one.
 const BENCHES: &[(&str, RunWith<Harness>)] = &[
@@ -44,8 +44,6 @@ const PARTITION_MIB: u32 = 400;
 /// The seconds between the bulk of the appends and the crash.
 const PAUSE_S: u32 = 10;
 
-const PROGRAM: Program = Program { name: "restart", dependency: "log-manager" };
-
 /// Runs the selected comparisons.
 pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
     let start = || {
@@ -53,12 +51,12 @@ pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
         fs::write(dir.path().join("input"), current_batches(256, BATCH_BYTES)?.bytes)?;
         Ok(Harness {
             bench: bench.clone(),
-            ours: PROGRAM.build_current()?,
+            ours: program::build()?,
             kafka: Kafka::ready()?,
             dir,
             crashed: None,
             loads: BTreeMap::new(),
-            release_rates: BTreeMap::new(),
+            kafka_rates: BTreeMap::new(),
         })
     };
     results.measure_with(start, BENCHES)
@@ -67,7 +65,6 @@ pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Side {
     Ours,
-    Release,
     Kafka,
 }
 
@@ -81,8 +78,8 @@ struct Harness {
     crashed: Option<(Side, u32, Figures)>,
     /// Our cold loads, by MiB per partition.
     loads: BTreeMap<u32, Figures>,
-    /// The release's unpaced MiB/s, by partition count.
-    release_rates: BTreeMap<u32, f64>,
+    /// Kafka's unpaced MiB/s, by partition count.
+    kafka_rates: BTreeMap<u32, f64>,
 }
 
 /// The appends that precede a crash.
@@ -113,15 +110,13 @@ impl Harness {
         self.dir.path().join("data")
     }
 
-    fn command(&self, side: Side, step: &str, dir: &Path) -> Result<Command> {
+    fn command(&self, side: Side, step: &str, dir: &Path) -> Command {
         let mut command = match side {
             Side::Ours => workspace::command(&self.ours),
-            // The targets refer to the last release without resume points.
-            Side::Release => workspace::command(PROGRAM.build_release(4)?),
             Side::Kafka => self.kafka.measured_java("harness.Restart"),
         };
         command.arg(step).arg(dir);
-        Ok(command)
+        command
     }
 
     /// Deletes the logs, so that no turn pays for the writes of the previous one.
@@ -136,7 +131,7 @@ impl Harness {
         let [mib, pause_s] = [work.mib, work.pause_s].map(|it| self.bench.size(it).to_string());
         let rate = work.mib_per_s.map_or_else(|| "Infinity".into(), |it| it.to_string());
         let args = [work.partitions.to_string(), mib, rate, pause_s];
-        Figures::of(self.command(side, "append", &self.data())?.args(args))
+        Figures::of(self.command(side, "append", &self.data()).args(args))
     }
 
     /// Lets `side` grow each partition to `mib` and crash. Returns the writer's output.

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use alluvium_log_manager::LogManager;
+use alluvium_log_manager::hosting::LogState;
 use alluvium_record_format::{
     BatchBuilder, BatchMut, BatchSettings, Offset, Position, ProducerEpoch, ProducerId, Sequence,
 };
@@ -68,7 +69,8 @@ fn recovery_memory(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let (dir, usual) = (LogDir::new(name)?, bench.size(100));
     let recover = |count| {
         let partition = write_segments(&dir, produced(500 * usual, 100 * usual)?, count)?;
-        let (options, path) = (dir.options().clean(false), dir.path().join(&partition));
+        let (options, path) =
+            (dir.options().state(LogState::default()), dir.path().join(&partition));
         let before = allocations::live_bytes();
         let recovery = thread::spawn(|| seconds(|| Ok(options.open(path)?)));
         let mut peak = before;

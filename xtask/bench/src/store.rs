@@ -3,7 +3,8 @@
 use std::hint::black_box;
 use std::ops::ControlFlow;
 
-use alluvium_log_manager::{Clock, Isolation, LeaderRequest, ReadOptions, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{Isolation, LeaderRequest, ReadOptions};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Header, LeaderEpoch, Offset, SimpleRecord,
 };

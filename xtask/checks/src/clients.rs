@@ -16,7 +16,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use anyhow::{Result, bail};
 use xtask::{flags, workspace};
 use xtask_rig::broker::Broker;

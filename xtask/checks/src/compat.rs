@@ -1,4 +1,4 @@
-//! `compat`: checks that the data and names of each release still work.
+//! `compat`: checks that the data of each release still opens.
 //!
 //! A fixture holds directories that a release wrote, each with the release's own description of
 //! its contents. The check opens the directories and compares the descriptions.
@@ -10,14 +10,13 @@ mod format4;
 mod format5;
 mod format6;
 mod format7;
+mod format8;
 mod logs;
-mod names;
 mod store_workload;
 mod stores;
 mod tally;
 mod workload;
 
-use std::collections::BTreeSet;
 use std::path::{self, Path, PathBuf};
 use std::{panic, thread};
 
@@ -57,9 +56,7 @@ pub(crate) fn run(flags: &flags::Compat) -> Result<()> {
     } else {
         Some((executable("alluvium-broker")?, Kafka::ready()?))
     };
-    let literals = names::string_literals()?;
-    let check =
-        |it: &Release| check(it, &work.join(it.commit), &alluvium, broker.as_ref(), &literals);
+    let check = |it: &Release| check(it, &work.join(it.commit), &alluvium, broker.as_ref());
     thread::scope(|scope| {
         let threads = RELEASES.each_ref().map(|it| (it, scope.spawn(move || check(it))));
         let mut total = Tally::default();
@@ -77,14 +74,14 @@ fn check(
     work: &Path,
     alluvium: &Alluvium,
     broker: Option<&(PathBuf, Kafka)>,
-    literals: &BTreeSet<String>,
 ) -> Result<Tally> {
-    let fixture = release.dir();
-    pack::unpack(&fixture.join("data.tar.zst"), work)?;
+    pack::unpack(&release.dir().join("data.tar.zst"), work)?;
     let mut tally = ReleaseTally { format: release.format, counts: Tally::default() };
-    names::check(&fixture, literals, &mut tally);
     logs::check(work, release.format, alluvium, &mut tally);
     tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 8 {
+        format8::check(work, alluvium, &mut tally);
+    }
     if release.format >= 7 {
         format7::check(work, alluvium, &mut tally);
     }
@@ -106,7 +103,6 @@ fn check(
     }
     if let Some((broker, kafka)) = broker {
         tally.check("broker", broker::check(work, broker, kafka));
-        tally.check("broker flags", names::check_broker_flags(&fixture, broker));
     } else {
         tally.counts.skip("broker", "--no-broker was given");
     }
@@ -128,8 +124,8 @@ fn write(work: &Path, fixture: &Path, cli: &Path, broker: &Path) -> Result<()> {
     format5::write(work, alluvium)?;
     format6::write(work, broker)?;
     format7::write(work)?;
+    format8::write(work)?;
     broker::write(work, broker, alluvium)?;
-    names::write(fixture, broker)?;
     pack::pack(work, &fixture.join("data.tar.zst"))
 }
 

@@ -20,7 +20,7 @@ use anyhow::{Context, Result, bail};
 
 pub(crate) use self::binary::Alluvium;
 use crate::golden;
-use alluvium_log_manager::Node;
+use alluvium_log_manager::node::Node;
 use xtask_rig::tally::Tally;
 
 /// Checks the given fixtures, or the committed ones if `dirs` is empty.

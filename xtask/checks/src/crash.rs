@@ -29,10 +29,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use fs_err as fs;
 use xtask::patch::durability;
 use xtask::{flags, tools, workspace};
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 
 pub(crate) use self::checker::check_disk;
 use self::crash_points::CrashPoints;
@@ -229,7 +230,7 @@ impl<'a> Explorer<'a> {
     fn new(events: &'a [Event], seed: u64) -> Result<Self> {
         let scratch = thread_dir("state");
         workspace::empty_dir(&scratch)?;
-        let rng = Rng::new(seed);
+        let rng = Rng::with_seed(seed);
         let (states, nested, nested_schedule, kafka_loader) = (0, 0, None, None);
         let crash_points = CrashPoints::of(events);
         Ok(Self {

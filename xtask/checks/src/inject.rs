@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use fs_err as fs;
 use xtask::{flags, workspace};
-use xtask_rig::rng::Rng;
 
 use crate::crash::{History, MARKS, Schedule, check_disk, tmpfs};
 
@@ -36,7 +36,7 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
     let count = calls.len() + faults.len();
     // Their path filter would also exempt the system calls that fix the schedule.
     faults.retain(|it| schedule == Schedule::Random || !matches!(it, Fault::Map { .. }));
-    shuffle(&mut calls, &mut Rng::new(seed));
+    Rng::with_seed(seed).shuffle(&mut calls);
     // The few other faults run first, so that a time budget does not skip them.
     faults.extend(calls.into_iter().take(flags.calls.unwrap_or(usize::MAX)));
     let start = Instant::now();
@@ -115,12 +115,6 @@ fn other_faults(disk: &Path) -> Vec<Fault> {
         println!("  skipped the full-disk faults: cannot mount a tmpfs");
     }
     faults
-}
-
-fn shuffle(faults: &mut [Fault], rng: &mut Rng) {
-    for last in (1..faults.len()).rev() {
-        faults.swap(last, rng.index(last + 1));
-    }
 }
 
 fn prepare(disk: &Path) -> Result<()> {

@@ -11,10 +11,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use fs_err as fs;
 use xtask::{flags, workspace};
 use xtask_rig::process::Process;
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 
 use self::checker::{Acknowledged, Opened};
 
@@ -30,7 +31,7 @@ pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
     let budget = Duration::from_secs(flags.budget.unwrap_or(u64::MAX / 4));
     let rounds = flags.rounds.unwrap_or(if flags.budget.is_some() { u64::MAX } else { 20 });
     let start = Instant::now();
-    let mut rng = Rng::new(seed);
+    let mut rng = Rng::with_seed(seed);
     let mut total = Total::default();
     let dir = workspace::scratch().join(format!("kill-{seed}"));
     while total.kills < rounds && start.elapsed() < budget {
@@ -77,8 +78,8 @@ fn round(
     acknowledged: &mut Acknowledged,
     total: &mut Total,
 ) -> Result<()> {
-    let delay = Duration::from_millis(1 + rng.below(350));
-    let was_ready = killed_after(dir, rng.next(), delay)?;
+    let delay = Duration::from_millis(1 + rng.u64(..350));
+    let was_ready = killed_after(dir, rng.u64(..), delay)?;
     total.kills += 1;
     total.in_start += u64::from(!was_ready);
     let new = acknowledged.take(&dir.join(child::ACKS))?;

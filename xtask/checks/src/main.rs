@@ -9,6 +9,7 @@ mod conformance;
 mod crash;
 mod drills;
 mod file_systems;
+mod frozen;
 mod fuzz;
 mod golden;
 mod inject;
@@ -36,6 +37,7 @@ fn main() -> std::process::ExitCode {
         Cmd::Drills(flags) if flags.doctor => drills::startup::run(),
         Cmd::Drills(flags) => drills::run(flags.only.as_deref()),
         Cmd::FileSystems(flags) => file_systems::run(&flags),
+        Cmd::Frozen(flags) => frozen::run(&flags),
         Cmd::Fuzz(flags) => fuzz::run(&flags),
         Cmd::Golden(flags) => golden::run(flags.check),
         Cmd::Inject(flags) => inject::run(&flags),

@@ -47,7 +47,7 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
         written::check(&kafka, &work.join("written"), &mut tally)?;
     }
     if wanted("resumed") {
-        resumed::check(&kafka, &work.join("resumed"), &mut tally)?;
+        resumed::check(&kafka, &work.join("resumed"), &mut tally);
     }
     if wanted("rounds") && !flags.no_broker {
         rounds::check(&kafka, &work.join("rounds"), &mut tally)?;

@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 
 use alluvium_store::Durability;
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use xtask::tools::{FILE_SYSTEMS, missing_for_power_cuts};
 use xtask::{flags, workspace};
-use xtask_rig::rng::Rng;
 
 use self::counts::Counts;
 use self::disk::Disk;
@@ -57,7 +57,7 @@ pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
     }
     let modes = [Durability::Synced, Durability::Buffered];
     let share = Duration::from_secs(budget) / u32::try_from(FILE_SYSTEMS.len() * modes.len())?;
-    let mut rng = Rng::new(seed);
+    let mut rng = Rng::with_seed(seed);
     for file_system in FILE_SYSTEMS {
         for durability in modes {
             let name = format!("{file_system}, {durability:?}");

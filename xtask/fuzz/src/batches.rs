@@ -19,7 +19,8 @@ pub fn batch(data: &[u8]) {
         assert_eq!(entry.bytes(), &data[at..at + entry.bytes().len()]);
         at += entry.bytes().len();
         let _magic = (entry.magic(), entry.last_offset(), entry.verify_crc().is_ok());
-        match entry {
+        // Random input hardly ever has a valid CRC.
+        match entry.skipping_crc() {
             Entry::Batch(batch) => read_batch(&batch, &mut decompressor),
             Entry::Legacy(entry) => read_legacy(&entry),
             _ => {}

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    Isolation, LeaderRequest, Log, LogConfig, LogOptions, ManualClock, TaskQueue,
-};
+use alluvium_log_manager::hosting::LogState;
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig, LogOptions};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Codec, Entries, Entry, LeaderEpoch, Offset, Position,
     SimpleRecord, Timestamp,
@@ -94,13 +94,14 @@ pub fn operations(operations: &[Operation]) {
             Operation::Reopen => {
                 let closed = log.close().unwrap();
                 drop(log);
-                log = options().after_close(&closed).open(&dir).unwrap();
+                log = options().state(closed.into()).open(&dir).unwrap();
                 model.reopened_at(log.log_end_offset().get());
             }
             Operation::Crash => {
                 let (point, start) = (log.recovery_point(), log.log_start_offset());
                 drop(log);
-                log = options().recovery_point(point).log_start_offset(start).open(&dir).unwrap();
+                let state = LogState { recovery_point: point, log_start_offset: start, ..LogState::default() };
+log = options().state(state).open(&dir).unwrap();
                 model.reopened_at(log.log_end_offset().get());
             }
             Operation::Wait(ms) => clock.advance_ms(i64::from(*ms)),

@@ -7,7 +7,7 @@ use alluvium_auth::jaas;
 use alluvium_auth::principal::{self, Mapper};
 use alluvium_auth::sasl::{ClientExchange, Login, Mechanism, Progress, ServerExchange, Users};
 use alluvium_auth::stores::{Passwords, Store};
-use alluvium_log_manager::ServerProperties;
+use alluvium_log_manager::node::ServerProperties;
 use alluvium_metadata::{
     Acl, Authorizer, ImageBuilder, Message, Operation, Requester, ResourceType, schemas,
 };

@@ -122,7 +122,7 @@ fn rebuilt(
     decompressor: &mut Decompressor,
     buffer: &mut Vec<u8>,
 ) -> Option<Vec<u8>> {
-    let records = decompressor.inflate(batch, 1 << 20, buffer).ok()?;
+    let records = decompressor.inflate(&batch.skipping_crc(), 1 << 20, buffer).ok()?;
     let mut builder = BatchBuilder::new(BatchSettings::of(batch.header()));
     for record in records {
         builder.append_record(&record.ok()?).ok()?;

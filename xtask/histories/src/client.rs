@@ -70,7 +70,7 @@ impl Client {
             ids: (0..count).map(|_| unique()).collect(),
         };
         let write = |batches, is_atomic| Call::Write { batches, is_atomic, acked: None };
-        Some(match self.rng.u8(..if cfg!(feature = "keys") { 32 } else { 22 }) {
+        Some(match self.rng.u8(..32) {
             0..3 => write(vec![batch(log, None)], false),
             3..7 => write(vec![batch(log, None), batch(1 - log, None)], true),
             7..10 => {
@@ -96,7 +96,6 @@ impl Client {
                 Call::Trim { log, offset: self.offset(bound).await? }
             }
             16 => Call::Latest { log, key: self.rng.u64(..KEYS) },
-            #[cfg(feature = "keys")]
             choice @ 23.. => {
                 let key = self.rng.u64(..KEYS);
                 let from = if choice < 26 { self.offset(Call::Start(log)).await } else { None };
@@ -157,7 +156,6 @@ impl Client {
             Call::Write { ref batches, acked, .. } => {
                 let mut write = batches.iter().fold(self.store.atomic(), |write, it| {
                     match (it.expected, it.latest) {
-                        #[cfg(feature = "keys")]
                         (_, Some((key, last))) => write.append_if_latest(
                             &logs[it.log],
                             key.to_string(),
@@ -188,13 +186,10 @@ impl Client {
                 found(logs[log].records((Bound::Included(from), end)))
             }
             Call::Latest { log, key } => found(logs[log].latest(key.to_string()).transpose()),
-            #[cfg(feature = "keys")]
             Call::KeyRecords { log, key, from } => found(match from {
                 Some(from) => logs[log].key_records_from(key.to_string(), from),
                 None => logs[log].key_records(key.to_string()),
             }),
-            #[cfg(not(feature = "keys"))]
-            Call::KeyRecords { .. } => unreachable!("no client chooses this call"),
             Call::Last { log, count } => found(logs[log].last(count)?.into_iter().map(Ok)),
             Call::Poll(count) => found(consumer.records().take(count)),
             Call::Start(log) => Ok(Outcome::Offset(logs[log].start_offset())),
@@ -210,7 +205,6 @@ impl Client {
 
     async fn append(&self, batch: &Batch) -> Result<u64> {
         let (log, records) = (&self.logs[batch.log], records(batch));
-        #[cfg(feature = "keys")]
         if let Some((key, last)) = batch.latest {
             if self.is_task {
                 return log.append_if_latest_async(key.to_string(), last, records).await;

@@ -1,16 +1,13 @@
-//! The store's clock. A release accepts no clock, so its ticks are short sleeps.
+//! The store's manual clock.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use alluvium_store::Options;
-use alluvium_store::log_manager::{Clock as _, ManualClock, SystemClock};
+use alluvium_store::log_manager::tasks::{Clock as _, ManualClock};
 use alluvium_store::record_format::Timestamp;
 
-const IS_MANUAL: bool = cfg!(feature = "unreleased");
-
 /// The unit of every duration in a generated config, in milliseconds.
-pub const TICK_MS: u64 = if IS_MANUAL { 60_000 } else { 2 };
+pub const TICK_MS: u64 = 60_000;
 
 #[derive(Clone, Debug)]
 pub struct Clock(Arc<ManualClock>);
@@ -24,21 +21,14 @@ impl Default for Clock {
 impl Clock {
     /// Returns the options of a store that uses this clock.
     pub fn options(&self) -> Options {
-        #[cfg(feature = "unreleased")]
-        return Options::default().clock(self.0.clone());
-        #[cfg(not(feature = "unreleased"))]
-        Options::default()
+        Options::default().clock(self.0.clone())
     }
 
     pub fn now_ms(&self) -> u64 {
-        if IS_MANUAL { self.0.now() } else { SystemClock.now() }.get().unsigned_abs()
+        self.0.now().get().unsigned_abs()
     }
 
     pub fn advance(&self, ticks: u64) {
-        if IS_MANUAL {
-            self.0.advance_ms((ticks * TICK_MS).cast_signed());
-        } else {
-            std::thread::sleep(Duration::from_millis(ticks * TICK_MS));
-        }
+        self.0.advance_ms((ticks * TICK_MS).cast_signed());
     }
 }

@@ -5,7 +5,6 @@ use anyhow::Result;
 
 /// Fails if the store reports a problem that the workloads do not cause. They do block writers and
 /// delete unacknowledged records, and `has_shortages` lets background tasks fail.
-#[cfg(feature = "unreleased")]
 pub fn check(store: &Store, has_shortages: bool) -> Result<()> {
     let mut health = store.health();
     for log in &mut health.logs {
@@ -13,11 +12,5 @@ pub fn check(store: &Store, has_shortages: bool) -> Result<()> {
     }
     health.tasks.retain(|_| !has_shortages);
     anyhow::ensure!(health.is_healthy(), "the store is unhealthy: {health}");
-    Ok(())
-}
-
-/// Accepts any report, because the search of a release looks for other faults.
-#[cfg(not(feature = "unreleased"))]
-pub fn check(_: &Store, _: bool) -> Result<()> {
     Ok(())
 }

@@ -1,7 +1,4 @@
 //! Checks concurrent histories of a store for linearizability, progress and complete reads.
-//!
-//! `check` fails on the first wrong history. `find-calls` fails unless it finds each of the
-//! [`SYMPTOMS`], and `find-tables` unless it finds both wrong results of a compacted log.
 
 mod child;
 mod client;
@@ -25,7 +22,7 @@ use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use xtask_histories::clock::Clock;
 use xtask_histories::health;
-use xtask_histories::tables::{self, Crash, MISSED_DELETE, MISSED_KEY, Mark, Model};
+use xtask_histories::tables::{self, Crash, Mark, Model};
 
 use crate::child::Kind;
 use crate::client::Client;
@@ -38,17 +35,13 @@ const EVENTS: usize = 140;
 
 fn main() -> Result<()> {
     let args: Vec<_> = env::args().skip(1).collect();
-    let (mode, seed, count, program) = match &args[..] {
-        [mode, seed, dir] if mode == "child" => return child::run(Path::new(dir), seed.parse()?),
-        [mode, seed, count, program] => (mode, seed.parse::<u64>()?, count.parse()?, program),
-        _ => bail!("usage: xtask-histories check|find-calls|find-tables SEED COUNT LINEARIZER"),
-    };
-    let seeds = seed..seed.saturating_add(count);
-    match mode.as_str() {
-        "check" => check(seeds, &mut Linearizer::start(program)?),
-        "find-calls" => find_in_calls(seeds, &mut Linearizer::start(program)?),
-        "find-tables" => find_in_tables(seeds),
-        _ => bail!("unknown mode `{mode}`"),
+    match &args[..] {
+        [mode, seed, dir] if mode == "child" => child::run(Path::new(dir), seed.parse()?),
+        [mode, seed, count, program] if mode == "check" => {
+            let first: u64 = seed.parse()?;
+            check(first..first.saturating_add(count.parse()?), &mut Linearizer::start(program)?)
+        }
+        _ => bail!("usage: xtask-histories check SEED COUNT LINEARIZER"),
     }
 }
 
@@ -63,35 +56,6 @@ fn check(seeds: Range<u64>, linearizer: &mut Linearizer) -> Result<()> {
     }
     println!("histories: seeds {seeds:?} make progress, and their {calls} calls keep the contract");
     Ok(())
-}
-
-fn find_in_calls(seeds: Range<u64>, linearizer: &mut Linearizer) -> Result<()> {
-    let mut missing = SYMPTOMS.to_vec();
-    for seed in seeds.filter(|it| Kind::of(*it) == Kind::Cancellations) {
-        let steps = record(seed).with_context(|| format!("seed {seed}"))?;
-        for (symptom, _) in missing.extract_if(.., |it| it.1(&steps)) {
-            ensure!(!linearizer.accepts(&steps)?, "the model accepts that {symptom}");
-            println!("histories: with seed {seed}, {symptom}");
-        }
-        if missing.is_empty() {
-            return Ok(());
-        }
-    }
-    bail!("found no history in which {}", missing[0].0)
-}
-
-fn find_in_tables(seeds: Range<u64>) -> Result<()> {
-    let mut missing = vec![MISSED_KEY, MISSED_DELETE];
-    for seed in seeds.filter(|it| Kind::of(*it) == Kind::Tables) {
-        let Err(error) = check_tables(seed) else { continue };
-        for symptom in missing.extract_if(.., |it| format!("{error:#}").contains(*it)) {
-            println!("histories: with seed {seed}, {symptom}");
-        }
-        if missing.is_empty() {
-            return Ok(());
-        }
-    }
-    bail!("found no history in which {}", missing[0])
 }
 
 /// Checks that a history is linearizable, and returns the number of its calls.

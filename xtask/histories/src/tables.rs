@@ -9,7 +9,7 @@ mod read;
 mod workload;
 
 pub use self::mark::{Call, Event, Mark};
-pub use self::model::{Crash, MISSED_DELETE, MISSED_KEY, Model};
+pub use self::model::{Crash, Model};
 pub use self::workload::run;
 
 const LOGS: [&str; 2] = ["left", "right"];

@@ -1,7 +1,7 @@
 //! Appends to or loads a log directory, prints figures as JSON, and exits without closing anything.
 //!
-//! `cargo xtask bench` builds this file against the current log manager and against a release's.
-//! `Restart.java` does the same work with Kafka's.
+//! `cargo xtask bench` builds this file as its own project. `Restart.java` does the same work
+//! with Kafka's log manager.
 
 #[path = "../../bench/src/corpus.rs"]
 mod corpus;

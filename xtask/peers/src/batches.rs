@@ -80,7 +80,6 @@ fn build<'a>(builder: &'a mut BatchBuilder, codec: Codec, events: &[Event]) -> R
 
 fn decode(decompressor: &mut Decompressor, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<usize> {
     let batch = Batch::parse(bytes, Position::new(0))?;
-    batch.verify_crc()?;
     let records = decompressor.inflate(&batch, BATCH_BYTES, buffer)?;
     records.map(|record| Ok(black_box(record?).headers().map(black_box).count())).sum()
 }

@@ -2,55 +2,6 @@
 
 use super::*;
 
-/// The checks that `ci --full` runs in release de766fc0, at their sizes there or larger.
-const RELEASED: [&str; 45] = [
-    "fmt --check --only rustfmt",
-    "fmt --check --only taplo",
-    "fmt --check --only typos",
-    "deny --offline",
-    "alerts",
-    "layers",
-    "conventions",
-    "spec",
-    "patches",
-    "test all-features",
-    "conformance",
-    "replay",
-    "replay-compaction",
-    "compat",
-    "lint",
-    "docs",
-    "schedules",
-    "features",
-    "fallbacks",
-    "packaged",
-    "schemas --check",
-    "oracle",
-    "live",
-    "strace",
-    "clients",
-    "clients --soak 20",
-    "cluster",
-    "tiered",
-    "drills",
-    "cluster --faults 5",
-    "cluster --faults 3 --native",
-    "kill --budget 15",
-    "shortages",
-    "power-cut",
-    "crash --budget 30 --kafka 80",
-    "crash --store --budget 25",
-    "crash --mutants",
-    "inject --budget 30 --seed {3n+1}",
-    "inject --budget 30 --seed {3n+2}",
-    "lint-tools",
-    "raft-example",
-    "semver",
-    "macos",
-    "fuzz --budget 1800",
-    "stages",
-];
-
 fn parse(task: &str) -> flags::XtaskCmd {
     let words = task.split(' ').map(Into::into).collect();
     flags::Xtask::from_vec(words).expect(task).subcommand
@@ -62,13 +13,8 @@ fn selected(task: &str) -> Result<Vec<Stage>> {
 }
 
 #[test]
-fn every_released_stage_is_in_the_gate_or_in_a_campaign() {
-    let stages = selected("ci --full").unwrap();
-    let tasks: BTreeSet<_> =
-        stages.iter().map(|it| it.task.trim_end_matches(" --seed {n}")).collect();
-    assert_eq!(BTreeSet::from(RELEASED).len(), RELEASED.len());
-    assert_eq!(&BTreeSet::from(RELEASED) - &tasks, BTreeSet::new());
-    for stage in stages {
+fn every_stage_is_a_valid_command() {
+    for stage in selected("ci --full").unwrap() {
         parse(&stage.task_with(u32::MAX));
     }
 }

@@ -10,22 +10,26 @@ pub const VARIABLE: &str = "ALLUVIUM_MUTANT";
 pub struct Fault {
     pub name: &'static str,
     pub description: &'static str,
-    file: &'static str,
-    old: &'static str,
+    pub(super) file: &'static str,
+    pub(super) old: &'static str,
     /// The replacement. `$old` is the replaced text, and `$on` is whether the fault is enabled.
-    new: &'static str,
+    pub(super) new: &'static str,
+}
+
+impl Fault {
+    pub(super) fn patch(&self) -> Patch {
+        let Self { name, file, old, new, .. } = *self;
+        let on = format!("std::env::var_os({VARIABLE:?}).is_some_and(|name| name == {name:?})");
+        Patch { file, old, new: new.replace("$old", old).replace("$on", &on) }
+    }
 }
 
 /// Returns the patches of all faults. They are applied together.
 pub fn patches() -> Vec<Patch> {
-    let patch = |&Fault { name, file, old, new, .. }| {
-        let on = format!("std::env::var_os({VARIABLE:?}).is_some_and(|name| name == {name:?})");
-        Patch { file, old, new: new.replace("$old", old).replace("$on", &on) }
-    };
     [WRITE_FAULTS, SHARED_FAULTS, RECOVERY_FAULTS, JOURNAL_FAULTS, STORE_FAULTS, ATOMIC_FAULTS]
         .into_iter()
         .flatten()
-        .map(patch)
+        .map(Fault::patch)
         .collect()
 }
 
@@ -159,7 +163,7 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
     },
     Fault {
         name: "trusting-replay",
-        description: "replay takes equal bytes in the page cache for written, as de766fc0 does",
+        description: "replay takes equal bytes in the page cache for written",
         file: "recovery/src/journal.rs",
         old: "restore::distrust_cache(io, &log_dir.join(name), entries)?;",
         new: "if !$on { $old }",

@@ -1,4 +1,5 @@
 //! A forked child, as a worker pool or a slow `pre_exec` has one.
+#![expect(unsafe_code, reason = "`fork` has no safe wrapper")]
 
 /// A child that holds copies of this process's descriptors and mappings until it is dropped.
 #[derive(Debug)]

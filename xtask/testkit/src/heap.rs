@@ -1,4 +1,5 @@
 //! A global allocator that counts each thread's allocations, including those of libzstd.
+#![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

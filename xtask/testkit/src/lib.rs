@@ -2,7 +2,6 @@
 #![expect(clippy::missing_panics_doc, clippy::must_use_candidate, reason = "only tests use these")]
 
 pub mod child;
-mod executor;
 mod fork;
 pub mod heap;
 mod memory;
@@ -18,7 +17,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub use executor::block_on;
 pub use fork::Fork;
 pub use memory::memory_dir;
 pub use recorder::Values;
@@ -34,6 +32,11 @@ pub fn skip_without(need: &str, reason: &str) {
     let required = std::env::var("TESTKIT_REQUIRE").unwrap_or_default();
     assert!(required.split(',').all(|it| it != need), "TESTKIT_REQUIRE has {need}, but {reason}");
     eprintln!("skipped: {reason}");
+}
+
+/// Polls a future on this thread until it resolves. The type parameter names its output.
+pub fn block_on<T>(future: impl IntoFuture<Output = T>) -> T {
+    pollster::block_on(future)
 }
 
 /// Decodes hexadecimal digits. Whitespace and `|` may separate them.

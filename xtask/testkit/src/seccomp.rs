@@ -1,16 +1,26 @@
 //! Installs seccomp filters on the calling thread and its descendants.
+#![expect(unsafe_code, reason = "`pre_exec` and a seccomp listener have no safe wrapper")]
 
+use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use libc::{SECCOMP_RET_ALLOW, SECCOMP_RET_KILL_PROCESS, c_long, sock_filter};
+use libc::{SECCOMP_RET_KILL_PROCESS, c_long};
+use seccompiler::{
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
+    SeccompRule,
+};
 
 /// The number of `cachestat`, which `libc` does not name on every architecture.
 const CACHESTAT: c_long = 451;
 
-/// The unprivileged calls that `@system-service` omits in systemd 252. A sandbox also kills at
-/// every call that is newer than that release.
+/// The calls that are newer than systemd 252, with room for future ones. A filter cannot match a
+/// range, so each is a rule.
+const NEWER_CALLS: Range<c_long> = CACHESTAT..600;
+
+/// The unprivileged calls that `@system-service` omits in systemd 252.
 const NOT_FOR_SERVICES: &[c_long] = &[
     libc::SYS_adjtimex,
     libc::SYS_bpf,
@@ -45,21 +55,23 @@ pub fn forbid_cache_queries() {
 
 /// Makes a program die if it starts a process, or makes a call outside `@system-service`.
 pub fn sandbox(command: &mut Command) -> &mut Command {
-    let calls = [NOT_FOR_SERVICES, FORKS].concat();
-    let mut program = answering(&calls, SECCOMP_RET_KILL_PROCESS);
     // A filter cannot read the flags of `clone3`. Without that call, libc uses `clone`.
-    let missing = libc::SECCOMP_RET_ERRNO | libc::ENOSYS.unsigned_abs();
-    program.extend(answering(&[libc::SYS_clone3], missing));
-    program.extend([
-        jump(libc::BPF_JGE, CACHESTAT, (3, 0)),
-        jump(libc::BPF_JEQ, libc::SYS_clone, (0, 3)),
-        load(std::mem::offset_of!(libc::seccomp_data, args)),
-        jump(libc::BPF_JSET, libc::CLONE_THREAD.into(), (1, 0)),
-        step(libc::BPF_RET, SECCOMP_RET_KILL_PROCESS),
-        step(libc::BPF_RET, SECCOMP_RET_ALLOW),
-    ]);
+    let missing = SeccompAction::Errno(libc::ENOSYS.unsigned_abs());
+    let without_clone3 = compile(always(&[libc::SYS_clone3]), missing);
+
+    let newer: Vec<_> = NEWER_CALLS.collect();
+    let mut fatal = always(&[NOT_FOR_SERVICES, FORKS, &newer].concat());
+    let thread_flag = SeccompCmpOp::MaskedEq(libc::CLONE_THREAD.unsigned_abs().into());
+    let is_process = SeccompCondition::new(0, SeccompCmpArgLen::Dword, thread_flag, 0).unwrap();
+    fatal.insert(libc::SYS_clone, vec![SeccompRule::new(vec![is_process]).unwrap()]);
+    // This filter is the last, because it forbids `seccomp` itself.
+    let filters = [without_clone3, compile(fatal, SeccompAction::KillProcess)];
+    let install = move || {
+        let installed = filters.iter().try_for_each(|it| seccompiler::apply_filter(it));
+        installed.map_err(|_needs_allocation| io::Error::last_os_error())
+    };
     // SAFETY: the closure only makes system calls, and allocates nothing.
-    unsafe { command.pre_exec(move || apply(&mut program, 0).map(drop)) }
+    unsafe { command.pre_exec(install) }
 }
 
 /// Answers `calls` with `action`, and allows all others. Returns the result of `seccomp`.
@@ -68,41 +80,35 @@ pub fn sandbox(command: &mut Command) -> &mut Command {
 ///
 /// Returns the error from `seccomp`.
 pub fn install(calls: &[c_long], action: u32, flags: libc::c_ulong) -> io::Result<i32> {
-    let mut program = answering(calls, action);
-    program.push(step(libc::BPF_RET, SECCOMP_RET_ALLOW));
-    apply(&mut program, flags)
-}
-
-fn answering(calls: &[c_long], action: u32) -> Vec<sock_filter> {
-    let answer = |&call| [jump(libc::BPF_JEQ, call, (0, 1)), step(libc::BPF_RET, action)];
-    let number = load(std::mem::offset_of!(libc::seccomp_data, nr));
-    std::iter::once(number).chain(calls.iter().flat_map(answer)).collect()
-}
-
-fn load(position: usize) -> sock_filter {
-    step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, position.try_into().unwrap())
-}
-
-/// Skips `jt` steps if the comparison holds, and otherwise `jf`.
-fn jump(comparison: u32, value: c_long, (jt, jf): (u8, u8)) -> sock_filter {
-    sock_filter { jt, jf, ..step(libc::BPF_JMP | comparison, value.try_into().unwrap()) }
-}
-
-fn step(code: u32, k: u32) -> sock_filter {
-    sock_filter { code: code.try_into().unwrap(), jt: 0, jf: 0, k }
-}
-
-fn apply(program: &mut [sock_filter], flags: libc::c_ulong) -> io::Result<i32> {
-    let filter =
-        libc::sock_fprog { len: program.len().try_into().unwrap(), filter: program.as_mut_ptr() };
+    // A listener needs `SECCOMP_RET_USER_NOTIF` and a flag, and seccompiler supports neither.
+    let mut program = compile(always(calls), SeccompAction::Trap);
+    for step in program.iter_mut().filter(|it| it.k == libc::SECCOMP_RET_TRAP) {
+        step.k = action;
+    }
+    let len = program.len().try_into().unwrap();
+    let filter = libc::sock_fprog { len, filter: program.as_mut_ptr().cast() };
     // SAFETY: the call takes only integers. It lets an unprivileged thread install a filter.
     unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) };
     let mode = libc::SECCOMP_SET_MODE_FILTER;
-    // SAFETY: `filter` points to `program`, which outlives the call.
+    // SAFETY: `filter` points to `program`, which has the kernel's layout and outlives the call.
     match unsafe { libc::syscall(libc::SYS_seccomp, mode, flags, &raw const filter) } {
         ..0 => Err(io::Error::last_os_error()),
         result => Ok(result.try_into().unwrap()),
     }
+}
+
+type Rules = BTreeMap<c_long, Vec<SeccompRule>>;
+
+/// Returns rules that match `calls` with any arguments.
+fn always(calls: &[c_long]) -> Rules {
+    calls.iter().map(|&call| (call, Vec::new())).collect()
+}
+
+/// Returns a filter that answers `rules` with `action`, and allows all other calls.
+fn compile(rules: Rules, action: SeccompAction) -> BpfProgram {
+    let architecture = std::env::consts::ARCH.try_into().unwrap();
+    let filter = SeccompFilter::new(rules, SeccompAction::Allow, action, architecture).unwrap();
+    filter.try_into().unwrap()
 }
 
 #[test]

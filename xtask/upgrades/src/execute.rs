@@ -1,13 +1,15 @@
-//! Executes a run with the crates of this build. Uses only the API of 1da2cb2f.
+//! Executes a run with the crates of this build.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
+use alluvium_log_manager::record_format::{BatchBuilder, BatchSettings};
+use alluvium_log_manager::tasks::{Inline, ManualClock};
 use alluvium_log_manager::{
-    BatchBuilder, BatchSettings, BrokerConfig, Inline, LeaderRequest, Log, LogConfig, LogManager,
-    LogOptions, ManualClock, NewLog, ReadOptions, SimpleRecord, Timestamp, TopicPartition,
+    BrokerConfig, LeaderRequest, Log, LogConfig, LogManager, LogOptions, NewLog, ReadOptions,
+    SimpleRecord, Timestamp, TopicPartition,
 };
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -60,11 +62,6 @@ pub fn run(dir: &Path, program: &Program, index: u8) -> Result<Logs> {
             logs
         }
     }
-}
-
-/// Returns whether [`write`] puts a tombstone at `offset`.
-pub const fn is_tombstone(offset: i64) -> bool {
-    offset % 3 == 1
 }
 
 fn write(log: &Log, run: &Run, time: i64) -> Result<()> {

@@ -1,4 +1,7 @@
-//! Runs the same programs on several builds of the crates, and compares the records that remain.
+//! Runs the same programs on two builds of the crates, and compares the records that remain.
+//!
+//! The baseline is the last release's build of this executable. The arguments and the output of
+//! `run` must therefore stay compatible with it.
 
 mod compare;
 mod execute;
@@ -22,23 +25,15 @@ fn main() -> Result<()> {
             println!("{}", serde_json::to_string(&results)?);
             Ok(())
         }
-        [mode @ ("check" | "find"), seed, count, subject, ref releases @ ..] => {
-            let (builds, count) = (Builds { subject, releases }, count.parse()?);
-            let seeds = (seed.parse()?..).take(count);
-            let random = builds.losses(seeds.map(Program::random))?;
-            let known = builds.losses(regressions::all())?;
-            if mode == "find" {
-                ensure!(known.len() == regressions::all().len(), "found only {known:#?}");
-                ensure!(!random.is_empty(), "no random program loses a record");
-                let (known, random) = (known.len(), random.len());
-                println!("handover: {known} known and {random} random programs lose records");
-            } else {
-                let losses = [known, random].concat();
-                ensure!(losses.is_empty(), "{}", losses.join("\n"));
-                println!("handover: {count} programs keep every record that a release keeps");
-            }
+        ["check", seed, count, subject, baseline] => {
+            let count = count.parse()?;
+            let random = (seed.parse()?..).take(count).map(Program::random);
+            let programs = regressions::all().into_iter().chain(random);
+            let losses = Builds { subject, baseline }.losses(programs)?;
+            ensure!(losses.is_empty(), "{}", losses.join("\n"));
+            println!("handover: {count} programs keep every record that the last release keeps");
             Ok(())
         }
-        _ => bail!("usage: xtask-upgrades check|find SEED COUNT SUBJECT RELEASE..."),
+        _ => bail!("usage: xtask-upgrades check SEED COUNT SUBJECT BASELINE"),
     }
 }

@@ -1,7 +1,4 @@
 //! Programs that take turns on one log directory, with fixed settings.
-//!
-//! The generator avoids the results of 1da2cb2f that d9e2c472 has corrected. The model in
-//! `log-manager/tests/it/prop_handover.rs` checks those.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +10,6 @@ pub type Keys = BTreeMap<String, String>;
 pub const POLICY: &str = "cleanup.policy";
 pub const TIME: &str = "retention.ms";
 pub const SIZE: &str = "retention.bytes";
-pub const TOMBSTONE_TIME: &str = "delete.retention.ms";
 pub const HOUR_MS: i64 = 3_600_000;
 
 const PARTITIONS: [&str; 6] = ["a-0", "a-0", "a-0", "a-0", "a-1", "b-0"];
@@ -24,7 +20,7 @@ const KEYS: [(&str, &[&str]); 7] = [
     (TIME, TIMES),
     (TIME, TIMES),
     (SIZE, &["-1", "0", "900000000"]),
-    (TOMBSTONE_TIME, &["1000", "259200000"]),
+    ("delete.retention.ms", &["1000", "259200000"]),
     ("min.compaction.lag.ms", &["0", "86400000"]),
     ("max.message.bytes", &["5000000"]),
 ];
@@ -67,22 +63,15 @@ impl Program {
         let mut defaults = keys(rng, 3);
         let mut service = defaults.clone();
         service.retain(|_, _| rng.u8(..3) > 0);
-        if service.get(POLICY).is_some_and(|it| it == "compact") {
-            // In 1da2cb2f, a mere restart would change an unnamed retention time.
-            let time = defaults.entry(TIME.into()).or_insert("604800000".into());
-            service.insert(TIME.into(), time.clone());
-        }
         let declared = if rng.u8(..4) == 0 { keys(rng, 2) } else { Keys::new() };
         let configs = [Some(keys(rng, 2)), Some(keys(rng, 2)), Some(Keys::new()), None];
-        let mut runs: Vec<Run> = Vec::new();
+        let mut runs = Vec::new();
         for _ in 0..rng.usize(2..=7) {
             let owner = if rng.u8(..5) < 2 {
                 let defaults = std::mem::replace(&mut defaults, service.clone());
                 Owner::Manager { defaults, declared: declared.clone() }
             } else {
-                // In 1da2cb2f, an empty config would erase an altered limit.
-                let has_altered = runs.iter().any(Run::alters_limit);
-                Owner::Log(pick(rng, &configs).filter(|it| !(it.is_empty() && has_altered)))
+                Owner::Log(pick(rng, &configs))
             };
             let change = match rng.u8(..12) {
                 0..3 => Some(Change::Set(keys(rng, 2))),
@@ -94,18 +83,6 @@ impl Program {
         }
         let age_ms = pick(rng, &[60_000, 2 * HOUR_MS, 2 * HOUR_MS, 240 * HOUR_MS, 960 * HOUR_MS]);
         Self { name: format!("seed {seed}"), age_ms, runs }
-    }
-}
-
-impl Run {
-    /// Returns whether a standalone log's config, or the run's change, sets `key`.
-    pub fn names(&self, key: &str) -> bool {
-        matches!(&self.owner, Owner::Log(Some(it)) if it.contains_key(key))
-            || matches!(&self.change, Some(Change::Set(it)) if it.contains_key(key))
-    }
-
-    fn alters_limit(&self) -> bool {
-        matches!(&self.change, Some(Change::Set(it)) if it.contains_key(TIME) || it.contains_key(SIZE))
     }
 }
 

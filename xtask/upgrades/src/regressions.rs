@@ -1,4 +1,4 @@
-//! Programs whose records 1da2cb2f keeps and d9e2c472 deletes.
+//! Fixed programs in which a new default or a dropped limit must delete no record.
 
 use crate::program::{HOUR_MS, Keys, Owner, POLICY, Program, Run, SIZE, TIME};
 

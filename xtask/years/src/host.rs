@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log_manager::record_format::LeaderEpoch;
-use alluvium_log_manager::{Clock, LeaderRequest, Log, ManualClock, Offset, Timestamp};
+use alluvium_log_manager::tasks::{Clock, ManualClock};
+use alluvium_log_manager::{LeaderRequest, Log, Offset, Timestamp};
 use anyhow::{Context, Result};
 
 pub use self::node::{Node, Shutdown};

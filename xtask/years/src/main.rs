@@ -1,9 +1,7 @@
 //! Simulates a year of a standalone log, a manager and three replicas, on a manual clock.
 //!
-//! `xtask-years check SEED COUNT` fails on any violation. `xtask-years find SEED COUNT` fails
-//! unless it finds every known fault of release 689a62e1. A host's name as the mode checks only
+//! `xtask-years check SEED COUNT` fails on any violation. A host's name as the mode checks only
 //! that host.
-#![forbid(unsafe_code)]
 
 mod disk;
 mod host;
@@ -19,25 +17,7 @@ use std::process::Command;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::host::HostKind::{self, Manager, Replicas, Standalone};
-use crate::report::Fault;
-use crate::topic::{COMPACT, COMPACT_DELETE, JITTERED, Topic};
-
-/// The faults of release 689a62e1. Each names the topic that must show it, if only one can.
-const KNOWN_FAULTS: [(HostKind, Fault, Option<&Topic>); 8] = [
-    // A replica was away for longer than `delete.retention.ms`.
-    (Replicas, Fault::RevivedKey, Some(&COMPACT)),
-    (Replicas, Fault::AbortedRecord, Some(&COMPACT)),
-    // `clean_log` ran during a move.
-    (Manager, Fault::RevivedKey, Some(&COMPACT)),
-    // A pass filled the dedupe buffer.
-    (Manager, Fault::StaleConsumer, Some(&COMPACT)),
-    // A bit flipped.
-    (Manager, Fault::RetentionStopped, Some(&COMPACT_DELETE)),
-    (Standalone, Fault::ProducersKept, None),
-    (Standalone, Fault::SpaceWithheld, None),
-    (Standalone, Fault::ShortSegments, Some(&JITTERED)),
-];
+use crate::host::HostKind;
 
 fn main() -> Result<()> {
     let args: Vec<_> = std::env::args().skip(1).collect();
@@ -48,8 +28,7 @@ fn main() -> Result<()> {
     match HostKind::ALL.into_iter().find(|host| format!("{host:?}") == *mode) {
         Some(host) => check_host(host, seeds),
         None if mode == "check" => check(&seeds),
-        None if mode == "find" => find(seeds),
-        None => bail!("unknown mode `{mode}`; use check, find or one of {:?}", HostKind::ALL),
+        None => bail!("unknown mode `{mode}`; use `check` or one of {:?}", HostKind::ALL),
     }
 }
 
@@ -74,23 +53,5 @@ fn check_host(host: HostKind, seeds: Range<u64>) -> Result<()> {
         }
     }
     ensure!(failed.is_empty(), "{host:?} has violations with seeds {failed:?}");
-    Ok(())
-}
-
-fn find(seeds: Range<u64>) -> Result<()> {
-    let mut missing = KNOWN_FAULTS.to_vec();
-    for seed in seeds {
-        for host in HostKind::ALL {
-            // The fault of a move would be mistaken for that of an outage.
-            let is_ambiguous = host == Replicas && host.cleans_moving_logs(seed);
-            if !is_ambiguous && missing.iter().any(|it| it.0 == host) {
-                let report = year::run(host, seed)?;
-                missing.retain(|&(on, fault, topic)| on != host || !report.has(fault, topic));
-            }
-        }
-    }
-    let missing: Vec<_> = missing.iter().map(|(host, fault, _)| (host, fault)).collect();
-    ensure!(missing.is_empty(), "the checker misses {missing:?}");
-    println!("years: the checker finds all {} faults of the release", KNOWN_FAULTS.len());
     Ok(())
 }

@@ -98,10 +98,4 @@ impl Report {
     pub fn is_clean(&self) -> bool {
         self.violations.is_empty()
     }
-
-    /// Returns whether `topic`, or else any topic, has shown `fault`.
-    pub fn has(&self, fault: Fault, topic: Option<&Topic>) -> bool {
-        let is_in = |name| topic.is_none_or(|it| Some(it.name) == name);
-        self.violations.iter().any(|&(found, name)| found == fault && is_in(name))
-    }
 }

@@ -61,8 +61,8 @@ fn check_file_values(module: &LoginModule) -> Result<(), ConfigError> {
         let reason = if value.split_once("${").is_some_and(|(_, rest)| rest.contains('}')) {
             "refers to a Java system property with `${...}`; write the value itself, or use \
              `sasl.jaas.config` with a config provider"
-        } else if value.contains(char::REPLACEMENT_CHARACTER) {
-            "is not UTF-8"
+        } else if [option, value].iter().any(|it| it.contains(char::REPLACEMENT_CHARACTER)) {
+            "is not UTF-8; save the file as UTF-8"
         } else {
             continue;
         };

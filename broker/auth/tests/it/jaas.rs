@@ -30,8 +30,7 @@ fn an_error_names_the_expectation_and_no_token() {
 
 #[test]
 fn a_file_has_sections_of_modules() {
-    let text =
-        "\u{feff}KafkaServer {\r\n a.A required x=\"1\";\r\n a.B optional;\r\n};\r\nClient {};";
+    let text = "KafkaServer {\r\n a.A required x=\"1\";\r\n a.B optional;\r\n};\r\nClient {};";
     let sections = parse_file(text).unwrap();
     assert_eq!([sections["KafkaServer"].len(), sections["Client"].len()], [2, 0]);
     let error = parse_file("A {\n a.A required\n x=1\n};").unwrap_err().to_string();

@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::TopicDefaults;
 use alluvium_metadata::Configs;
-use kafka_protocol::ResponseError::{self, InvalidConfig, InvalidRequest};
+use kafka_protocol::ResponseError::{self, InvalidRequest};
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -51,10 +50,9 @@ pub(super) async fn check(
     for (name, value) in new.iter().filter(|it| changed.contains(it.0.as_str())) {
         let is_restated =
             !is_cluster_wide && !is_security_key(name) && file.get(name) == Some(value);
-        check_key(name, value, is_cluster_wide, is_restated)?;
+        check_key(name, value, is_cluster_wide, is_restated).map_err(invalid)?;
         foreign = foreign.or(Some(name).filter(|it| !is_restated && !dynamic::is_live(it)));
     }
-    let invalid = |reason| ApiError::new(InvalidConfig, reason);
     let relations = |own, cluster| {
         dynamic::check_relations(Layers { own, cluster, file }, &changed).map_err(invalid)
     };
@@ -77,7 +75,7 @@ pub(super) async fn check(
     foreign.filter(|_| !is_confirmed).map_or(Ok(new.clone()), |name| {
         let others = if is_cluster_wide { ", and the cluster has no Java broker" } else { "" };
         let message = format!("this broker does not apply `{name:.255}` dynamically{others}");
-        Err(ApiError::new(InvalidRequest, message))
+        Err(invalid(message))
     })
 }
 
@@ -96,25 +94,24 @@ pub(super) async fn await_published(cluster: &Cluster, name: &str, expected: &Co
     drop(tokio::time::timeout(PUBLICATION_TIMEOUT, published).await);
 }
 
+/// Returns the error for a refused change. Kafka uses `INVALID_CONFIG` only for other resources.
+///
+/// Source: `ConfigAdminManager.validateBrokerConfigChange` in Kafka.
+fn invalid(reason: String) -> ApiError {
+    ApiError::new(InvalidRequest, reason)
+}
+
 fn check_key(
     name: &str,
     value: &str,
     is_cluster_wide: bool,
     is_restated: bool,
-) -> Result<(), ApiError> {
-    let refuse = |code, reason| Err(ApiError::new(code, format!("`{name:.255}` {reason}")));
-    if let Some(reason) = dynamic::refusal(name, is_cluster_wide).filter(|_| !is_restated) {
-        return refuse(InvalidConfig, reason);
+) -> Result<(), String> {
+    let refusal = dynamic::refusal(name, is_cluster_wide).filter(|_| !is_restated);
+    if let Some(reason) = refusal.or_else(|| dynamic::restriction(name, is_cluster_wide)) {
+        return Err(format!("`{name:.255}` {reason}"));
     }
-    if let Some(reason) = dynamic::restriction(name, is_cluster_wide) {
-        // Earlier releases fix the code for log and security keys. Kafka's is `INVALID_REQUEST`.
-        return refuse(
-            if TopicDefaults::is_dynamic(name) { InvalidRequest } else { InvalidConfig },
-            reason,
-        );
-    }
-    let checked = Key::of_broker(name).map_or(Ok(()), |it| it.check(value));
-    checked.map_err(|reason| ApiError::new(InvalidConfig, reason))
+    Key::of_broker(name).map_or(Ok(()), |it| it.check(value))
 }
 
 /// Fails if this broker could not use its TLS stores with these dynamic configs.
@@ -175,7 +172,7 @@ async fn ask_java_brokers(
 }
 
 fn unvalidated(id: i32, reason: &str) -> ApiError {
-    ApiError::new(InvalidRequest, format!("Java broker {id} must validate this change: {reason}"))
+    invalid(format!("Java broker {id} must validate this change: {reason}"))
 }
 
 async fn ask(

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use alluvium_log_manager::{Disk, DiskCall, Lane};
+use alluvium_log_manager::tasks::{Disk, DiskCall, Lane};
 use tokio::time::{Instant, timeout_at};
 
 use super::request::Request;

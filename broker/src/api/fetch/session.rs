@@ -10,7 +10,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use alluvium_log_manager::{Changed, Disk};
+use alluvium_log_manager::read::Changed;
+use alluvium_log_manager::tasks::Disk;
 use alluvium_metadata::Acls;
 use kafka_protocol::ResponseError;
 

@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
 use super::code;
 use crate::access::Access;
 use crate::groups::{Caller, Coordinator, Deferred, Join, Outcome, Shard};
-use crate::identity::random_uuid;
 use crate::net::Peer;
 use crate::wire::{Malformed, Reader};
 
@@ -33,7 +32,7 @@ pub(super) async fn join(
         return JoinGroupResponse::default().with_error_code(error.code());
     }
     let joined = async {
-        let member_id = &member_id(&request, client_id)?;
+        let member_id = &member_id(&request, client_id);
         let address = peer.stream.socket().peer_addr();
         let client_host = &address.map(|it| format!("/{}", it.ip())).unwrap_or_default();
         let join = Join { request: &request, version, client_id, client_host, member_id };
@@ -45,16 +44,12 @@ pub(super) async fn join(
 }
 
 /// Returns the request's member ID, or generates one in Kafka's format.
-fn member_id(request: &JoinGroupRequest, client_id: &str) -> Outcome<String> {
+fn member_id(request: &JoinGroupRequest, client_id: &str) -> String {
     if !request.member_id.is_empty() {
-        return Ok(request.member_id.to_string());
+        return request.member_id.to_string();
     }
-    let random = random_uuid().map_err(|error| {
-        tracing::error!(error = &error as &dyn std::error::Error, "cannot generate a member ID");
-        ResponseError::CoordinatorNotAvailable
-    })?;
     let prefix = request.group_instance_id.as_deref().unwrap_or(client_id);
-    Ok(format!("{prefix:.255}-{}", uuid::Uuid::from_bytes(random.into_bytes())))
+    format!("{prefix:.255}-{}", uuid::Uuid::new_v4())
 }
 
 pub(super) async fn sync(

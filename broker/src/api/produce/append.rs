@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Disk, Lane, LeaderRequest};
+use alluvium_log_manager::LeaderRequest;
+use alluvium_log_manager::tasks::{Disk, Lane};
 use alluvium_record_format::{BatchHeader, Position};
 use alluvium_recovery::VerificationGuard;
 use alluvium_replication::{Acks, ReplicationError};

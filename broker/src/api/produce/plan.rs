@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{Disk, Log};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::tasks::Disk;
 use alluvium_record_format::{BatchHeader, Position};
 use alluvium_recovery::VerificationGuard;
 use kafka_protocol::ResponseError;

@@ -5,8 +5,10 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{DiskCall, Lane, LogError, Shortage};
+use alluvium_log_manager::LogError;
+use alluvium_log_manager::tasks::{DiskCall, Lane};
 use alluvium_record_format::Offset;
+use alluvium_segment::platform::Shortage;
 use kafka_protocol::ResponseError;
 
 use super::Failure;

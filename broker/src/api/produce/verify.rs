@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::Lane;
+use alluvium_log_manager::tasks::Lane;
 use alluvium_record_format::{BatchHeader, Position, Sequence};
 use alluvium_recovery::{VerificationGuard, VerificationRequest};
 use kafka_protocol::ResponseError;

@@ -96,7 +96,7 @@ impl Home {
             self.lock = Some(DirLock::acquire(dir)?);
         }
         if is_new {
-            let meta = MetaProperties::new(&cluster.cluster_id, cluster.node_id, random_uuid()?);
+            let meta = MetaProperties::new(&cluster.cluster_id, cluster.node_id, random_uuid());
             meta.write(&io, dir)?;
         }
         Ok(())

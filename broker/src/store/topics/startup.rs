@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alluvium_log_manager::{LogManager, StartReport};
+use alluvium_log_manager::LogManager;
+use alluvium_log_manager::lifecycle::StartReport;
 use alluvium_recovery::{PartitionMetadata, TopicPartition};
 use alluvium_segment::Io;
 use parking_lot::{Mutex, RwLock};
@@ -123,7 +124,7 @@ fn load_topic(
     let recorded = counts.shapes(name).filter(|it| is_of_topic(it.0)).max_by_key(|it| it.1);
     let id = match recorded.map(|(id, _)| id).or(stored) {
         Some(id) => id,
-        None => random_uuid().map_err(|source| TopicError::Id { source })?,
+        None => random_uuid(),
     };
     let mut logs = vec![None; count.max(recorded.map_or(0, |(_, count)| count))];
     for (index, log, own_id) in found {

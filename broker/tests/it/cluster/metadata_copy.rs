@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use alluvium_log_manager::{ClusterMarker, MetadataLog, Node};
+use alluvium_log_manager::node::{ClusterMarker, MetadataLog, Node};
 use alluvium_metadata::Message;
 use tempfile::{TempDir, tempdir};
 use testkit::{eventually, files_below};

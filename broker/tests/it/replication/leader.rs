@@ -1,6 +1,6 @@
 //! Broker 1 leads, and the test fetches as its follower.
 
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_metadata::Message;
 use bytes::Bytes;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{

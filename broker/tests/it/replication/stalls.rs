@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use alluvium_log_manager::Lane;
+use alluvium_log_manager::tasks::Lane;
 use alluvium_record_format::Uuid;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};

@@ -143,7 +143,7 @@ fn a_dynamic_jaas_config_is_rejected_or_ignored() {
     let (broker, quorum, disk) = start();
     let mut request = alter_config("1", KEY, 0, Some("s3cret"));
     request.resources[0].resource_type = 4;
-    assert_eq!(connect(&broker, "admin").call(1, &request).responses[0].error_code, 40);
+    assert_eq!(connect(&broker, "admin").call(1, &request).responses[0].error_code, 42);
     assert!(broker.stop());
     quorum.commit([Message::broker_config(Some(1), KEY, Some("s3cret"))]);
     let extra = listener("SASL_PLAINTEXT", &AUTHORIZER);

@@ -131,7 +131,7 @@ fn a_dynamic_config_that_would_not_apply_is_rejected() {
         let mut request = alter_config("1", key, 0, Some(value));
         request.resources[0].resource_type = 4;
         let response = admin.call(1, &request).responses.remove(0);
-        assert_eq!(response.error_code, 40, "{key}");
+        assert_eq!(response.error_code, 42, "{key}");
         assert!(response.error_message.unwrap().contains(expected), "{key}");
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use alluvium_log_manager::hosting::CompactionGuard;
+use alluvium_log_manager::node::{Node, PartitionPath};
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{Node, PartitionPath};
 use alluvium_record_format::Offset;
 use alluvium_segment::PartitionDirState;
 

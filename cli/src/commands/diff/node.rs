@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use alluvium_log_manager::LogDir;
+use alluvium_log_manager::node::LogDir;
 use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{FindingKind, Findings, RestoreOptions, RestoreSource, Severity};
 use serde_json::{Value, json};

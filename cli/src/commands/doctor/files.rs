@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::Node;
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::Partition;
 use alluvium_recovery::list_quarantine;
 

@@ -3,8 +3,10 @@
 use std::time::UNIX_EPOCH;
 
 use alluvium_cleaner::CompactionLags;
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::node::{ConfigSource, Node, NodeKind};
 use alluvium_log_manager::repair::{FileInfo, LogFile, Partition, Scanner, SegmentFiles};
-use alluvium_log_manager::{Clock, ConfigSource, LogConfig, Node, NodeKind, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::CheckpointKind;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use alluvium_log_manager::inspect::{Inventory, Replica};
+use alluvium_log_manager::node::{LogDir, MetadataLog, NodeKind};
 use alluvium_log_manager::repair::install::parent;
 use alluvium_log_manager::repair::{LogFile, Partition, RepairError, ScanStep, is_live};
-use alluvium_log_manager::{LogDir, MetadataLog, NodeKind};
 use alluvium_metadata::MetadataImage;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{CheckpointKind, CleanShutdown, PartitionMetadata, read_epochs};

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use alluvium_log_manager::config_def::Validator;
-use alluvium_log_manager::{NodeKind, ServerProperties};
+use alluvium_log_manager::config::config_def::Validator;
+use alluvium_log_manager::node::{NodeKind, ServerProperties};
 use alluvium_recovery::Properties;
 
 use super::Finding;

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::config_def::Validator;
-use alluvium_log_manager::{
-    ConfigError, ConfigSource, LogConfig, Node, NodeError, ServerProperties,
-};
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::config::config_def::Validator;
+use alluvium_log_manager::node::{ConfigSource, Node, NodeError, ServerProperties};
 
 use super::Finding;
 use super::pitfall::Pitfall;
@@ -54,9 +54,12 @@ pub(super) fn check(
         let text = format!("{key} is a topic key, which has another name for a broker");
         found.push(Finding::new(Pitfall::MisspelledSetting, file, text));
     }
-    for key in node.misspelled() {
-        let text = format!("{}: did you mean {}?", key.key, key.nearest);
-        found.push(Finding::new(Pitfall::MisspelledSetting, file, text));
+    for key in node.unknown_keys() {
+        if key.may_belong_to_plugin() {
+            console.note(file, None, format_args!("{key}"))?;
+        } else {
+            found.push(Finding::new(Pitfall::MisspelledSetting, file, key.to_string()));
+        }
     }
     for topic in node.metadata_log().into_iter().flat_map(|log| log.image().topics()) {
         let config = node.topic_config(topic.name());

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::repair::Severity;
-use alluvium_log_manager::{
+use alluvium_log_manager::node::{
     DirKind, LogDir, MetadataLog, Node, NodeKind, ServerProperties, with_causes,
 };
+use alluvium_log_manager::repair::Severity;
 use alluvium_recovery::{
     CheckpointKind, FileError, MetaProperties, MetaVersion, PartitionMetadata,
 };

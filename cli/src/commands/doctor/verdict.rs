@@ -1,6 +1,6 @@
 //! Summarizes the scope and the findings of the startup checks, and estimates the recovery work.
 
-use alluvium_log_manager::NodeKind;
+use alluvium_log_manager::node::NodeKind;
 use alluvium_log_manager::repair::Partition;
 use alluvium_recovery::CheckpointKind;
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
-use alluvium_log_manager::RecordRef;
+use alluvium_log_manager::read::RecordRef;
 use alluvium_log_manager::repair::RecordFilter;
 use alluvium_record_format::{Offset, ProducerId, Timestamp};
 use clap::Args;
@@ -49,7 +49,7 @@ pub(crate) struct Options {
     key: Vec<OsString>,
 
     /// Like --key, for a binary key in hexadecimal
-    #[arg(long, value_name = "HEX", value_parser = hex)]
+    #[arg(long, value_name = "HEX", value_parser = parse_hex)]
     key_hex: Vec<Box<[u8]>>,
 
     /// Records with this header (repeatable: all must match)
@@ -170,10 +170,8 @@ impl Options {
     }
 }
 
-fn hex(text: &str) -> Result<Box<[u8]>, &'static str> {
+fn parse_hex(text: &str) -> Result<Box<[u8]>, &'static str> {
     let text = text.to_ascii_lowercase().replace([' ', ':', '-'], "");
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok();
-    let bytes: Option<_> = text.trim_start_matches("0x").as_bytes().chunks(2).map(byte).collect();
-    bytes.ok_or("expected pairs of hexadecimal digits, such as 00ff2a")
+    let bytes = hex::decode(text.trim_start_matches("0x"));
+    bytes.map(Vec::into_boxed_slice).or(Err("expected pairs of hexadecimal digits, such as 00ff2a"))
 }

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use alluvium_log_manager::{PartitionPath, RecordRef};
+use alluvium_log_manager::node::PartitionPath;
+use alluvium_log_manager::read::RecordRef;
 use alluvium_metadata::{InternalLog, Message, MetadataError};
 
 /// Returns the internal log that a partition directory belongs to.

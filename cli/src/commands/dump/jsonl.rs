@@ -3,8 +3,9 @@
 use std::ops::Range;
 use std::path::Path;
 
+use alluvium_log_manager::node::NodeOptions;
+use alluvium_log_manager::read::{BatchMeta, RecordRef};
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{BatchMeta, NodeOptions, RecordRef};
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::{
     Codec, LeaderEpoch, Offset, Sequence, Timestamp, TimestampType, crc32c,

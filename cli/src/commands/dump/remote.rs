@@ -1,7 +1,8 @@
 //! Prints the partitions in a bucket by passing their batches through a temporary file.
 
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::read::AbortFilter;
 use alluvium_log_manager::repair::{LogFile, RecordFilter, Search, default_jobs};
-use alluvium_log_manager::{AbortFilter, LogConfig};
 use alluvium_record_format::Offset;
 use alluvium_tiered::AbortedTxn;
 use alluvium_tiered::archive::{ArchivedLog, Extent};

@@ -3,10 +3,10 @@
 use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::read::{AbortFilter, RecordRef};
 use alluvium_log_manager::repair::{
     LogFile, Partition, RecordFilter, Search, SearchEvent, default_jobs,
 };
-use alluvium_log_manager::{AbortFilter, RecordRef};
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::{Codec, Offset};
 use alluvium_recovery::{CheckpointKind, read_epochs};

@@ -3,10 +3,11 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::OwnedRecord;
+use alluvium_log_manager::read::{RecordDecoder, RecordRef};
 use alluvium_log_manager::repair::{
     FileInfo, LogFile, Partition, PayloadReader, RepairError, Scanner, SegmentFiles,
 };
-use alluvium_log_manager::{OwnedRecord, RecordDecoder, RecordRef};
 use alluvium_record_format::{Corruption, Entry, Offset, Timestamp};
 use alluvium_segment::{EntryHead, WalkStep};
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
@@ -185,7 +186,7 @@ impl Finder {
         entry: &Entry<'_>,
         wanted: impl Fn(&RecordRef<'_>) -> bool,
     ) -> Result<Option<OwnedRecord>, Corruption> {
-        self.decoder.visit(entry, |record| {
+        self.decoder.visit(&entry.skipping_crc(), |record| {
             if wanted(&record) {
                 ControlFlow::Break(record.into())
             } else {

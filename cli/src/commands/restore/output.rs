@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use alluvium_log_manager::node::with_causes;
 use alluvium_log_manager::repair::install::Installer;
-use alluvium_log_manager::with_causes;
 use alluvium_tiered::archive::{
     ArchivedLog, FindingKind, Findings, RestoreObserver, RestoreSource, RestoredPartition,
 };

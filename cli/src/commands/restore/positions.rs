@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use alluvium_log_manager::LogDir;
+use alluvium_log_manager::node::LogDir;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Staging, create_dir_all};
 use alluvium_record_format::{Batch, Position};
 use alluvium_segment::files::STORE_STATE_TOPIC;

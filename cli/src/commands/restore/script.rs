@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 
 use alluvium_tiered::archive::{ArchiveError, Findings, GroupOffsets, RestoreSource, SavedTopic};
 use clap::ValueEnum;
+use shlex::{QuoteError, try_quote};
 
 /// What a script does.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -44,32 +45,41 @@ impl Script {
     ) -> Result<String, ArchiveError> {
         let mut script = format!("{PREAMBLE}\n");
         match self {
-            Self::Topics => script.extend(source.topics(findings)?.iter().map(create)),
+            Self::Topics => {
+                script.extend(source.topics(findings)?.iter().map(create).map(or_warning));
+            }
             Self::Commits => {
                 script += &RESET.replace("{server}", SERVER);
-                script.extend(source.group_offsets(findings)?.iter().map(reset));
+                script.extend(source.group_offsets(findings)?.iter().map(reset).map(or_warning));
             }
         }
         Ok(script)
     }
 }
 
-fn create(topic: &SavedTopic) -> String {
+/// Replaces a command that the shell cannot express, so that the other commands still run.
+fn or_warning(command: Result<String, QuoteError>) -> String {
+    let warning = "echo 'alluvium: skipping a group ID or topic config with a NUL character' >&2\n";
+    command.unwrap_or_else(|_nul| warning.to_owned())
+}
+
+fn create(topic: &SavedTopic) -> Result<String, QuoteError> {
     let mut words = vec![
         format!("kafka-topics.sh {SERVER} --create --if-not-exists --topic={}", topic.name),
         format!("--partitions {}", topic.partitions),
     ];
     words.extend(topic.replication_factor.map(|it| format!("--replication-factor {it}")));
-    let pairs = topic.config.iter().map(|(key, value)| quote(&format!("{key}={value}")));
-    words.extend(pairs.map(|pair| format!("--config {pair}")));
-    words.join(" ") + " </dev/null\n"
+    for (key, value) in &topic.config {
+        words.push(format!("--config {}", try_quote(&format!("{key}={value}"))?));
+    }
+    Ok(words.join(" ") + " </dev/null\n")
 }
 
-fn reset(group: &GroupOffsets) -> String {
+fn reset(group: &GroupOffsets) -> Result<String, QuoteError> {
     let lines: Vec<_> =
         group.offsets.iter().map(|(key, at)| format!("{},{},{at}\n", key.0, key.1)).collect();
     let tool = if group.is_share_group { " kafka-share-groups.sh" } else { "" };
-    format!("reset {}{tool} <<'END'\n{}END\n", quote(&group.group), lines.concat())
+    Ok(format!("reset {}{tool} <<'END'\n{}END\n", try_quote(&group.group)?, lines.concat()))
 }
 
 /// Returns whether a command line, valid or not, asks for a script.
@@ -85,9 +95,4 @@ pub(crate) fn fail_script(code: u8) {
         // If the shell has gone, so has the need.
         let _ = writeln!(stdout, "exit {code}");
     }
-}
-
-/// Quotes text as one word of a POSIX shell.
-fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use alluvium_log_manager::{Clock, SystemClock, Timestamp};
+use alluvium_log_manager::Timestamp;
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_tiered::PartitionId;
 use alluvium_tiered::archive::{Finding, Findings, NextStep, RestoreReport, Severity};
 use serde_json::{Value, json};

@@ -7,11 +7,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log_manager::hosting::CheckpointKeeper;
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{
-    CheckpointKeeper, Inline, ManualClock, RetentionFinding, RetentionPlan, RetentionRule,
-    RetentionState,
+use alluvium_log_manager::retention::{
+    RetentionFinding, RetentionPlan, RetentionRule, RetentionState,
 };
+use alluvium_log_manager::tasks::{Inline, ManualClock};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{Change, LoadPlan, Reason, Step, sync_directory};
 use alluvium_segment::{DirLock, FileKind, Io, Suffix};
@@ -137,16 +138,18 @@ impl<'a> Decision<'a> {
             return Ok(());
         }
         if !self.has_torn_tail {
+            let mut state = data.open_state(self.partition)?;
+            state.high_watermark = Some(self.state.high_watermark);
+            if self.has_unlinked && !self.rules.config.remote_storage() {
+                let first = self.plan.segments[self.unlinkable()].base_offset;
+                state.log_start_offset = first.max(self.state.log_start_offset);
+            }
             let mut options = data
                 .options(self.partition, self.rules.config.clone())?
                 .clock(Arc::new(ManualClock::new(self.state.now)))
                 .background(Arc::new(Inline::default()))
-                .high_watermark(self.state.high_watermark)
+                .state(state)
                 .lock(lock.clone());
-            if self.has_unlinked && !self.rules.config.remote_storage() {
-                let first = self.plan.segments[self.unlinkable()].base_offset;
-                options = options.log_start_offset(first.max(self.state.log_start_offset));
-            }
             if let Some(key) = self
                 .partition
                 .key()

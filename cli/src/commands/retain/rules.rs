@@ -1,9 +1,9 @@
 //! Decides which retention limits may be applied to a partition.
 
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::config::CleanupPolicy;
+use alluvium_log_manager::node::{ConfigSource, Node, NodeKind, TopicConfig, UnknownConfig};
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{
-    CleanupPolicy, ConfigSource, LogConfig, Node, NodeKind, TopicConfig, UnknownConfig,
-};
 use alluvium_recovery::CheckpointKind;
 
 use crate::data_dir::DataDir;

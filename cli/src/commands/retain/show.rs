@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log_manager::{Node, RetentionFinding, RetentionRule, RetentionVerdict, SegmentFate};
+use alluvium_log_manager::node::Node;
+use alluvium_log_manager::retention::{
+    RetentionFinding, RetentionRule, RetentionVerdict, SegmentFate,
+};
 use alluvium_record_format::{Offset, Timestamp};
 use serde_json::{Value, json};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use alluvium_log_manager::{ConfigSource, LogConfig};
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::node::ConfigSource;
 use alluvium_segment::PartitionDirState;
 use serde_json::{Value, json};
 

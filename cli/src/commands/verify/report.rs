@@ -93,7 +93,7 @@ impl<'c> Report<'c> {
             self.console.print(format_args!(", byte {byte}"));
         }
         self.console.print(format_args!("\n  {detail}\n"));
-        for line in super::wrap(kind.advice, 96) {
+        for line in crate::readable::wrap(kind.advice, 96) {
             self.console.print(format_args!("  {dim}{line}{dim:#}\n"));
         }
     }

@@ -99,13 +99,8 @@ impl World {
 
     /// Returns a world with the same logs and a copy of the files, but without runs or faults.
     fn copy(&self) -> Self {
-        let copy = Self {
-            release: self.release.clone(),
-            is_basic: self.is_basic,
-            retention_ms: self.retention_ms,
-            logs: self.logs.clone(),
-            ..Self::new(0, None)
-        };
+        let copy =
+            Self { retention_ms: self.retention_ms, logs: self.logs.clone(), ..Self::new(0) };
         testkit::copy_dir(self.host.0.path(), copy.host.0.path(), |_| true);
         copy
     }

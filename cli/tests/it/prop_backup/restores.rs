@@ -127,15 +127,8 @@ impl World {
             self.back_up(node, "");
             self.accept(node);
         }
-        let lines = if self.is_basic {
-            NODES.map(|it| format!("restore b{it} r --skip-existing")).to_vec()
-        } else {
-            vec!["restore b1 b2 b3 r".into()]
-        };
-        // Separate commands restore the first backup's replica, which can be a follower.
-        let current = |it: &Log| it.on(1).filter(|_| self.is_basic).unwrap_or(it.clone());
-        let contents = self.logs.iter().map(|it| (it.name.into(), current(it).records())).collect();
-        let restored = self.restore(&lines);
+        let contents = self.logs.iter().map(|it| (it.name.into(), it.records())).collect();
+        let restored = self.restore(&["restore b1 b2 b3 r".into()]);
         self.compare(&restored, &Expected { contents, ..Expected::default() }, Fault::StaleCopy);
     }
 }

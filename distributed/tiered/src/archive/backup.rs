@@ -6,11 +6,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use alluvium_log_manager::Offset;
+use alluvium_log_manager::node::{Node, TopicConfig, UnknownConfig};
 use alluvium_log_manager::repair::{Partition, rechecks};
-use alluvium_log_manager::{Io, Node, Offset, TopicConfig, UnknownConfig};
 use alluvium_record_format::ProducerId;
 use alluvium_recovery::PartitionMetadata;
-use alluvium_segment::validate_topic;
+use alluvium_segment::{Io, validate_topic};
 
 use super::accept::{Accept, Verdict};
 use super::copy::Copier;
@@ -118,20 +119,9 @@ impl Backup {
         Ok(summary)
     }
 
-    /// Backs up a partition of `node` for a [`BackupRun`], with the description of its topic.
+    /// Backs up a partition of `node` up to `cut`, with the description of its topic.
     ///
-    /// Unlike [`run`](Self::run), it leaves [`prune`](Self::prune) until the run is committed.
-    pub fn partition(
-        &self,
-        bucket: &Bucket,
-        node: &Node,
-        partition: &Partition,
-        progress: &mut dyn FnMut(u64),
-    ) -> Result<BackupSummary> {
-        self.partition_at(bucket, node, partition, &Cut::default(), &mut |it| progress(it.bytes()))
-    }
-
-    /// Like [`partition`](Self::partition), and leaves out the batches after `cut`.
+    /// Unlike [`run`](Self::run), it prunes nothing, because the run is not committed yet.
     pub fn partition_at(
         &self,
         bucket: &Bucket,
@@ -158,7 +148,7 @@ impl Backup {
 
     /// Returns the config that a backup records. Kafka ignores a config that a restore has stored.
     #[must_use]
-    pub fn config(node: &Node, partition: &Partition) -> TopicConfig {
+    pub(super) fn config(node: &Node, partition: &Partition) -> TopicConfig {
         let config = node.config(&partition.location);
         match config.unknown() {
             Some(UnknownConfig::StoredConflict { .. }) => node.topic_config(partition.topic()),

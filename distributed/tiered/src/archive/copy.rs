@@ -5,10 +5,12 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
 
+use alluvium_log_manager::node::TopicConfig;
 use alluvium_log_manager::repair::{LogFile, RepairError, ScanStep, Scanner};
-use alluvium_log_manager::{Clock, Io, Offset, SystemClock, Timestamp, TopicConfig};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{Offset, Timestamp};
 use alluvium_recovery::{ProducerState, ProducerStateConfig, read_snapshot};
-use alluvium_segment::Resync;
+use alluvium_segment::{Io, Resync};
 
 use super::accept::Accepted;
 use super::access::Access;

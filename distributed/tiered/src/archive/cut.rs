@@ -12,9 +12,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use alluvium_log_manager::Offset;
 use alluvium_log_manager::metadata::InternalLog;
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{Node, Offset};
 use alluvium_record_format::ProducerId;
 
 use self::tail::{Tail, Transaction};
@@ -35,14 +36,13 @@ pub struct Cut {
 
 /// A transaction that is open at a [`Cut`], and may have been committed in another partition.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct SplitTransaction {
+pub(super) struct SplitTransaction {
     /// The directory of the partition that lacks the marker.
-    pub partition: PathBuf,
+    pub(super) partition: PathBuf,
     /// The producer.
-    pub producer_id: ProducerId,
+    pub(super) producer_id: ProducerId,
     /// The transaction's first offset in that partition.
-    pub first_offset: Offset,
+    pub(super) first_offset: Offset,
 }
 
 /// The end of one partition.
@@ -119,7 +119,7 @@ impl Cut {
 
     /// Returns the transactions whose marker did not arrive in time.
     #[must_use]
-    pub fn splits(&self) -> &[SplitTransaction] {
+    pub(super) fn splits(&self) -> &[SplitTransaction] {
         &self.splits
     }
 

@@ -4,9 +4,13 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use alluvium_log_manager::config::ConfigError;
+use alluvium_log_manager::read::MissingOffsets;
 use alluvium_log_manager::repair::RepairError;
 use alluvium_log_manager::repair::install::InstallError;
-use alluvium_log_manager::{ConfigError, FileError, LockError, LogError, MissingOffsets, Offset};
+use alluvium_log_manager::{LogError, Offset};
+use alluvium_recovery::FileError;
+use alluvium_segment::LockError;
 
 use crate::TieredError;
 

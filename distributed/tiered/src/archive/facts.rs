@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
+use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::metadata::TopicImage;
-use alluvium_log_manager::{
-    ConfigSource, Io, LogConfig, MetadataLog, Node, NodeKind, TopicConfig, TopicDefaults, Uuid,
+use alluvium_log_manager::node::{
+    ConfigSource, MetadataLog, Node, NodeKind, TopicConfig, TopicDefaults,
 };
+use alluvium_record_format::Uuid;
 use alluvium_recovery::PartitionMetadata;
+use alluvium_segment::Io;
 
 use super::generation::NO_TOPIC_ID;
 use super::restore_source::deleted_topics;

@@ -4,7 +4,7 @@ mod kind;
 
 use std::fmt::{self, Display};
 
-use alluvium_log_manager::with_causes;
+use alluvium_log_manager::node::with_causes;
 
 pub use self::kind::FindingKind;
 use super::{ArchiveError, Result};
@@ -72,14 +72,14 @@ impl Findings {
     }
 
     /// Adds an error after which the operation continues.
-    pub fn add_error(&mut self, error: &ArchiveError) {
+    pub(super) fn add_error(&mut self, error: &ArchiveError) {
         let is_corrupt = error.damaged().is_some();
         let kind = if is_corrupt { FindingKind::Corrupt } else { FindingKind::Failed };
         self.add(kind, "", with_causes(error));
     }
 
     /// Adds missing or corrupt data as a finding and returns `None`. Passes other errors on.
-    pub fn tolerate<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
+    pub(super) fn tolerate<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {
             Err(error) if error.damaged().is_some() => {
                 self.add_error(&error);

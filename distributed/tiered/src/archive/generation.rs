@@ -1,24 +1,26 @@
 //! The object that commits a backup: `docs/format/backup.md`.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::ops::Range;
+use std::str::Lines;
 
-use alluvium_record_format::{Offset, Timestamp, Uuid, crc32c};
+use alluvium_record_format::{Offset, Timestamp, Uuid};
 use alluvium_recovery::{EpochEntry, encode_epochs, parse_epochs};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::accept::Accepted;
+use super::lines::{VERSION, read_lines, write_lines};
+use super::loss::LossJson;
 use super::part::{Digest, Part};
-use super::{ArchiveError, Loss, Result, TopicInfo};
+use super::topic::TopicJson;
+use super::{Loss, Result, TopicInfo};
 use crate::error::Fault;
-use crate::json::{decode_segment, encode_segment, invalid, number, text};
+use crate::json::{self, SegmentJson, invalid};
 use crate::{Bucket, PartitionId};
 
 /// Replaces the topic ID of a partition that has none.
 pub(super) const NO_TOPIC_ID: Uuid = Uuid::from_bytes([0; 16]);
-
-/// Enough for over 100,000 parts.
-const MAX_BYTES: u64 = 64 << 20;
 
 /// The state of a partition at one backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,103 +79,94 @@ impl Generation {
         partition: &PartitionId,
         number: u32,
     ) -> Result<()> {
-        let holes: Vec<_> =
-            self.accepted.holes.iter().map(|it| [it.start.get(), it.end.get()]).collect();
-        let header = json!({
-            "version": 1, "created": self.created.get(), "checkpoint": self.checkpoint.get(),
-            "begin": self.offsets.start.get(), "end": self.offsets.end.get(),
-            "epochs": encode_epochs(&self.epochs), "config": self.config,
-            "gaps_valid": self.are_gaps_valid, "cluster_id": self.cluster_id,
-            "committed": self.committed.map(Offset::get), "transactions": self.has_transactions,
-            "unproven": self.unproven, "accepted_below": self.accepted.unproven_below,
-            "accepted": holes,
-            "topic": self.topic.as_ref().map(TopicInfo::encode),
-            "losses": self.losses.iter().map(Loss::encode).collect::<Value>(),
+        let holes = self.accepted.holes.iter().map(|it| [it.start.get(), it.end.get()]);
+        let header = json::encode(&HeaderJson {
+            accepted: holes.collect(),
+            accepted_below: self.accepted.unproven_below,
+            begin: self.offsets.start.get(),
+            checkpoint: self.checkpoint.get(),
+            cluster_id: self.cluster_id.clone(),
+            committed: self.committed.map(Offset::get),
+            config: self.config.clone(),
+            created: self.created.get(),
+            end: self.offsets.end.get(),
+            epochs: encode_epochs(&self.epochs),
+            gaps_valid: self.are_gaps_valid,
+            losses: self.losses.iter().map(LossJson::from).collect(),
+            topic: self.topic.clone().map(TopicJson::from),
+            transactions: self.has_transactions,
+            unproven: self.unproven.clone(),
+            version: VERSION,
         });
         let parts = self.parts.iter().map(|Part { segment, base, stamp }| {
-            json!({ "base": base.get(), "stamp": stamp, "segment": encode_segment(segment) })
+            let segment = SegmentJson::of(segment);
+            json::encode(&PartJson { base: base.get(), segment, stamp: stamp.clone() })
         });
-        write_lines(bucket, &Self::key(partition, number), [header].into_iter().chain(parts))
+        write_lines(bucket, &Self::key(partition, number), iter::once(header).chain(parts))
     }
 
-    fn parse(header: &Value, lines: &[Value], partition: &PartitionId) -> Result<Self, Fault> {
-        let offset = |name| number(header, name).map(Offset::new);
-        let losses = header["losses"].as_array().into_iter().flatten();
-        let holes: Vec<(i64, i64)> =
-            serde_json::from_value(header["accepted"].clone()).unwrap_or_default();
+    fn parse(header: HeaderJson, lines: Lines<'_>, partition: &PartitionId) -> Result<Self, Fault> {
+        let hole = |[begin, end]: [i64; 2]| Offset::new(begin)..Offset::new(end);
         Ok(Self {
             accepted: Accepted {
-                holes: holes.iter().map(|it| Offset::new(it.0)..Offset::new(it.1)).collect(),
-                unproven_below: number(header, "accepted_below").unwrap_or(0),
+                holes: header.accepted.into_iter().map(hole).collect(),
+                unproven_below: header.accepted_below,
             },
-            created: Timestamp::new(number(header, "created")?),
-            offsets: offset("begin")?..offset("end")?,
-            checkpoint: offset("checkpoint")?,
-            committed: offset("committed").ok(),
-            has_transactions: header["transactions"] == true,
-            unproven: serde_json::from_value(header["unproven"].clone()).unwrap_or_default(),
-            epochs: parse_epochs(text(header, "epochs")?.as_bytes()).map_err(Fault::corrupt)?,
-            config: serde_json::from_value(header["config"].clone()).map_err(Fault::corrupt)?,
-            are_gaps_valid: header["gaps_valid"] == true,
-            parts: lines
-                .iter()
-                .map(|line| parse_part(line, partition))
-                .collect::<Result<_, _>>()?,
-            topic: TopicInfo::decode(&header["topic"]),
-            cluster_id: header["cluster_id"].as_str().map(Into::into),
-            losses: losses.map(Loss::decode).collect::<Result<_, _>>()?,
+            created: Timestamp::new(header.created),
+            offsets: Offset::new(header.begin)..Offset::new(header.end),
+            checkpoint: Offset::new(header.checkpoint),
+            committed: header.committed.map(Offset::new),
+            has_transactions: header.transactions,
+            unproven: header.unproven,
+            epochs: parse_epochs(header.epochs.as_bytes()).map_err(Fault::corrupt)?,
+            config: header.config,
+            are_gaps_valid: header.gaps_valid,
+            parts: lines.map(|line| parse_part(line, partition)).collect::<Result<_, _>>()?,
+            topic: header.topic.map(TopicInfo::from),
+            cluster_id: header.cluster_id,
+            losses: header.losses.into_iter().map(Loss::from).collect(),
         })
     }
 }
 
-/// Returns JSON lines after a line with their checksum.
-pub(super) fn encode_lines(lines: impl Iterator<Item = Value>) -> String {
-    let body: String = lines.map(|it| it.to_string() + "\n").collect();
-    format!("{}\n{body}", crc32c(body.as_bytes()))
-}
-
-/// Creates an object of such lines.
-pub(super) fn write_lines(
-    bucket: &Bucket,
-    key: &str,
-    lines: impl Iterator<Item = Value>,
-) -> Result<()> {
-    let text = encode_lines(lines);
-    if text.len() as u64 > MAX_BYTES {
-        let reason = "the list exceeds 64 MiB; start a new backup under another prefix";
-        return Err(ArchiveError::refused(bucket.url_of(key), reason));
-    }
-    bucket.check_lease()?;
-    Ok(bucket.create_object(key, text)?)
-}
-
-/// Reads such an object, and passes its header and its other lines to `parse`.
-pub(super) fn read_lines<T>(
-    bucket: &Bucket,
-    key: &str,
-    parse: impl FnOnce(&Value, &[Value]) -> Result<T, Fault>,
-) -> Result<T> {
-    let bytes = bucket.get_object(key, MAX_BYTES)?;
-    let decode = || {
-        let split = str::from_utf8(&bytes).ok().and_then(|text| text.split_once('\n'));
-        let (_, body) = split
-            .filter(|(crc, body)| crc.parse() == Ok(crc32c(body.as_bytes())))
-            .ok_or_else(|| Fault::corrupt("it does not match its checksum"))?;
-        let lines = body.lines().map(|it| serde_json::from_str(it).map_err(Fault::corrupt));
-        let lines: Vec<Value> = lines.collect::<Result<_, _>>()?;
-        let split = lines.split_first().filter(|(header, _)| header["version"] == 1);
-        let (header, rest) =
-            split.ok_or_else(|| Fault::corrupt("only `version` 1 is supported"))?;
-        parse(header, rest)
-    };
-    Ok(decode().map_err(|fault| fault.at(bucket.url_of(key)))?)
-}
-
-fn parse_part(json: &Value, partition: &PartitionId) -> Result<Part, Fault> {
-    let mut segment = decode_segment(&json["segment"], 0)?;
+fn parse_part(line: &str, partition: &PartitionId) -> Result<Part, Fault> {
+    let json: PartJson = json::parse(line)?;
+    let mut segment = json.segment.into_segment(0)?;
     let digest = Digest::of(&segment.key).filter(|_| segment.key.partition == *partition);
     let digest = digest.ok_or_else(|| invalid("remoteLogSegmentId"))?;
     (segment.size_bytes, segment.indexes_crc) = (digest.size_bytes, Some(digest.indexes_crc));
-    let (base, stamp) = (Offset::new(number(json, "base")?), text(json, "stamp")?.to_owned());
-    Ok(Part { segment: segment.into(), base, stamp })
+    Ok(Part { segment: segment.into(), base: Offset::new(json.base), stamp: json.stamp })
+}
+
+#[derive(Serialize, Deserialize)]
+struct HeaderJson {
+    #[serde(default)]
+    accepted: Vec<[i64; 2]>,
+    #[serde(default)]
+    accepted_below: u32,
+    begin: i64,
+    checkpoint: i64,
+    cluster_id: Option<String>,
+    committed: Option<i64>,
+    config: BTreeMap<String, String>,
+    created: i64,
+    end: i64,
+    epochs: String,
+    #[serde(default)]
+    gaps_valid: bool,
+    #[serde(default)]
+    losses: Vec<LossJson>,
+    topic: Option<TopicJson>,
+    #[serde(default)]
+    transactions: bool,
+    #[serde(default)]
+    unproven: Vec<u32>,
+    version: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct PartJson {
+    base: i64,
+    segment: SegmentJson,
+    stamp: String,
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::config_def::split_voter;
-use alluvium_log_manager::{Node, NodeKind, ServerProperties};
+use alluvium_log_manager::config::config_def::split_voter;
+use alluvium_log_manager::node::{Node, NodeKind, ServerProperties};
 use alluvium_segment::files;
-use serde_json::Value;
+use serde::Deserialize;
 
 /// Returns the cluster ID with which a node was formatted, even a standalone one.
 pub(super) fn cluster_id(node: &Node) -> Option<String> {
@@ -40,13 +40,30 @@ pub(super) fn unlisted<'a>(server: &ServerProperties, dirs: &'a [PathBuf]) -> Op
 /// Returns the voters in a metadata log's election state. Only a static quorum lists them all.
 pub(super) fn known_voters(metadata_log: &Path, own: Option<i32>) -> BTreeSet<i32> {
     let bytes = std::fs::read(metadata_log.join(files::QUORUM_STATE)).unwrap_or_default();
-    let state: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-    let id = |it: &Value| i32::try_from(it.as_u64()?).ok();
-    let (leader, voted) = (id(&state["leaderId"]), id(&state["votedId"]));
-    match state["currentVoters"].as_array() {
-        Some(all) => all.iter().filter_map(|it| id(&it["voterId"])).chain(leader).collect(),
+    let state: QuorumStateJson = serde_json::from_slice(&bytes).unwrap_or_default();
+    // Kafka writes -1 for no node.
+    let is_node = |id: &i32| *id >= 0;
+    let leader = state.leader_id.filter(is_node);
+    let voted = state.voted_id.filter(is_node);
+    match state.current_voters {
+        Some(all) => all.iter().map(|it| it.voter_id).filter(is_node).chain(leader).collect(),
         None => [leader, voted, voted.and(own)].into_iter().flatten().collect(),
     }
+}
+
+/// The members of Kafka's `quorum-state` file that name voters.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct QuorumStateJson {
+    leader_id: Option<i32>,
+    voted_id: Option<i32>,
+    current_voters: Option<Vec<VoterJson>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct VoterJson {
+    voter_id: i32,
 }
 
 /// Returns the voters of the static quorum that a config states.

@@ -11,15 +11,16 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::rechecks;
-use alluvium_log_manager::{Clock, Node, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
-use super::generation::{encode_lines, read_lines};
 use super::identity::cluster_id;
+use super::lines::{VERSION, encode_lines, read_lines};
 use super::{ArchiveError, BackupRun, Result};
-use crate::{Bucket, TieredError};
+use crate::{Bucket, TieredError, json};
 
 const DIR: &str = "alluvium-lease";
 
@@ -37,13 +38,28 @@ pub struct Lease {
 pub(crate) struct Holder {
     bucket: Bucket,
     duration: Duration,
-    header: Value,
+    header: LeaseJson,
     /// The key of this writer's claim.
     claim: String,
     /// The number that it has claimed.
     first: u32,
     /// `None` while another writer has the lease.
     term: Mutex<Option<Term>>,
+}
+
+/// The content of a lease object or a claim.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct LeaseJson {
+    cluster_id: Option<String>,
+    /// Unix milliseconds, or 0 after the release.
+    expires: i64,
+    host: String,
+    node_id: Option<i32>,
+    pid: u32,
+    pid_namespace: Option<String>,
+    pid_started: Option<String>,
+    version: u32,
+    writer: String,
 }
 
 /// The time at which the upload of a lease object began.
@@ -69,7 +85,8 @@ impl Lease {
     /// Takes the lease for `node`. It expires `duration` after its last renewal, or as soon as a
     /// process on the same host finds that this one has ended.
     ///
-    /// Fails if another backup holds the lease, and like [`check_owner`](Self::check_owner).
+    /// Fails if another backup holds the lease, or if the bucket has the backups of another node.
+    /// With `allows_other_cluster`, only a different node ID counts as another node.
     pub fn acquire(
         bucket: &Bucket,
         node: &Node,
@@ -77,17 +94,24 @@ impl Lease {
         allows_other_cluster: bool,
     ) -> Result<Self> {
         let (number, last) = newest(bucket)?;
-        compare_owner(bucket, &last, node, allows_other_cluster)?;
-        if is_running(&last) {
+        compare_owner(bucket, last.as_ref(), node, allows_other_cluster)?;
+        if let Some(last) = last.filter(is_running) {
             return Err(busy(bucket, &key(number), &last));
         }
         let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let (pid, writer) = (std::process::id(), uuid::Uuid::new_v4().to_string());
-        let header = json!({
-            "version": 1, "node_id": node.node_id(), "cluster_id": cluster_id(node),
-            "writer": writer, "host": host.trim(), "pid": pid,
-            "pid_namespace": pid_namespace(), "pid_started": start_time(pid.into()),
-        });
+        let header = LeaseJson {
+            cluster_id: cluster_id(node),
+            // Each write sets it.
+            expires: 0,
+            host: host.trim().into(),
+            node_id: node.node_id(),
+            pid,
+            pid_namespace: pid_namespace(),
+            pid_started: start_time(pid),
+            version: VERSION,
+            writer: writer.clone(),
+        };
         let (duration, first) = (duration.max(Duration::from_secs(1)), number.saturating_add(1));
         let (claim, term) = (format!("{DIR}/{first:010}.{writer}.claim"), Mutex::default());
         let holder =
@@ -110,12 +134,16 @@ impl Lease {
     /// Fails if the bucket has the backups of another node. Writes nothing.
     ///
     /// With `allows_other_cluster`, only a different node ID fails.
-    pub fn check_owner(bucket: &Bucket, node: &Node, allows_other_cluster: bool) -> Result<()> {
-        compare_owner(bucket, &newest(bucket)?.1, node, allows_other_cluster)
+    pub(super) fn check_owner(
+        bucket: &Bucket,
+        node: &Node,
+        allows_other_cluster: bool,
+    ) -> Result<()> {
+        compare_owner(bucket, newest(bucket)?.1.as_ref(), node, allows_other_cluster)
     }
 
     /// Fails if another writer has taken the lease. This asks the bucket, and relies on no clock.
-    pub fn confirm(&self) -> Result<()> {
+    pub(super) fn confirm(&self) -> Result<()> {
         let _no_renewal = self.holder.term.lock();
         Ok(self.holder.held().map(drop)?)
     }
@@ -164,9 +192,8 @@ impl Holder {
         loop {
             let (objects, mut rivals) = (Objects::list(&self.bucket)?, Vec::new());
             for claim in objects.claims(self.first).filter(|it| **it != self.claim) {
-                rivals.extend(
-                    Some((claim, read(&self.bucket, claim)?)).filter(|it| is_running(&it.1)),
-                );
+                let rival = read(&self.bucket, claim)?.filter(is_running);
+                rivals.extend(rival.map(|rival| (claim, rival)));
             }
             // A rival whose claim has just ended may have used it.
             if Objects::list(&self.bucket)?.newest() >= self.first {
@@ -212,9 +239,8 @@ impl Holder {
     fn write(&self, key: &str, duration: Duration) -> crate::Result<Term> {
         let (term, mut header) = (Term::begin(), self.header.clone());
         let millis = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        header["expires"] =
-            if millis == 0 { 0 } else { term.since_ms.saturating_add(millis) }.into();
-        self.bucket.create_object(key, encode_lines([header].into_iter())).map(|()| term)
+        header.expires = if millis == 0 { 0 } else { term.since_ms.saturating_add(millis) };
+        self.bucket.create_object(key, encode_lines([json::encode(&header)])).map(|()| term)
     }
 
     /// Lists the objects, and fails unless the newest lease object is this writer's.
@@ -223,7 +249,8 @@ impl Holder {
         let number = objects.newest();
         // A late renewal may have replaced the object of a writer that has claimed its number.
         let is_contested = number != self.first && objects.claims(number).next().is_some();
-        let is_own = read(&self.bucket, &key(number))?["writer"] == self.header["writer"];
+        let newest = read(&self.bucket, &key(number))?;
+        let is_own = newest.is_some_and(|it| it.writer == self.header.writer);
         if is_own && !is_contested { Ok(objects) } else { Err(self.lost()) }
     }
 
@@ -261,11 +288,11 @@ fn key(number: u32) -> String {
     format!("{DIR}/{number:010}.lease")
 }
 
-/// Returns the number and content of the newest lease object, or 0 and null.
-fn newest(bucket: &Bucket) -> Result<(u32, Value)> {
-    let (mut number, mut lease) = (0, Value::Null);
+/// Returns the number and content of the newest lease object, or 0 and `None`.
+fn newest(bucket: &Bucket) -> Result<(u32, Option<LeaseJson>)> {
+    let (mut number, mut lease) = (0, None);
     // A renewal can delete the listed object. Claiming its successor would stop the holder.
-    while lease.is_null() {
+    while lease.is_none() {
         let listed = Objects::list(bucket)?.newest();
         if listed <= number {
             break;
@@ -275,44 +302,50 @@ fn newest(bucket: &Bucket) -> Result<(u32, Value)> {
     Ok((number, lease))
 }
 
-/// Returns the content of a lease object or a claim, or null if it is missing or corrupt.
-fn read(bucket: &Bucket, key: &str) -> crate::Result<Value> {
-    match read_lines(bucket, key, |header, _| Ok(header.clone())) {
+/// Returns the content of a lease object or a claim, or `None` if it is missing or corrupt.
+fn read(bucket: &Bucket, key: &str) -> crate::Result<Option<LeaseJson>> {
+    match read_lines(bucket, key, |header, _| Ok(header)) {
         Err(ArchiveError::Tiered(error)) if !error.is_loss() => Err(error),
-        read => Ok(read.unwrap_or_default()),
+        read => Ok(read.ok()),
     }
 }
 
-fn left_ms(lease: &Value) -> i64 {
-    lease["expires"].as_i64().unwrap_or(0).saturating_sub(SystemClock.now().get())
+fn left_ms(lease: &LeaseJson) -> i64 {
+    lease.expires.saturating_sub(SystemClock.now().get())
 }
 
-fn is_running(lease: &Value) -> bool {
+fn is_running(lease: &LeaseJson) -> bool {
     left_ms(lease) > 0 && !has_ended(lease)
 }
 
-fn busy(bucket: &Bucket, key: &str, lease: &Value) -> ArchiveError {
-    let (pid, host, seconds) = (&lease["pid"], &lease["host"], left_ms(lease) / 1000 + 1);
+fn busy(bucket: &Bucket, key: &str, lease: &LeaseJson) -> ArchiveError {
+    let LeaseJson { pid, host, .. } = lease;
+    let seconds = left_ms(lease) / 1000 + 1;
     let reason = format!(
-        "another backup is running as process {pid} on {host}; if it was killed, its lease expires \
-         in {seconds} s, or delete this object to break the lease"
+        "another backup is running as process {pid} on {host:?}; if it was killed, its lease \
+         expires in {seconds} s, or delete this object to break the lease"
     );
     ArchiveError::refused(bucket.url_of(key), reason)
 }
 
-fn compare_owner(bucket: &Bucket, lease: &Value, node: &Node, is_lenient: bool) -> Result<()> {
-    let mut owner = lease.clone();
-    if owner.is_null() {
-        // Earlier releases wrote no lease.
+fn compare_owner(
+    bucket: &Bucket,
+    lease: Option<&LeaseJson>,
+    node: &Node,
+    is_lenient: bool,
+) -> Result<()> {
+    let (theirs, their_cluster) = if let Some(lease) = lease {
+        (lease.node_id, lease.cluster_id.clone())
+    } else {
+        // A bucket of format 3 has runs and no lease, and an operator can delete the lease.
         let mut ids = BackupRun::ids(bucket)?.into_iter().rev();
         let is_usable = |it: &Result<_>| it.as_ref().err().is_none_or(|it| it.damaged().is_none());
         let run = ids.find_map(|id| Some(BackupRun::read(bucket, id)).filter(is_usable));
         let Some(run) = run.transpose()? else { return Ok(()) };
-        owner = json!({ "node_id": run.node_id, "cluster_id": run.cluster_id });
-    }
-    let (theirs, ours) = (owner["node_id"].as_i64(), node.node_id().map(i64::from));
-    let is_foreign =
-        owner["cluster_id"].as_str().zip(cluster_id(node)).is_some_and(|it| it.0 != it.1);
+        (run.node_id, run.cluster_id)
+    };
+    let ours = node.node_id();
+    let is_foreign = their_cluster.zip(cluster_id(node)).is_some_and(|it| it.0 != it.1);
     let reason = match (theirs, ours) {
         (Some(theirs), Some(ours)) if theirs != ours => {
             format!("it has the backups of node {theirs}, not {ours}; give each node its own URL")
@@ -335,14 +368,15 @@ fn pid_namespace() -> Option<String> {
 }
 
 /// Returns the start time of a running process. Source: `proc_pid_stat(5)`.
-fn start_time(pid: u64) -> Option<String> {
+fn start_time(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     fields.next().filter(|state| *state != "Z")?;
     fields.nth(18).map(Into::into)
 }
 
-fn has_ended(lease: &Value) -> bool {
-    pid_namespace().is_some_and(|it| lease["pid_namespace"] == it)
-        && lease["pid"].as_u64().and_then(start_time).as_deref() != lease["pid_started"].as_str()
+fn has_ended(lease: &LeaseJson) -> bool {
+    lease.pid_namespace.is_some()
+        && lease.pid_namespace == pid_namespace()
+        && lease.pid_started != start_time(lease.pid)
 }

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_record_format::{Timestamp, Uuid};
+use serde::Deserialize;
 
 use super::Result;
 use super::generation::Generation;
 use super::part::Digest;
-use crate::json::decode_segment;
+use crate::json::{self, SegmentJson};
 use crate::manifest::MAX_MANIFEST_BYTES;
 use crate::{Bucket, ObjectKind, PartitionId, SegmentKey};
 
@@ -70,14 +71,17 @@ impl Selection {
         let bytes = bucket
             .get_object(&key.object(ObjectKind::Manifest), MAX_MANIFEST_BYTES)
             .unwrap_or_default();
-        let json: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        let named = decode_segment(&json["remoteLogSegmentMetadata"], 0).ok();
+        let manifest = json::parse::<NamedSegmentJson>(bytes);
+        let named = manifest.and_then(|it| it.remote_log_segment_metadata.into_segment(0)).ok();
         let prefix = named.and_then(|it| partition.topic.strip_suffix(&it.key.partition.topic));
         Ok(prefix.filter(|it| !it.is_empty()).map(Into::into))
     }
 
     /// Returns the topic ID with the latest upload among `partitions`, or `None` if it is a tie.
-    pub fn newest_topic_id(bucket: &Bucket, partitions: &[PartitionId]) -> Result<Option<Uuid>> {
+    pub(super) fn newest_topic_id(
+        bucket: &Bucket,
+        partitions: &[PartitionId],
+    ) -> Result<Option<Uuid>> {
         let mut times = BTreeMap::<_, BTreeSet<_>>::new();
         for id in partitions {
             let time = Listing::read(bucket, id)?.last_upload(bucket, id)?;
@@ -85,6 +89,13 @@ impl Selection {
         }
         Ok(times.pop_last().and_then(|(_, mut ids)| ids.pop_last().filter(|_| ids.is_empty())))
     }
+}
+
+/// The member of a manifest that names its segment. An encrypted manifest has it too.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct NamedSegmentJson {
+    remote_log_segment_metadata: SegmentJson,
 }
 
 /// Returns the numbers of the objects in `dir` that are named by `key`, in order.

@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{BatchMeta, LogConfig};
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::read::BatchMeta;
 use alluvium_record_format::{Entry, Offset, ProducerId, Timestamp, Uuid};
 use alluvium_recovery::{EpochEntry, ProducerEntry, ProducerSnapshot, SnapshotEntry};
 
@@ -74,7 +75,7 @@ impl ArchivedLog {
     }
 
     /// Like [`open`](Self::open), and adds the segments that tiered storage has put in `tier`.
-    pub fn open_tiers(
+    pub(super) fn open_tiers(
         bucket: &Bucket,
         tier: Option<&Bucket>,
         id: &PartitionId,
@@ -167,7 +168,7 @@ impl ArchivedLog {
 
     /// Reads the batches without the `.indexes` objects, so that their loss is no problem.
     /// Call it before [`narrow`](Self::narrow).
-    pub fn ignore_indexes(&mut self) -> Vec<ArchiveError> {
+    pub(super) fn ignore_indexes(&mut self) -> Vec<ArchiveError> {
         let restored = std::mem::take(&mut self.unindexed);
         let is_solved =
             |it: &mut (Range<Offset>, _)| restored.iter().any(|extent| extent.offsets == it.0);
@@ -199,7 +200,7 @@ impl ArchivedLog {
 
     /// Returns the values that the topic or its broker had set, or `None` if they were unknown.
     #[must_use]
-    pub fn effective_config(&self) -> Option<BTreeMap<String, String>> {
+    pub(super) fn effective_config(&self) -> Option<BTreeMap<String, String>> {
         let TopicInfo { config, inherited, .. } = self.topic();
         let mut values = inherited.unwrap_or_else(|| super::topic::without_defaults(&self.config));
         values.extend(config?);
@@ -208,7 +209,7 @@ impl ArchivedLog {
 
     /// Returns whether the backup knew the value of a key that controls deletion.
     #[must_use]
-    pub fn knows_config(&self, key: &str) -> bool {
+    pub(super) fn knows_config(&self, key: &str) -> bool {
         self.config.contains_key(key)
     }
 
@@ -220,7 +221,7 @@ impl ArchivedLog {
 
     /// Returns whether the backup's [`Cut`](super::Cut) found transactional producers.
     #[must_use]
-    pub fn has_transactions(&self) -> bool {
+    pub(super) fn has_transactions(&self) -> bool {
         self.backup.as_ref().is_some_and(|it| it.has_transactions)
     }
 
@@ -284,13 +285,13 @@ impl ArchivedLog {
 
     /// Describes objects outside the log that may hold more of it.
     #[must_use]
-    pub fn warnings(&self) -> &[String] {
+    pub(super) fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
     /// Returns whether the log has a problem other than missing `.indexes` objects.
     #[must_use]
-    pub const fn has_problems(&self) -> bool {
+    pub(super) const fn has_problems(&self) -> bool {
         self.problems.len() > self.unindexed.len()
     }
 
@@ -324,7 +325,7 @@ impl ArchivedLog {
 
     /// Returns whether this is the backup of a tiered log, which holds only its local segments.
     #[must_use]
-    pub fn was_tiered(&self) -> bool {
+    pub(super) fn was_tiered(&self) -> bool {
         self.config.iter().any(|(key, value)| key == "remote.storage.enable" && value == "true")
     }
 
@@ -339,7 +340,7 @@ impl ArchivedLog {
     }
 
     /// Ends the log before the batch that contains `offset`.
-    pub fn end_before(&mut self, offset: Offset) -> Result<()> {
+    pub(super) fn end_before(&mut self, offset: Offset) -> Result<()> {
         let mut end = offset;
         if let Some(extent) =
             self.extents.iter().find(|it| it.offsets.start < offset && offset < it.offsets.end)
@@ -355,7 +356,7 @@ impl ArchivedLog {
     }
 
     /// Returns the base offset of the first batch with a timestamp after `time`.
-    pub fn first_after(&self, time: Timestamp) -> Result<Option<Offset>> {
+    pub(super) fn first_after(&self, time: Timestamp) -> Result<Option<Offset>> {
         let is_late =
             |it: &BatchMeta| it.last_offset >= self.offsets.start && it.max_timestamp > Some(time);
         let mut late = self.extents.iter().filter(|it| it.segment.max_timestamp > time);
@@ -365,7 +366,7 @@ impl ArchivedLog {
     /// Returns the offset of a batch at or after `from` that has no timestamp after `time`.
     ///
     /// Reads the first two extents from there, and any later one that is entirely that old.
-    pub fn first_not_after(&self, from: Offset, time: Timestamp) -> Result<Option<Offset>> {
+    pub(super) fn first_not_after(&self, from: Offset, time: Timestamp) -> Result<Option<Offset>> {
         let is_early = |it: &BatchMeta| {
             it.base_offset >= from
                 && !it.is_control

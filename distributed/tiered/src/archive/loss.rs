@@ -5,20 +5,21 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
+use alluvium_log_manager::node::TopicConfig;
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{Clock, Io, LogConfig, Offset, SystemClock, TopicConfig};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{LogConfig, Offset};
 use alluvium_record_format::LeaderEpoch;
 use alluvium_recovery::evidence::Evidence;
 use alluvium_recovery::{CheckpointKind, EpochEntry};
-use serde_json::{Value, json};
+use alluvium_segment::Io;
+use serde::{Deserialize, Serialize};
 
 use super::compare::{Comparison, Difference};
 use super::generation::Generation;
 use super::part::Part;
 use super::source::{hint, list, read_valid_epochs};
 use super::{ArchiveError, BackupRun, Result};
-use crate::error::Fault;
-use crate::json::{number, text};
 use crate::segment::epoch_at;
 use crate::{Bucket, PartitionId, SegmentKey};
 
@@ -67,25 +68,44 @@ impl Loss {
     pub(super) fn is_within(&self, offsets: &Range<Offset>) -> bool {
         offsets.start <= self.offsets.start && self.offsets.end <= offsets.end
     }
+}
 
-    pub(super) fn encode(&self) -> Value {
-        json!({
-            "begin": self.offsets.start.get(), "end": self.offsets.end.get(), "reason": self.reason,
-            "generation": self.generation, "hole": self.is_hole, "reused": self.is_reused,
-        })
+/// A [`Loss`] in the header of a generation.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LossJson {
+    begin: i64,
+    end: i64,
+    generation: Option<u32>,
+    #[serde(default)]
+    hole: bool,
+    reason: String,
+    /// Format 3 lacks this member.
+    reused: Option<bool>,
+}
+
+impl From<&Loss> for LossJson {
+    fn from(loss: &Loss) -> Self {
+        Self {
+            begin: loss.offsets.start.get(),
+            end: loss.offsets.end.get(),
+            generation: loss.generation,
+            hole: loss.is_hole,
+            reason: loss.reason.clone(),
+            reused: Some(loss.is_reused),
+        }
     }
+}
 
-    pub(super) fn decode(json: &Value) -> Result<Self, Fault> {
-        Ok(Self {
-            offsets: Offset::new(number(json, "begin")?)..Offset::new(number(json, "end")?),
-            reason: text(json, "reason")?.to_owned(),
-            generation: number(json, "generation").ok(),
-            is_hole: json["hole"] == true,
+impl From<LossJson> for Loss {
+    fn from(json: LossJson) -> Self {
+        Self {
+            offsets: Offset::new(json.begin)..Offset::new(json.end),
+            generation: json.generation,
+            is_hole: json.hole,
+            is_reused: json.reused.unwrap_or(!json.hole && json.reason != LOST_START),
+            reason: json.reason,
             unproven: BTreeSet::new(),
-            is_reused: json["reused"]
-                .as_bool()
-                .unwrap_or(json["hole"] != true && json["reason"] != LOST_START),
-        })
+        }
     }
 }
 

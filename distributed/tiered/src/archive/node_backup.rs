@@ -6,7 +6,7 @@ mod steps;
 
 use std::time::Duration;
 
-use alluvium_log_manager::Node;
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::Partition;
 
 use super::accept::Accept;
@@ -17,7 +17,7 @@ use super::{Backup, BackupProgress, BackupRun, BackupSummary, Finding};
 /// # Examples
 ///
 /// ```no_run
-/// use alluvium_log_manager::Node;
+/// use alluvium_log_manager::node::Node;
 /// use alluvium_tiered::Bucket;
 /// use alluvium_tiered::archive::{Findings, NodeBackup};
 ///

@@ -9,19 +9,20 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::node::{LogDir, MetadataLog, Node};
 use alluvium_log_manager::repair::install::{Staging, create_dir_all};
 use alluvium_log_manager::repair::{Partition, rechecks};
-use alluvium_log_manager::{Clock, Io, LogDir, MetadataLog, Node, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{MetaProperties, sync_directory};
-use alluvium_segment::{files, ownership};
-use serde_json::{Value, json};
+use alluvium_segment::{Io, files, ownership};
+use serde::{Deserialize, Serialize};
 
 use super::access::Access;
 use super::{ArchiveError, BackupRun, Result, ScratchDir};
 use crate::error::Fault;
-use crate::json::{invalid, number, text};
+use crate::json::{self, invalid};
 use crate::{Bucket, TieredError};
 
 const CHUNKS: &str = "alluvium-files";
@@ -38,13 +39,14 @@ const IDENTITY: [&str; 6] = [
 ];
 
 /// A file of a log directory or of its metadata log.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct NodeFile {
+    chunks: Vec<String>,
     pub(super) dir: usize,
     /// The path below the log directory.
+    #[serde(rename = "file")]
     name: String,
     mode: u32,
-    chunks: Vec<String>,
 }
 
 impl NodeFile {
@@ -56,20 +58,17 @@ impl NodeFile {
         self.chunks.iter().filter_map(|it| it.rsplit('-').next()?.parse::<u64>().ok()).sum()
     }
 
-    pub(super) fn encode(&self) -> Value {
-        json!({ "file": self.name, "dir": self.dir, "mode": self.mode, "chunks": self.chunks })
-    }
-
-    pub(super) fn decode(json: &Value, dir: usize) -> Result<Self, Fault> {
-        let name = text(json, "file")?;
+    /// Parses a line of a run. Fails if its name could lead out of the log directory.
+    pub(super) fn parse(line: &str) -> Result<Self, Fault> {
+        let file: Self = json::parse(line)?;
+        let name = file.name.as_str();
         let inner = name.strip_prefix(files::METADATA_LOG).and_then(|it| it.strip_prefix('/'));
         if !IDENTITY.contains(&name)
             && inner.is_none_or(|it| it.starts_with('.') || it.contains('/'))
         {
             return Err(invalid("file"));
         }
-        let chunks = serde_json::from_value(json["chunks"].clone()).map_err(Fault::corrupt)?;
-        Ok(Self { dir, name: name.into(), mode: number::<u32>(json, "mode")? & 0o666, chunks })
+        Ok(Self { mode: file.mode & 0o666, ..file })
     }
 
     fn download(&self, bucket: &Bucket, path: &Path) -> Result<()> {
@@ -210,7 +209,7 @@ impl BackupRun {
     }
 
     /// Reads the run's metadata log through a private temporary directory.
-    pub fn read_metadata(&self, bucket: &Bucket) -> Result<Option<MetadataLog>> {
+    pub(super) fn read_metadata(&self, bucket: &Bucket) -> Result<Option<MetadataLog>> {
         let scratch = self.download_metadata(bucket)?;
         Ok(scratch.map(|it| MetadataLog::read(&it.path().join(files::METADATA_LOG))))
     }
@@ -230,7 +229,7 @@ impl BackupRun {
     /// [`log_dirs`](Self::log_dirs). Returns the paths that were created.
     ///
     /// Refuses a directory of another node, and one whose metadata log is newly formatted.
-    pub fn restore_node_files(
+    pub(super) fn restore_node_files(
         &self,
         bucket: &Bucket,
         dirs: &[PathBuf],

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
-use alluvium_log_manager::{Clock, SystemClock, Timestamp};
+use alluvium_log_manager::Timestamp;
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 
 use super::generation::Generation;
 use super::listing::Listing;
@@ -15,7 +16,7 @@ impl Backup {
     /// Applies [`keep`](Self::keep) to the partition of `summary`, and returns the deleted bytes.
     ///
     /// Spares the `pinned` generations, and those that have the records of a [`Loss`](super::Loss).
-    pub fn prune(
+    pub(super) fn prune(
         &self,
         bucket: &Bucket,
         summary: &BackupSummary,
@@ -68,8 +69,12 @@ impl Backup {
         Ok(bytes)
     }
 
-    /// Like [`BackupRun::prune`], with [`keep`](Self::keep) and [`keep_within`](Self::keep_within).
-    pub fn prune_runs(
+    /// Deletes the runs that `newest` repeats, except those that [`keep`](Self::keep) and
+    /// [`keep_within`](Self::keep_within) spare, and the files that only they need. Returns the
+    /// generations that the remaining runs need.
+    ///
+    /// No run is deleted while `newest` has a failure. The last run before a loss also stays.
+    pub(super) fn prune_runs(
         &self,
         bucket: &Bucket,
         newest: &BackupRun,

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 
-use alluvium_log_manager::BatchMeta;
+use alluvium_log_manager::read::BatchMeta;
 use alluvium_log_manager::repair::{LogFile, Partition, PayloadReader, Scanner};
 use alluvium_record_format::{
     ControlRecord, Corruption, Entries, Entry, LeaderEpoch, Offset, Position, ProducerId,

@@ -6,10 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use alluvium_log_manager::hosting::LogState;
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, Plan};
-use alluvium_log_manager::{Inline, Log, LogConfig, Node, Offset, Uuid};
+use alluvium_log_manager::tasks::Inline;
+use alluvium_log_manager::{Log, LogConfig, Offset};
 use alluvium_platform::sync::sync_all;
+use alluvium_record_format::Uuid;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_recovery::{LeaderEpochCache, encode_epochs, replace_file};
 use alluvium_segment::{
@@ -29,10 +33,8 @@ pub(super) const OTHER_RESTORE: &str = "an earlier run restored it with another 
 ///
 /// Until [`finish`](Self::finish), another `Restore` can resume from the downloaded segments.
 #[derive(Debug)]
-pub struct Restore {
-    dir: PathBuf,
-    /// `None` until a dry run needs it.
-    installer: Option<Installer>,
+pub(super) struct Restore {
+    installer: Installer,
     pub(super) is_dry_run: bool,
     restored: Vec<PathBuf>,
 }
@@ -49,32 +51,23 @@ pub struct RestoreSummary {
 
 impl Restore {
     /// Creates the log directory if it is missing, and locks it.
-    pub fn open(dir: &Path) -> Result<Self> {
+    pub(super) fn open(dir: &Path) -> Result<Self> {
         Ok(Self::with(Installer::open(dir, Node::options(), Locking::Always)?, false))
     }
 
-    /// Returns a restore that only checks for existing partitions, gaps and missing objects.
-    #[must_use]
-    pub fn dry_run(dir: &Path) -> Self {
-        Self { dir: dir.into(), installer: None, is_dry_run: true, restored: Vec::new() }
+    /// Returns a restore into the node of `installer`. A dry run only checks for existing
+    /// partitions, gaps and missing objects.
+    pub(super) const fn with(installer: Installer, is_dry_run: bool) -> Self {
+        Self { installer, is_dry_run, restored: Vec::new() }
     }
 
-    /// Returns a restore into the node of `installer`.
-    #[must_use]
-    pub fn with(installer: Installer, is_dry_run: bool) -> Self {
-        Self { installer: Some(installer), is_dry_run, ..Self::dry_run(Path::new("")) }
-    }
-
-    /// Returns the installer.
-    pub fn installer(&mut self) -> Result<&Installer> {
-        let open = || Installer::open(&self.dir, Node::options(), Locking::Never);
-        let installer = self.installer.take().map_or_else(open, Ok)?;
-        Ok(self.installer.insert(installer))
+    pub(super) const fn installer(&self) -> &Installer {
+        &self.installer
     }
 
     /// Restores `log` with this topic ID and [config](ArchivedLog::config). The partition appears
     /// only when it is complete, verified and durable. `progress` receives byte counts.
-    pub fn partition(
+    pub(super) fn partition(
         &mut self,
         log: &mut ArchivedLog,
         topic_id: Option<Uuid>,
@@ -89,14 +82,14 @@ impl Restore {
 
     /// Like [`partition`](Self::partition), with the options in [`ArchivedLog::incoming`]. Also
     /// returns what the installer did.
-    pub fn install(
+    pub(super) fn install(
         &mut self,
         log: &mut ArchivedLog,
         incoming: &Incoming,
         progress: &mut dyn FnMut(u64),
     ) -> Result<(RestoreSummary, Plan)> {
         let (is_dry_run, name) = (self.is_dry_run, log.name());
-        let installer = self.installer()?;
+        let installer = &self.installer;
         if let Some(out) = installer.find(&incoming.name)? {
             let is_same = is_same_restore(log, incoming, &out);
             if is_same == Some(true) {
@@ -138,14 +131,13 @@ impl Restore {
     }
 
     /// Returns whether an unfinished restore has put this log's partition in place.
-    pub fn has_restored(&mut self, log: &ArchivedLog) -> Result<bool> {
-        let found =
-            self.installer()?.find(&PartitionDirName::new(&log.id.topic, log.id.partition))?;
+    pub(super) fn has_restored(&self, log: &ArchivedLog) -> Result<bool> {
+        let found = self.installer.find(&PartitionDirName::new(&log.id.topic, log.id.partition))?;
         Ok(found.is_some_and(|out| earlier_options(log, &out).is_some()))
     }
 
     /// Removes the resume state of the restored partitions.
-    pub fn finish(self) -> Result<()> {
+    pub(super) fn finish(self) -> Result<()> {
         for work in self.restored.iter().filter(|_| !self.is_dry_run) {
             remove_dir(work)?;
             // Fails while another partition has resume state.
@@ -186,8 +178,7 @@ fn receipt(log: &ArchivedLog, dir: &Path) -> io::Result<String> {
 fn earlier_options(log: &ArchivedLog, out: &Path) -> Option<String> {
     let stored = fs::read_to_string(work_for(out).join(RECEIPT)).ok()?;
     let rest = stored.strip_prefix(&receipt(log, out).ok()?)?;
-    // Earlier releases write no size.
-    let (options, restored) = rest.split_once('\n').unwrap_or((rest, "0"));
+    let (options, restored) = rest.split_once('\n')?;
     let found: u64 = Partition::survey(out).ok()?.logs().map(|it| it.1.bytes).sum();
     (found >= restored.parse().ok()?).then(|| options.into())
 }
@@ -203,10 +194,7 @@ fn describe_options(log: &ArchivedLog, incoming: &Incoming) -> String {
 
 /// Returns whether an unfinished restore has put the same state at `out`, if it has put any.
 pub(super) fn is_same_restore(log: &ArchivedLog, incoming: &Incoming, out: &Path) -> Option<bool> {
-    let (earlier, own) = (earlier_options(log, out)?, describe_options(log, incoming));
-    // Earlier releases write 0 for the newest generation.
-    let unnumbered = earlier.strip_prefix("0 ").filter(|_| log.chosen_generation.is_none());
-    Some(earlier == own || unnumbered == Some(own.split_once(' ')?.1))
+    Some(earlier_options(log, out)? == describe_options(log, incoming))
 }
 
 /// Fills `staged` with `.log` files. Returns their size, and the bytes that were downloaded.
@@ -275,8 +263,9 @@ fn recover(
         ledger.write(&Io::new(), staged)?;
     }
     let options = Log::options().config(config.clone()).background(Arc::new(Inline::default()));
-    let options = options.clean(false).log_start_offset(start).high_watermark(end);
-    let opened = options.lock(DirLock::acquire(work)?).open(staged)?;
+    let state =
+        LogState { log_start_offset: start, high_watermark: Some(end), ..LogState::default() };
+    let opened = options.state(state).lock(DirLock::acquire(work)?).open(staged)?;
     let (valid, reached) = (opened.size_bytes(), opened.log_end_offset());
     if config.cleanup_policy().compacts() {
         opened.accept_missing(start..opened.local_log_start_offset())?;

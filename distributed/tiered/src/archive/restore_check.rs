@@ -5,10 +5,12 @@ mod replica;
 use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_log_manager::inspect::Inventory;
-use alluvium_log_manager::metadata::{InternalLog, TopicImage, group_partition};
+use alluvium_log_manager::metadata::{InternalLog, MetadataImage, TopicImage, group_partition};
+use alluvium_log_manager::node::{MetadataLog, Node, NodeKind};
 use alluvium_log_manager::repair::install::InstallError;
-use alluvium_log_manager::{Io, MetadataImage, MetadataLog, Node, NodeKind, Uuid};
+use alluvium_record_format::Uuid;
 use alluvium_recovery::MetaProperties;
+use alluvium_segment::Io;
 
 use self::replica::Replica;
 use super::FindingKind::{Failed, NotCarriedOver, NotOnNode, Skipped, SourceLoss, Unchecked};

@@ -12,7 +12,7 @@ mod step;
 
 use std::path::PathBuf;
 
-use alluvium_log_manager::NodeOptions;
+use alluvium_log_manager::node::NodeOptions;
 use alluvium_log_manager::repair::install::{Installer, Locking};
 
 use self::own_files::OwnFiles;
@@ -88,8 +88,8 @@ impl<'a> RestorePlan<'a> {
         }
         let leaders = Findings::default();
         let mut plan = Self { source, dirs, files, steps, unreadable, findings, leaders, risks };
-        let mut restore = plan.open(Locking::Never)?;
-        plan.decide(&mut restore)?;
+        let restore = plan.open(Locking::Never)?;
+        plan.decide(&restore)?;
         Ok(plan)
     }
 
@@ -130,12 +130,12 @@ impl<'a> RestorePlan<'a> {
         Ok(Restore::with(installer, locking == Locking::Never))
     }
 
-    fn decide(&mut self, restore: &mut Restore) -> Result<()> {
-        self.risks.continuity = self.source.continuity(restore.installer()?.node());
+    fn decide(&mut self, restore: &Restore) -> Result<()> {
+        self.risks.continuity = self.source.continuity(restore.installer().node());
         for step in &mut self.steps {
             step.decide(&self.dirs, restore, &mut self.risks);
         }
-        self.leaders = self.risks.check_leaders(&self.steps, restore.installer()?)?;
+        self.leaders = self.risks.check_leaders(&self.steps, restore.installer())?;
         Ok(())
     }
 }

@@ -12,8 +12,7 @@ mod topics;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use alluvium_log_manager::MetadataImage;
-use alluvium_log_manager::metadata::InternalLog;
+use alluvium_log_manager::metadata::{InternalLog, MetadataImage};
 use alluvium_segment::files::STORE_STATE_TOPIC;
 
 pub use self::commits::GroupOffsets;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log_manager::{Clock, LogConfig, Offset, SystemClock, Timestamp};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{LogConfig, Offset, Timestamp};
 
 use super::{ArchivedLog, Extent, Result};
 

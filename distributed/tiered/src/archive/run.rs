@@ -1,18 +1,22 @@
 //! The manifest that names one backup of a node: `docs/format/backup.md`.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroUsize;
+use std::iter;
 use std::path::{Path, PathBuf};
+use std::str::Lines;
 
-use alluvium_log_manager::{Clock, LogDir, Node, SystemClock, Timestamp};
-use serde_json::{Value, json};
+use alluvium_log_manager::Timestamp;
+use alluvium_log_manager::node::{LogDir, Node};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
-use super::generation::{read_lines, write_lines};
 use super::identity::{cluster_of, known_voters, real_path};
+use super::lines::{VERSION, read_lines, write_lines};
 use super::node_files::{self, NodeFile};
-use super::{ArchiveError, Backup, BackupSummary, Result};
+use super::{ArchiveError, BackupSummary, Result};
 use crate::error::Fault;
-use crate::json::{invalid, number, text};
+use crate::json::{self, invalid};
 use crate::{Bucket, PartitionId, TieredError};
 
 const RUNS: &str = "alluvium-runs";
@@ -70,7 +74,7 @@ pub struct RunPartition {
 impl BackupRun {
     /// Begins a run. Nothing is written before [`commit`](Self::commit).
     #[must_use]
-    pub fn begin(node: &Node, is_partial: bool) -> Self {
+    pub(super) fn begin(node: &Node, is_partial: bool) -> Self {
         let metadata_dir = node.metadata_log().and_then(|it| it.path().parent());
         let mut log_dirs = Vec::new();
         for dir in node.log_dirs().iter().map(LogDir::path).chain(metadata_dir).map(real_path) {
@@ -98,7 +102,7 @@ impl BackupRun {
     }
 
     /// Returns the last run over whole log directories that had one of this run's.
-    pub fn predecessor(&self, bucket: &Bucket) -> Result<Option<Self>> {
+    pub(super) fn predecessor(&self, bucket: &Bucket) -> Result<Option<Self>> {
         let is_shared = |run: &Self| run.log_dirs.iter().any(|dir| self.log_dirs.contains(dir));
         Self::newest(bucket, |run| !run.is_partial && is_shared(run))
     }
@@ -108,7 +112,7 @@ impl BackupRun {
     /// Commits precede the records, so that none lies past a restored log end. Producer epochs and
     /// remote segments follow them, so that the coordinators know all that the logs refer to.
     #[must_use]
-    pub fn order(topic: &str) -> u8 {
+    pub(super) fn order(topic: &str) -> u8 {
         match topic {
             "__consumer_offsets" | "__share_group_state" => 0,
             "__transaction_state" | "__remote_log_metadata" => 2,
@@ -117,7 +121,7 @@ impl BackupRun {
     }
 
     /// Adds a partition that was copied from `log_dir`.
-    pub fn add(&mut self, log_dir: &Path, summary: &BackupSummary) {
+    pub(super) fn add(&mut self, log_dir: &Path, summary: &BackupSummary) {
         let log_dir = self.log_dirs.iter().position(|it| *it == real_path(log_dir)).unwrap_or(0);
         self.partitions.extend(summary.partition.clone().map(|id| RunPartition {
             id,
@@ -130,7 +134,12 @@ impl BackupRun {
 
     /// Copies the identity files and the metadata log, and returns the uploaded bytes. Call it
     /// after the partitions, so that the metadata has all of their leader epochs and producer IDs.
-    pub fn add_node_files(&mut self, bucket: &Bucket, node: &Node, dry_run: bool) -> Result<u64> {
+    pub(super) fn add_node_files(
+        &mut self,
+        bucket: &Bucket,
+        node: &Node,
+        dry_run: bool,
+    ) -> Result<u64> {
         let log = node.metadata_log().and_then(|it| it.path().parent()).map(real_path);
         let (files, uploaded) = node_files::copy(bucket, &self.log_dirs, log.as_deref(), dry_run)?;
         self.files = files;
@@ -163,24 +172,25 @@ impl BackupRun {
     }
 
     /// Gives the run the next ID, and writes its manifest.
-    pub fn commit(&mut self, bucket: &Bucket, dry_run: bool) -> Result<()> {
+    pub(super) fn commit(&mut self, bucket: &Bucket, dry_run: bool) -> Result<()> {
         self.id = Self::ids(bucket)?.last().map_or(1, |last| last.saturating_add(1));
         self.finished = SystemClock.now();
-        let header = json!({
-            "version": 1, "started": self.started.get(), "finished": self.finished.get(),
-            "cluster_id": self.cluster_id, "node_id": self.node_id, "partial": self.is_partial,
-            "log_dirs": self.log_dirs.iter().map(|it| it.to_string_lossy()).collect::<Vec<_>>(),
-            "failed": self.failed, "metadata_end": self.metadata_end,
-            "controller": self.is_controller, "split": self.split, "lacks": self.lacks,
+        let header = json::encode(&HeaderJson {
+            cluster_id: self.cluster_id.clone(),
+            controller: self.is_controller,
+            failed: self.failed.clone(),
+            finished: self.finished.get(),
+            lacks: self.lacks.clone(),
+            log_dirs: self.log_dirs.iter().map(|it| it.to_string_lossy().into()).collect(),
+            metadata_end: self.metadata_end,
+            node_id: self.node_id,
+            partial: self.is_partial,
+            split: self.split.clone(),
+            started: self.started.get(),
+            version: VERSION,
         });
-        let partitions = self.partitions.iter().map(|it| {
-            json!({
-                "partition": it.id.dir(), "generation": it.generation, "dir": it.log_dir,
-                "bytes": it.bytes, "loss": it.has_loss,
-            })
-        });
-        let lines =
-            [header].into_iter().chain(partitions).chain(self.files.iter().map(NodeFile::encode));
+        let partitions = self.partitions.iter().map(RunPartition::encode);
+        let lines = iter::once(header).chain(partitions).chain(self.files.iter().map(json::encode));
         if dry_run { Ok(()) } else { write_lines(bucket, &key(self.id), lines) }
     }
 
@@ -190,7 +200,7 @@ impl BackupRun {
     }
 
     /// Returns the prefixes below the bucket's URL that have runs, such as one for each broker.
-    pub fn locations(bucket: &Bucket) -> Result<Vec<String>> {
+    pub(super) fn locations(bucket: &Bucket) -> Result<Vec<String>> {
         let (mut found, dir) = (BTreeSet::new(), format!("/{RUNS}/"));
         bucket.list("", |key, _| {
             found.extend(key.rsplit_once(&dir).map(|it| it.0.to_owned()));
@@ -228,20 +238,6 @@ impl BackupRun {
         Ok(generations(&runs.collect::<Result<Vec<_>>>()?))
     }
 
-    /// Deletes the runs that this one repeats, except the newest `keep - 1`, and the files that
-    /// only they need. Returns the generations that the remaining runs need.
-    ///
-    /// No run is deleted while this one has a failure. The last run before a loss also stays.
-    pub fn prune(
-        &self,
-        bucket: &Bucket,
-        keep: NonZeroUsize,
-        losses: &BTreeSet<(PartitionId, u32)>,
-        dry_run: bool,
-    ) -> Result<BTreeSet<(PartitionId, u32)>> {
-        Backup { keep: Some(keep), dry_run, ..Backup::default() }.prune_runs(bucket, self, losses)
-    }
-
     /// Returns whether this run had the scope of `older`, or a wider one.
     pub(super) fn repeats(&self, older: &Self) -> bool {
         let ids: BTreeSet<_> = self.partitions.iter().map(|it| &it.id).collect();
@@ -254,44 +250,96 @@ impl BackupRun {
                 || older.partitions.iter().all(|it| ids.contains(&it.id)))
     }
 
-    fn parse(id: u32, header: &Value, lines: &[Value]) -> Result<Self, Fault> {
-        let log_dirs: Vec<PathBuf> =
-            serde_json::from_value(header["log_dirs"].clone()).map_err(Fault::corrupt)?;
-        let dir = |line| {
-            number(line, "dir").ok().filter(|at| *at < log_dirs.len()).ok_or_else(|| invalid("dir"))
-        };
-        let (mut partitions, mut files) = (Vec::new(), Vec::new());
+    fn parse(id: u32, header: HeaderJson, lines: Lines<'_>) -> Result<Self, Fault> {
+        let mut partitions = Vec::new();
+        let mut files = Vec::new();
         for line in lines {
-            if line["partition"].is_null() {
-                files.push(NodeFile::decode(line, dir(line)?)?);
-                continue;
+            let common: LineJson = json::parse(line)?;
+            if common.dir >= header.log_dirs.len() {
+                return Err(invalid("dir"));
             }
-            partitions.push(RunPartition {
-                id: PartitionId::parse(text(line, "partition")?)
-                    .ok_or_else(|| invalid("partition"))?,
-                generation: number(line, "generation")?,
-                log_dir: dir(line)?,
-                bytes: number(line, "bytes")?,
-                has_loss: line["loss"] == true,
-            });
+            match common.partition {
+                Some(_) => partitions.push(RunPartition::parse(line)?),
+                None => files.push(NodeFile::parse(line)?),
+            }
         }
         Ok(Self {
             id,
-            started: Timestamp::new(number(header, "started")?),
-            finished: Timestamp::new(number(header, "finished")?),
-            cluster_id: header["cluster_id"].as_str().map(Into::into),
-            node_id: number(header, "node_id").ok(),
-            metadata_end: header["metadata_end"].as_i64(),
-            is_controller: header["controller"] == true,
-            is_partial: header["partial"] == true,
-            split: serde_json::from_value(header["split"].clone()).unwrap_or_default(),
-            lacks: serde_json::from_value(header["lacks"].clone()).unwrap_or_default(),
-            failed: serde_json::from_value(header["failed"].clone()).map_err(Fault::corrupt)?,
-            log_dirs,
+            started: Timestamp::new(header.started),
+            finished: Timestamp::new(header.finished),
+            cluster_id: header.cluster_id,
+            node_id: header.node_id,
+            metadata_end: header.metadata_end,
+            is_controller: header.controller,
+            is_partial: header.partial,
+            split: header.split,
+            lacks: header.lacks,
+            failed: header.failed,
+            log_dirs: header.log_dirs.into_iter().map(PathBuf::from).collect(),
             partitions,
             files,
         })
     }
+}
+
+impl RunPartition {
+    fn encode(&self) -> String {
+        json::encode(&PartitionJson {
+            bytes: self.bytes,
+            dir: self.log_dir,
+            generation: self.generation,
+            loss: self.has_loss,
+            partition: self.id.dir(),
+        })
+    }
+
+    fn parse(line: &str) -> Result<Self, Fault> {
+        let json: PartitionJson = json::parse(line)?;
+        Ok(Self {
+            id: PartitionId::parse(&json.partition).ok_or_else(|| invalid("partition"))?,
+            generation: json.generation,
+            log_dir: json.dir,
+            bytes: json.bytes,
+            has_loss: json.loss,
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct HeaderJson {
+    cluster_id: Option<String>,
+    #[serde(default)]
+    controller: bool,
+    failed: Vec<String>,
+    finished: i64,
+    #[serde(default)]
+    lacks: Vec<String>,
+    log_dirs: Vec<String>,
+    metadata_end: Option<i64>,
+    node_id: Option<i32>,
+    #[serde(default)]
+    partial: bool,
+    #[serde(default)]
+    split: Vec<String>,
+    started: i64,
+    version: u32,
+}
+
+/// Tells the line of a partition from that of a file.
+#[derive(Deserialize)]
+struct LineJson {
+    dir: usize,
+    partition: Option<IgnoredAny>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct PartitionJson {
+    bytes: u64,
+    dir: usize,
+    generation: u32,
+    #[serde(default)]
+    loss: bool,
+    partition: String,
 }
 
 fn is_controller(node: &Node) -> Option<bool> {

@@ -9,8 +9,9 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::node::TopicConfig;
+use alluvium_log_manager::read::MissingOffsets;
 use alluvium_log_manager::repair::{LogFile, Partition, RepairError};
-use alluvium_log_manager::{MissingOffsets, TopicConfig};
 use alluvium_record_format::{Offset, Position};
 use alluvium_recovery::{CheckpointKind, EpochEntry, read_epochs};
 use alluvium_segment::{Io, Suffix};
@@ -215,7 +216,7 @@ pub(super) fn crc_of(file: &LogFile, range: Range<u32>) -> Result<Option<u32>> {
 
 #[cfg(test)]
 mod tests {
-    use alluvium_log_manager::Node;
+    use alluvium_log_manager::node::Node;
 
     use super::*;
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log_manager::{
-    CheckpointKind, ConfigSource, Io, LogConfig, MetadataLog, Node, TopicConfig, TopicPartition,
-};
-use serde_json::{Value, json};
+use alluvium_log_manager::node::{ConfigSource, MetadataLog, Node, TopicConfig};
+use alluvium_log_manager::{LogConfig, TopicPartition};
+use alluvium_recovery::CheckpointKind;
+use alluvium_segment::Io;
+use serde::{Deserialize, Serialize};
 
 use crate::PartitionId;
 
@@ -65,24 +66,30 @@ impl TopicInfo {
         let is_known = config.get("cleanup.policy").is_some_and(|it| !it.is_empty());
         Self { config: is_known.then(|| without_defaults(config)), ..Self::default() }
     }
+}
 
-    pub(super) fn encode(&self) -> Value {
-        json!({
-            "partitions": self.partitions, "replication_factor": self.replication_factor,
-            "config": self.config, "inherited": self.inherited,
-            "looks_compacted": self.looks_compacted,
-        })
+/// A [`TopicInfo`] in the header of a generation. It keeps serde out of the public API.
+#[derive(Serialize, Deserialize)]
+pub(super) struct TopicJson {
+    config: Option<BTreeMap<String, String>>,
+    inherited: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    looks_compacted: bool,
+    partitions: Option<usize>,
+    replication_factor: Option<usize>,
+}
+
+impl From<TopicInfo> for TopicJson {
+    fn from(info: TopicInfo) -> Self {
+        let TopicInfo { partitions, replication_factor, config, inherited, looks_compacted } = info;
+        Self { config, inherited, looks_compacted, partitions, replication_factor }
     }
+}
 
-    pub(super) fn decode(json: &Value) -> Option<Self> {
-        let count = |name| json[name].as_u64()?.try_into().ok();
-        json.is_object().then(|| Self {
-            partitions: count("partitions"),
-            replication_factor: count("replication_factor"),
-            config: serde_json::from_value(json["config"].clone()).ok(),
-            inherited: serde_json::from_value(json["inherited"].clone()).ok(),
-            looks_compacted: json["looks_compacted"] == true,
-        })
+impl From<TopicJson> for TopicInfo {
+    fn from(json: TopicJson) -> Self {
+        let TopicJson { config, inherited, looks_compacted, partitions, replication_factor } = json;
+        Self { partitions, replication_factor, config, inherited, looks_compacted }
     }
 }
 

@@ -13,11 +13,19 @@ use alluvium_platform::mount;
 use alluvium_recovery::replace_file;
 use alluvium_segment::Io;
 use futures_util::{StreamExt, TryStreamExt};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::{Bucket, client};
 use crate::error::Fault;
-use crate::{ObjectKind, Result, SegmentKey, SegmentSet, SegmentState, TieredError};
+use crate::{ObjectKind, Result, SegmentKey, SegmentSet, SegmentState, TieredError, json};
+
+/// The file of [`Bucket::remember_in`]: `docs/format/remote-segments.md#4-bucket-identity`.
+#[derive(Serialize, Deserialize)]
+struct IdentityJson {
+    partition: String,
+    root: Option<String>,
+    url: String,
+}
 
 /// What is known about the root of a directory bucket.
 #[derive(Debug, Default)]
@@ -76,21 +84,19 @@ impl Bucket {
     ///
     /// Returns `Io` if the file exists and cannot be read.
     pub fn remember_in(&self, path: &Path) -> Result<()> {
-        let json: Value = match fs::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Value::Null,
-            read => {
-                // The catalogs identify the bucket too, so an invalid file is only replaced.
-                let bytes = read.map_err(TieredError::io("read", path))?;
-                serde_json::from_slice(&bytes).unwrap_or_default()
-            }
+        let saved: Option<IdentityJson> = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            // The catalogs identify the bucket too, so an invalid file is only replaced.
+            read => json::parse(read.map_err(TieredError::io("read", path))?).ok(),
         };
         let mut mount = self.0.mount.lock();
         mount.file = Some(path.into());
-        if let Some((id, partition)) = json["root"].as_str().zip(json["partition"].as_str())
-            && json["url"] == self.0.name
+        if let Some(IdentityJson { partition, root: Some(root), url }) = saved
+            && url == self.0.name
         {
-            (mount.root_id, mount.saved_id) = (Some(id.into()), Some(id.into()));
-            mount.partitions.insert(partition.into());
+            mount.root_id = Some(root.clone());
+            mount.saved_id = Some(root);
+            mount.partitions.insert(partition);
         }
         Ok(())
     }
@@ -197,7 +203,11 @@ impl Bucket {
         if let Some((path, partition)) = mount.file.as_ref().zip(mount.partitions.first())
             && mount.root_id != mount.saved_id
         {
-            let json = json!({ "url": self.0.name, "root": mount.root_id, "partition": partition });
+            let json = json::encode(&IdentityJson {
+                partition: partition.clone(),
+                root: mount.root_id.clone(),
+                url: self.0.name.clone(),
+            });
             match replace_file(&Io::new(), path, format!("{json}\n").as_bytes()) {
                 Ok(()) => mount.saved_id.clone_from(&mount.root_id),
                 Err(error) => tracing::debug!(%error, "cannot store the bucket's identity yet"),

@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_log_manager::BatchMeta;
+use alluvium_log_manager::read::BatchMeta;
 use alluvium_record_format::{Entry, Offset, Position, Prefix};
 use bytes::Bytes;
 
-use super::{Bucket, Lru};
+use super::{Bucket, WeightedCache};
 use crate::error::Fault;
 use crate::{Manifest, ObjectKind, RemoteSegment, Result, SegmentKey, Span};
 
@@ -24,7 +24,7 @@ const MAX_BATCH_BYTES: u32 = 256 << 20;
 const PREFETCH_GROWTH: usize = 16;
 
 /// Where recent reads ended: the position, and the bytes read sequentially up to it.
-pub(super) type Cursors = Lru<(SegmentKey, Offset), (u32, usize)>;
+pub(super) type Cursors = WeightedCache<(SegmentKey, Offset), (u32, usize)>;
 
 /// Whole, verified batches from one remote segment.
 #[derive(Clone, Debug, Default)]

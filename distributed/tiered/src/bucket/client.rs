@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::Shortage;
+use alluvium_segment::platform::Shortage;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;

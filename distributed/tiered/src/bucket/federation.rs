@@ -2,6 +2,7 @@
 //!
 //! Source: AIP-4117, "External Account Credentials".
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +13,10 @@ use object_store::CredentialProvider;
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder, Url};
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use crate::json;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -31,14 +35,13 @@ pub(super) fn configure(
         [BearerToken, ServiceAccount, ServiceAccountKey].into_iter().all(|it| get(it).is_none())
     });
     // The builder reports an unreadable file.
-    let config = path.and_then(|it| serde_json::from_slice::<Value>(&fs::read(it).ok()?).ok());
-    let Some(config) = config.filter(|it| it["type"] == "external_account") else {
+    let Some(bytes) = path.and_then(|it| fs::read(it).ok()) else { return Ok(builder) };
+    if !serde_json::from_slice(&bytes).is_ok_and(|it: AccountType| it.kind == "external_account") {
         return Ok(builder);
-    };
-    if ["environment_id", "executable", "certificate"]
-        .iter()
-        .any(|it| !config["credential_source"][it].is_null())
-    {
+    }
+    let config: ExternalAccount = serde_json::from_slice(&bytes)
+        .map_err(|error| format!("invalid external account credentials: {error}"))?;
+    if !config.credential_source.is_supported() {
         return Err(
             "identity federation needs a `file` or `url` credential source; otherwise set \
                     GOOGLE_BEARER_TOKEN to the output of `gcloud auth print-access-token`"
@@ -49,15 +52,70 @@ pub(super) fn configure(
     Ok(builder.with_credentials(Arc::new(Federation { config, client, cached })))
 }
 
+/// The member that every kind of credentials file has.
+#[derive(Deserialize)]
+struct AccountType {
+    #[serde(rename = "type")]
+    kind: String,
+}
+
+#[derive(Deserialize)]
+struct ExternalAccount {
+    audience: String,
+    subject_token_type: String,
+    token_url: String,
+    service_account_impersonation_url: Option<String>,
+    credential_source: CredentialSource,
+}
+
+#[derive(Deserialize)]
+struct CredentialSource {
+    file: Option<String>,
+    url: Option<String>,
+    headers: Option<BTreeMap<String, String>>,
+    format: Option<TokenFormat>,
+    environment_id: Option<IgnoredAny>,
+    executable: Option<IgnoredAny>,
+    certificate: Option<IgnoredAny>,
+}
+
+impl CredentialSource {
+    /// Returns whether the subject token can be read as it is. An AWS source also has a `url`, but
+    /// needs a signed request.
+    const fn is_supported(&self) -> bool {
+        self.environment_id.is_none() && self.executable.is_none() && self.certificate.is_none()
+    }
+}
+
+#[derive(Deserialize)]
+struct TokenFormat {
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    subject_token_field_name: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct ExchangeResponse {
+    access_token: String,
+    expires_in: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct ImpersonationRequest {
+    scope: [&'static str; 1],
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ImpersonationResponse {
+    access_token: String,
+}
+
 struct Federation {
-    config: Value,
+    config: ExternalAccount,
     client: Client,
     /// The access token, and the time at which to replace it.
     cached: tokio::sync::Mutex<Option<(Arc<GcpCredential>, Instant)>>,
-}
-
-fn member<'a>(json: &'a Value, name: &str) -> Result<&'a str, Failure> {
-    Ok(json[name].as_str().ok_or_else(|| format!("`{name}` is missing"))?)
 }
 
 async fn send(request: RequestBuilder) -> Result<String, Failure> {
@@ -66,47 +124,52 @@ async fn send(request: RequestBuilder) -> Result<String, Failure> {
 
 impl Federation {
     async fn subject_token(&self) -> Result<String, Failure> {
-        let source = &self.config["credential_source"];
-        let text = if let Some(path) = source["file"].as_str() {
+        let source = &self.config.credential_source;
+        let text = if let Some(path) = &source.file {
             fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))?
         } else {
-            let mut request = self.client.get(member(source, "url")?);
-            for (name, value) in source["headers"].as_object().into_iter().flatten() {
-                request = request.header(name, value.as_str().unwrap_or_default());
+            let mut request = self.client.get(source.url.as_ref().ok_or("`url` is missing")?);
+            for (name, value) in source.headers.iter().flatten() {
+                request = request.header(name, value);
             }
             send(request).await?
         };
-        if source["format"]["type"] != "json" {
+        let Some(format) = source.format.as_ref().filter(|it| it.kind.as_deref() == Some("json"))
+        else {
             return Ok(text.trim().into());
-        }
-        let name = member(&source["format"], "subject_token_field_name")?;
-        member(&serde_json::from_str(&text)?, name).map(Into::into)
+        };
+        let name = format.subject_token_field_name.as_ref();
+        let name = name.ok_or("`subject_token_field_name` is missing")?;
+        // The config names the member, so no derived type can describe this document.
+        let document: serde_json::Value = serde_json::from_str(&text)?;
+        Ok(document[name].as_str().ok_or_else(|| format!("`{name}` is missing"))?.into())
     }
 
     /// Returns an access token and its lifetime in seconds.
     async fn exchange(&self) -> Result<(String, u64), Failure> {
-        let (config, subject) = (&self.config, self.subject_token().await?);
-        let url = member(config, "token_url")?;
+        let config = &self.config;
+        let subject = self.subject_token().await?;
+        let url = &config.token_url;
         let fields = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
             ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
-            ("audience", member(config, "audience")?),
+            ("audience", &config.audience),
             ("scope", SCOPE),
-            ("subject_token_type", member(config, "subject_token_type")?),
+            ("subject_token_type", &config.subject_token_type),
             ("subject_token", &subject),
         ];
         let form = Url::parse_with_params(url, fields)?.query().unwrap_or_default().to_owned();
         let request =
             self.client.post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let answer: Value = serde_json::from_str(&send(request.body(form)).await?)?;
-        let token = member(&answer, "access_token")?;
-        let Some(url) = config["service_account_impersonation_url"].as_str() else {
-            return Ok((token.into(), answer["expires_in"].as_u64().unwrap_or(600)));
+        let answer: ExchangeResponse = serde_json::from_str(&send(request.body(form)).await?)?;
+        let Some(url) = &config.service_account_impersonation_url else {
+            return Ok((answer.access_token, answer.expires_in.unwrap_or(600)));
         };
-        let request =
-            self.client.post(url).bearer_auth(token).header(CONTENT_TYPE, "application/json");
-        let answer = send(request.body(json!({ "scope": [SCOPE] }).to_string())).await?;
-        Ok((member(&serde_json::from_str(&answer)?, "accessToken")?.into(), 3600))
+        let request = (self.client.post(url).bearer_auth(answer.access_token))
+            .header(CONTENT_TYPE, "application/json")
+            .body(json::encode(&ImpersonationRequest { scope: [SCOPE] }));
+        let answer: ImpersonationResponse = serde_json::from_str(&send(request).await?)?;
+        Ok((answer.access_token, 3600))
     }
 }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::blocks::BlockCache;
 use super::redact::Redactor;
-use super::{Bucket, Client, Executor, Lru, Shared, cloud};
+use super::{Bucket, Client, Executor, Shared, WeightedCache, cloud};
 use crate::{Result, TieredError};
 
 const MANIFEST_CACHE_BYTES: usize = 4 << 20;
@@ -167,9 +167,9 @@ impl BucketOptions {
             client: Arc::new(Client { store, timeout: self.timeout, redactor }),
             executor: Executor::new()
                 .map_err(TieredError::io("start threads for", name.as_ref()))?,
-            manifests: Arc::new(Lru::new(MANIFEST_CACHE_BYTES).into()),
-            indexes: Lru::new(self.index_cache_bytes).into(),
-            cursors: Lru::new(CURSORS).into(),
+            manifests: Arc::new(WeightedCache::new(MANIFEST_CACHE_BYTES).into()),
+            indexes: WeightedCache::new(self.index_cache_bytes).into(),
+            cursors: WeightedCache::new(CURSORS).into(),
             blocks: BlockCache::new(self.cache_bytes).into(),
         })))
     }

@@ -6,17 +6,16 @@ use std::mem;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{Offset, Shortage};
+use alluvium_log_manager::Offset;
 use alluvium_platform::file::allocate;
 use alluvium_platform::sync::sync_data;
 use alluvium_platform::writeback::repeat_lost_writes;
-use alluvium_record_format::crc32c;
 use alluvium_recovery::{replace_file, sync_directory};
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
-use crate::json::{decode_segment, encode_segment, number};
+use super::line::{decode_entry, decode_header, encode_entry, encode_header};
 use crate::manifest::MAX_MANIFEST_BYTES;
 use crate::{Catalog, PartitionId, RemoteSegment, Result, SegmentSet, SegmentState, TieredError};
 
@@ -94,14 +93,14 @@ impl LocalCatalog {
                 break;
             }
             (bytes, lines) = (bytes + line.len() as u64, lines + 1);
-            let json = decode_line(&line).ok_or_else(|| corrupt(lines))?;
             if lines > 1 {
-                let entry = decode_entry(&json).ok_or_else(|| corrupt(lines))?;
+                let entry = decode_entry(&line).ok_or_else(|| corrupt(lines))?;
                 expired_until = expired_until.max(expired_by(&entry, &segments));
                 segments.apply(entry);
             } else {
-                partition = decode_header(&json);
-                expired_until = Offset::new(number(&json, "expiredUntil").unwrap_or(0));
+                let header = decode_header(&line).ok_or_else(|| corrupt(lines))?;
+                partition = Some(header.partition);
+                expired_until = header.expired_until;
             }
         }
         let partition = partition.ok_or_else(|| corrupt(1))?;
@@ -314,11 +313,7 @@ impl Journal {
         segments: &SegmentSet,
         expired_until: Offset,
     ) -> Result<Self> {
-        let mut header = json!({ "version": 1, "partition": partition.dir() });
-        if expired_until.get() > 0 {
-            header["expiredUntil"] = expired_until.get().into();
-        }
-        let mut text = encode_line(&header);
+        let mut text = encode_header(partition, expired_until);
         text.extend(segments.iter().map(|segment| encode_entry(segment)));
         replace_file(&Io::new(), path, text.as_bytes())?;
         let file = Io::new().open(path, true).map_err(TieredError::io("open", path))?;
@@ -398,37 +393,6 @@ fn open_existing(path: &Path, is_writable: bool) -> io::Result<Option<File>> {
 fn read_header(file: &File, path: &Path) -> Result<PartitionId> {
     let (mut reader, mut line) = (BufReader::new(file).take(MAX_MANIFEST_BYTES), Vec::new());
     reader.read_until(b'\n', &mut line).map_err(TieredError::io("read", path))?;
-    let partition = decode_line(&line).as_ref().and_then(decode_header);
+    let partition = decode_header(&line).map(|header| header.partition);
     partition.ok_or_else(|| TieredError::corrupt(path.display(), "invalid line 1"))
-}
-
-fn decode_header(json: &Value) -> Option<PartitionId> {
-    PartitionId::parse(json["partition"].as_str().filter(|_| json["version"] == 1)?)
-}
-
-fn encode_entry(segment: &RemoteSegment) -> String {
-    let mut json = encode_segment(segment);
-    json["size"] = segment.size_bytes.into();
-    json["state"] = segment.state.id().into();
-    json["indexesCrc"] = segment.indexes_crc.into();
-    encode_line(&json)
-}
-
-fn decode_entry(json: &Value) -> Option<RemoteSegment> {
-    Some(RemoteSegment {
-        state: SegmentState::from_id(number(json, "state").ok()?)?,
-        indexes_crc: number(json, "indexesCrc").ok(),
-        ..decode_segment(json, number(json, "size").ok()?).ok()?
-    })
-}
-
-fn encode_line(json: &Value) -> String {
-    let text = json.to_string();
-    format!("{:08x} {text}\n", crc32c(text.as_bytes()))
-}
-
-fn decode_line(line: &[u8]) -> Option<Value> {
-    let (crc, text) = str::from_utf8(line).ok()?.trim_end().split_once(' ')?;
-    let is_intact = u32::from_str_radix(crc, 16) == Ok(crc32c(text.as_bytes()));
-    serde_json::from_str(text).ok().filter(|_| is_intact)
 }

@@ -6,10 +6,11 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
-use alluvium_log_manager::{MissingOffsets, Offset, Position, Segment};
-use alluvium_record_format::{Entry, ProducerId};
+use alluvium_log_manager::Offset;
+use alluvium_log_manager::read::MissingOffsets;
+use alluvium_record_format::{Entry, Position, ProducerId};
 use alluvium_recovery::{BatchContent, ProducerBatch, ProducerSnapshot, SnapshotEntry};
-use alluvium_segment::{FileKind, WalkStep};
+use alluvium_segment::{FileKind, Segment, WalkStep};
 use alluvium_sparse_index::AbortedTxn;
 
 use crate::{Result, TieredError, TieredLog};

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
-use alluvium_log_manager::{CleaningView, LogConfig, Offset, Segment, Shortage};
+use alluvium_log_manager::hosting::CleaningView;
+use alluvium_log_manager::{LogConfig, Offset};
 use alluvium_recovery::{ProducerSnapshot, encode_epochs, encode_snapshot};
-use alluvium_segment::{FileKind, SegmentFileName};
+use alluvium_segment::platform::Shortage;
+use alluvium_segment::{FileKind, Segment, SegmentFileName};
 use bytes::Bytes;
 
 use crate::{

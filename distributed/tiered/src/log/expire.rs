@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use alluvium_log_manager::{CleaningView, Offset, Timestamp};
+use alluvium_log_manager::hosting::CleaningView;
+use alluvium_log_manager::{Offset, Timestamp};
 
 use super::copy::copy_lag_ms;
 use crate::{

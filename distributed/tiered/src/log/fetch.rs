@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{Isolation, Offset, Position, SegmentError};
+use alluvium_log_manager::{Isolation, Offset};
+use alluvium_record_format::Position;
+use alluvium_segment::SegmentError;
 use alluvium_sparse_index::AbortedTxn;
 use bytes::Bytes;
 

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
-use alluvium_log_manager::{BatchMeta, FoundOffset, OffsetQuery, RecordDecoder};
+use alluvium_log_manager::OffsetQuery;
+use alluvium_log_manager::read::{BatchMeta, FoundOffset, RecordDecoder};
 use alluvium_record_format::{Corruption, Entries, Offset, Timestamp};
 use alluvium_sparse_index::TimeSkip;
 

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{MissingOffsets, Offset, ReadError};
+use alluvium_log_manager::read::MissingOffsets;
+use alluvium_log_manager::{Offset, ReadError};
 
 use crate::{Lineage, ObjectKind, RemoteSegment, Result, Span, TieredError, TieredLog};
 

@@ -1,6 +1,7 @@
 //! Builds a new replica's state from the bucket.
 
-use alluvium_log_manager::{LeaderEpoch, Offset};
+use alluvium_log_manager::Offset;
+use alluvium_record_format::LeaderEpoch;
 use alluvium_recovery::{EpochEntry, parse_epochs};
 use bytes::Bytes;
 

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{
-    BatchMeta, Chunk, FetchRequest, LogSource, MissingOffsets, ReadError, ReadOptions,
-    RecordReader, RecordSource,
+use alluvium_log_manager::read::{
+    BatchMeta, Chunk, FetchRequest, LogSource, MissingOffsets, RecordSource,
 };
+use alluvium_log_manager::{ReadError, ReadOptions, RecordReader};
 use alluvium_record_format::{BatchHeader, Offset, Timestamp};
 
 use crate::TieredLog;

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Log, PartitionDirName, Uuid};
+use alluvium_log_manager::Log;
+use alluvium_record_format::Uuid;
 use alluvium_recovery::PartitionMetadata;
+use alluvium_segment::PartitionDirName;
 
 use crate::segment::random_id;
 use crate::{

@@ -6,10 +6,10 @@ use alluvium_record_format::{Codec, Decompressor};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf, Bytes};
-use serde_json::Value;
 
+use super::ChunkIndexJson;
 use crate::error::Fault;
-use crate::json::{invalid, number, text};
+use crate::json::invalid;
 
 const MAX_CHUNK_BYTES: u32 = 64 << 20;
 const MAX_CHUNKS: usize = 1 << 20;
@@ -24,8 +24,9 @@ pub(crate) struct Chunks {
 }
 
 impl Chunks {
-    pub(super) fn parse(json: &Value, file_bytes: u32) -> Result<Self, Fault> {
-        let chunk_bytes = number::<u32>(json, "originalChunkSize")?.min(file_bytes.max(1));
+    pub(super) fn parse(index: &ChunkIndexJson) -> Result<Self, Fault> {
+        let file_bytes = index.original_file_size;
+        let chunk_bytes = index.original_chunk_size.min(file_bytes.max(1));
         if !(1..=MAX_CHUNK_BYTES).contains(&chunk_bytes) {
             return Err(Fault::corrupt("`originalChunkSize` must be between 1 byte and 64 MiB"));
         }
@@ -35,7 +36,8 @@ impl Chunks {
         }
         // Above zstd's worst-case expansion.
         let max_frame = u64::from(chunk_bytes + chunk_bytes / 128 + 128);
-        let bounds = decode_bounds(text(json, "transformedChunks")?, count, max_frame);
+        let table = index.transformed_chunks.as_deref();
+        let bounds = table.and_then(|table| decode_bounds(table, count, max_frame));
         Ok(Self {
             chunk_bytes,
             file_bytes,

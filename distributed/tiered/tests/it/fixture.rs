@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    Isolation, LeaderRequest, Log, LogConfig, ManualClock, ProducerStateConfig, ReadError,
-    ReadOptions,
-};
+use alluvium_log_manager::tasks::ManualClock;
+use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig, ReadError, ReadOptions};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Sequence,
     SimpleRecord, Timestamp, TxnOutcome,
 };
+use alluvium_recovery::ProducerStateConfig;
 use alluvium_tiered::{Bucket, LocalCatalog, ObjectKind, RemoteSegment, TieredLog};
 use tempfile::TempDir;
 

@@ -9,7 +9,8 @@ use alluvium_recovery::{CheckpointKind, DurableOffset, FileError, MetaProperties
 use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
 
 use super::{Evidence, Ledger, MissingOffsets, Scan};
-use crate::{Copies, LogError, LogState};
+use crate::hosting::LogState;
+use crate::{Copies, LogError};
 
 /// What a partition's files say about its gaps.
 pub(crate) struct GapCheck<'a> {

@@ -13,7 +13,8 @@ use super::{
     ALL, BaseOffsets, Evidence, GapCheck, Ledger, MissingOffsets, Scan, StartCheck, StartFile,
     flushed_offset, read_cleaner_checkpoint, sorted,
 };
-use crate::{Copies, LogError, LogState};
+use crate::hosting::LogState;
+use crate::{Copies, LogError};
 
 /// Finds the losses in a partition directory without opening its log.
 ///

@@ -12,7 +12,8 @@ use arc_swap::Guard;
 
 use super::{Log, LogError, LogHost, LogOptions, Shared, reschedule_flush};
 use crate::sync::{ArcSwap, AtomicBool, Mutex};
-use crate::{TaskKind, trace};
+use crate::tasks::TaskKind;
+use crate::trace;
 
 /// The config in effect, and whether the log stores it.
 #[derive(Debug)]
@@ -138,16 +139,6 @@ impl Log {
                 shared.schedule_retry();
             }
         })
-    }
-
-    /// Like [`try_set_config`](Self::try_set_config), but only logs a failure.
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.1", note = "use `alter_config`, or `try_set_config`")]
-    pub fn set_config(&self, config: LogConfig) {
-        if let Err(error) = self.try_set_config(config) {
-            let error: &dyn std::error::Error = &error;
-            trace::warn!(log = self.name(), error, "cannot store the config");
-        }
     }
 
     /// Returns the config after a change, and the caller's keys if the rest remains unknown.

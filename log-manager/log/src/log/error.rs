@@ -67,6 +67,15 @@ pub enum LogError {
         /// The underlying error.
         source: LockError,
     },
+    /// The thread that runs the log's background tasks could not be spawned.
+    #[error("cannot start the background thread for {}", path.display())]
+    #[non_exhaustive]
+    Thread {
+        /// The partition directory.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
     /// The offset is outside the log's current range.
     #[error("offset {offset} is out of range ({min}..={max})")]
     #[non_exhaustive]
@@ -118,7 +127,7 @@ pub enum LogError {
     #[non_exhaustive]
     Missing {
         /// The first lost range.
-        source: Box<crate::MissingOffsets>,
+        source: Box<crate::read::MissingOffsets>,
     },
     /// A config key is unknown, or its value is invalid.
     #[error(transparent)]
@@ -135,8 +144,7 @@ pub enum LogError {
 #[non_exhaustive]
 pub enum AppendError {
     /// The batches failed validation.
-    // The message repeats its source, because a program's own records are the usual cause.
-    #[error("batch validation failed: {source}")]
+    #[error(transparent)]
     #[non_exhaustive]
     Refused {
         /// The failed check.
@@ -256,6 +264,7 @@ impl LogError {
             | Self::Load { .. }
             | Self::Directory { .. }
             | Self::Lock { .. }
+            | Self::Thread { .. }
             | Self::Offline { .. }
             | Self::Segment { .. }
             | Self::Missing { .. }

@@ -21,7 +21,7 @@ use alluvium_segment::{DirLock, Io};
 use self::state::LogState;
 use self::state_files::StateFiles;
 use super::LogOptions;
-use crate::OffsetKeeper;
+use crate::hosting::OffsetKeeper;
 use crate::sync::{AtomicI64, Mutex};
 
 /// The places in which a log's offsets are stored. No other type calls the keeper.

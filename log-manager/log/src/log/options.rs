@@ -3,20 +3,19 @@
 use std::sync::Arc;
 
 use alluvium_node::{BrokerConfig, LogConfig};
-use alluvium_record_format::Offset;
 use alluvium_recovery::{ProducerStateConfig, ScanConfig};
 use alluvium_segment::{DirLock, FilePool};
 
-use super::{Closed, CommitJournal, DirHealth, Durability, LogState};
-use crate::{Background, Clock, Copies, Disk, OffsetKeeper, SystemClock};
+use super::{CommitJournal, DirHealth, Durability, LogState};
+use crate::Copies;
+use crate::hosting::OffsetKeeper;
+use crate::tasks::{Background, Clock, Disk, SystemClock};
 
 /// Options for opening a log, created by [`Log::options`](crate::Log::options).
 ///
-/// By default the log persists its own offsets; see [`LogState`]. A caller that sets
-/// [`clean`](Self::clean), [`recovery_point`](Self::recovery_point),
-/// [`after_close`](Self::after_close) or an [`offset_keeper`](Self::offset_keeper) takes over that
-/// job: no state file is created, though an existing one is kept current. Values set here
-/// override stored ones.
+/// By default the log stores its own offsets; see [`LogState`]. A caller that sets a
+/// [`state`](Self::state) or an [`offset_keeper`](Self::offset_keeper) takes over that job: no
+/// state file is created, though an existing one is kept current.
 ///
 /// # Examples
 ///
@@ -34,15 +33,10 @@ use crate::{Background, Clock, Copies, Disk, OffsetKeeper, SystemClock};
 #[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct LogOptions {
     pub(super) config: Option<LogConfig>,
-    recovery_point: Option<Offset>,
-    /// Whether the recovery point is a request to scan everything, and not a record of flushes.
-    pub(super) is_full_scan: bool,
+    state: Option<LogState>,
     pub(super) ignores_resume_point: bool,
     pub(super) recovery_budget_bytes: Option<u64>,
     pub(super) keeper: Option<Arc<dyn OffsetKeeper>>,
-    log_start_offset: Option<Offset>,
-    pub(super) high_watermark: Option<Offset>,
-    clean: Option<bool>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) background: Option<Arc<dyn Background>>,
     pub(super) disk: Option<Disk>,
@@ -70,14 +64,10 @@ impl LogOptions {
             records_copies: false,
             is_managed: false,
             journal: None,
-            recovery_point: None,
-            is_full_scan: false,
+            state: None,
             ignores_resume_point: false,
             recovery_budget_bytes: Some(BrokerConfig::RECOVERY_BUDGET_BYTES),
             keeper: None,
-            log_start_offset: None,
-            high_watermark: None,
-            clean: None,
             clock: Arc::new(SystemClock),
             background: None,
             disk: None,
@@ -92,25 +82,51 @@ impl LogOptions {
 
     /// Returns whether the log, not the caller, is responsible for persisting its offsets.
     pub(super) const fn owns_state(&self) -> bool {
-        self.keeper.is_none() && self.clean.is_none() && self.recovery_point.is_none()
+        self.keeper.is_none() && self.state.is_none()
     }
 
-    /// Returns `stored` with the caller's values applied.
+    /// Returns the caller's state if there is one, and otherwise `stored`.
     pub(super) fn override_state(&self, stored: LogState) -> LogState {
-        LogState {
-            recovery_point: self.recovery_point.unwrap_or(stored.recovery_point),
-            log_start_offset: self.log_start_offset.unwrap_or(stored.log_start_offset),
-            high_watermark: self.high_watermark.or(stored.high_watermark),
-            // An explicit recovery point is a request to recover from there.
-            clean: self.clean.unwrap_or(stored.clean && self.recovery_point.is_none()),
-        }
+        let Some(given) = self.state else { return stored };
+        LogState { high_watermark: given.high_watermark.or(stored.high_watermark), ..given }
     }
 
-    /// Sets the offsets and the clean flag from a state that the caller has read.
+    /// Returns whether the caller has passed a high watermark.
+    pub(super) fn has_high_watermark(&self) -> bool {
+        self.state.is_some_and(|it| it.high_watermark.is_some())
+    }
+
+    /// Returns whether the recovery point is a request to scan everything, and not a record of
+    /// flushes. A manager's is always such a record.
+    pub(super) fn rescans_everything(&self) -> bool {
+        let is_from_zero = self.state.is_some_and(|it| it.recovery_point.get() == 0);
+        self.ignores_resume_point && is_from_zero && !self.is_managed
+    }
+
+    /// Sets the offsets and the clean flag, for a caller that stores them itself.
+    ///
+    /// Recovery starts at the recovery point, unless the state is clean. The first segment's base
+    /// offset replaces a lower log start offset, unless the log is tiered. The high watermark is
+    /// clamped to the log's offset range; without one, the stored one applies.
+    ///
+    /// A caller that stores the recovery point must also set an
+    /// [`offset_keeper`](Self::offset_keeper), or lower the stored value before each truncation.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_log::Log;
+    /// use alluvium_log::hosting::LogState;
+    ///
+    /// let disk = tempfile::tempdir()?;
+    /// let dir = disk.path().join("orders-0");
+    /// let closed = Log::options().state(LogState::default()).open(&dir)?.close()?;
+    /// Log::options().state(closed.into()).open(&dir)?.close()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn state(mut self, state: LogState) -> Self {
-        self.high_watermark = state.high_watermark;
-        (self.recovery_point, self.is_full_scan) = (Some(state.recovery_point), false);
-        self.clean(state.clean).log_start_offset(state.log_start_offset)
+        self.state = Some(state);
+        self
     }
 
     /// Scans every segment and rewrites wrong or missing indexes. Never truncates flushed segments.
@@ -184,50 +200,12 @@ impl LogOptions {
         self
     }
 
-    /// Sets the offsets and the clean flag from the result of the previous close.
-    pub fn after_close(mut self, closed: &Closed) -> Self {
-        self.recovery_point = Some(closed.recovery_point);
-        self.log_start_offset = Some(closed.log_start_offset);
-        self.high_watermark = Some(closed.high_watermark);
-        self.clean = Some(closed.clean);
-        self
-    }
-
-    /// Sets whether the log was closed cleanly, in which case recovery is skipped.
-    pub fn clean(mut self, clean: bool) -> Self {
-        self.clean = Some(clean);
-        self
-    }
-
-    /// Sets the checkpointed recovery point, where recovery starts.
-    ///
-    /// A caller that stores the recovery point must also set an
-    /// [`offset_keeper`](Self::offset_keeper), or lower the stored value before each truncation.
-    pub fn recovery_point(mut self, offset: Offset) -> Self {
-        self.recovery_point = Some(offset);
-        self.is_full_scan = offset.get() == 0;
-        self
-    }
-
     /// Sets the caller's store for the recovery point and log start offset.
     ///
     /// The log notifies it before truncating. A truncation survives a power failure only if the
     /// next recovery starts at or below the truncation offset.
     pub fn offset_keeper(mut self, keeper: Arc<dyn OffsetKeeper>) -> Self {
         self.keeper = Some(keeper);
-        self
-    }
-
-    /// Sets the checkpointed log start offset. The first segment's base offset is used if it is
-    /// larger, unless the log is tiered.
-    pub fn log_start_offset(mut self, offset: Offset) -> Self {
-        self.log_start_offset = Some(offset);
-        self
-    }
-
-    /// Sets the checkpointed high watermark. It is clamped to the log's offset range.
-    pub fn high_watermark(mut self, offset: Offset) -> Self {
-        self.high_watermark = Some(offset);
         self
     }
 

@@ -8,6 +8,7 @@ mod retention_timer;
 mod retry;
 mod unblock;
 
+use std::io;
 use std::sync::Arc;
 
 use self::in_flight::InFlight;
@@ -17,7 +18,7 @@ use self::periodic::Periodic;
 use self::retention_timer::RetentionTimer;
 use crate::hosting::Lease;
 use crate::sync::{AtomicBool, AtomicU32};
-use crate::{Background, Disk};
+use crate::tasks::{Background, Disk};
 
 /// The executor of a log, and the work that is running or waiting.
 #[derive(Debug)]
@@ -34,11 +35,11 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    pub(super) fn new(disk: Disk, background: Option<Arc<dyn Background>>) -> Self {
-        let background = Lease::on_disk(background, &disk);
+    pub(super) fn new(disk: Disk, background: Option<Arc<dyn Background>>) -> io::Result<Self> {
+        let background = Lease::on_disk(background, &disk)?;
         let (in_flight, pending_deletions, is_retry_scheduled, failures) = Default::default();
         let retention = RetentionTimer::default();
-        Self {
+        Ok(Self {
             disk,
             background,
             in_flight,
@@ -47,7 +48,7 @@ impl Tasks {
             failures,
             periodic: Periodic::default(),
             retention,
-        }
+        })
     }
 
     pub(super) const fn disk(&self) -> &Disk {

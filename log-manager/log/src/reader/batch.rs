@@ -36,8 +36,7 @@ pub struct ReadBatch<'a> {
     pub(super) decoder: &'a mut RecordDecoder,
 }
 
-#[expect(clippy::elidable_lifetime_names, reason = "`semver` compares it with the derived impl")]
-impl<'a> std::fmt::Debug for ReadBatch<'a> {
+impl std::fmt::Debug for ReadBatch<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ReadBatch")
             .field("path", &self.path)
@@ -104,8 +103,7 @@ pub struct BatchRecords<'a> {
     selection: Selection,
 }
 
-#[expect(clippy::elidable_lifetime_names, reason = "`semver` compares it with the derived impl")]
-impl<'a> std::fmt::Debug for BatchRecords<'a> {
+impl std::fmt::Debug for BatchRecords<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BatchRecords")
             .field("path", &self.path)

@@ -13,7 +13,7 @@ pub(crate) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 /// The largest payload that a visit decompresses whole, which is faster than streaming it.
 const WHOLE_BYTES: usize = 4 << 20;
 
-/// Decodes entries of any codec and magic, reusing its buffers. It does not verify CRCs.
+/// Decodes entries of any codec and magic, reusing its buffers.
 pub struct RecordDecoder {
     decompressor: Decompressor,
     buffer: Vec<u8>,
@@ -57,7 +57,8 @@ impl RecordDecoder {
     ///
     /// # Errors
     ///
-    /// Returns the first fault in the payload, or an error for a record above the limit.
+    /// Fails if the CRC does not match, at the first fault in the payload, and at a record above
+    /// the limit.
     #[inline]
     pub fn visit<B>(
         &mut self,

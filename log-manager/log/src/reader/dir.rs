@@ -16,7 +16,8 @@ use super::error::ReadError;
 use super::markers::{Batches, Markers};
 use super::options::{ReadOptions, after};
 use super::source::{Chunk, FetchRequest, RecordSource};
-use crate::{Isolation, MissingOffsets};
+use crate::Isolation;
+use crate::read::MissingOffsets;
 
 /// Applies the isolation level to the batches in a directory.
 pub(super) struct DirSource {

@@ -8,7 +8,8 @@ use alluvium_recovery::FileError;
 use alluvium_segment::SegmentError;
 
 use super::{BatchMeta, after};
-use crate::{LogError, MissingOffsets};
+use crate::LogError;
+use crate::read::MissingOffsets;
 
 /// An error from a [`RecordReader`](crate::RecordReader).
 #[derive(Debug, thiserror::Error)]
@@ -36,13 +37,16 @@ pub enum ReadError {
     #[error(
         "cannot decode {}{}",
         path.display(),
-        source.resume_offset().map(|it| format!("; resume at offset {it}")).unwrap_or_default()
+        resume_offset.map(|it| format!("; resume at offset {it}")).unwrap_or_default()
     )]
+    #[non_exhaustive]
     Corrupt {
         /// The segment file.
         path: PathBuf,
         /// The fault and its position.
         source: Corruption,
+        /// The offset after the batch, if a later batch can be reached.
+        resume_offset: Option<Offset>,
     },
     /// The segment files changed during every attempt to read them.
     #[error("the segments of {} keep changing; try again", path.display())]
@@ -68,7 +72,7 @@ pub enum ReadError {
     /// The path cannot be resolved.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// A custom [`RecordSource`](crate::RecordSource) failed.
+    /// A custom [`RecordSource`](crate::read::RecordSource) failed.
     #[error(transparent)]
     Source(Box<dyn std::error::Error + Send + Sync>),
     /// Records are lost. Seek to the end of the range to continue after them.
@@ -89,14 +93,15 @@ impl ReadError {
     pub fn resume_offset(&self) -> Option<Offset> {
         match self {
             Self::Missing(missing) => Some(missing.offsets.end),
-            _ => self.corruption()?.1.resume_offset(),
+            Self::Corrupt { resume_offset, .. } => *resume_offset,
+            _ => None,
         }
     }
 
     /// Returns the corrupt file and its fault.
     pub(super) fn corruption(&self) -> Option<(&Path, Corruption)> {
         match self {
-            Self::Corrupt { path, source }
+            Self::Corrupt { path, source, .. }
             | Self::Segment(SegmentError::Corrupt { path, source, .. })
             | Self::Log(LogError::Segment { source: SegmentError::Corrupt { path, source, .. } }) => {
                 Some((path, *source))
@@ -105,16 +110,10 @@ impl ReadError {
         }
     }
 
-    /// Adds the resume offset to a corruption.
-    pub(super) fn resuming_at(mut self, offset: Offset) -> Self {
-        if let Self::Corrupt { source, .. }
-        | Self::Segment(SegmentError::Corrupt { source, .. })
-        | Self::Log(LogError::Segment { source: SegmentError::Corrupt { source, .. } }) =
-            &mut self
-        {
-            *source = source.resuming_at(offset);
-        }
-        self
+    /// Returns a corruption, whichever layer found it, as `Corrupt` with its resume offset.
+    pub(super) fn resuming_at(self, offset: Offset) -> Self {
+        let Some((path, source)) = self.corruption() else { return self };
+        Self::Corrupt { path: path.into(), source, resume_offset: Some(offset) }
     }
 
     /// Returns the error for a batch with a valid CRC, whose records cannot be decoded.
@@ -123,12 +122,12 @@ impl ReadError {
         path: &'a Path,
         batch: &'a BatchMeta,
     ) -> impl Fn(Corruption) -> Self {
-        move |source| Self::corrupt(path)(source.resuming_at(after(batch.last_offset)))
+        move |source| Self::corrupt(path)(source).resuming_at(after(batch.last_offset))
     }
 
     #[inline]
     pub(super) fn corrupt(path: &Path) -> impl Fn(Corruption) -> Self {
-        move |source| Self::Corrupt { path: path.into(), source }
+        move |source| Self::Corrupt { path: path.into(), source, resume_offset: None }
     }
 }
 

@@ -13,7 +13,8 @@ use super::options::after;
 use super::record::BatchMeta;
 use super::source::{Chunk, FetchRequest, RecordSource};
 use crate::log::{Gap, Sign};
-use crate::{Fetched, Isolation, Log, LogError, MissingOffsets, OffsetQuery};
+use crate::read::MissingOffsets;
+use crate::{Fetched, Isolation, Log, LogError, OffsetQuery};
 
 /// The local segments of an open [`Log`], as a [`RecordSource`].
 #[derive(Clone)]

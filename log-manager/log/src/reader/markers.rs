@@ -13,7 +13,7 @@ use super::error::ReadError;
 use super::options::after;
 use super::record::BatchMeta;
 use super::source::Chunk;
-use crate::MissingOffsets;
+use crate::read::MissingOffsets;
 
 const FETCH_BYTES: u32 = 256 << 10;
 

@@ -125,7 +125,7 @@ impl ReadOptions {
 
     /// Limits the decompressed size of a record. Defaults to 256 MiB.
     ///
-    /// For [`ReadBatch::records`](crate::ReadBatch::records) and for magic 0 and 1, the limit
+    /// For [`ReadBatch::records`](crate::read::ReadBatch::records) and for magic 0 and 1, the limit
     /// applies to the whole batch.
     pub const fn max_decompressed_bytes(self, max_decompressed_bytes: usize) -> Self {
         Self { max_decompressed_bytes, ..self }

@@ -11,7 +11,8 @@ use alluvium_record_format::{
 use super::abort_filter::AbortFilter;
 use super::error::ReadError;
 use super::record::BatchMeta;
-use crate::{Isolation, MissingOffsets};
+use crate::Isolation;
+use crate::read::MissingOffsets;
 
 /// Storage that a [`RecordReader`](crate::RecordReader) fetches batches from.
 pub trait RecordSource: Debug + Send {

@@ -16,7 +16,7 @@ fn a_raft_leader_appends_its_own_offsets_and_its_own_epoch_alone() {
     let appended = log.append_as_raft_leader(&[first, second.clone()].concat(), epoch).unwrap();
     assert_eq!(appended.last_offset, Some(Offset::new(5)));
     let refused = log.append_as_raft_leader(&of_epoch_1, epoch).unwrap_err();
-    assert!(refused.to_string().contains("validation failed"), "{refused}");
+    assert!(refused.to_string().contains("does not match the current epoch 0"), "{refused}");
     assert_eq!(refused.code(), ErrorCode::InvalidRecord);
     let refused = log.append_as_raft_leader(&second, epoch).unwrap_err();
     assert!(matches!(refused, AppendError::BelowLogEnd { .. }), "{refused:?}");

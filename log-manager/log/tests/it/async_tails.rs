@@ -5,7 +5,8 @@ use std::task::{Context, Poll, Waker};
 use std::{fs, iter, thread};
 
 use alluvium_log::read::AsyncTail;
-use alluvium_log::{Lane, Log, OwnedRecord, ReadError};
+use alluvium_log::tasks::Lane;
+use alluvium_log::{Log, OwnedRecord, ReadError};
 use alluvium_segment::IoCall;
 use testkit::{block_on, eventually};
 
@@ -82,7 +83,7 @@ fn a_stalled_read_blocks_no_poll() {
 fn waiting_tails_hold_none_of_the_threads_of_the_disk() {
     let disk = Disk::new();
     // No other test uses these threads.
-    let threads = alluvium_log::Disk::nth(u64::MAX, 107);
+    let threads = alluvium_log::tasks::Disk::nth(u64::MAX, 107);
     let options = disk.options().copies(alluvium_log::Copies::Sole).disk(threads.clone());
     let log = options.open(disk.dir()).unwrap();
     let mut tails = [(); 100].map(|()| log.tail_async(0.into()));

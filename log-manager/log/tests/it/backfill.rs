@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use alluvium_log::hosting::LogState;
 use alluvium_log::{Log, OffsetQuery};
 use alluvium_segment::IoCall;
 
@@ -62,7 +63,10 @@ fn the_first_append_after_a_restart_does_not_scan() {
             add(&log, &[&[5]]);
             log.abandon();
             drop(log);
-            disk.options().recovery_point(1.into()).open(disk.dir()).unwrap()
+            disk.options()
+                .state(LogState { recovery_point: 1.into(), ..LogState::default() })
+                .open(disk.dir())
+                .unwrap()
         };
         without_scan(&disk, || add(&log, &[&[200]]));
     }

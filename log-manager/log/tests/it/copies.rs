@@ -1,6 +1,7 @@
 //! What a replicated log and an only copy show after a crash.
 
-use alluvium_log::{Copies, Log, LogState};
+use alluvium_log::hosting::LogState;
+use alluvium_log::{Copies, Log};
 
 use crate::disk::{Disk, append_records};
 

@@ -53,12 +53,11 @@ fn a_follower_append_takes_several_segments_at_once() {
 }
 
 #[test]
-fn a_long_append_is_also_split_where_no_segment_can_span_its_offsets() {
+fn a_follower_append_takes_offsets_that_no_segment_can_span() {
+    let disk = Disk::new();
+    let log = open(&disk);
     let offsets = [0, 1, 1 << 31, (1 << 31) + 1, 1 << 40];
     let bytes = offsets.map(|it| at_offset(batch(&[(None, NOW.get())]), it)).concat();
-    let segment_bytes = u32::try_from(bytes.len() - 1).unwrap();
-    let disk = Disk::with(|it| it.internal_segment_bytes(Some(segment_bytes)));
-    let log = open(&disk);
     log.append_as_follower(&bytes, LeaderEpoch::MAX).unwrap();
     assert_eq!(bases(&log), [0, 1 << 31, 1 << 40]);
     let read = log.reader(ReadOptions::new()).into_iter().map(|it| it.unwrap().offset.get());

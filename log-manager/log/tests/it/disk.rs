@@ -5,9 +5,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use alluvium_log::hosting::LogState;
+use alluvium_log::tasks::{ManualClock, TaskQueue};
 use alluvium_log::{
     AppendError, Appended, Closed, Isolation, LeaderRequest, Log, LogError, LogOptions,
-    ManualClock, TaskQueue,
 };
 use alluvium_node::{LogConfig, LogConfigBuilder};
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};
@@ -189,7 +190,10 @@ impl Disk {
 
     /// Opens the log as after a controlled shutdown.
     pub(crate) fn open_clean(&self) -> Log {
-        self.options().clean(true).open(self.dir()).unwrap()
+        self.options()
+            .state(LogState { clean: true, ..LogState::default() })
+            .open(self.dir())
+            .unwrap()
     }
 
     /// Opens the log as after a crash.
@@ -225,7 +229,7 @@ impl Disk {
         let closed: Closed = log.close().unwrap();
         drop(log);
         self.put(files);
-        self.options().after_close(&closed).open(self.dir()).unwrap()
+        self.options().state(closed.into()).open(self.dir()).unwrap()
     }
 }
 

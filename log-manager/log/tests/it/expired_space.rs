@@ -1,9 +1,11 @@
 //! A write that finds the disk full takes the space of expired files.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use alluvium_log::hosting::{DirHealth, ShortagePolicy};
-use alluvium_log::{Log, LogConfig, SimpleRecord};
+use alluvium_log::tasks::{SystemClock, TaskQueue};
+use alluvium_log::{Log, LogConfig, LogOptions, SimpleRecord};
 use alluvium_record_format::{BatchBuilder, BatchSettings, ProducerEpoch, Sequence};
 use alluvium_segment::{Io, IoCall, IoVerdict};
 
@@ -12,6 +14,12 @@ use crate::own_records::{RECORD, open_with_segments};
 
 fn has_expired_files(dir: &Path) -> bool {
     testkit::names(dir).iter().any(|name| name.ends_with(".deleted"))
+}
+
+/// Returns options whose background tasks never run. A flush frees blocks, so after the disk is
+/// filled, it could let a write succeed without the expired files.
+fn options() -> LogOptions {
+    Log::options().background(Arc::new(TaskQueue::new(Arc::new(SystemClock))))
 }
 
 /// Each write runs on a log that would take its directory offline, and needs another log's files.
@@ -34,13 +42,12 @@ fn every_kind_of_write_takes_the_expired_files_of_any_log_on_its_file_system() {
     for (index, write) in writes.into_iter().enumerate() {
         let root = tempfile::tempdir().unwrap();
         let config = LogConfig::builder().retention_bytes(Some(0)).build().unwrap();
-        let expired = Log::open(root.path().join("other/old-0"), config).unwrap();
+        let expired = options().config(config).open(root.path().join("other/old-0")).unwrap();
         append_large(&expired);
         assert_eq!(expired.delete_old_segments().unwrap(), 1);
 
         let health = DirHealth::with_policy(root.path().join("own"), ShortagePolicy::FailOver);
-        let log =
-            Log::options().health(health.clone()).open(root.path().join("own/new-0")).unwrap();
+        let log = options().health(health.clone()).open(root.path().join("own/new-0")).unwrap();
         if index > 0 {
             append_large(&log);
         }
@@ -97,7 +104,7 @@ fn a_close_on_a_full_disk_is_clean() {
     }
     let root = tempfile::tempdir().unwrap();
     let config = LogConfig::builder().retention_bytes(Some(0)).build().unwrap();
-    let log = Log::open(root.path().join("orders-0"), config).unwrap();
+    let log = options().config(config).open(root.path().join("orders-0")).unwrap();
     append_large(&log);
     assert_eq!(log.delete_old_segments().unwrap(), 1);
     append_records(&log, 1);

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use alluvium_log::Durability;
+use alluvium_log::hosting::LogState;
 use alluvium_record_format::Offset;
 use alluvium_segment::IoCall;
 
@@ -15,15 +16,20 @@ use crate::disk::{Disk, append, follow, try_append};
 #[test]
 fn only_group_commit_appends_wait_for_durability() {
     let disk = Disk::new();
-    let log = disk.options().clean(true).open(disk.dir()).unwrap();
+    let log = disk
+        .options()
+        .state(LogState { clean: true, ..LogState::default() })
+        .open(disk.dir())
+        .unwrap();
     let appended = append(&log, &batch(&[(None, NOW.get())]));
     assert_eq!(appended.durable_offset, Offset::new(0));
     assert_eq!(log.commit_through(Offset::new(0)).unwrap(), Offset::new(1));
     assert_eq!((log.durable_offset(), log.recovery_point()), (Offset::new(1), Offset::new(0)));
     drop(log);
 
-    let options = disk.options().durability(Durability::GroupCommit).recovery_point(Offset::new(1));
-    let log = options.clean(true).open(disk.dir()).unwrap();
+    let options = disk.options().durability(Durability::GroupCommit);
+    let state = LogState { recovery_point: Offset::new(1), clean: true, ..LogState::default() };
+    let log = options.state(state).open(disk.dir()).unwrap();
     let appended = append(&log, &batch(&[(None, NOW.get()); 3]));
     assert_eq!(appended.durable_offset, Offset::new(4));
 }
@@ -33,7 +39,10 @@ fn writers_that_wait_together_share_a_sync() {
     const WRITERS: i64 = 16;
     const TURNS: i64 = 8;
     let disk = Disk::with(|config| config.index_interval_bytes(4096));
-    let log = disk.options().durability(Durability::GroupCommit).clean(true);
+    let log = disk
+        .options()
+        .durability(Durability::GroupCommit)
+        .state(LogState { clean: true, ..LogState::default() });
     let log = log.open(disk.dir()).unwrap();
     disk.faults.calls.lock().unwrap().clear();
     // Until this has run, an append can wait for another's sync before it writes.
@@ -71,7 +80,8 @@ fn writers_that_wait_together_share_a_sync() {
 fn a_failed_sync_fails_every_append_that_waits_for_it_and_all_later_ones() {
     let disk = Disk::new();
     let options = disk.options().durability(Durability::GroupCommit);
-    let log = options.clean(true).open(disk.dir()).unwrap();
+    let log =
+        options.state(LogState { clean: true, ..LogState::default() }).open(disk.dir()).unwrap();
     disk.faults.fail_once(std::io::ErrorKind::Other, |call| matches!(call, IoCall::Sync { .. }));
     try_append(&log, &batch(&[(None, NOW.get())])).unwrap_err();
     assert_eq!(log.durable_offset(), Offset::new(0));

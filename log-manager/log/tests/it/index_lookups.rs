@@ -1,6 +1,7 @@
 //! Offset and timestamp lookups through the indexes.
 
 use alluvium_log::OffsetQuery;
+use alluvium_log::hosting::LogState;
 use alluvium_record_format::{Offset, Timestamp};
 use testkit::at_offset;
 use testkit::hex;
@@ -19,8 +20,11 @@ fn a_bad_index_entry_does_not_lose_the_log_end() {
             ("00000000000000000000.index", &hex(entry)),
             ("00000000000000000000.timeindex", &[]),
         ]);
-        let log =
-            disk.options().clean(true).recovery_point(Offset::new(9)).open(disk.dir()).unwrap();
+        let log = disk
+            .options()
+            .state(LogState { recovery_point: Offset::new(9), clean: true, ..LogState::default() })
+            .open(disk.dir())
+            .unwrap();
         assert_eq!(log.log_end_offset(), Offset::new(9), "{entry}");
         assert_eq!(append(&log, &batch(&[(None, 1009)])).first_offset, Some(Offset::new(9)));
         assert_eq!(read(&log, 0).unwrap(), [(0, 2), (3, 5), (6, 8), (9, 9)], "{entry}");

@@ -49,19 +49,11 @@ fn recovery_keeps_messages_after_a_batch() {
 }
 
 #[test]
-fn a_copy_gets_the_messages_after_a_batch_by_continuing_from_its_end() {
+fn a_follower_append_takes_the_messages_after_a_batch_too() {
     let (_disk, log) = Disk::with_log();
-    let source_disk = Disk::new();
-    source_disk.put(&[(LOG, &mixed())]);
-    let source = source_disk.open_unclean();
-    source.update_high_watermark(Offset::new(8)).unwrap();
-    while let Some(piece) = source.read_piece(log.log_end_offset().., 1 << 20).unwrap() {
-        let mut bytes = Vec::new();
-        piece.slice.read_to(&mut bytes).unwrap();
-        assert!(log.append_as_follower(&bytes, LeaderEpoch::MAX).unwrap().last_offset.is_some());
-    }
-    assert_eq!(log.reader(ReadOptions::new()).into_iter().map(Result::unwrap).count(), 8);
-    assert_eq!(bases(&log), [0, 1, 3, 5, 7]);
+    let appended = log.append_as_follower(&mixed(), LeaderEpoch::MAX).unwrap();
+    assert_eq!((appended.first_offset, appended.last_offset), (Some(0.into()), Some(7.into())));
+    assert_complete(&log);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use alluvium_log::hosting::LogState;
 use alluvium_log::{Copies, Isolation, Log, LogError, ReadError, ReadOptions, RecordReader};
 use alluvium_record_format::{LeaderEpoch, TxnOutcome};
 use alluvium_segment::{IoCall, files};
@@ -38,8 +39,11 @@ fn the_gaps_of_an_unsynced_follower_append_are_no_loss() {
         drop(log);
         let unopened = RecordReader::open(disk.dir(), ReadOptions::new()).unwrap();
         assert_eq!(offsets(unopened).unwrap(), [2, 3, 7, 9, 12]);
-        let first =
-            if scans_all { disk.options().recovery_point(0.into()) } else { disk.options() };
+        let first = if scans_all {
+            disk.options().state(LogState::default()).full_scan(true)
+        } else {
+            disk.options()
+        };
         for options in [first, disk.options()] {
             let log = options.open(disk.dir()).unwrap();
             assert_eq!(offsets(log.reader(ReadOptions::new())).unwrap(), [2, 3, 7, 9, 12]);

@@ -142,7 +142,7 @@ fn a_marker_whose_index_entry_failed_keeps_its_offset_and_holds_readers_back() {
     assert!(!closed.clean);
     drop(log);
     // Recovery rebuilds the entry from the marker, which unblocks readers.
-    let log = disk.options().after_close(&closed).open(disk.dir()).unwrap();
+    let log = disk.options().state(closed.into()).open(disk.dir()).unwrap();
     assert_eq!(disk.file("00000000000000000000.txnindex").len(), 34);
     log.update_high_watermark(Offset::new(3)).unwrap();
     assert_eq!(log.last_stable_offset(), Offset::new(3));
@@ -181,7 +181,7 @@ fn startup_rebuilds_a_failed_index_entry_even_after_a_roll_and_a_flush() {
         assert!(!closed.clean);
         assert_eq!(closed.recovery_point, Offset::new(marked));
         drop(log);
-        let log = disk.options().after_close(&closed).open(disk.dir()).unwrap();
+        let log = disk.options().state(closed.into()).open(disk.dir()).unwrap();
         assert_eq!(disk.file(&format!("{marked:020}.txnindex")).len(), 34);
         log.update_high_watermark(Offset::new(3)).unwrap();
         assert_eq!(log.last_stable_offset(), Offset::new(3));

@@ -3,7 +3,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use alluvium_log::{Copies, Inline, LeaderRequest, Log, ReadOptions};
+use alluvium_log::tasks::Inline;
+use alluvium_log::{Copies, LeaderRequest, Log, ReadOptions};
 use alluvium_node::LogConfig;
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, SimpleRecord};
 use alluvium_recovery::{LoadConfig, load};

@@ -1,5 +1,6 @@
 //! Checks random log operations against an in-memory model.
 
+use alluvium_log::hosting::LogState;
 use alluvium_log::{Isolation, Log};
 use alluvium_record_format::{Entries, Entry, Offset, Position};
 use proptest::prelude::*;
@@ -119,7 +120,11 @@ fn perform(disk: &Disk, log: Log, model: &mut Model, operation: &Operation) -> L
         Operation::ReopenAfterCrash => {
             let (recovery_point, start) = (log.recovery_point(), log.log_start_offset());
             drop(log);
-            let options = disk.options().recovery_point(recovery_point).log_start_offset(start);
+            let options = disk.options().state(LogState {
+                recovery_point,
+                log_start_offset: start,
+                ..LogState::default()
+            });
             let log = options.open(disk.dir()).unwrap();
             model.reopened_at(log.log_end_offset().get());
             return log;

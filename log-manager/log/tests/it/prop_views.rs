@@ -11,7 +11,8 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log::{Copies, Inline, Isolation, Log};
+use alluvium_log::tasks::Inline;
+use alluvium_log::{Copies, Isolation, Log};
 use alluvium_node::LogConfig;
 use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::Evidence;

@@ -4,7 +4,8 @@ use std::fs;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use alluvium_log::{Isolation, Log, OwnedRecords, ReadError, ReadOptions, RecordReader};
+use alluvium_log::read::OwnedRecords;
+use alluvium_log::{Isolation, Log, ReadError, ReadOptions, RecordReader};
 use alluvium_record_format::{
     BatchHeader, BatchSettings, Codec, Offset, Position, ProducerId, Timestamp, TxnOutcome,
 };

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
+use alluvium_log::hosting::LogState;
 use alluvium_log::{Copies, Log, LogOptions, ReadOptions};
 use alluvium_record_format::TxnOutcome;
 use alluvium_recovery::{LoadConfig, ResumePoint, plan};
@@ -34,7 +35,7 @@ impl Killed {
     }
 
     fn open(&self, options: LogOptions) -> Log {
-        options.clean(false).open(self.path("")).unwrap()
+        options.state(LogState::default()).open(self.path("")).unwrap()
     }
 }
 

@@ -4,7 +4,9 @@ use std::fs::{File, FileTimes};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-use alluvium_log::{Background, Log, RetentionFinding, RetentionRule, SegmentFate, Task};
+use alluvium_log::Log;
+use alluvium_log::retention::{RetentionFinding, RetentionRule, SegmentFate};
+use alluvium_log::tasks::{Background, Task};
 use alluvium_node::{CleanupPolicy, LogConfig};
 use alluvium_record_format::Offset;
 use alluvium_validation::ErrorCode;
@@ -86,7 +88,7 @@ fn size_retention_counts_beyond_32_bits() {
             let path = disk.dir().join(format!("{base:020}.log"));
             File::options().write(true).open(path).unwrap().set_len(LARGEST).unwrap();
         }
-        let log = disk.options().after_close(&closed).open(disk.dir()).unwrap();
+        let log = disk.options().state(closed.into()).open(disk.dir()).unwrap();
         assert_eq!(log.size_bytes(), 3 * LARGEST);
         log.update_high_watermark(Offset::new(9)).unwrap();
         log.delete_old_segments().unwrap();

@@ -1,5 +1,6 @@
 //! Segment rolling.
 
+use alluvium_log::hosting::LogState;
 use alluvium_record_format::Offset;
 use testkit::at_offset;
 use testkit::one_record;
@@ -138,7 +139,11 @@ fn a_segment_that_spans_too_many_offsets_is_split_when_it_is_opened() {
     for clean in [false, true] {
         let disk = Disk::new();
         disk.put(&[("00000000000000000000.log", &wide)]);
-        let log = disk.options().clean(clean).open(disk.dir()).unwrap();
+        let log = disk
+            .options()
+            .state(LogState { clean, ..LogState::default() })
+            .open(disk.dir())
+            .unwrap();
         assert_eq!(bases(&log), [0, FAR], "clean: {clean}");
         assert_eq!(log.log_end_offset(), Offset::new(FAR + 3));
         assert_eq!(read(&log, 5).unwrap(), [(FAR, FAR), (FAR + 1, FAR + 2)]);

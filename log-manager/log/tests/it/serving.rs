@@ -9,7 +9,8 @@ use std::thread;
 use std::time::Instant;
 
 use alluvium_log::Isolation::{HighWatermark, LogEnd, TxnCommitted};
-use alluvium_log::{Background, Committed, Inline, LeaderRequest, Log, LogError, Scheduler};
+use alluvium_log::tasks::{Background, Inline, Scheduler};
+use alluvium_log::{Committed, LeaderRequest, Log, LogError};
 use alluvium_record_format::{LeaderEpoch, Offset, TxnOutcome};
 use alluvium_segment::IoCall;
 use bytes::Bytes;

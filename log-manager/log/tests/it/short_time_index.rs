@@ -1,5 +1,6 @@
 //! A time index that lost its last entries hides no records from lookups or retention.
 
+use alluvium_log::hosting::LogState;
 use alluvium_log::{Log, OffsetQuery, ReadOptions, RecordReader};
 use alluvium_record_format::{BatchHeader, Timestamp, crc32c};
 use alluvium_recovery::ResumePoint;
@@ -173,7 +174,11 @@ fn a_resume_point_does_not_make_retention_delete_a_current_record() {
         append(&log, &batch(&[(None, EXPIRED + 1)]));
         log.abandon();
         drop(log);
-        let log = disk.options().recovery_point(1.into()).open(disk.dir()).unwrap();
+        let log = disk
+            .options()
+            .state(LogState { recovery_point: 1.into(), ..LogState::default() })
+            .open(disk.dir())
+            .unwrap();
         log.advance_high_watermark().unwrap();
         let is_expired = !times.contains(&NOW.get());
         if is_old_format {

@@ -174,7 +174,7 @@ fn closing_stops_retention_at_the_next_segment() {
     assert!(closed.clean);
     assert_eq!(closed.log_start_offset, Offset::new(9));
     drop(log);
-    let log = disk.options().after_close(&closed).open(disk.dir()).unwrap();
+    let log = disk.options().state(closed.into()).open(disk.dir()).unwrap();
     assert_eq!((bases(&log), log.log_start_offset()), (vec![3, 6, 9], Offset::new(9)));
 }
 

@@ -99,7 +99,7 @@ fn expiring_producers_at_startup_is_logged_once() {
     }
     let closed = log.close().unwrap();
     drop(log);
-    let lines = traced(|| drop(disk.options().after_close(&closed).open(disk.dir()).unwrap()));
+    let lines = traced(|| drop(disk.options().state(closed.into()).open(disk.dir()).unwrap()));
     let told = lines.iter().filter(|line| line.contains("expired producers"));
     assert_eq!(told.collect::<Vec<_>>().len(), 1, "{lines:#?}");
     assert!(has(&lines, &["expired producers", "expired=3"]), "{lines:#?}");

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::broker_keys;
-use super::keys::{in_foreign_syntax, nearest};
+use super::keys::{UNLISTED, UnknownKey, is_broker_key, is_typo, nearest};
 use super::macros::settings;
 use super::synonyms::{SYNONYMS, Synonym, Target};
 use super::value::{Bounds, Setting};
@@ -31,8 +31,9 @@ settings! {
         log_defaults: LogConfig, std::iter::empty();
     }
 
-    /// The log directories, one for each disk.
-    log_dirs: Vec<PathBuf> = vec![PathBuf::from("/tmp/kafka-logs")], "log.dirs",
+    /// The log directories, one for each disk. A log manager needs at least one. Kafka's default
+    /// does not apply, because a reboot empties `/tmp`.
+    log_dirs: Vec<PathBuf> = Vec::new(), "log.dirs",
         Bounds::Any;
 
     /// The number of threads per log directory that load and close logs. At least 1.
@@ -116,18 +117,6 @@ settings! {
 #[must_use]
 pub struct BrokerConfigBuilder(BrokerSettings);
 
-/// An unknown key that looks like a misspelling of a known one, or like a line in another syntax.
-///
-/// The line `export log.retention.hours=720` has the key `export`, as in Kafka.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct UnknownKey {
-    /// The key as given.
-    pub key: String,
-    /// The key that was probably meant, or `KEY=VALUE` if only the syntax is recognized.
-    pub nearest: &'static str,
-}
-
 impl BrokerConfigBuilder {
     /// Validates the values and builds the config.
     ///
@@ -152,7 +141,7 @@ impl BrokerConfig {
     /// Kafka 4.4.0's broker keys that the log layer accepts and ignores.
     pub const OTHER_KEYS: &'static [&'static str] = broker_keys::OTHER;
 
-    /// Builds a config from the keys of a `server.properties`, and returns misspelled keys.
+    /// Builds a config from the keys of a `server.properties`, and returns the unknown keys.
     ///
     /// Among synonyms the finest unit takes precedence: `log.roll.ms` over `log.roll.hours`, and
     /// `log.retention.ms` over `.minutes` over `.hours`. `log.dirs` takes precedence over
@@ -182,12 +171,8 @@ impl BrokerConfig {
                     *best = Some((synonym, text));
                 }
             }
-            if !broker.set(key, text)?
-                && Synonym::of(key).is_none()
-                && !Self::OTHER_KEYS.contains(&key)
-                && let Some(nearest) = in_foreign_syntax(key, text, known).or_else(|| intended(key))
-            {
-                unknown.push(UnknownKey { key: key.to_owned(), nearest });
+            if !broker.set(key, text)? && !is_broker_key(key) {
+                unknown.push(UnknownKey::new(key, text, intended(key)));
             }
         }
         for (synonym, text) in found.iter().flatten() {
@@ -224,12 +209,6 @@ fn as_given(refused: ConfigError, found: &[Option<(Synonym, &str)>]) -> ConfigEr
     }
 }
 
-/// Returns the broker key that has this name, or that sets the default of this topic key.
-fn known(name: &str) -> Option<&'static str> {
-    let mut keys = all_keys().into_iter().chain(BrokerConfig::OTHER_KEYS.iter().copied());
-    keys.find(|it| *it == name).or_else(|| intended(name).filter(|_| LogConfig::is_topic_key(name)))
-}
-
 /// Suggests a broker key. A topic key with a `log.` prefix means its synonym, however that is
 /// spelled: `log.segment.ms` is `log.roll.ms`, not `log.segment.bytes`.
 fn intended(key: &str) -> Option<&'static str> {
@@ -242,7 +221,10 @@ fn intended(key: &str) -> Option<&'static str> {
             let same_unit = names.iter().find(|(name, _)| name.ends_with(unit));
             same_unit.or(names.first()).map(|(name, _)| *name)
         }
-        None => nearest(key, &[&all_keys()[..], &TIERING_KEYS].concat()),
+        // The keys of vendors and of older Kafka versions resemble many that the log ignores.
+        None => nearest(key, &[&all_keys()[..], BrokerConfig::OTHER_KEYS, &UNLISTED].concat())
+            .filter(|known| is_typo(key, known))
+            .or_else(|| nearest(key, &[&all_keys()[..], &TIERING_KEYS].concat())),
     }
 }
 
@@ -365,11 +347,24 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelled_key_comes_back_and_a_foreign_one_does_not() {
-        let properties = [("log.segment.byte", "5"), ("listeners", "PLAINTEXT://:9092")];
-        let (_, unknown) = BrokerConfig::from_properties(properties).unwrap();
-        let expected = UnknownKey { key: "log.segment.byte".into(), nearest: "log.segment.bytes" };
-        assert_eq!(unknown, [expected]);
+    fn every_unknown_key_is_returned() {
+        let keys = [
+            "log.segment.byte",
+            "listeners",
+            "num.partition",
+            "listener.name.a.plain.sasl.jaas.config",
+            "config.providers.file.class",
+            "super.users",
+            "my.plugin.setting",
+        ];
+        let (_, unknown) = BrokerConfig::from_properties(keys.map(|key| (key, "5"))).unwrap();
+        let found: Vec<_> = unknown.iter().map(|it| (&*it.key, it.nearest)).collect();
+        let expected = [
+            ("log.segment.byte", Some("log.segment.bytes")),
+            ("num.partition", Some("num.partitions")),
+            ("my.plugin.setting", None),
+        ];
+        assert_eq!(found, expected);
     }
 
     #[test]
@@ -382,7 +377,21 @@ mod tests {
             ("log.delete.retention.ms", "log.cleaner.delete.retention.ms"),
         ] {
             let (_, unknown) = BrokerConfig::from_properties([(given, "1")]).unwrap();
-            assert_eq!(unknown[0].nearest, meant);
+            assert_eq!(unknown[0].nearest, Some(meant));
+        }
+    }
+
+    #[test]
+    fn a_key_of_a_vendor_or_an_older_kafka_is_no_misspelling() {
+        for key in [
+            "confluent.license.topic.replication.factor",
+            "client.quota.callback.static.fetch",
+            "zookeeper.session.timeout.ms",
+            "controlled.shutdown.retry.backoff.ms",
+            "control.plane.listener.name",
+        ] {
+            let (_, unknown) = BrokerConfig::from_properties([(key, "1")]).unwrap();
+            assert!(unknown[0].may_belong_to_plugin(), "{}", unknown[0]);
         }
     }
 

@@ -45,14 +45,14 @@ impl<'de> Deserialize<'de> for LogConfig {
     }
 }
 
-/// Logs a warning for each key that looks misspelled.
+/// Logs a warning for each unknown key.
 impl<'de> Deserialize<'de> for BrokerConfig {
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         let texts = texts(source)?;
         let (config, unknown) =
             Self::from_properties(borrowed(&texts)).map_err(D::Error::custom)?;
         for key in unknown {
-            tracing::warn!(target: "alluvium_log_manager::node", key = key.key, nearest = key.nearest, "ignoring unknown config key");
+            tracing::warn!(target: "alluvium_log_manager::node", "{key}");
         }
         Ok(config)
     }

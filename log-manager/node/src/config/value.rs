@@ -300,10 +300,8 @@ impl Setting for Vec<PathBuf> {
         Ok(paths)
     }
 
-    fn check(&self, key: &'static str, _bounds: &Bounds) -> Result<(), ConfigError> {
-        if self.is_empty() {
-            return Err(refuse(key, &"", Expected::Paths));
-        }
+    /// Accepts an empty list, which means that the key is not set.
+    fn check(&self, _key: &'static str, _bounds: &Bounds) -> Result<(), ConfigError> {
         Ok(())
     }
 }

@@ -118,7 +118,7 @@ impl NodeOptions {
         let kind = if is_kraft { NodeKind::Kraft } else { kind(&probe, &server, &log_dirs) };
         let mut defaults =
             TopicDefaults::read(&self.defaults.clone().unwrap_or_default(), &log_dirs, &probe);
-        let misspelled = defaults.apply_server(&server, kind != NodeKind::Standalone);
+        let unknown_keys = defaults.apply_server(&server, kind != NodeKind::Standalone);
         if let Some(log) = &metadata {
             defaults = defaults.dynamic(log.image(), node_id);
         }
@@ -147,7 +147,7 @@ impl NodeOptions {
             defaults,
             overrides,
             evidence,
-            misspelled,
+            unknown_keys,
         })
     }
 

@@ -111,15 +111,6 @@ impl TopicConfig {
         Ok(self)
     }
 
-    /// Returns the config of [`with_keys`](Self::with_keys). If the two configs conflict, returns
-    /// `given`, changed to delete nothing that the topic keeps.
-    #[must_use]
-    #[deprecated(since = "0.2.1", note = "use `with_keys`, which reports a conflict")]
-    pub fn merged_with(&self, given: &LogConfig) -> LogConfig {
-        let topic = self.deletion_config();
-        self.replaced_by(&given.layered_over(&topic).unwrap_or_else(|_| given.keeping(&topic)))
-    }
-
     /// Fails if a shortage kept a source from being read. Another attempt may find the config.
     ///
     /// # Errors

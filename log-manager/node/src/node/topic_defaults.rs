@@ -76,13 +76,6 @@ impl TopicDefaults {
         self
     }
 
-    /// Returns whether Kafka applies a broker key as a dynamic config. It ignores `log.dirs` and
-    /// the secondary units of a setting, such as `log.retention.hours`.
-    #[must_use]
-    pub fn is_dynamic(key: &str) -> bool {
-        !is_static_only(key)
-    }
-
     /// Returns the effective config of a topic according to `image`, which must be current.
     #[must_use]
     pub fn topic_config(&self, image: &MetadataImage, topic: &str) -> TopicConfig {
@@ -92,7 +85,8 @@ impl TopicDefaults {
     }
 
     fn apply_dynamic(&mut self, source: ConfigSource, configs: &Configs) {
-        let configs = configs.iter().filter(|(key, _)| Self::is_dynamic(key));
+        // Kafka ignores `log.dirs` and secondary units, such as `log.retention.hours`.
+        let configs = configs.iter().filter(|(key, _)| !is_static_only(key));
         self.errors.extend(self.values.apply(source, configs));
     }
 
@@ -118,9 +112,9 @@ impl TopicDefaults {
         for key in lowercase.ignored_topic_keys() {
             topic.remove(key);
         }
-        let misspelled = loop {
+        let unknown_keys = loop {
             match BrokerConfig::from_properties(broker.clone()) {
-                Ok((_, misspelled)) => break misspelled,
+                Ok((_, unknown_keys)) => break unknown_keys,
                 Err(source) => {
                     let count = broker.len();
                     broker.retain(|key, _| !source.is_about(key));
@@ -132,6 +126,6 @@ impl TopicDefaults {
             }
         };
         self.errors.extend(self.values.apply(origin, broker.into_iter().chain(topic)));
-        misspelled
+        unknown_keys
     }
 }

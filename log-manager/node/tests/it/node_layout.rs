@@ -95,35 +95,35 @@ fn a_line_in_another_syntax_is_reported_and_sets_nothing() {
         Node::options().server_properties(server).open(root.join("d")).unwrap()
     };
     let unset = open("").topic_defaults("t");
-    for (text, key, nearest) in [
-        ("export log.retention.hours=720", "export", "log.retention.hours"),
-        ("export\t\"log.retention.hours=720\"", "export", "log.retention.hours"),
-        ("export retention.ms=-1", "export", "log.retention.ms"),
-        ("export num.partitions=3", "export", "num.partitions"),
-        ("export KAFKA_LOG_RETENTION_HOURS=720", "export", "log.retention.hours"),
-        ("declare -x log.retention.hours=720", "declare", "log.retention.hours"),
-        ("SET log.retention.hours=720", "set", "log.retention.hours"),
-        ("--override log.retention.hours=720", "--override", "log.retention.hours"),
-        ("  - log.retention.hours: 720", "-", "log.retention.hours"),
-        ("\"num.partitions\": 3,", "\"num.partitions\"", "num.partitions"),
-        ("KAFKA_CFG_LOG_ROLL_MS=5", "kafka_cfg_log_roll_ms", "log.roll.ms"),
+    for (text, key) in [
+        ("export log.retention.hours=720", "export"),
+        ("export\t\"log.retention.hours=720\"", "export"),
+        ("export retention.ms=-1", "export"),
+        ("export num.partitions=3", "export"),
+        ("export KAFKA_LOG_RETENTION_HOURS=720", "export"),
+        ("declare -x log.retention.hours=720", "declare"),
+        ("SET log.retention.hours=720", "set"),
+        ("--override log.retention.hours=720", "--override"),
+        ("  - log.retention.hours: 720", "-"),
+        ("\"num.partitions\": 3,", "\"num.partitions\""),
+        ("KAFKA_CFG_LOG_ROLL_MS=5", "kafka_cfg_log_roll_ms"),
         // The second line replaces the value of the first.
-        ("export log.retention.hours=720\nexport JAVA_HOME=/opt", "export", "KEY=VALUE"),
+        ("export log.retention.hours=720\nexport JAVA_HOME=/opt", "export"),
+        ("log:\n  num.partitions: 3", "log"),
+        ("// log.retention.hours=720", "//"),
     ] {
         let node = open(text);
-        let found: Vec<_> = node.misspelled().iter().map(|it| (&*it.key, it.nearest)).collect();
-        assert_eq!(found, [(key, nearest)], "{text}");
+        let found: Vec<_> =
+            node.unknown_keys().iter().map(|it| (&*it.key, it.may_belong_to_plugin())).collect();
+        assert_eq!(found, [(key, false)], "{text}");
         assert_eq!(node.topic_defaults("t"), unset, "{text}");
     }
-    for text in [
-        "log.retention.hours 720",
-        "# export log.retention.hours=720",
-        "// log.retention.hours=720",
-        "plugin.watched.key=log.retention.hours",
-        "KAFKA_HEAP_OPTS=-Xmx1G",
-    ] {
-        assert_eq!(open(text).misspelled(), [], "{text}");
+    for text in ["log.retention.hours 720", "# export log.retention.hours=720"] {
+        assert_eq!(open(text).unknown_keys(), [], "{text}");
     }
+    assert!(
+        open("plugin.watched.key=log.retention.hours").unknown_keys()[0].may_belong_to_plugin()
+    );
 }
 
 #[test]

@@ -66,7 +66,9 @@ fn each_text_of_a_setting_is_taken_or_refused_as_by_kafka() {
 #[test]
 fn each_default_matches_kafka() {
     for Row { kind, key, default, .. } in rows() {
-        if default != "null" {
+        if key == "log.dir" {
+            assert_eq!((default, BrokerConfig::default().log_dirs()), ("/tmp/kafka-logs", vec![]));
+        } else if default != "null" {
             let read = read(kind, key, default).unwrap();
             assert_eq!(read, BrokerConfig::default(), "{key}={default}");
         }

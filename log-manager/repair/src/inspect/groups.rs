@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log::RecordRef;
+use alluvium_log::read::RecordRef;
 use alluvium_metadata::{Group, GroupType, GroupsImage, InternalLog, MetadataError};
 use alluvium_record_format::{ControlRecord, Offset, Timestamp, Uuid};
 

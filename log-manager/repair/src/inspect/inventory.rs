@@ -6,7 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use alluvium_log::{ReadError, ReadOptions, RecordReader, RecordRef};
+use alluvium_log::read::RecordRef;
+use alluvium_log::{ReadError, ReadOptions, RecordReader};
 use alluvium_metadata::MetadataError;
 use alluvium_node::LogDir;
 use alluvium_record_format::{Offset, Uuid};

@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log::{Inline, Log};
+use alluvium_log::Log;
+use alluvium_log::hosting::LogState;
+use alluvium_log::tasks::Inline;
 use alluvium_record_format::{
     BatchBuilder, BatchHeader, BatchMut, BatchSettings, ControlRecord, EndTxnMarker, LeaderEpoch,
     Offset, Position, ProducerId, TxnOutcome,
@@ -41,7 +43,9 @@ pub(super) fn run(incoming: &Incoming, plan: &mut Plan, staged: &Path) -> Result
         return Ok(prepend_epochs(&plan.earlier_epochs, staged)?);
     }
     let options = Log::options().config(incoming.config.clone().unwrap_or_default());
-    let options = options.background(Arc::new(Inline::default())).clean(false);
+    let stored = LogState::resolve(&Io::new(), staged, |_| None, false)?;
+    let options =
+        options.background(Arc::new(Inline::default())).state(LogState { clean: false, ..stored });
     let log = options.lock(DirLock::acquire(parent(staged))?).open(staged)?;
     if ends_transactions {
         abort_open_transactions(&log, plan)?;

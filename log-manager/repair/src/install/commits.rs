@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use alluvium_log::{CheckpointKeeper, Clock, Inline, Log, LogState, SystemClock};
+use alluvium_log::Log;
+use alluvium_log::hosting::{CheckpointKeeper, LogState};
+use alluvium_log::tasks::{Clock, Inline, SystemClock};
 use alluvium_metadata::{CommittedOffset, Group, InternalLog, Message, group_partition, schemas};
 use alluvium_node::{LogDir, PartitionPath};
 use alluvium_record_format::{
@@ -131,8 +133,7 @@ impl Installer {
         UnfinishedRestore::new(dir.path()).write_checkpoints()?;
         let state = LogState::read(&io, &location, &dir.checkpoints(&io)?)?;
         let options = Log::options().config(self.node.config(&location).config().clone());
-        let options = options.clean(state.clean).recovery_point(state.recovery_point);
-        let options = options.log_start_offset(state.log_start_offset).lock(lock.clone());
+        let options = options.state(state).lock(lock.clone());
         let options =
             options.offset_keeper(Arc::new(CheckpointKeeper::new(dir.path(), plan.key.clone())));
         dir.without_shutdown_marker(|| {

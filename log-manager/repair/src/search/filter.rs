@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_log::RecordRef;
+use alluvium_log::read::RecordRef;
 use alluvium_record_format::{Offset, ProducerId, Timestamp};
 use alluvium_segment::EntryHead;
 

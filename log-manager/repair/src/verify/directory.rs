@@ -5,8 +5,8 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use alluvium_log::MissingOffsets;
 use alluvium_log::hosting::DirGaps;
+use alluvium_log::read::MissingOffsets;
 use alluvium_node::MetadataLog;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{

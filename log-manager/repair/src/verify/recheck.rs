@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 
-use alluvium_log::{Clock, SystemClock};
+use alluvium_log::tasks::{Clock, SystemClock};
 use alluvium_record_format::Offset;
 
 use super::directory::Scanned;

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_log::{Log, TaskKind};
+use alluvium_log::Log;
+use alluvium_log::tasks::TaskKind;
 use alluvium_node::{LogConfig, StoredConfig};
 
 use super::{log_failed, warn_unstored};

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, ready};
 use std::{fmt, thread};
 
 use parking_lot::Mutex;
@@ -20,13 +20,9 @@ use crate::pool::{Pool, Ticket, Work};
 /// Dropping the future withdraws work that has not started. Work that has started runs to its end.
 #[must_use = "dropping the future withdraws the call"]
 pub struct DiskCall<T> {
-    reply: Arc<Mutex<Reply<T>>>,
+    /// The mutex is never locked. It makes the future `Sync`, which the receiver is not.
+    reply: Mutex<oneshot::AsyncReceiver<thread::Result<T>>>,
     queued: Option<(Arc<Pool>, Ticket)>,
-}
-
-struct Reply<T> {
-    result: Option<thread::Result<T>>,
-    waker: Option<Waker>,
 }
 
 impl<T: Send + 'static> DiskCall<T> {
@@ -35,20 +31,14 @@ impl<T: Send + 'static> DiskCall<T> {
         submit: impl FnOnce(&Arc<Pool>, Work) -> Ticket,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Self {
-        let reply = Arc::new(Mutex::new(Reply { result: None, waker: None }));
-        let shared = Arc::clone(&reply);
+        let (sender, reply) = oneshot::async_channel();
         let job = once(move || {
             // This drops the work's handles before the caller can see the result.
             let result = catch_unwind(AssertUnwindSafe(work));
-            let mut reply = shared.lock();
-            reply.result = Some(result);
-            let waker = reply.waker.take();
-            drop(reply);
-            if let Some(waker) = waker {
-                waker.wake();
-            }
+            // The caller may have dropped the future.
+            drop(sender.send(result));
         });
-        Self { reply, queued: Some((Arc::clone(pool), submit(pool, job))) }
+        Self { reply: Mutex::new(reply), queued: Some((Arc::clone(pool), submit(pool, job))) }
     }
 
     /// Makes the work run even if the future is dropped first.
@@ -62,14 +52,10 @@ impl<T> Future for DiskCall<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let mut reply = self.reply.lock();
-        let Some(result) = reply.result.take() else {
-            let previous = reply.waker.replace(context.waker().clone());
-            drop((reply, previous));
-            return Poll::Pending;
-        };
-        drop(reply);
+        let reply = ready!(Pin::new(self.reply.get_mut()).poll(context));
         self.queued = None;
+        // Only dropping this future withdraws the job, so the job always replies.
+        let result = reply.expect("`DiskCall` polled after completion");
         Poll::Ready(result.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 }

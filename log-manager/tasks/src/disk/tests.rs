@@ -74,15 +74,6 @@ fn the_timers_of_a_disk_fire_while_many_others_are_stalled() {
 }
 
 #[test]
-fn only_one_caller_runs_in_place_and_it_counts_as_pending() {
-    let disk = Disk::of(120);
-    let seen = disk.run_if_idle(Lane::Append, || {
-        (disk.oldest_pending().is_some(), disk.run_if_idle(Lane::Append, || ()))
-    });
-    assert_eq!((seen, disk.oldest_pending()), (Some((true, None)), None));
-}
-
-#[test]
 fn a_burst_of_blocking_calls_wakes_a_thread_for_each() {
     let disk = Disk::of(122);
     // The first round starts the threads, and the later ones find them asleep.

@@ -46,7 +46,7 @@ pub(super) fn analyze_produced(
             let reason = InvalidBatch::BaseOffset { found };
             return Err(ValidationError::Batch { position, reason });
         }
-        check_size(&entry, position, max_message_bytes)?;
+        check_batch_size(entry.bytes().len(), position, max_message_bytes)?;
         analysis.add(&entry)?;
     }
     Ok(analysis)
@@ -83,7 +83,7 @@ pub fn analyze_replicated(
         }
         has_batch = entry.magic() >= 2;
         if is_raft {
-            check_size(&entry, position, max_message_bytes)?;
+            check_batch_size(entry.bytes().len(), position, max_message_bytes)?;
         }
         analysis.add(&entry)?;
         if found < -1 {
@@ -242,18 +242,21 @@ pub(super) fn next_entry(buffer: &[u8], at: usize) -> Result<Option<Entry<'_>>, 
     }
 }
 
-fn check_size(
-    entry: &Entry<'_>,
+/// Checks the size of a batch against `max.message.bytes`. `position` is used in the error.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::BatchTooLarge`].
+pub fn check_batch_size(
+    size_bytes: usize,
     position: Position,
     max_bytes: u32,
 ) -> Result<(), ValidationError> {
-    match u32::try_from(entry.bytes().len()) {
-        Ok(size) if size <= max_bytes => Ok(()),
-        _ => {
-            let size_bytes = u64::try_from(entry.bytes().len()).unwrap_or(u64::MAX);
-            Err(ValidationError::BatchTooLarge { position, size_bytes, max_bytes })
-        }
+    let size_bytes = u64::try_from(size_bytes).unwrap_or(u64::MAX);
+    if size_bytes > u64::from(max_bytes) {
+        return Err(ValidationError::BatchTooLarge { position, size_bytes, max_bytes });
     }
+    Ok(())
 }
 
 /// Position of the magic byte in every entry format.

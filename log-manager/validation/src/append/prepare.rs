@@ -210,12 +210,7 @@ impl<'a> Prepared<'a> {
         target: Codec,
     ) -> Result<Self, ValidationError> {
         let (built, checked) = rebuild(sent, config, append, target)?;
-        let size_bytes = u64::try_from(built.len()).unwrap_or(u64::MAX);
-        let max_bytes = config.max_message_bytes();
-        if size_bytes > u64::from(max_bytes) {
-            let position = Position::default();
-            return Err(ValidationError::BatchTooLarge { position, size_bytes, max_bytes });
-        }
+        super::check_batch_size(built.len(), Position::default(), config.max_message_bytes())?;
         let (_, max, append_time) = stored_time(config, append, checked);
         Ok(Self {
             bytes: Bytes::Built(built),

@@ -1,4 +1,6 @@
 //! Record iteration for validation, with any codec.
+//!
+//! The analysis of an append has already verified its CRCs.
 
 use std::cell::Cell;
 
@@ -19,14 +21,14 @@ pub(super) fn for_each_record(
 ) -> Result<(), ValidationError> {
     let unreadable = |source| ValidationError::Unreadable { source };
     if batch.header().attributes().codec() == Some(Codec::None) {
-        for record in batch.records().map_err(unreadable)? {
+        for record in batch.skipping_crc().records().map_err(unreadable)? {
             each(&record.map_err(unreadable)?)?;
         }
         return Ok(());
     }
     let limit = usize::try_from(max_record_bytes).unwrap_or(usize::MAX);
     with_decompressor(|decompressor| {
-        let mut records = decompressor.records(batch, limit).map_err(unreadable)?;
+        let mut records = decompressor.records(&batch.skipping_crc(), limit).map_err(unreadable)?;
         while let Some(record) = records.next_record() {
             each(&record.map_err(unreadable)?)?;
         }
@@ -43,7 +45,7 @@ pub(super) fn for_each_checked(
     let unreadable = |source| ValidationError::Unreadable { source };
     let limit = usize::try_from(max_record_bytes).unwrap_or(usize::MAX);
     with_decompressor(|decompressor| {
-        let mut records = decompressor.records(batch, limit).map_err(unreadable)?;
+        let mut records = decompressor.records(&batch.skipping_crc(), limit).map_err(unreadable)?;
         while let Some(record) = records.next_checked() {
             each(&record.map_err(unreadable)?);
         }
@@ -58,11 +60,14 @@ pub(super) fn summary_of(
 ) -> Result<RecordsSummary, ValidationError> {
     let unreadable = |source| ValidationError::Unreadable { source };
     if batch.header().attributes().codec() == Some(Codec::None) {
-        return batch.records().and_then(Records::check).map_err(unreadable);
+        return batch.skipping_crc().records().and_then(Records::check).map_err(unreadable);
     }
     let limit = usize::try_from(max_record_bytes).unwrap_or(usize::MAX);
     with_decompressor(|decompressor| {
-        decompressor.records(batch, limit).and_then(RecordStream::check).map_err(unreadable)
+        decompressor
+            .records(&batch.skipping_crc(), limit)
+            .and_then(RecordStream::check)
+            .map_err(unreadable)
     })
 }
 
@@ -75,7 +80,7 @@ pub(super) fn for_each_message(
     let unreadable = |source| ValidationError::Unreadable { source };
     let limit = usize::try_from(max_bytes).unwrap_or(usize::MAX);
     let mut buffer = Vec::new();
-    for message in entry.inflate(limit, &mut buffer).map_err(unreadable)? {
+    for message in entry.skipping_crc().inflate(limit, &mut buffer).map_err(unreadable)? {
         each(&message.map_err(unreadable)?)?;
     }
     Ok(())

@@ -32,7 +32,7 @@ fn uniform_batch(count: usize, key: Option<usize>, value: Option<usize>, step: i
 }
 
 fn records(batch: &[u8]) -> Records<'_> {
-    Batch::parse(batch, START).unwrap().records().unwrap()
+    Batch::parse(batch, START).unwrap().skipping_crc().records().unwrap()
 }
 
 /// Record count, offset range, timestamp range, and whether all records have keys.
@@ -77,7 +77,7 @@ fn stream_validation_agrees_with_the_general_decoder_on_every_bit_flip() {
     for bit in 61 * 8..valid.len() * 8 {
         let mut bytes = valid.to_vec();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        let batch = Batch::parse(&bytes, START).unwrap();
+        let batch = Batch::parse(&bytes, START).unwrap().skipping_crc();
         let mut fast = one.records(&batch, usize::MAX).unwrap();
         let mut general = two.records(&batch, usize::MAX).unwrap();
         for _ in 0..5 {

@@ -175,7 +175,8 @@ fn codecs_five_to_seven_are_named_by_both_readers_and_the_header_still_works() {
     for id in 5..=7 {
         let mut bytes = batch(Codec::None, 1, &[0]);
         bytes[22] = id;
-        let batch = alluvium_record_format::Batch::parse(&bytes, Position::new(0)).unwrap();
+        let batch =
+            alluvium_record_format::Batch::parse(&bytes, Position::new(0)).unwrap().skipping_crc();
         let mut decompressor = Decompressor::new();
         let mut buffer = Vec::new();
         let whole = decompressor.inflate(&batch, LIMIT, &mut buffer).map(|_| ()).unwrap_err();

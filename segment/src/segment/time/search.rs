@@ -280,7 +280,8 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             }
             Entry::Batch(batch) => {
                 let leader_epoch = batch.header().leader_epoch();
-                let mut records = decompressor.records(&batch, self.max_record_bytes)?;
+                let mut records =
+                    decompressor.records(&batch.skipping_crc(), self.max_record_bytes)?;
                 while let Some(record) = records.next_partial() {
                     let record = record?;
                     if let Some(timestamp) = record.timestamp
@@ -293,7 +294,9 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             }
             Entry::Legacy(entry) => {
                 let limit = self.max_record_bytes;
-                for record in decompressor.inflate_legacy(&entry, limit, decompressed)? {
+                for record in
+                    decompressor.inflate_legacy(&entry.skipping_crc(), limit, decompressed)?
+                {
                     let record = record?;
                     if let Some(timestamp) = record.timestamp()
                         && (self.wanted)(record.offset(), timestamp)

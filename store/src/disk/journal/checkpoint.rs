@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use alluvium_log_manager::LogError;
 use alluvium_log_manager::hosting::{CommitJournal, backoff_ms};
-use alluvium_log_manager::{LogError, Task, TaskKind};
+use alluvium_log_manager::tasks::{Task, TaskKind};
 use alluvium_platform::file::disk_space;
 use alluvium_recovery::journal::MAX_FILE_BYTES;
 use alluvium_recovery::{FileAction, FileError};

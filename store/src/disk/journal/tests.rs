@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_log_manager::{
-    BrokerConfig, Clock, Copies, LeaderRequest, Log, LogConfig, LogManager, SystemClock,
-    TopicPartition,
+    BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager, TopicPartition,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
 use alluvium_recovery::DurableOffset;

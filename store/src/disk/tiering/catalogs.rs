@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    ConfigSource, Log as RawLog, LogConfig, ManagerError, Node, NodeError, PartitionPath, Shortage,
-    TaskKind, TopicConfig,
-};
+use alluvium_log_manager::node::{ConfigSource, Node, NodeError, PartitionPath, TopicConfig};
+use alluvium_log_manager::tasks::TaskKind;
+use alluvium_log_manager::{Log as RawLog, LogConfig, ManagerError};
 use alluvium_recovery::{TopicPartition, sync_directory};
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::{Io, PartitionDir, PartitionDirName, PartitionDirState, files};
 use alluvium_tiered::{Catalog, LocalCatalog, PartitionId, TieredError, TieredLog};
 use parking_lot::MutexGuard;

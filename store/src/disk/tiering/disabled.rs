@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::path::Path;
 
-use alluvium_log_manager::{
-    CleaningView, Log as RawLog, LogConfig, MissingOffsets, Offset, ReadOptions, RecordReader,
-};
+use alluvium_log_manager::hosting::CleaningView;
+use alluvium_log_manager::read::MissingOffsets;
+use alluvium_log_manager::{Log as RawLog, LogConfig, Offset, ReadOptions, RecordReader};
 use alluvium_recovery::TopicPartition;
 use parking_lot::MutexGuard;
 

@@ -6,7 +6,8 @@ use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 
-use alluvium_log_manager::{CleaningView, Isolation};
+use alluvium_log_manager::Isolation;
+use alluvium_log_manager::hosting::CleaningView;
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{
     EndTxnMarker, Entries, Entry, Offset, Position, ProducerEpoch, ProducerId, TxnOutcome,

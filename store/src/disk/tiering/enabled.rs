@@ -9,9 +9,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use alluvium_key_index::{ReadAt, SegmentStamp};
+use alluvium_log_manager::hosting::CleaningView;
+use alluvium_log_manager::node::StoredConfig;
+use alluvium_log_manager::read::MissingOffsets;
 use alluvium_log_manager::{
-    CleaningView, Log as RawLog, LogConfig, LogManager, MissingOffsets, Offset, ReadOptions,
-    RecordReader, StoredConfig,
+    Log as RawLog, LogConfig, LogManager, Offset, ReadOptions, RecordReader,
 };
 use alluvium_recovery::TopicPartition;
 use alluvium_tiered::{Bucket, Catalog, LocalCatalog, RemoteSegment, Span, TieredError};

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs, io};
 
-use alluvium_log_manager::{Clock, LogError, LogManager, TaskKind, Timestamp};
+use alluvium_log_manager::tasks::{Clock, TaskKind};
+use alluvium_log_manager::{LogError, LogManager, Timestamp};
 use alluvium_recovery::{TopicPartition, sync_directory};
 use alluvium_segment::{Io, files};
 use alluvium_tiered::{
@@ -13,7 +14,7 @@ use alluvium_tiered::{
 };
 use parking_lot::Mutex;
 
-use super::WithPermit;
+use super::{Delete, WithPermit};
 use crate::values::deadlines::{Deadlines, NEVER};
 use crate::values::error::{Error, ErrorKind, Result};
 use crate::values::options::Options;
@@ -57,7 +58,7 @@ struct Backoff {
 struct Guard(String, Arc<WithPermit>);
 
 impl DeletionGuard for Guard {
-    fn permit(&self, delete: &mut dyn FnMut()) {
+    fn permit(&self, delete: Delete<'_>) {
         self.1(&self.0, delete);
     }
 }
@@ -205,7 +206,10 @@ impl Worker {
             self.detach_if_deleted(log);
         }
         let passed = self.bucket.check_available().and(self.explain(passed));
-        let passed = passed.and(log.delete_pending_files().map_err(TieredError::from));
+        let passed = match log.config().file_delete_delay_ms() {
+            0 => passed.and(log.delete_pending_files().map_err(TieredError::from)),
+            _ => passed,
+        };
         let passed = passed.and(self.return_catalog(log, catalog));
         catalog.close_file();
         let is_attached = self.find(log.name(), log.dir()).is_some();

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use alluvium_key_index::{KeyIndexBuilder, ReadAt, SegmentStamp, file_name};
-use alluvium_log_manager::Shortage;
 use alluvium_platform::file::disk_space;
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::{Segment, ownership};
 
 use crate::disk::tiering::uploaded::Uploaded;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use alluvium_key_index::{
     Hit, KeyFilter, KeyHash, KeyIndex, KeyIndexBuilder, KeySummary, ReadAt, SegmentStamp,
 };
-use alluvium_log_manager::Shortage;
+use alluvium_segment::platform::Shortage;
 use parking_lot::RwLock;
 
 use super::budget::Charge;

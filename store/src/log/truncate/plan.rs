@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
-use alluvium_log_manager::{BatchMeta, ReadError, ReadOptions, RecordReader};
+use alluvium_log_manager::read::BatchMeta;
+use alluvium_log_manager::{ReadError, ReadOptions, RecordReader};
 use alluvium_record_format::{BatchBuilder, BatchSettings, Entry, ProducerId, SimpleRecord};
 
 use super::{Cut, Truncation};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use alluvium_log_manager::DeferredLog;
+use alluvium_log_manager::lifecycle::DeferredLog;
 use alluvium_recovery::TopicPartition;
 
 use crate::disk::entries::{Entries, key};

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use alluvium_log_manager::RecordRef;
+use alluvium_log_manager::read::RecordRef;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, Offset, SimpleRecord, Timestamp};
 use anyhow::{Context, Result, ensure};
 

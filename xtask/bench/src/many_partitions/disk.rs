@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::{LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp, Uuid,
@@ -40,7 +41,10 @@ pub(crate) fn make(dir: &Path, layout: Layout) -> Result<usize> {
     let first = dir.join(partition(0).to_string());
     let config = LogConfig::builder().retention_ms(None).build()?;
     // With `clean`, the log writes no standalone state files, which a broker would not have.
-    let log = Log::options().config(config).clean(true).open(&first)?;
+    let log = Log::options()
+        .config(config)
+        .state(LogState { clean: true, ..LogState::default() })
+        .open(&first)?;
     for number in 0..layout.segments {
         if number > 0 {
             log.roll()?;

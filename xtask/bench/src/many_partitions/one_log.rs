@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{CheckpointKeeper, Isolation, LeaderRequest, Log, LogConfig};
+use alluvium_log_manager::hosting::{CheckpointKeeper, LogState};
+use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::{DirLock, FilePool};
 use anyhow::{Context, Result, ensure};
@@ -29,8 +30,11 @@ pub(super) fn run(dir: &Path, segments: u32, process: &Process) -> Result<()> {
             .map(|number| {
                 Log::options()
                     .config(config.clone())
-                    .clean(true)
-                    .recovery_point(Offset::new(i64::from(each)))
+                    .state(LogState {
+                        recovery_point: Offset::new(i64::from(each)),
+                        clean: true,
+                        ..LogState::default()
+                    })
                     .lock(lock.clone())
                     .pool(pool.clone())
                     .offset_keeper(Arc::new(CheckpointKeeper::new(dir, disk::partition(number))))

@@ -109,7 +109,7 @@ fn load(
     let copy = tempfile::tempdir_in(harness.dir.path())?;
     disk::copy(&harness.data(), copy.path())?;
     prepare_cache(copy.path())?;
-    let loaded = Figures::of(&mut harness.command(side, "load", copy.path())?)?;
+    let loaded = Figures::of(&mut harness.command(side, "load", copy.path()))?;
     let (found, expected) = (&loaded.0["state"], &written.0["state"]);
     ensure!(found == expected, "{side:?} recovered the state {found}, but {expected} was written");
     Ok(loaded)

@@ -9,9 +9,8 @@ use std::time::Duration;
 use std::{env, process, thread};
 
 use alluvium_cleaner::LogCleaner;
-use alluvium_log_manager::{
-    Clock, Isolation, LeaderRequest, Log, LogManager, ManualClock, NewLog, SystemClock,
-};
+use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
+use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogManager, NewLog};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::time::{ClockId, clock_gettime};

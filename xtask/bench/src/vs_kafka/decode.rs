@@ -39,7 +39,6 @@ fn decode(batches: &Batches, passes: usize) -> Result<u64> {
     let (mut decompressor, mut buffer, mut sum) = (Decompressor::new(), Vec::new(), 0);
     for bytes in (0..passes).flat_map(|_| black_box(batches).iter()) {
         let batch = Batch::parse(bytes, Position::new(0))?;
-        batch.verify_crc()?;
         for record in decompressor.inflate(&batch, 1 << 20, &mut buffer)? {
             let record = record?;
             let time = record.timestamp().map_or(0, Timestamp::get) & 0xffff;

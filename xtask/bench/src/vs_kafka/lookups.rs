@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use alluvium_log_manager::{Copies, Isolation, Log, OffsetQuery, SimpleRecord};
 use alluvium_record_format::{BatchHeader, Offset, Position, Timestamp};
 use anyhow::{Context, Result, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::Harness;
 use crate::batches::{BATCH_BYTES, Batches};
@@ -140,10 +140,10 @@ fn run(
 
 /// Returns a random offset and the file position of each batch, shuffled.
 fn queries(batches: &Batches) -> Result<Vec<(i64, u64)>> {
-    let (mut random, mut queries, mut position) = (Rng::new(3), Vec::new(), 0);
+    let (mut random, mut queries, mut position) = (Rng::with_seed(3), Vec::new(), 0);
     for batch in batches.iter() {
         let header = BatchHeader::parse(batch, Position::new(0))?;
-        let delta = i64::try_from(random.below(header.record_count().try_into()?))?;
+        let delta = i64::from(random.i32(0..header.record_count()));
         queries.push((header.base_offset().get() + delta, position));
         position += header.size_bytes();
     }

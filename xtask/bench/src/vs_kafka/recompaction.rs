@@ -7,8 +7,8 @@ use std::path::Path;
 use alluvium_cleaner::{Cleaner, CleanerConfig};
 use alluvium_record_format::{Codec, Offset};
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use xtask::workspace;
-use xtask_rig::rng::Rng;
 
 use super::Harness;
 use crate::compact::{clean_from, extend, link};
@@ -21,9 +21,9 @@ pub(super) fn run(harness: &mut Harness, name: &'static str) -> Result<Outcome> 
     workspace::empty_dir(&path.join("source-0"))?;
     let source = harness.dir.partition("source-0")?;
     let (_, dirty) = extend(&source, Offset::new(0), (bytes, Codec::None), |row| row)?;
-    let (rows, mut random) = (dirty.get().unsigned_abs(), Rng::new(5));
+    let (rows, mut random) = (dirty.get().unsigned_abs(), Rng::with_seed(5));
     let is_random = name.ends_with("random");
-    let changed = |row| if is_random { random.below(rows) } else { row - rows / 100 };
+    let changed = |row| if is_random { random.u64(..rows) } else { row - rows / 100 };
     extend(&source, dirty, (bytes / 100, Codec::None), changed)?;
     let (mut cleaner, mut retained) = (Cleaner::new(CleanerConfig::new()), 0);
     let contest = Contest::cost(&harness.bench, name, "s").target(1.0);

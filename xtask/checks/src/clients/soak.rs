@@ -8,12 +8,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::broker::Broker;
 use xtask_rig::process::Process;
 use xtask_rig::procfs::resident_kib;
-use xtask_rig::rng::Rng;
 
 use super::install::Installed;
 
@@ -85,10 +85,10 @@ impl Soak<'_> {
         for slot in 0..WRITERS + READERS + CHURNERS {
             running.push(self.start(slot)?);
         }
-        let (began, mut memory_kib, mut rng) = (Instant::now(), Vec::new(), Rng::new(7));
+        let (began, mut memory_kib, mut rng) = (Instant::now(), Vec::new(), Rng::with_seed(7));
         while began.elapsed() < lasts {
             thread::sleep(Duration::from_millis(100));
-            let slot = rng.index(running.len());
+            let slot = rng.usize(..running.len());
             running[slot].kill()?;
             running[slot] = self.start(slot)?;
             let samples = u32::try_from(memory_kib.len())? + 1;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::MetadataLog;
+use alluvium_log_manager::node::MetadataLog;
 use alluvium_metadata::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;

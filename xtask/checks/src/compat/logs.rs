@@ -7,9 +7,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    BrokerConfig, BrokerIdentity, Log, LogConfig, LogManager, ManualClock, NewLog, TaskQueue,
-};
+use alluvium_log_manager::lifecycle::BrokerIdentity;
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{ProducerStateConfig, TopicPartition};
 use anyhow::{Result, ensure};

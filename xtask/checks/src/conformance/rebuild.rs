@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use alluvium_log_manager::Node;
+use alluvium_log_manager::node::Node;
 use alluvium_record_format::{Entries, Entry, Offset, Position};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;

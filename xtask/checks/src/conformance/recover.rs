@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{Inline, Log, ManualClock, Node};
-use alluvium_record_format::{Entries, Entry, Offset, Position, Timestamp};
+use alluvium_log_manager::Log;
+use alluvium_log_manager::hosting::LogState;
+use alluvium_log_manager::node::Node;
+use alluvium_log_manager::tasks::{Inline, ManualClock};
+use alluvium_record_format::{Entries, Entry, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{DirLock, FilePool, Io};
 use anyhow::{Context, Result, anyhow, ensure};
@@ -15,8 +18,7 @@ use xtask_rig::kafka::copy_tree;
 use xtask_rig::tally::{Tally, same_bytes};
 
 use super::binary::Alluvium;
-use super::coordinator;
-use super::view;
+use super::{coordinator, view};
 
 /// Recovers a copy of `unclean/` and compares it with `recovered/` and `view-recovered/`.
 pub(super) fn check(alluvium: &Alluvium, dir: &Path, node: &Node, tally: &mut Tally) -> Result<()> {
@@ -58,12 +60,14 @@ fn recover_all(
         let text = name(&partition);
         let Some((topic, number)) = text.rsplit_once('-') else { continue };
         let key = TopicPartition::new(topic, number.parse().context("invalid partition number")?);
-        let start = Offset::new(0);
+        let state = LogState {
+            recovery_point: recovery_points.offset(&key).unwrap_or_default(),
+            log_start_offset: starts.offset(&key).unwrap_or_default(),
+            ..LogState::default()
+        };
         let options = Log::options()
             .config(node.topic_config(topic).config().clone())
-            .clean(false)
-            .recovery_point(recovery_points.offset(&key).unwrap_or(start))
-            .log_start_offset(starts.offset(&key).unwrap_or(start))
+            .state(state)
             .clock(Arc::clone(&clock) as Arc<_>)
             .background(Arc::new(Inline::default()))
             .lock(lock.clone())

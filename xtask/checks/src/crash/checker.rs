@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{LeaderRequest, Log, ManagerError, ManualClock};
+use alluvium_log_manager::tasks::ManualClock;
+use alluvium_log_manager::{LeaderRequest, Log, ManagerError};
 use alluvium_record_format::{Codec, LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::{ProducerSnapshot, TopicPartition};
 use alluvium_segment::{FileKind, SegmentFileName};

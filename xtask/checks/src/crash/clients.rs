@@ -5,9 +5,11 @@
 
 use std::fmt::Write as _;
 
-use alluvium_log_manager::{ErrorCode, LeaderRequest, Log};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::{LeaderRequest, Log};
 use alluvium_record_format::{BatchSettings, Codec, LeaderEpoch, Offset};
 use anyhow::{Result, ensure};
+use xtask_rig::rng::Odds;
 
 use super::history::LogHistory;
 use super::invariants;
@@ -27,7 +29,7 @@ impl Workload {
         if self.rng.one_in(3) {
             return self.append_by(log, None);
         }
-        let id = i64::try_from(1 + self.rng.below(PRODUCERS))?;
+        let id = i64::try_from(1 + self.rng.u64(..PRODUCERS))?;
         let mut producer = self.producer(log, id)?;
         if self.rng.one_in(4) {
             self.send_invalid_batch(log, id, &producer)?;
@@ -68,7 +70,7 @@ impl Workload {
 
     /// Appends a batch from `writer`, or from a non-idempotent producer.
     pub(super) fn append_by(&mut self, log: &Log, writer: Option<Writer>) -> Result<()> {
-        let (count, padding) = (1 + self.rng.below(3), self.rng.index(500));
+        let (count, padding) = (1 + self.rng.u64(..3), self.rng.usize(..500));
         let codec = if self.rng.one_in(4) { Codec::Lz4 } else { Codec::None };
         let settings = writer.map_or(BatchSettings::new(Offset::new(0)), Writer::settings);
         let stamps = self.stamp..self.stamp + count;
@@ -99,7 +101,7 @@ impl Workload {
         // Even a rejected append may roll a segment.
         let Some(last) = producer.last else { return Ok(()) };
         self.mark(&format!("attempt {}", log.name()))?;
-        match self.rng.below(3) {
+        match self.rng.u64(..3) {
             0 => invariants::check_duplicate(log, id, producer, last),
             1 => {
                 let gap = Writer { sequence: next.sequence + 1, ..next };
@@ -161,7 +163,7 @@ impl Workload {
         let epoch = self.history.log(log.name()).and_then(LogHistory::last_epoch);
         // A leader's log never ends inside a batch.
         let Some(epoch) = epoch else { return self.append(log) };
-        let count = 1 + self.rng.below(3);
+        let count = 1 + self.rng.u64(..3);
         let settings =
             BatchSettings::new(log.log_end_offset()).leader_epoch(LeaderEpoch::new(epoch));
         let batch = stamped_batch_as(settings, self.stamp..self.stamp + count, 100, self.time())?;

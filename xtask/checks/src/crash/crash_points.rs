@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use alluvium_log_manager::LogState;
+use alluvium_log_manager::hosting::LogState;
 use alluvium_recovery::{CheckpointKind, CleanShutdown, ResumePoint};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::trace::Event;
 
@@ -70,7 +70,7 @@ impl CrashPoints {
     /// Returns how many of `of` samples to take after event `at`.
     pub(super) fn samples(&self, at: usize, of: u64, rng: &mut Rng) -> u64 {
         let share = self.weights.get(at).copied().unwrap_or(0) * of;
-        share / self.total + u64::from(rng.below(self.total) < share % self.total)
+        share / self.total + u64::from(rng.u64(..self.total) < share % self.total)
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn the_sample_count_is_close_to_the_requested_one() {
         let events: Vec<_> = (0..1000).map(|at| mark(&format!("acked t-{at}"))).collect();
-        let (crash_points, mut rng) = (CrashPoints::of(&events), Rng::new(1));
+        let (crash_points, mut rng) = (CrashPoints::of(&events), Rng::with_seed(1));
         let sampled: u64 = (0..1000).map(|at| crash_points.samples(at, 2500, &mut rng)).sum();
         assert!((2300..2700).contains(&sampled), "{sampled}");
     }

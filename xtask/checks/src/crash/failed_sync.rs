@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::disk::{DataChange, Disk, Node, State, put};
 
@@ -29,7 +30,7 @@ impl Restart {
         for node in &mut disk.nodes {
             let Node::File { now, durable, pending } = node else { continue };
             let written =
-                if loses_all || pending.is_empty() { 0 } else { rng.index(pending.len() + 1) };
+                if loses_all || pending.is_empty() { 0 } else { rng.usize(..=pending.len()) };
             now.clone_from(durable);
             for (index, change) in pending.iter_mut().enumerate() {
                 if index >= written {
@@ -62,7 +63,7 @@ fn collect(disk: &Disk, node: usize, path: &Path, state: &mut State) {
 fn a_later_sync_keeps_the_bytes_only_if_they_are_written_again() {
     use super::trace::Event;
 
-    let (path, mut rng) = (Path::new("log"), Rng::new(1));
+    let (path, mut rng) = (Path::new("log"), Rng::with_seed(1));
     let mut disk =
         Disk::holding(&State { files: [(path.into(), vec![1])].into(), ..State::default() });
     let write = Event::Write { path: path.into(), at: 1, bytes: vec![2] };

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use alluvium_log_manager::{AppendError, Appended, ErrorCode, Isolation, LeaderRequest, Log};
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::{AppendError, Appended, Isolation, LeaderRequest, Log};
 use alluvium_record_format::{Codec, LeaderEpoch, Offset};
 use alluvium_recovery::ProducerEntry;
 use anyhow::{Context, Result, bail, ensure};

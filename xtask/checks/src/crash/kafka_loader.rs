@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::ManualClock;
+use alluvium_log_manager::tasks::ManualClock;
 use alluvium_record_format::{Entries, Entry, Offset, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, CleanShutdown, OffsetCheckpoint, TopicPartition};
 use anyhow::{Context, Result, ensure};

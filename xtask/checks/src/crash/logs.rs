@@ -5,9 +5,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    BrokerConfig, Log, LogConfig, LogManager, ManualClock, NewLog, TaskQueue,
-};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
 use alluvium_recovery::{ProducerStateConfig, TopicPartition};
 use alluvium_segment::{FilePool, Io};
 use anyhow::{Result, ensure};

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::ManualClock;
+use alluvium_log_manager::tasks::ManualClock;
 use alluvium_record_format::Timestamp;
 use anyhow::{Context, Result};
+use fastrand::Rng;
 use fs_err as fs;
 use xtask::workspace;
-use xtask_rig::rng::Rng;
 
 use super::disk::State;
 use super::failed_sync::Restart;
@@ -37,7 +37,7 @@ pub(super) fn explore(
     let events = recorded(&cached, schedule)?;
     let mut states = 0;
     // Each sample has its own crash point.
-    let mut crash_points: Vec<usize> = (0..CUTS).map(|_| rng.index(events.len() + 1)).collect();
+    let mut crash_points: Vec<usize> = (0..CUTS).map(|_| rng.usize(..=events.len())).collect();
     crash_points.sort_unstable();
     crash_points.push(events.len());
     let mut done = 0;

@@ -6,7 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::crash_points::is_log;
 use super::disk::{DataChange, Disk, NameChange, Node, State, put};
@@ -20,7 +21,7 @@ const BLOCK: usize = 4096;
 impl Disk {
     /// Returns a random state that a power loss at this point can leave.
     pub(super) fn after_power_cut(&self, rng: &mut Rng) -> State {
-        let mut cut = match rng.below(3) {
+        let mut cut = match rng.u64(..3) {
             0 => PowerCut::by_chance(self, rng),
             1 => PowerCut::but_one(self, Tear::Kept, rng),
             _ => PowerCut::but_one(self, Tear::Lost, rng),
@@ -51,7 +52,7 @@ impl Disk {
         if logs.is_empty() || (!dirty.is_empty() && rng.one_in(2)) {
             logs = dirty;
         }
-        (!logs.is_empty()).then(|| logs[rng.index(logs.len())])
+        (!logs.is_empty()).then(|| logs[rng.usize(..logs.len())])
     }
 }
 
@@ -85,11 +86,11 @@ enum Other {
 impl<'d> PowerCut<'d> {
     fn by_chance(disk: &'d Disk, rng: &'d mut Rng) -> Self {
         let count = disk.names.len();
-        let mut chosen = match rng.below(4) {
+        let mut chosen = match rng.u64(..4) {
             0 => vec![false; count],
             1 => vec![true; count],
             2 => {
-                let cut = rng.index(count + 1);
+                let cut = rng.usize(..=count);
                 (0..count).map(|at| at < cut).collect()
             }
             _ => (0..count).map(|_| rng.one_in(2)).collect(),
@@ -114,7 +115,7 @@ impl<'d> PowerCut<'d> {
             }
             _ if chosen.is_empty() => {}
             _ => {
-                let one = rng.index(chosen.len());
+                let one = rng.usize(..chosen.len());
                 chosen[one] = !is_kept;
                 if is_kept {
                     lose_tied(&disk.names, &mut chosen);
@@ -190,8 +191,8 @@ enum Tear {
 }
 
 impl Tear {
-    const fn any(rng: &mut Rng) -> Self {
-        match rng.below(8) {
+    fn any(rng: &mut Rng) -> Self {
+        match rng.u64(..8) {
             0 => Self::Lost,
             1 => Self::Kept,
             2 | 3 => Self::Cut,
@@ -241,13 +242,13 @@ fn zeroed_after(durable: &[u8], cut: usize) -> Vec<u8> {
 
 fn cut(durable: &[u8], pending: &[DataChange], rng: &mut Rng) -> Vec<u8> {
     let mut bytes = durable.to_vec();
-    let whole = rng.index(pending.len());
+    let whole = rng.usize(..pending.len());
     for change in &pending[..whole] {
         put(&mut bytes, change);
     }
     match &pending[whole] {
         DataChange::Write(at, new) => {
-            let part = new[..rng.index(new.len() + 1)].to_vec();
+            let part = new[..rng.usize(..=new.len())].to_vec();
             put(&mut bytes, &DataChange::Write(*at, part));
         }
         change => put(&mut bytes, change),
@@ -262,7 +263,7 @@ fn hole(durable: &[u8], now: &[u8], pending: &[DataChange], rng: &mut Rng) -> Ve
         .filter(|start| is_dirty(pending, *start, (start + SECTOR).min(now.len()), durable))
         .collect();
     if !dirty.is_empty() {
-        let start = dirty[rng.index(dirty.len())];
+        let start = dirty[rng.usize(..dirty.len())];
         let end = (start + SECTOR).min(bytes.len());
         copy_padded(durable, start, &mut bytes[start..end]);
     }
@@ -271,16 +272,16 @@ fn hole(durable: &[u8], now: &[u8], pending: &[DataChange], rng: &mut Rng) -> Ve
 
 fn sectors(durable: &[u8], now: &[u8], pending: &[DataChange], rng: &mut Rng) -> Vec<u8> {
     let (short, long) = (durable.len().min(now.len()), durable.len().max(now.len()));
-    let len = match rng.below(3) {
+    let len = match rng.u64(..3) {
         0 => now.len(),
         1 => long,
-        _ => short + rng.index(long - short + 1),
+        _ => short + rng.usize(..=long - short),
     };
     let mut bytes = vec![0; len];
     for start in (0..len).step_by(SECTOR) {
         let end = (start + SECTOR).min(len);
         let target = &mut bytes[start..end];
-        match if is_dirty(pending, start, end, durable) { rng.below(5) } else { 0 } {
+        match if is_dirty(pending, start, end, durable) { rng.u64(..5) } else { 0 } {
             0 | 1 => copy_padded(durable, start, target),
             // Only new blocks can read as zeros. Synced bytes never do.
             2 if start < durable.len() => copy_padded(durable, start, target),
@@ -337,7 +338,7 @@ mod tests {
 
     #[test]
     fn synced_data_survives_every_power_loss() {
-        let (disk, mut rng) = (disk(), Rng::new(1));
+        let (disk, mut rng) = (disk(), Rng::with_seed(1));
         for _ in 0..500 {
             let state = disk.after_power_cut(&mut rng);
             let log = &state.files[Path::new("a/0.log")];
@@ -347,7 +348,7 @@ mod tests {
 
     #[test]
     fn each_single_change_is_lost_in_some_sample() {
-        let (disk, mut rng) = (disk(), Rng::new(1));
+        let (disk, mut rng) = (disk(), Rng::with_seed(1));
         let states: Vec<_> = (0..100).map(|_| disk.after_power_cut(&mut rng)).collect();
         let seen = |has_folder: bool, log: &[u8]| {
             let is_so = |state: &State| {

@@ -5,9 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use alluvium_log_manager::{
-    BrokerConfig, Isolation, Log, LogManager, ManualClock, OffsetQuery, TaskQueue,
-};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{BrokerConfig, Isolation, Log, LogManager, OffsetQuery};
 use alluvium_record_format::{Entries, Entry, Offset, Position, Timestamp};
 use anyhow::{Result, ensure};
 

@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 use alluvium_recovery::ResumePoint;
 use alluvium_store::{Durability, Store};
 use anyhow::{Context, Result};
+use fastrand::Rng;
 use fs_err as fs;
 use xtask::workspace;
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 
 pub(super) use self::calls::durability as calls_durability;
 use super::crash_points::CrashPoints;
@@ -144,7 +145,7 @@ pub(super) fn explore(subject @ Subject { seed, mutant, .. }: Subject<'_>) -> Re
     if let Err(error) = check_marks(&events, Model::new(subject)) {
         return Ok(Err(error.context(format!("with seed {seed}"))));
     }
-    let (points, mut rng, mut states) = (CrashPoints::of(&events), Rng::new(seed), 0);
+    let (points, mut rng, mut states) = (CrashPoints::of(&events), Rng::with_seed(seed), 0);
     let (mut disk, mut model) = (Disk::new(), Model::new(subject));
     let count = if subject.has_tables { STATES_PER_TABLE_TRACE } else { STATES_PER_TRACE };
     for (at, event) in events.iter().enumerate() {
@@ -201,7 +202,7 @@ fn cut_during_recovery(
     rng: &mut Rng,
 ) -> Result<Vec<(State, String)>> {
     let events = record(subject, &cached, "--recover")?;
-    let points: Vec<_> = (0..NESTED.1).map(|_| rng.index(events.len())).collect();
+    let points: Vec<_> = (0..NESTED.1).map(|_| rng.usize(..events.len())).collect();
     let mut states = Vec::new();
     for (at, event) in events.iter().enumerate() {
         disk.apply(event).with_context(|| format!("during recovery: {event:.200?}"))?;

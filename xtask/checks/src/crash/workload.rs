@@ -7,13 +7,16 @@ use std::sync::Arc;
 use alluvium_cleaner::{
     ActiveProducers, CleanError, CleanHost, CleanOptions, Cleaner, CleanerConfig, Progress,
 };
-use alluvium_log_manager::{Log, LogError, ManualClock, Shortage};
+use alluvium_log_manager::tasks::ManualClock;
+use alluvium_log_manager::{Log, LogError};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::SegmentConfig;
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::replace::Replacement;
 use anyhow::{Context, Result};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::history::History;
 use super::logs::{Logs, is_crowded, is_standalone, select_standalone, topic_config};
@@ -128,7 +131,7 @@ impl Workload {
             select_standalone(root)?;
         }
         Ok(Self {
-            rng: Rng::new(seed),
+            rng: Rng::with_seed(seed),
             clock: Arc::new(ManualClock::new(Timestamp::new(NOW))),
             marks: Marks::new(root)?,
             history: History::default(),
@@ -209,9 +212,7 @@ impl Workload {
     fn shuffled_actions(&mut self) -> Vec<Action> {
         let actions = ACTIONS.iter().flat_map(|(action, times)| iter::repeat_n(*action, *times));
         let mut actions: Vec<Action> = actions.collect();
-        for at in (1..actions.len()).rev() {
-            actions.swap(at, self.rng.index(at + 1));
-        }
+        self.rng.shuffle(&mut actions);
         actions
     }
 
@@ -225,7 +226,7 @@ impl Workload {
             | Action::Flush
             | Action::AdvanceResumePoint
             | Action::Roll
-            | Action::Tick => TOPICS[self.rng.index(TOPICS.len())],
+            | Action::Tick => TOPICS[self.rng.usize(..TOPICS.len())],
         };
         let is_new = logs.get(name).is_none();
         let log = logs.get_or_create(name)?;
@@ -318,7 +319,7 @@ impl Workload {
             logs.tick()?;
         }
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
-        let back = i64::try_from(1 + self.rng.below(6))?;
+        let back = i64::try_from(1 + self.rng.u64(..6))?;
         let mut to = (end - back).max(start);
         if self.rng.one_in(2) {
             // Make the truncation delete several segments.
@@ -339,7 +340,7 @@ impl Workload {
         self.epoch += 1;
         self.mark(&format!("truncated {} {to}", log.name()))?;
         // Truncated records must not reappear next to their replacements.
-        match self.rng.below(4) {
+        match self.rng.u64(..4) {
             0 => self.append(log),
             1 => self.follow(log),
             _ => Ok(()),
@@ -449,7 +450,7 @@ impl Workload {
     }
 
     pub(super) fn stop(&mut self, logs: &mut Logs) -> Result<()> {
-        let log = logs.get_or_create(TOPICS[self.rng.index(TOPICS.len())])?;
+        let log = logs.get_or_create(TOPICS[self.rng.usize(..TOPICS.len())])?;
         self.burst(&log)?;
         let ends: Vec<_> = TOPICS
             .iter()

@@ -6,10 +6,8 @@
 
 use std::path::Path;
 
-use alluvium_log_manager::{
-    BrokerConfig, LeaderEpoch, LeaderRequest, Log, LogManager, NewLog, TopicPartition,
-};
-use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
+use alluvium_log_manager::{BrokerConfig, LeaderRequest, Log, LogManager, NewLog, TopicPartition};
+use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
 use alluvium_segment::FilePool;
 use alluvium_store::{Durability, Record, Store, read_partition};
 use anyhow::{Context, Result, bail, ensure};

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use alluvium_log_manager::{
-    Copies, Isolation, LeaderRequest, Log, LogConfig, ManualClock, OffsetQuery, TaskQueue,
-};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{Copies, Isolation, LeaderRequest, Log, LogConfig, OffsetQuery};
 use alluvium_platform::blocking;
 use alluvium_platform::cache::Loader;
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, SimpleRecord, Timestamp};

@@ -9,8 +9,9 @@ use alluvium_log_manager::{BrokerConfig, LeaderRequest, Log, LogConfig, LogManag
 use alluvium_record_format::{Codec, LeaderEpoch};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result};
+use fastrand::Rng;
 use fs_err as fs;
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 
 use crate::test_data::stamped_batch;
 
@@ -46,7 +47,7 @@ pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
                 let name = format!("{seed:016x}-{thread}");
                 // Each process and thread has its own stamp range.
                 let stamps = (seed << 40) | (thread << 36);
-                scope.spawn(move || append(log, acks, &name, Rng::new(stamps), stamps))
+                scope.spawn(move || append(log, acks, &name, Rng::with_seed(stamps), stamps))
             })
             .collect();
         threads.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
@@ -57,9 +58,9 @@ fn append(log: &Log, acks: &Path, name: &str, mut rng: Rng, mut stamp: u64) -> R
     let mut acknowledged = ack_file(acks, name)?;
     let codecs = [Codec::None, Codec::Lz4, Codec::Zstd, Codec::None];
     loop {
-        let count = 1 + rng.below(5);
-        let codec = codecs[rng.index(codecs.len())];
-        let mut batch = stamped_batch(stamp, count, rng.index(400), codec, 1_700_000_000_000)?;
+        let count = 1 + rng.u64(..5);
+        let codec = codecs[rng.usize(..codecs.len())];
+        let mut batch = stamped_batch(stamp, count, rng.usize(..400), codec, 1_700_000_000_000)?;
         let request = LeaderRequest::new(LeaderEpoch::new(0));
         let appended = log.append_as_leader(&mut batch, request)?;
         let last = appended.last_offset.context("the append returned no offset")?.get();

@@ -5,24 +5,24 @@ use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, LeaderEpoch, Offset, Position, SimpleRecord, Timestamp,
 };
 use anyhow::{Context, Result, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::ledger::Committed;
 use super::{Counts, Done, Loaded, count};
 
 pub(super) fn run(loaded: &Loaded, counts: &Counts, done: &Done) -> Result<()> {
     let Loaded { log, ledger } = loaded;
-    let mut random = Rng::new(u64::try_from(log.name().len())? + 1);
+    let mut random = Rng::with_seed(u64::try_from(log.name().len())? + 1);
     let mut waiting: Vec<Committed> = Vec::new();
     let mut number = 0_u64;
     while !done.is_over() {
-        for _ in 0..=random.index(4) {
+        for _ in 0..=random.usize(..4) {
             number += 1;
-            waiting.push(append(loaded, number, 1 + random.index(16), counts)?);
+            waiting.push(append(loaded, number, 1 + random.usize(..16), counts)?);
         }
-        if random.index(40) == 0 {
+        if random.usize(..40) == 0 {
             // Truncate at a batch boundary at or above the high watermark.
-            let keep = random.index(waiting.len() + 1);
+            let keep = random.usize(..=waiting.len());
             let offset = waiting.get(keep).map_or(log.log_end_offset(), |batch| batch.base);
             ensure!(offset >= log.high_watermark(), "{offset} is below the watermark");
             log.truncate_to(offset)?;

@@ -2,7 +2,8 @@
 
 use std::thread;
 
-use alluvium_log_manager::{ErrorCode, Isolation};
+use alluvium_log_manager::Isolation;
+use alluvium_log_manager::append::ErrorCode;
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Entries, Entry, Offset, Position, SimpleRecord, Timestamp,
 };

@@ -4,9 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::CleanerGate;
-use alluvium_log_manager::{
-    BrokerConfig, Isolation, Log, LogManager, OwnedRecord, ReadOptions, StartReport,
-};
+use alluvium_log_manager::lifecycle::StartReport;
+use alluvium_log_manager::{BrokerConfig, Isolation, Log, LogManager, OwnedRecord, ReadOptions};
 use alluvium_record_format::{ControlRecord, Timestamp, TimestampType};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Result, ensure};

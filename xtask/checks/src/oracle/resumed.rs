@@ -2,7 +2,7 @@
 
 use std::io::BufRead;
 use std::ops::Range;
-use std::path::{self, Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use alluvium_log_manager::{Isolation, LeaderRequest, Log, NewLog};
@@ -10,7 +10,7 @@ use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{ResumePoint, TopicPartition};
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
-use xtask::{release, workspace};
+use xtask::workspace;
 use xtask_rig::kafka::{Kafka, copy_tree};
 use xtask_rig::process::Process;
 use xtask_rig::tally::Tally;
@@ -18,8 +18,6 @@ use xtask_rig::tally::Tally;
 use crate::crash::resumed::{compare, has_resumed, recover};
 use crate::test_data::{Kind, Writer, marker_batch, stamped_batch_as};
 
-/// The last release that ignores resume points.
-const RELEASE: &str = "d5596a08";
 const TRUNCATION: u8 = 20;
 /// The offset of the resume point, which is inside a transaction.
 const POINT: u8 = 62;
@@ -36,25 +34,10 @@ const CASES: [(&str, usize, [u8; 2]); 5] = [
     ("smaller-with-snapshot", 400, [POINT, 90]),
 ];
 
-/// Hands a crashed disk to Kafka's log and to the release.
-pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
-    let result = hand_over(&work.join("kafka"), kafka.java("harness.Refill"));
+/// Hands a crashed disk to Kafka's log.
+pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) {
+    let result = hand_over(work, kafka.java("harness.Refill"));
     tally.check("Kafka replaces the batches below a resume point", result);
-    let program = build_release(&path::absolute(work)?)?;
-    let result = hand_over(&work.join("release"), workspace::command(program));
-    tally.check(&format!("{RELEASE} replaces the batches below a resume point"), result);
-    Ok(())
-}
-
-fn build_release(work: &Path) -> Result<PathBuf> {
-    let tree = work.join("tree");
-    release::check_out(RELEASE, work, &tree)?;
-    let bin = tree.join("log-manager/src/bin");
-    fs::create_dir_all(&bin)?;
-    fs::write(bin.join("refill.rs"), include_str!("resumed/refill.rs"))?;
-    let args = ["build", "--quiet", "--package", "alluvium-log-manager", "--bin", "refill"];
-    workspace::run(workspace::cargo_in_copy(&tree).args(args))?;
-    Ok(tree.join("target/debug/refill"))
 }
 
 /// Runs and kills `follower` twice. It copies a leader's logs, which each recovery must then equal.

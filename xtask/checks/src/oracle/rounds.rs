@@ -10,7 +10,9 @@ mod topics;
 
 use std::path::Path;
 
-use alluvium_log_manager::{Clock, Isolation, LogManager, StartReport, SystemClock};
+use alluvium_log_manager::lifecycle::StartReport;
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{Isolation, LogManager};
 use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::Io;
 use anyhow::{Context, Result, ensure};

@@ -4,16 +4,16 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Inline, Log, LogConfig, ManualClock};
+use alluvium_log_manager::tasks::{Inline, ManualClock};
+use alluvium_log_manager::{Log, LogConfig};
 use alluvium_record_format::{LeaderEpoch, Timestamp};
 use anyhow::{Context, Result, ensure};
 use xtask::workspace::{self, entries, name};
 use xtask_rig::kafka::{DumpTool, Kafka};
 use xtask_rig::tally::{Tally, same_text};
 
-use super::expected;
 use super::plan::Planned;
-use super::scenarios;
+use super::{expected, scenarios};
 
 /// Writes a partition for each scenario and dumps all of its files.
 pub(super) fn check(kafka: &Kafka, dir: &Path, tally: &mut Tally) -> Result<()> {

@@ -7,7 +7,8 @@ use std::{fs, panic};
 
 use alluvium_store::Durability;
 use anyhow::{Context, Result, bail, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::CUTS_PER_STORE;
 use super::disk::{Disk, Probe};
@@ -50,11 +51,11 @@ fn run_until_cut(
     truncating: &mut Option<String>,
     rng: &mut Rng,
 ) -> Result<u64> {
-    let event_count = if rng.one_in(5) { 1 } else { 2 + rng.index(MAX_EVENTS) };
-    let delay = Duration::from_millis(rng.below(10));
+    let event_count = if rng.one_in(5) { 1 } else { 2 + rng.usize(..MAX_EVENTS) };
+    let delay = Duration::from_millis(rng.u64(..10));
     let events = disk.mounted(|mount_point| {
         let (store, create) = (mount_point.join(STORE), !model.has_logs());
-        cut_after(disk, command(&store, model.durability, create, rng.next())?, event_count, delay)
+        cut_after(disk, command(&store, model.durability, create, rng.u64(..))?, event_count, delay)
     })?;
     let mut calls = 0;
     for event in events {
@@ -109,7 +110,7 @@ pub(super) fn run_child(
         for (partition, _) in store.recovery_report().quarantined() {
             Event::Quarantined(partition.topic().into()).print();
         }
-        let mut rng = Rng::new(seed);
+        let mut rng = Rng::with_seed(seed);
         let mut workload = Workload::new(store, &mut rng, &mut report)?;
         loop {
             workload.step()?;

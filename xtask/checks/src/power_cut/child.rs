@@ -9,7 +9,7 @@ use std::{panic, thread};
 
 use alluvium_store::{Durability, ErrorKind, Log, Store};
 use anyhow::{Context, Result, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::disk::Probe;
 use super::event::{Event, Recovered, deleted_end};
@@ -30,7 +30,7 @@ pub(super) fn run(
     seed: u64,
 ) -> Result<()> {
     panic::set_hook(Box::new(|panic| Event::Failed(panic.to_string()).print()));
-    let (probe, mut rng) = (Probe::open(mount_point)?, Rng::new(seed));
+    let (probe, mut rng) = (Probe::open(mount_point)?, Rng::with_seed(seed));
     let report = |result: Result<()>| {
         if let Err(error) = result
             && probe.has_power()
@@ -50,7 +50,7 @@ pub(super) fn run(
     thread::scope(|scope| {
         for (log, kind) in logs.iter().zip(LogKind::ALL) {
             for _ in 0..WRITERS_PER_LOG {
-                let writer = Writer::new(&probe, log, kind, durability, rng.next());
+                let writer = Writer::new(&probe, log, kind, durability, rng.u64(..));
                 scope.spawn(|| report(writer.run()));
             }
         }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use alluvium_store::{Codec, Config, Record, StoredRecord};
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use serde::{Deserialize, Serialize};
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 
 /// The size limit of the log with retention.
 pub(super) const RETENTION_BYTES: u64 = 128 << 10;
@@ -83,13 +84,13 @@ impl Stamp {
         record.header("stamp", self.0.to_be_bytes().to_vec())
     }
 
-    pub(super) const fn key(self) -> u64 {
-        Rng::new(self.0).below(KEYS)
+    pub(super) fn key(self) -> u64 {
+        Rng::with_seed(self.0).u64(..KEYS)
     }
 
     fn value(self, kind: LogKind) -> Option<Vec<u8>> {
-        let mut rng = Rng::new(!self.0);
+        let mut rng = Rng::with_seed(!self.0);
         let is_tombstone = kind == LogKind::Table && rng.one_in(10);
-        (!is_tombstone).then(|| rng.next().to_be_bytes().repeat(rng.index(100)))
+        (!is_tombstone).then(|| rng.u64(..).to_be_bytes().repeat(rng.usize(..100)))
     }
 }

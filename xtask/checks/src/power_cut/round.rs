@@ -11,10 +11,11 @@ use std::{env, fs, thread};
 
 use alluvium_store::Durability;
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use rustix::process::Signal;
 use xtask::workspace;
 use xtask_rig::process::Process;
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 
 use super::child::{self, STORE};
 use super::counts::Counts;
@@ -49,10 +50,10 @@ impl Subject {
         counts: &mut Counts,
     ) -> Result<()> {
         // Counting events instead of time gives a round the same work on a slow machine.
-        let event_count = if rng.one_in(5) { 1 } else { 2 + rng.index(MAX_EVENTS) };
-        let delay = Duration::from_millis(rng.below(30));
+        let event_count = if rng.one_in(5) { 1 } else { 2 + rng.usize(..MAX_EVENTS) };
+        let delay = Duration::from_millis(rng.u64(..30));
         let events = disk.mounted(|mount_point| {
-            let command = command(mount_point, self.durability, !self.is_created, rng.next())?;
+            let command = command(mount_point, self.durability, !self.is_created, rng.u64(..))?;
             cut_after(disk, command, event_count, delay)
         })?;
         let has_recovered = events.iter().any(|event| matches!(event, Event::Recovered(_)));

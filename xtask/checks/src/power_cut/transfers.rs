@@ -7,7 +7,7 @@ use std::{fs, panic};
 
 use alluvium_store::{Durability, Store};
 use anyhow::{Context, Result, bail, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
 
 use super::CUTS_PER_STORE;
 use super::disk::{Disk, Probe};
@@ -28,9 +28,9 @@ pub(super) fn cut_repeatedly(disk: &Disk, durability: Durability, rng: &mut Rng)
     for _ in 0..CUTS / CUTS_PER_STORE {
         let (mut committed, mut seen) = (Committed::default(), std::collections::BTreeSet::new());
         for _ in 0..CUTS_PER_STORE {
-            let (events, delay) = (1 + rng.index(30), Duration::from_micros(rng.below(3_000)));
+            let (events, delay) = (1 + rng.usize(..30), Duration::from_micros(rng.u64(..3_000)));
             let run = |mount_point: &Path| {
-                let child = command(&mount_point.join(STORE), durability, false, rng.next())?;
+                let child = command(&mount_point.join(STORE), durability, false, rng.u64(..))?;
                 cut_after(disk, child, events, delay)
             };
             for event in disk.mounted(run)? {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use alluvium_store::{Durability, Log, Record};
 use anyhow::{Context, Result};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::disk::Probe;
 use super::event::{Event, Outcome, Promises, Write, deleted_end};
@@ -29,7 +30,13 @@ impl<'a> Writer<'a> {
         durability: Durability,
         seed: u64,
     ) -> Self {
-        Self { probe, log, kind, is_synced: durability == Durability::Synced, rng: Rng::new(seed) }
+        Self {
+            probe,
+            log,
+            kind,
+            is_synced: durability == Durability::Synced,
+            rng: Rng::with_seed(seed),
+        }
     }
 
     /// Writes until the power fails or a call returns an error.
@@ -66,7 +73,7 @@ impl<'a> Writer<'a> {
     fn transact(&mut self) -> Result<u64> {
         let mut write = Write { batches: Vec::new(), is_transaction: true, outcome: Outcome::Open };
         let (mut transaction, mut records_end) = (self.log.transaction(), 0);
-        for _ in 0..=self.rng.below(4) {
+        for _ in 0..=self.rng.u64(..4) {
             let stamps = self.new_stamps();
             let first = transaction.append(self.records(&stamps))?;
             records_end = first + stamps.len() as u64;
@@ -124,11 +131,11 @@ impl<'a> Writer<'a> {
     }
 
     fn pause(&mut self) {
-        thread::sleep(Duration::from_micros(self.rng.below(2000)));
+        thread::sleep(Duration::from_micros(self.rng.u64(..2000)));
     }
 
     fn new_stamps(&mut self) -> Vec<Stamp> {
-        (0..=self.rng.below(4)).map(|_| Stamp(self.rng.next())).collect()
+        (0..=self.rng.u64(..4)).map(|_| Stamp(self.rng.u64(..))).collect()
     }
 
     fn records(&self, stamps: &[Stamp]) -> Vec<Record<'static>> {

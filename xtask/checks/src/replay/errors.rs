@@ -1,6 +1,7 @@
 //! Maps Kafka's exceptions to our errors.
 
-use alluvium_log_manager::{AppendError, LogError, ValidationError};
+use alluvium_log_manager::append::ValidationError;
+use alluvium_log_manager::{AppendError, LogError};
 use alluvium_recovery::ProducerError;
 
 /// The error from one of our operations.

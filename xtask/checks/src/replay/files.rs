@@ -42,7 +42,8 @@ pub(super) fn compare(
     let (mut our_names, their_names) = (names(ours)?, names(theirs)?);
     // Recovery quarantines valid batches that Kafka deletes.
     our_names.retain(|name| QuarantineName::parse(name).is_none());
-    our_names.retain(|name| !alluvium_log_manager::MissingOffsets::FILE_NAMES.contains(&&**name));
+    our_names
+        .retain(|name| !alluvium_log_manager::read::MissingOffsets::FILE_NAMES.contains(&&**name));
     for file in our_names.union(&their_names) {
         let at = format!("{name} file {file}");
         if allowed.forgotten && is_forgotten(&ours.join(file), &theirs.join(file)) {

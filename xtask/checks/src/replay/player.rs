@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log_manager::hosting::LogState;
+use alluvium_log_manager::read::FoundOffset;
+use alluvium_log_manager::tasks::{Inline, ManualClock};
 use alluvium_log_manager::{
-    Appended, Fetched, FoundOffset, Inline, Isolation, LeaderRequest, Log, LogConfig, ManualClock,
-    OffsetQuery,
+    Appended, Fetched, Isolation, LeaderRequest, Log, LogConfig, OffsetQuery,
 };
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery::{ProducerEntry, ProducerStateConfig};
@@ -267,9 +269,12 @@ fn open(
 ) -> Result<Log> {
     let options = Log::options()
         .config(config.clone())
-        .clean(start.clean)
-        .recovery_point(start.recovery_point)
-        .log_start_offset(start.log_start_offset)
+        .state(LogState {
+            recovery_point: start.recovery_point,
+            log_start_offset: start.log_start_offset,
+            high_watermark: None,
+            clean: start.clean,
+        })
         .producers(producers)
         .clock(Arc::<ManualClock>::clone(clock))
         .background(Arc::new(Inline::default()))

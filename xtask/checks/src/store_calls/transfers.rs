@@ -6,7 +6,8 @@ use std::thread;
 
 use alluvium_store::{Config, Durability, Log, Record, Store};
 use anyhow::{Context, Result, ensure};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 const ACCOUNTS: [&str; 3] = ["checking", "savings", "loan"];
 /// Each thread consumes this log, and makes one transfer for each record.
@@ -57,7 +58,8 @@ pub(crate) fn run(
     count: usize,
     report: &(dyn Fn(usize, u64) -> Result<()> + Sync),
 ) -> Result<()> {
-    let (store, mut rng) = (&Store::options().durability(durability).open(path)?, Rng::new(seed));
+    let (store, mut rng) =
+        (&Store::options().durability(durability).open(path)?, Rng::with_seed(seed));
     for (name, segment_bytes) in
         ACCOUNTS.into_iter().chain([REQUESTS]).zip([300_000, 8_000, 20_000, 1 << 20])
     {
@@ -70,11 +72,12 @@ pub(crate) fn run(
     let work = |thread: usize, mut rng: Rng| {
         let consumer = requests.consumer(&thread.to_string())?;
         for request in consumer.records().take(count) {
-            let (offset, from, amount) = (request?.offset, rng.index(3), 1 + rng.below(99));
+            let (offset, from, amount) = (request?.offset, rng.usize(..3), 1 + rng.u64(..99));
             let mut write = store.atomic().ack(&consumer, offset);
-            for (account, sign) in [(from, "-"), ((from + 1 + rng.index(2)) % 3, "+")] {
+            for (account, sign) in [(from, "-"), ((from + 1 + rng.usize(..2)) % 3, "+")] {
                 // The largest records bypass the journal.
-                let bytes = if account == 0 && rng.one_in(12) { 200_000 } else { rng.index(2_000) };
+                let bytes =
+                    if account == 0 && rng.one_in(12) { 200_000 } else { rng.usize(..2_000) };
                 let record = Record::new(
                     format!("{thread}/{offset}"),
                     format!("{sign}{amount}{}", " ".repeat(bytes)),
@@ -87,7 +90,7 @@ pub(crate) fn run(
         Ok(())
     };
     thread::scope(|scope| {
-        let inputs = (0..THREADS).map(|thread| (thread, Rng::new(rng.next())));
+        let inputs = (0..THREADS).map(|thread| (thread, Rng::with_seed(rng.u64(..))));
         let threads: Vec<_> =
             inputs.map(|(thread, rng)| scope.spawn(move || work(thread, rng))).collect();
         threads.into_iter().try_for_each(|it| it.join().expect("no panic"))

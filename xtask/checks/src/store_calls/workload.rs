@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Store, WhenFull};
 use anyhow::{Context, Result};
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::mark::{Batch, Call, Mark, observe};
 use super::{IDLE, KEYS, LARGE, QUEUE, RAFT, RING};
@@ -76,8 +77,8 @@ impl<'a> Workload<'a> {
     }
 
     pub(crate) fn step(&mut self) -> Result<()> {
-        let name = LOGS[self.rng.index(LOGS.len())];
-        let (log, choice) = (self.store.log(name)?, self.rng.below(32));
+        let name = LOGS[self.rng.usize(..LOGS.len())];
+        let (log, choice) = (self.store.log(name)?, self.rng.u64(..32));
         if self.rng.one_in(6) {
             log.raw().advance_resume_point()?;
         }
@@ -86,12 +87,12 @@ impl<'a> Workload<'a> {
             self.maintain()?;
         }
         let (start, end) = (log.start_offset(), log.end_offset());
-        let within = start + self.rng.below(end - start + 1);
+        let within = start + self.rng.u64(..=end - start);
         match choice {
             0..=1 => self.call(Call::Trim(name.into(), within), || log.trim(within)),
             2..=5 => self.truncate(&log, within),
             6 => {
-                let offset = self.rng.below(end + 20);
+                let offset = self.rng.u64(..end + 20);
                 self.call(Call::Restart(name.into(), offset), || log.restart_at(offset))
             }
             7 => {
@@ -143,8 +144,8 @@ impl<'a> Workload<'a> {
     /// Returns a consumer and a record that it has not acknowledged, if there is one.
     fn unacknowledged(&mut self, log: &Log) -> Result<Option<(String, u64)>> {
         let mut consumers = log.consumers();
-        let (name, position) = consumers.swap_remove(self.rng.index(consumers.len()));
-        let records = log.records(position.max(log.start_offset())..).take(1 + self.rng.index(8));
+        let (name, position) = consumers.swap_remove(self.rng.usize(..consumers.len()));
+        let records = log.records(position.max(log.start_offset())..).take(1 + self.rng.usize(..8));
         Ok(records.last().transpose()?.map(|record| (name, record.offset)))
     }
 
@@ -156,7 +157,7 @@ impl<'a> Workload<'a> {
 
     fn write_atomically(&mut self, source: &Log) -> Result<()> {
         let (mut write, mut batches, mut position) = (self.store.atomic(), Vec::new(), None);
-        let skipped = self.rng.index(LOGS.len() + 1);
+        let skipped = self.rng.usize(..=LOGS.len());
         for (_, name) in LOGS.into_iter().enumerate().filter(|it| it.0 != skipped) {
             let (log, (batch, records)) = (self.store.log(name)?, self.batch(name));
             let (key, last) = condition(&log, &batch)?;
@@ -196,12 +197,12 @@ impl<'a> Workload<'a> {
     }
 
     fn batch(&mut self, name: &str) -> (Batch, Vec<Record<'static>>) {
-        let sizes: Vec<_> = (0..=self.rng.below(4)).map(|_| self.rng.index(2_300)).collect();
+        let sizes: Vec<_> = (0..=self.rng.u64(..4)).map(|_| self.rng.usize(..2_300)).collect();
         self.batch_of(name, &sizes)
     }
 
     fn batch_of(&mut self, name: &str, sizes: &[usize]) -> (Batch, Vec<Record<'static>>) {
-        let ids: Vec<_> = sizes.iter().map(|_| self.rng.below(1 << 32)).collect();
+        let ids: Vec<_> = sizes.iter().map(|_| self.rng.u64(..1 << 32)).collect();
         let record = |(id, size): (&u64, &usize)| {
             Record::new((id % KEYS).to_string(), format!("{id} {}", "x".repeat(*size)))
         };

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{Isolation, Log, ReadOptions, RecordRef};
+use alluvium_log_manager::read::RecordRef;
+use alluvium_log_manager::{Isolation, Log, ReadOptions};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Codec, EndTxnMarker, Entry, Offset, SimpleRecord, Timestamp,
     TxnOutcome,

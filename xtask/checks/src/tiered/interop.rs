@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use xtask::workspace;

@@ -47,7 +47,6 @@ pub struct Row {
 pub enum Reader {
     Forward,
     /// The async form of `Forward`.
-    #[cfg(feature = "unreleased")]
     Stream,
     Backward,
     Scan,

@@ -12,9 +12,6 @@ use super::{CONSUMER, KEYS, LOGS, VALUE_BYTES};
 use crate::clock::{Clock, TICK_MS};
 use crate::setup::{LogSetup, Setup};
 
-pub const MISSED_KEY: &str = "a scan omits a key that was live throughout";
-pub const MISSED_DELETE: &str = "a consumer misses a delete";
-
 /// An upper bound on the size of a row with a batch and a transaction marker of its own.
 const ROW_BYTES: usize = VALUE_BYTES + 200;
 
@@ -244,11 +241,15 @@ impl Table {
                 self.rows.range(offset + 1..).map(|it| it.1.0).filter(|it| it.key == row.key);
             let symptom = match (read.reader, row.value) {
                 _ if !self.setup.is_compacted => "a read omits a record",
-                (Reader::Consumer(_), None) if later.clone().count() == 0 => MISSED_DELETE,
+                (Reader::Consumer(_), None) if later.clone().count() == 0 => {
+                    "a consumer misses a delete"
+                }
                 (Reader::Consumer(_), _) => "a consumer omits a key's last record",
                 (_, None) if shown.is_none_or(|it| it.value.is_none()) => continue,
                 (_, None) => "a scan shows a deleted key",
-                _ if shown.is_none() && later.all(|it| it.value.is_some()) => MISSED_KEY,
+                _ if shown.is_none() && later.all(|it| it.value.is_some()) => {
+                    "a scan omits a key that was live throughout"
+                }
                 _ => "a scan omits a key's last value",
             };
             bail!("{symptom}: {row:?} at offset {offset} is not in {read:?}");

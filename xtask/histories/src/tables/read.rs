@@ -27,7 +27,6 @@ pub(super) fn read(
     };
     let result = match reader {
         Reader::Forward => log.records(..).try_for_each(take),
-        #[cfg(feature = "unreleased")]
         Reader::Stream => {
             let runtime = tokio::runtime::Builder::new_current_thread().build()?;
             let mut records = runtime.block_on(log.records_async(..))?;

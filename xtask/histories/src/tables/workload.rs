@@ -58,7 +58,6 @@ struct Worker<'a> {
 impl Worker<'_> {
     fn step(&mut self, log: &Log) -> Result<()> {
         match self.rng.u8(..30) {
-            #[cfg(feature = "unreleased")]
             0 if self.index == 1 => self.read_slowly(log, Reader::Stream),
             0 => self.read_slowly(log, Reader::Forward),
             1 => self.read_slowly(log, Reader::Backward),
@@ -77,7 +76,6 @@ impl Worker<'_> {
                 self.seek(log)
             }
             8 => self.call(Call::Sync, || log.sync()),
-            #[cfg(feature = "unreleased")]
             9 => Ok(log.raw().advance_resume_point().map(drop)?),
             _ => self.change(log),
         }

@@ -104,12 +104,12 @@ fn every_public_method_is_measured() {
     assert!(missing.is_empty(), "add these to `operations.rs`: {missing:?}");
 }
 
-/// Returns the methods of the three types that are neither hidden nor deprecated.
+/// Returns the methods of the three types that are not hidden.
 fn public_methods(source: &str) -> Vec<String> {
     let starts = ["impl Log {", "impl LogManager {", "impl LogCleaner {"];
     let blocks = starts.iter().flat_map(|it| source.split(it).skip(1));
     let items = blocks.flat_map(|it| it.split("\n}\n").next().unwrap().split("\n    }\n"));
-    let shown = items.filter(|it| !it.contains("#[doc(hidden)]") && !it.contains("#[deprecated"));
+    let shown = items.filter(|it| !it.contains("#[doc(hidden)]"));
     let signatures = shown.filter_map(|it| it.split_once("\n    pub ")?.1.split_once("fn "));
     signatures.map(|it| it.1.split(['(', '<']).next().unwrap().to_owned()).collect()
 }

@@ -14,14 +14,13 @@ fn sources(dir: &str) -> Vec<String> {
     sources.map(|it| it.split("#[cfg(test)]\nmod tests {").next().unwrap().to_owned()).collect()
 }
 
-/// Returns the methods below `dir` that are hidden, but not deprecated.
+/// Returns the methods below `dir` that are hidden.
 fn hidden_methods(dir: &str) -> Vec<String> {
     let sources = sources(dir);
     let items = sources.iter().flat_map(|it| it.split("    #[doc(hidden)]\n").skip(1));
     let methods = items.filter_map(|it| it.split_once("fn "));
     let methods = methods.filter(|(before, _)| !before.contains([';', '{']));
-    let current = methods.filter(|(attributes, _)| !attributes.contains("#[deprecated"));
-    current.map(|(_, rest)| rest.split(['(', '<']).next().unwrap().to_owned()).collect()
+    methods.map(|(_, rest)| rest.split(['(', '<']).next().unwrap().to_owned()).collect()
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod hosting;
 #[cfg(all(test, target_os = "linux"))]
 mod idle_tail;
 #[cfg(test)]
+mod oversized;
 mod serialization;
 #[cfg(test)]
 mod server;

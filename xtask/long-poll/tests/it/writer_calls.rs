@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::{env, fs};
 
 use alluvium_log_manager::recovery::VerificationRequest;
-use alluvium_log_manager::{Copies, LeaderRequest, Log, LogConfig, ManualClock, TaskQueue};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{Copies, LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, LeaderEpoch, ProducerEpoch, ProducerId, Sequence,
     SimpleRecord, Timestamp, TxnOutcome,

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use alluvium_cleaner::{LogCleaner, Outcome, clean_log};
 use alluvium_log_manager::record_format::LeaderEpoch;
 use alluvium_log_manager::segment::{FilePool, Io};
-use alluvium_log_manager::{
-    BrokerConfig, Copies, Isolation, Log, LogManager, ManualClock, NewLog, TaskQueue,
-};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{BrokerConfig, Copies, Isolation, Log, LogManager, NewLog};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::HostKind;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{Clock, Isolation, ManualClock};
+use alluvium_log_manager::Isolation;
+use alluvium_log_manager::tasks::{Clock, ManualClock};
 use alluvium_replication::{
     Acks, Appended, Broker, Cluster, FetchOutcome, FetchResponse, LeaderEpoch, LeaderRequest,
     ManagedLog, Partition, PartitionState, ReplicaConfig, ReplicationError,

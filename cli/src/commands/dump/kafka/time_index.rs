@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use alluvium_log_manager::RecordDecoder;
+use alluvium_log_manager::read::RecordDecoder;
 use alluvium_log_manager::repair::LogFile;
 use alluvium_record_format::{CorruptClass, Corruption, Offset, Prefix, Timestamp};
 use alluvium_segment::{BatchWalker, EntryHead, WalkStep};
@@ -144,7 +144,7 @@ impl<'i> Checker<'i> {
     fn max_timestamp(&mut self, head: &EntryHead) -> Result<Option<i64>, CliError> {
         let Ok(entry) = self.walker.entry(head)? else { return Ok(None) };
         let mut max = -1;
-        let visited = self.decoder.visit(&entry, |record| {
+        let visited = self.decoder.visit(&entry.skipping_crc(), |record| {
             max = max.max(record.timestamp.map_or(-1, Timestamp::get));
             ControlFlow::<()>::Continue(())
         });

@@ -2,8 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use alluvium_log_manager::read::{RecordDecoder, RecordRef};
 use alluvium_log_manager::repair::{LogFile, Scanner};
-use alluvium_log_manager::{RecordDecoder, RecordRef};
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::{
     Batch, Corruption, Entry, LegacyEntry, Offset, Timestamp, TimestampType,
@@ -111,7 +111,7 @@ impl Table<'_> {
 
     fn records(&mut self, entry: &Entry<'_>) -> Result<(), CliError> {
         let console = &mut *self.console;
-        let failed = self.decoder.visit(entry, |record| {
+        let failed = self.decoder.visit(&entry.skipping_crc(), |record| {
             self::record(record, self.options, self.internal, console);
             match console.spill() {
                 Ok(()) => ControlFlow::Continue(()),

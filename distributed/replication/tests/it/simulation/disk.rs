@@ -3,9 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::fs::File;
 
+use alluvium_replication::log_manager::hosting::LogState;
 use alluvium_replication::log_manager::record_format::BatchHeader;
+use alluvium_replication::log_manager::record_format::{Batch, Position};
 use alluvium_replication::log_manager::recovery::LeaderEpochCache;
-use alluvium_replication::log_manager::{Batch, Isolation, LogConfig, Position};
+use alluvium_replication::log_manager::{Isolation, LogConfig};
 use alluvium_replication::{LeaderEpoch, LeaderRequest, Log, Offset, ReplicationError, Storage};
 use fastrand::Rng;
 use tempfile::TempDir;
@@ -69,7 +71,9 @@ impl Disk for Log {
         drop(self);
         let file = File::options().write(true).open(dir.join(format!("{base:020}.log"))).unwrap();
         file.set_len(size.saturating_sub(rng.u32(..600)).into()).unwrap();
-        Log::options().clean(false).recovery_point(base).high_watermark(base).open(dir).unwrap()
+        let state =
+            LogState { recovery_point: base, high_watermark: Some(base), ..LogState::default() };
+        Log::options().state(state).open(dir).unwrap()
     }
 }
 

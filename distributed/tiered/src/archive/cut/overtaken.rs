@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use alluvium_log_manager::{Offset, TopicConfig};
+use alluvium_log_manager::Offset;
+use alluvium_log_manager::node::TopicConfig;
 use alluvium_record_format::ProducerId;
 
 use super::tail::Tail;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::node::{DirKind, LogDir, Node};
 use alluvium_log_manager::repair::{Partition, RepairError, is_deleted, partition_paths};
-use alluvium_log_manager::{DirKind, LogDir, Node};
 use alluvium_segment::{PartitionDirName, PartitionDirState, files};
 
 use super::{AcceptLoss, BackupPlan, NodeBackup, name_of};

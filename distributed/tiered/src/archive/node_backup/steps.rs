@@ -1,6 +1,6 @@
 //! Runs a backup plan, and turns the result of each step into findings.
 
-use alluvium_log_manager::LogDir;
+use alluvium_log_manager::node::LogDir;
 use alluvium_log_manager::repair::{Partition, is_deleted};
 
 use super::history::METADATA;

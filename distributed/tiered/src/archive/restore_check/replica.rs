@@ -2,8 +2,11 @@
 
 use std::ops::Range;
 
+use alluvium_log_manager::node::TopicConfig;
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{CheckpointKind, Clock, LogConfig, Offset, SystemClock, TopicConfig};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{LogConfig, Offset};
+use alluvium_recovery::CheckpointKind;
 
 use crate::archive::FindingKind::{NotOnNode, Retention, Unchecked, UnprovenDeletion};
 use crate::archive::compare::Comparison;

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use alluvium_log_manager::node::{LogDir, MetadataLog};
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::{
     Incoming, InstallError, Installer, Locking, create_dir_all,
 };
-use alluvium_log_manager::{CheckpointKind, Clock, LogDir, MetadataLog, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_recovery::CheckpointKind;
 use alluvium_segment::files;
 
 use super::marker::{Markers, OTHER_STEPS};
@@ -35,7 +37,7 @@ impl RestorePlan<'_> {
         }
         let mut restore = self.open(Locking::Never)?;
         let mut report = self.install_all(&mut restore, observer, findings);
-        self.advise(restore.installer()?, &mut report, findings)?;
+        self.advise(restore.installer(), &mut report, findings)?;
         Ok(report)
     }
 
@@ -54,12 +56,12 @@ impl RestorePlan<'_> {
         let mut markers = Markers::new(&self.source.ids, self.replaces());
         self.restore_files(&mut markers, observer)?;
         let mut restore = self.open(Locking::Always)?;
-        for dir in restore.installer()?.node().log_dirs() {
+        for dir in restore.installer().node().log_dirs() {
             markers.add(dir.path())?;
         }
-        self.decide(&mut restore)?;
+        self.decide(&restore)?;
         let mut report = self.install_all(&mut restore, observer, findings);
-        let installer = restore.installer()?;
+        let installer = restore.installer();
         match self.finish(installer, &mut report, observer, findings) {
             Ok(is_done) => markers.settled.extend(is_done.then(|| OTHER_STEPS.into())),
             Err(error) => findings.add_error(&error),
@@ -318,7 +320,7 @@ fn install(
 ) -> Result<RestoredPartition> {
     let log = &mut step.log;
     let (summary, plan) = restore.install(log, &step.incoming, &mut |it| observer.progress(it))?;
-    let (name, installer) = (log.name(), restore.installer()?);
+    let (name, installer) = (log.name(), restore.installer());
     let metadata = installer.node().metadata_log().filter(|it| it.problems().is_empty());
     let is_unlisted =
         installer.is_kafka() && metadata.is_none_or(|it| it.image().topic(&log.id.topic).is_none());

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::Offset;
 use alluvium_log_manager::metadata::InternalLog;
+use alluvium_log_manager::node::{PartitionPath, ServerProperties};
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer};
-use alluvium_log_manager::{Offset, PartitionPath, ServerProperties};
 use alluvium_recovery::{EpochEntry, read_epochs};
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState};
 

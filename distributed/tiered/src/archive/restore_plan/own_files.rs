@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use alluvium_log_manager::node::{Node, NodeKind};
 use alluvium_log_manager::repair::install::InstallError;
-use alluvium_log_manager::{Node, NodeKind};
 use alluvium_segment::files::METADATA_LOG;
 
 use super::node::whole_run;

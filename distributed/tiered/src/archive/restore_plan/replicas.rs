@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use alluvium_log_manager::Node;
 use alluvium_log_manager::metadata::PartitionImage;
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::install::Installer;
 use alluvium_segment::PartitionDirName;
 

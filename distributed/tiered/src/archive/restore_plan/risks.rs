@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use alluvium_log_manager::node::{Node, TopicConfig};
 use alluvium_log_manager::repair::install::{Installer, Plan};
-use alluvium_log_manager::{LogConfig, Node, Offset, TopicConfig};
+use alluvium_log_manager::{LogConfig, Offset};
 use alluvium_record_format::{Entries, Entry, Position};
 
 use super::own_files::OwnFiles;

@@ -4,10 +4,10 @@
 //! has removed by then.
 
 use alluvium_log_manager::metadata::PartitionImage;
+use alluvium_log_manager::node::{MetadataLog, Node, NodeKind, TopicDefaults};
 use alluvium_log_manager::repair::install::Plan;
-use alluvium_log_manager::{
-    Clock, LogConfig, MetadataLog, Node, NodeKind, SystemClock, Timestamp, TopicDefaults,
-};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{LogConfig, Timestamp};
 
 use super::risks::Risks;
 use super::step::{Action, Step};

@@ -107,12 +107,7 @@ impl Step {
     }
 
     /// Replaces the decision by one for the destination as `restore` sees it.
-    pub(super) fn decide(
-        &mut self,
-        dirs: &[PathBuf],
-        restore: &mut Restore,
-        risks: &mut Risks<'_>,
-    ) {
+    pub(super) fn decide(&mut self, dirs: &[PathBuf], restore: &Restore, risks: &mut Risks<'_>) {
         (self.findings, self.has_leader, self.deadline) = Default::default();
         self.action = self.choose(dirs, restore, risks).unwrap_or_else(|error| {
             self.findings.add_error(&error);
@@ -128,12 +123,12 @@ impl Step {
     fn choose(
         &mut self,
         dirs: &[PathBuf],
-        restore: &mut Restore,
+        restore: &Restore,
         risks: &mut Risks<'_>,
     ) -> Result<Action> {
         let (source, log) = (risks.source, &self.log);
         let (options, is_resumed) = (&source.options, restore.has_restored(log)?);
-        let (installer, incoming) = (restore.installer()?, &mut self.incoming);
+        let (installer, incoming) = (restore.installer(), &mut self.incoming);
         *incoming = log.incoming(&self.config);
         incoming.new_topic_id = options.new_topic_id;
         let is_named = options.only.as_ref().is_none_or(|it| it.contains(&log.name()));

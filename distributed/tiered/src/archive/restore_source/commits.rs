@@ -5,7 +5,9 @@ use std::rc::Rc;
 
 use alluvium_log_manager::inspect::{InspectError, Inventory};
 use alluvium_log_manager::metadata::{Group, InternalLog};
-use alluvium_log_manager::{LogDir, Offset, ReadError, Uuid, with_causes};
+use alluvium_log_manager::node::{LogDir, with_causes};
+use alluvium_log_manager::{Offset, ReadError};
+use alluvium_record_format::Uuid;
 
 use super::RestoreSource;
 use super::copies::current;

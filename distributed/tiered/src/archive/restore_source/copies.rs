@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::BatchMeta;
+use alluvium_log_manager::read::BatchMeta;
 use alluvium_record_format::{LeaderEpoch, Offset};
 
 use super::RestoreSource;

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use alluvium_log_manager::Timestamp;
 use alluvium_log_manager::metadata::Message;
+use alluvium_log_manager::node::MetadataLog;
 use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
-use alluvium_log_manager::{MetadataLog, Timestamp, Uuid};
-use alluvium_record_format::{ControlRecord, Entry};
+use alluvium_record_format::{ControlRecord, Entry, Uuid};
 use alluvium_segment::files;
 
 use crate::Bucket;
@@ -77,7 +78,7 @@ fn scan(
             if let Ok(Entry::Batch(batch)) = scanner.entry(&head)?
                 && batch.header().attributes().is_control() == is_control
             {
-                let records = batch.records().into_iter().flatten().flatten();
+                let records = batch.skipping_crc().records().into_iter().flatten().flatten();
                 records.for_each(|it| visit(it.key(), it.value()));
             }
         }

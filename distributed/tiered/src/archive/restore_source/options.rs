@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use alluvium_log_manager::node::{DirKind, Node, NodeOptions, ServerProperties};
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::InstallError;
-use alluvium_log_manager::{DirKind, Node, NodeOptions, Offset, ServerProperties, Timestamp, Uuid};
+use alluvium_log_manager::{Offset, Timestamp};
+use alluvium_record_format::Uuid;
 
 use crate::PartitionId;
 use crate::archive::FindingKind::{self, Limit};

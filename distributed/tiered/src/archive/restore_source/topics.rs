@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::metadata::InternalLog;
-use alluvium_log_manager::{ConfigSource, LogConfig, TopicDefaults};
+use alluvium_log_manager::node::{ConfigSource, TopicDefaults};
 
 use super::RestoreSource;
 use crate::PartitionId;

@@ -105,19 +105,6 @@ impl Log {
         self.shared.flusher.commits.durable()
     }
 
-    /// Blocks until everything below `offset` is durable, and returns the durable offset.
-    ///
-    /// `offset` itself is **not** covered.
-    ///
-    /// # Errors
-    ///
-    /// See [`flush`](Self::flush).
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.1", note = "use `commit_through(last_offset)` or `commit_all()`")]
-    pub fn commit(&self, offset: Offset) -> Result<Offset, LogError> {
-        self.shared.commit(offset.min(self.log_end_offset()))
-    }
-
     /// Blocks until the records up to and including `last` are durable, and returns the durable
     /// offset.
     ///

@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Deletes the stored durable offset once the final producer snapshot records the log end.
-    /// Kafka and earlier releases would not lower it when they truncate the log.
+    /// Kafka would not lower it when it truncates the log.
     pub(crate) fn retire_durable_offset(&self) {
         if self.copies.is_sole() {
             // If this fails, the file remains correct.

@@ -14,7 +14,8 @@ use tracing::Span;
 use tracing::field::Empty;
 
 use crate::log::{Log, LogError, Shared, Writer, bytes_of, offset_after, task_of};
-use crate::{Background, TaskKind, trace};
+use crate::tasks::{Background, TaskKind};
+use crate::trace;
 
 impl Log {
     /// Flushes all records appended before the call and advances the recovery point.

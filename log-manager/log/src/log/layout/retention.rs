@@ -11,8 +11,11 @@ use alluvium_segment::{Segment, SegmentError, Suffix};
 use tracing::field::Empty;
 
 use crate::log::{Effects, Expired, Log, LogError, SegmentList, Shared, bytes_of};
-use crate::retention::{RetentionFinding, RetentionRule, RetentionState, RuleEvaluator, end_of};
-use crate::{RetentionPlan, TaskKind, trace};
+use crate::retention::{
+    RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RuleEvaluator, end_of,
+};
+use crate::tasks::TaskKind;
+use crate::trace;
 
 impl Log {
     /// Deletes the oldest segments that retention no longer keeps, and returns their number.
@@ -26,8 +29,8 @@ impl Log {
     ///
     /// The deletions are durable on return, and a crash never leaves a readable gap. This costs one
     /// directory fsync per segment. If more than three segments are deleted and an
-    /// [`OffsetKeeper`](crate::OffsetKeeper) stores the log start offset first, one fsync covers
-    /// all.
+    /// [`OffsetKeeper`](crate::hosting::OffsetKeeper) stores the log start offset first, one fsync
+    /// covers all.
     ///
     /// Appends continue concurrently. Truncation and compaction swaps wait for at most 500
     /// segments, and a close waits for one.
@@ -38,8 +41,8 @@ impl Log {
     ///
     /// Returns `Closed`, or `Segment` if timestamps cannot be read. A failed rename takes the log
     /// directory `Offline`, unless the cause is a [`Shortage`] that the
-    /// [`ShortagePolicy`](crate::ShortagePolicy) retries, or that the pass has relieved. Segments
-    /// already deleted stay deleted.
+    /// [`ShortagePolicy`](crate::hosting::ShortagePolicy) retries, or that the pass has relieved.
+    /// Segments already deleted stay deleted.
     pub fn delete_old_segments(&self) -> Result<usize, LogError> {
         let config = self.config();
         self.apply_retention(RetentionRule::of(&config), &config, None)

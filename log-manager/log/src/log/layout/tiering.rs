@@ -5,7 +5,8 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{EpochEntry, ProducerSnapshot};
 
 use crate::log::{Goal, Log, LogError};
-use crate::{RetentionRule, TaskKind};
+use crate::retention::RetentionRule;
+use crate::tasks::TaskKind;
 
 const LOCAL_RULES: &[RetentionRule] = &[RetentionRule::Size, RetentionRule::Time];
 

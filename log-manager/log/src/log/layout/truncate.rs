@@ -21,8 +21,8 @@ impl Log {
     ///
     /// The truncation is durable on return. Segments are deleted newest first with one directory
     /// fsync each, so a crash leaves no gap. The stored recovery point and log start offset are
-    /// lowered first; see [`OffsetKeeper`](crate::OffsetKeeper). Each changed checkpoint costs two
-    /// more syncs.
+    /// lowered first; see [`OffsetKeeper`](crate::hosting::OffsetKeeper). Each changed checkpoint
+    /// costs two more syncs.
     ///
     /// Source: `UnifiedLog.truncateTo` in Kafka.
     ///

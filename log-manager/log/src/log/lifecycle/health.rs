@@ -8,7 +8,8 @@ use alluvium_platform::Shortage;
 use parking_lot::Mutex;
 
 use crate::log::{Log, LogError, Shared};
-use crate::{Task, TaskBoard, trace};
+use crate::tasks::{Task, TaskBoard};
+use crate::trace;
 
 /// Controls whether a full disk takes a log directory offline.
 ///

@@ -25,7 +25,8 @@ use crate::log::{
     Shared, Tasks, Writer,
 };
 use crate::sync::Mutex;
-use crate::{Disk, TaskKind, trace};
+use crate::tasks::{Disk, TaskKind};
+use crate::trace;
 
 impl Log {
     /// Returns a builder for opening a log.
@@ -157,6 +158,7 @@ impl LogOptions {
         }
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
         let lock = self.lock_log_dir(path.log_dir(), pool.io())?;
+        let tasks = self.start_tasks(dir, &lock)?;
         if !self.is_managed {
             let _one_at_a_time = lock.serialize();
             removal::finish(pool.io(), path.log_dir())?;
@@ -193,8 +195,7 @@ impl LogOptions {
             health.check()?;
         }
         let starts_tracking = evidence.start_file.is_none() && self.is_only_copy(&path)?;
-        let disk = self.disk.take().unwrap_or_else(|| Disk::of(lock.device()));
-        let opening = Opening { partition, disk, config, health, state, offsets, gaps };
+        let opening = Opening { partition, tasks, config, health, state, offsets, gaps };
         let log = self.start(opening, loaded)?;
         log.shared.find_missing_at_open(state, evidence, synced)?;
         if starts_tracking {
@@ -219,12 +220,19 @@ impl LogOptions {
         locked.map_err(|source| LogError::Lock { source })
     }
 
+    /// Starts the executor. This precedes recovery, so that a failure leaves the log unchanged.
+    fn start_tasks(&mut self, dir: &Path, lock: &DirLock) -> Result<Tasks, LogError> {
+        let disk = self.disk.take().unwrap_or_else(|| Disk::of(lock.device()));
+        Tasks::new(disk, self.background.take())
+            .map_err(|source| LogError::Thread { path: dir.to_path_buf(), source })
+    }
+
     /// Returns whether only the lower crates have written the log, which do not store their syncs.
     fn is_first_host(&self, partition: &PartitionPath) -> Result<bool, LogError> {
         let dir = partition.path();
         if self.is_managed {
             // A manager marks its log directory, whereas `load` marks the partition.
-            return Ok(self.high_watermark.is_none() && Copies::is_marked_sole(dir)?);
+            return Ok(!self.has_high_watermark() && Copies::is_marked_sole(dir)?);
         }
         Ok(self.owns_state()
             && !is_managed(partition.log_dir())
@@ -265,14 +273,14 @@ impl LogOptions {
             .defer_empty_snapshot(self.journal.is_some())
             .producers(self.producers)
             .scan(self.scan)
-            .full_scan(self.is_full_scan || self.ignores_resume_point)
+            .full_scan(self.ignores_resume_point)
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
     }
 
     fn start(self, opening: Opening, mut loaded: LoadedLog) -> Result<Log, LogError> {
-        let Opening { partition: dir, disk, config, health, state, offsets, gaps } = opening;
+        let Opening { partition: dir, tasks, config, health, state, offsets, gaps } = opening;
         let (path, settings, owner) = (dir.path(), config.load_full(), Arc::new(dir.own()?));
         let mut effects = Effects::default();
         if loaded.epochs.is_dirty() {
@@ -299,7 +307,7 @@ impl LogOptions {
             config,
             lifecycle: Lifecycle { owner: Some(owner).into(), ..Lifecycle::default() },
             layout: Layout::default(),
-            tasks: Tasks::new(disk, self.background),
+            tasks,
             flusher: flusher.joining(self.journal, &path, this),
             offsets,
             writer: Mutex::new(writer),
@@ -314,7 +322,7 @@ impl LogOptions {
 /// Everything that is resolved before a log starts, other than its loaded segments.
 struct Opening {
     partition: Arc<PartitionDir>,
-    disk: Disk,
+    tasks: Tasks,
     config: Config,
     health: DirHealth,
     state: LogState,

@@ -8,7 +8,8 @@ use alluvium_segment::{SegmentFileName, Suffix};
 
 use crate::gaps::{ALL, Evidence, StartCheck, sorted};
 use crate::log::{LogError, LogState, Shared};
-use crate::{MissingOffsets, trace};
+use crate::read::MissingOffsets;
+use crate::trace;
 
 impl Shared {
     /// Reports the losses that recovery has revealed, and accepts those of unflushed records.

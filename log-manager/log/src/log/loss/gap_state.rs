@@ -15,9 +15,10 @@ use alluvium_segment::{FileKind, Io, Listing, Suffix};
 use super::truncations::Truncations;
 use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset, is_cleaned};
 use crate::log::{LogOptions, LogState, Shared};
+use crate::read::MissingOffsets;
 use crate::reader::after;
 use crate::sync::Mutex;
-use crate::{MissingOffsets, trace};
+use crate::trace;
 
 /// The accepted ranges from which an only copy stops listing the gaps inside its segments.
 const MAX_INNER_GAPS: usize = 32;
@@ -119,7 +120,7 @@ impl Gaps {
                 {
                     state.recovery_point
                 }
-                _ if options.is_full_scan => Offset::MAX,
+                _ if options.rescans_everything() => Offset::MAX,
                 flushed => flushed,
             },
             found_at_open: OnceLock::new(),

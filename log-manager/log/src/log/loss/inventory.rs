@@ -8,7 +8,8 @@ use alluvium_segment::FileKind;
 
 use crate::gaps::{ALL, GapCheck, Scan, read_cleaner_checkpoint, sorted};
 use crate::log::{Log, LogError, Shared};
-use crate::{MissingOffsets, trace};
+use crate::read::MissingOffsets;
+use crate::trace;
 
 /// The most corrupt ranges that a log remembers.
 const MAX_CORRUPT: usize = 256;

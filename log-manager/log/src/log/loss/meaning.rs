@@ -5,8 +5,9 @@ use std::ops::Range;
 use alluvium_record_format::Offset;
 
 use crate::log::{Log, LogError};
+use crate::read::MissingOffsets;
 use crate::reader::overlap;
-use crate::{Isolation, MissingOffsets, ReadOptions};
+use crate::{Isolation, ReadOptions};
 
 /// What the caller of [`Log::gaps`] has seen at the offsets.
 #[derive(Clone, Copy, Debug)]

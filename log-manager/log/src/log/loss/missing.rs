@@ -9,13 +9,14 @@ use alluvium_node::PartitionPath;
 use alluvium_record_format::{Offset, ProducerId};
 
 use super::meaning::{Gap, Sign};
+use crate::Copies;
 use crate::gaps::{
     ALL, GapCheck, Ledger, Scan, StartFile, has_had_broker, has_sparse_batch,
     read_cleaner_checkpoint, sorted,
 };
 use crate::log::{CleaningView, Log, LogError, Shared};
+use crate::read::MissingOffsets;
 use crate::reader::{after, overlap};
-use crate::{Copies, MissingOffsets};
 
 impl Log {
     /// Returns the ranges that were lost from the local segments, in order.
@@ -113,14 +114,6 @@ impl Log {
     #[must_use]
     pub fn copies(&self) -> Copies {
         self.shared.copies
-    }
-
-    /// Returns whether recovery keeps corruption, as it does for [`Copies::Sole`].
-    #[doc(hidden)]
-    #[must_use]
-    #[deprecated(since = "0.2.1", note = "use `copies().is_sole()`")]
-    pub fn keeps_corruption(&self) -> bool {
-        self.shared.copies.is_sole()
     }
 
     /// Starts recording the base offset of the first segment in the partition directory. The log

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
 
-use crate::TaskKind;
 use crate::log::{Effects, Log, LogError, Shared};
+use crate::tasks::TaskKind;
 
 /// Above this many segments, checkpointing the log start offset (three syncs in total) is cheaper.
 const MAX_UNCHECKPOINTED_DELETES: usize = 3;

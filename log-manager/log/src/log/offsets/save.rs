@@ -8,8 +8,9 @@ use alluvium_recovery::FileError;
 use alluvium_recovery::evidence::StateFile;
 
 use super::state_files::StateFiles;
+use crate::hosting::OffsetKeeper;
 use crate::log::{Log, LogError, Shared};
-use crate::{OffsetKeeper, TaskKind};
+use crate::tasks::TaskKind;
 
 /// The minimum time between saves caused by [`Log::flush`] within one segment. Equals Kafka's
 /// default `replica.high.watermark.checkpoint.interval.ms`.

@@ -8,6 +8,8 @@ use alluvium_recovery::evidence::StoredOffsets;
 use alluvium_recovery::{CheckpointKind, FileError};
 use alluvium_segment::{Io, files};
 
+use crate::Closed;
+
 /// The persisted offsets of a log that is not open.
 ///
 /// Combines the log directory's checkpoints and clean-shutdown marker with the state file of a
@@ -16,7 +18,8 @@ use alluvium_segment::{Io, files};
 /// # Examples
 ///
 /// ```
-/// use alluvium_log::{Log, LogState};
+/// use alluvium_log::Log;
+/// use alluvium_log::hosting::LogState;
 /// use alluvium_node::{LogConfig, LogDir, PartitionPath};
 /// use alluvium_segment::Io;
 ///
@@ -29,7 +32,7 @@ use alluvium_segment::{Io, files};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
+#[expect(clippy::exhaustive_structs, reason = "an input that callers fill in")]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LogState {
     /// The offset below which everything is durable, or 0 if unknown.
@@ -40,6 +43,13 @@ pub struct LogState {
     pub high_watermark: Option<Offset>,
     /// Whether the log was closed cleanly and needs no recovery.
     pub clean: bool,
+}
+
+impl From<Closed> for LogState {
+    fn from(closed: Closed) -> Self {
+        let Closed { recovery_point, log_start_offset, high_watermark, clean } = closed;
+        Self { recovery_point, log_start_offset, high_watermark: Some(high_watermark), clean }
+    }
 }
 
 impl LogState {

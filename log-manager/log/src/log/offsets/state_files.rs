@@ -11,8 +11,9 @@ use alluvium_segment::files::is_managed;
 use alluvium_segment::{DirLock, Io};
 
 use super::state::LogState;
+use crate::hosting::{CheckpointKeeper, OffsetKeeper};
 use crate::log::{LogOptions, Shared};
-use crate::{CheckpointKeeper, OffsetKeeper, trace};
+use crate::trace;
 
 /// Writes the state file, and the log's entries in a managed log directory's checkpoints.
 ///

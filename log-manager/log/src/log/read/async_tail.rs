@@ -11,8 +11,9 @@ use alluvium_tasks::{DiskCall, Lane};
 
 use super::tail::{Tail, TailStep};
 use crate::log::Log;
+use crate::read::Changed;
 use crate::reader::memory_of;
-use crate::{Changed, OwnedRecord, ReadError};
+use crate::{OwnedRecord, ReadError};
 
 /// The memory of the records that one read collects. Without it, each small batch would cost two
 /// thread switches.
@@ -47,9 +48,9 @@ impl Log {
 
 /// A tail for async tasks, created by [`Log::tail_async`]. It works on any runtime.
 ///
-/// It reads on the threads of the log's [`Disk`](crate::Disk), and only when the task has taken all
-/// earlier records. While it waits for an append, it holds no thread and no large buffer. While it
-/// catches up, it buffers about 1 MiB, or one larger batch and its records.
+/// It reads on the threads of the log's [`Disk`](crate::tasks::Disk), and only when the task has
+/// taken all earlier records. While it waits for an append, it holds no thread and no large buffer.
+/// While it catches up, it buffers about 1 MiB, or one larger batch and its records.
 ///
 /// The directory stays locked until the tail ends, or until it is dropped and its read has ended.
 #[must_use = "a tail does nothing until it is polled"]

@@ -3,8 +3,9 @@
 use alluvium_record_format::Offset;
 
 use crate::log::{Log, LogError};
+use crate::read::{LogVersion, OwnedRecords};
 use crate::reader::MAX_DECOMPRESSED_BYTES;
-use crate::{Isolation, LogVersion, OwnedRecord, OwnedRecords, ReadError, ReadOptions};
+use crate::{Isolation, OwnedRecord, ReadError, ReadOptions};
 
 impl Log {
     /// Returns the records from offset `from` on, and blocks for new ones at the end of the log.

@@ -7,7 +7,7 @@ use alluvium_record_format::Offset;
 
 use super::fetch::Isolation;
 use crate::log::{Log, LogError};
-use crate::{Changed, LogVersion};
+use crate::read::{Changed, LogVersion};
 
 impl Log {
     /// Waits until at least `min_bytes` are [readable](Self::readable_bytes) from `start`, and

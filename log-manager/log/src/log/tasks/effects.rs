@@ -10,7 +10,7 @@ use alluvium_tasks::parallel_map;
 use super::pending_deletions::DeletedFiles;
 use super::retention_timer::resume_retention;
 use crate::log::{Shared, sync_threads};
-use crate::{Background, Task, TaskKind};
+use crate::tasks::{Background, Task, TaskKind};
 
 /// Work that must not run under the writer lock.
 #[derive(Debug, Default)]

@@ -14,7 +14,8 @@ use alluvium_segment::{Io, PartitionDir, Segment};
 
 use crate::log::{DirHealth, Log, LogError, Shared, bytes_of};
 use crate::sync::Mutex;
-use crate::{TaskKind, trace};
+use crate::tasks::TaskKind;
+use crate::trace;
 
 /// A log's pending deletions.
 #[derive(Debug, Default)]

@@ -1,18 +1,12 @@
 //! Runs the periodic work of a log without a manager.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::effects::task_of;
-use crate::Background;
 use crate::log::{Log, PeriodicWork, Shared};
 use crate::sync::AtomicU64;
-
-thread_local! {
-    /// Set while this thread starts a timer, to detect an executor that ignores the delay.
-    static IS_SUBMITTING: Cell<bool> = const { Cell::new(false) };
-}
+use crate::tasks::Background;
 
 /// The state of a log's retention timer.
 #[derive(Debug, Default)]
@@ -58,8 +52,7 @@ impl Log {
     }
 }
 
-/// Restarts a timer whose executor ignored the delay. The default executor does so while it cannot
-/// spawn its thread.
+/// Runs the next pass of a log whose executor has no timers.
 pub(super) fn resume_retention(shared: &Arc<Shared>) {
     if let every_ms @ 1.. = shared.tasks.retention.paused_ms.swap(0, Ordering::AcqRel) {
         start(shared, every_ms);
@@ -71,9 +64,6 @@ fn start(shared: &Arc<Shared>, every_ms: u64) {
 }
 
 fn schedule(shared: &Arc<Shared>, timer: u64, every_ms: u64) {
-    if IS_SUBMITTING.replace(true) {
-        return shared.tasks.retention.paused_ms.store(every_ms, Ordering::Release);
-    }
     let work = move |shared: &Arc<Shared>| {
         if shared.tasks.retention.started.load(Ordering::Acquire) != timer {
             return;
@@ -83,10 +73,11 @@ fn schedule(shared: &Arc<Shared>, timer: u64, every_ms: u64) {
             // The next pass repeats work that has failed.
             drop(log.run_periodic_paced(work));
         }
-        if shared.check_open().is_ok() {
+        if !shared.tasks.background.has_timers() {
+            shared.tasks.retention.paused_ms.store(every_ms, Ordering::Release);
+        } else if shared.check_open().is_ok() {
             schedule(shared, timer, every_ms);
         }
     };
     shared.tasks.background.after(every_ms, task_of(shared, "apply retention", work));
-    IS_SUBMITTING.set(false);
 }

@@ -1,19 +1,13 @@
 //! Completes the work that a shortage interrupted, in the background and with backoff.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::effects::task_of;
 use crate::hosting::backoff_ms;
 use crate::log::{LogError, Shared};
-use crate::{Background, TaskKind, trace};
-
-thread_local! {
-    /// Set while this thread submits a retry. An inline executor runs it without a delay, so
-    /// submitting another would recurse until the shortage ends.
-    static IS_SUBMITTING: Cell<bool> = const { Cell::new(false) };
-}
+use crate::tasks::{Background, TaskKind};
+use crate::trace;
 
 impl Shared {
     /// Records a step that follows a completed change. After a shortage, schedules a retry and
@@ -58,14 +52,16 @@ impl Shared {
 
     /// Starts the retry timer unless it is pending. The caller must not hold the log's locks.
     pub(crate) fn schedule_retry(self: &Arc<Self>) {
-        if IS_SUBMITTING.get() || self.tasks.is_retry_scheduled.swap(true, Ordering::AcqRel) {
+        // Without a timer, the retry would recurse until the shortage ends. The log's next flush
+        // or its close does the work instead.
+        if !self.tasks.background.has_timers()
+            || self.tasks.is_retry_scheduled.swap(true, Ordering::AcqRel)
+        {
             return;
         }
         let failures = self.tasks.failures.fetch_add(1, Ordering::AcqRel).saturating_add(1);
         let task = task_of(self, "retry after a shortage", Self::catch_up);
-        IS_SUBMITTING.set(true);
         self.tasks.background.after(backoff_ms(failures), task);
-        IS_SUBMITTING.set(false);
     }
 
     /// Runs every step that can be outstanding. Each does nothing if it is not.

@@ -35,7 +35,8 @@ impl Log {
     /// # Examples
     ///
     /// ```
-    /// # use alluvium_log::{AppendError, Lane, LeaderRequest, Log};
+    /// # use alluvium_log::{AppendError, LeaderRequest, Log};
+    /// # use alluvium_log::tasks::Lane;
     /// async fn produce(log: &Log, batch: Vec<u8>, by: LeaderRequest) -> Result<(), AppendError> {
     ///     if let Some(last) = log.append_as_leader_async(batch, by).await?.last_offset {
     ///         let durable = log.commit_through_async(last).await?;

@@ -15,14 +15,13 @@ use crate::log::{AppendError, Effects, Log};
 impl Log {
     /// Appends batches copied from another log, preserving offsets, timestamps and checksums.
     ///
-    /// The call takes any amount of batches, and splits them if they exceed `segment.bytes`.
+    /// The call takes any amount of batches, and rolls between them if they need several segments.
     /// Offset gaps are allowed. A batch without an epoch continues the previous epoch. Consumers
     /// see the records once the caller raises the [high watermark](Self::update_high_watermark).
     /// Like any append, the call waits for the sync of `flush.messages` or group commit.
     ///
     /// The call ignores a trailing partial batch, and stops before the first batch with an epoch
     /// above `leader_epoch`. To copy a log whatever its epochs are, pass [`LeaderEpoch::MAX`].
-    /// It also stops before a magic 0 or 1 message after a v2 batch, which the next call takes.
     ///
     /// Source: `UnifiedLog.appendAsFollower` in Kafka, which takes at most `segment.bytes`.
     ///
@@ -30,8 +29,6 @@ impl Log {
     ///
     /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure. A single batch
     /// above `segment.bytes` gives `LargerThanSegment`. A journaled log rejects magic 0 and 1.
-    /// As in Kafka, batches that need no split must span fewer than 2^31 offsets. Those of one
-    /// segment always do.
     ///
     /// If the batches need several segments, the log can have the earlier ones after an error.
     /// Continue from the [log end offset](Self::log_end_offset).
@@ -48,17 +45,24 @@ impl Log {
         self.shared.check_open()?;
         let config = self.shared.config.load();
         let analyze = |it| analyze_replicated(it, leader_epoch, ORIGIN, config.max_message_bytes());
-        let analysis = analyze(batches)?;
-        let valid = &batches[..analysis.valid_bytes];
-        if valid.len() as u64 <= u64::from(config.roll_bytes()) {
-            return self.append_given(valid, &analysis, &config, ORIGIN);
-        }
         let mut appended = Appended::nothing(&self.shared);
-        for run in segment_runs(valid, &config)? {
-            let part = self.append_given(run, &analyze(run)?, &config, ORIGIN)?;
-            appended = appended.followed_by(part);
+        let mut rest = batches;
+        // An analysis ends before a magic 0 or 1 message that follows a v2 batch.
+        loop {
+            let analysis = analyze(rest)?;
+            let Some(first_offset) = analysis.first_offset else { return Ok(appended) };
+            let valid;
+            (valid, rest) = rest.split_at(analysis.valid_bytes);
+            if fits(first_offset, analysis.last_offset, valid.len(), &config) {
+                let part = self.append_given(valid, &analysis, &config, ORIGIN)?;
+                appended = appended.followed_by(part);
+                continue;
+            }
+            for run in segment_runs(valid, &config)? {
+                let part = self.append_given(run, &analyze(run)?, &config, ORIGIN)?;
+                appended = appended.followed_by(part);
+            }
         }
-        Ok(appended)
     }
 
     /// Appends a Raft leader's batches, preserving their offsets and epoch.
@@ -135,6 +139,11 @@ impl Log {
     }
 }
 
+/// Returns whether a new segment can hold these offsets and bytes.
+fn fits(first: Offset, last: Offset, bytes: usize, config: &LogConfig) -> bool {
+    last.relative_to(first).is_some() && bytes as u64 <= u64::from(config.roll_bytes())
+}
+
 /// Splits analyzed batches into runs that each fit a segment. Fails before any is written if a
 /// single batch is too large.
 fn segment_runs<'a>(batches: &'a [u8], config: &LogConfig) -> Result<Vec<&'a [u8]>, AppendError> {
@@ -151,9 +160,8 @@ fn segment_runs<'a>(batches: &'a [u8], config: &LogConfig) -> Result<Vec<&'a [u8
                 max_bytes,
             });
         }
-        let has_room = (run.len() + size_bytes) as u64 <= u64::from(max_bytes);
-        let is_in_range = run_offset.and_then(|it| entry.last_offset().relative_to(it)).is_some();
-        if !has_room || !is_in_range {
+        let bytes = run.len() + size_bytes;
+        if run_offset.is_none_or(|first| !fits(first, entry.last_offset(), bytes, config)) {
             runs.extend(Some(&batches[run.clone()]).filter(|it| !it.is_empty()));
             run.start = run.end;
             run_offset = Some(entry.first_offset().map_err(ValidationError::unreadable)?);

@@ -1,7 +1,10 @@
 //! Appends for a log without replicas, which builds and publishes the batch itself.
 
-use alluvium_record_format::{BatchBuilder, BatchSettings, BuildError, Offset, SimpleRecord};
+use alluvium_record_format::{
+    BatchBuilder, BatchHeader, BatchSettings, Offset, Position, SimpleRecord,
+};
 use alluvium_recovery::Copies;
+use alluvium_validation::check_batch_size;
 
 use super::append::offset_after;
 use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, Running, Shared};
@@ -51,8 +54,8 @@ impl Log {
     }
 
     /// Appends like [`append_records`](Self::append_records), on a thread of the log's
-    /// [`Disk`](crate::Disk). Never waits for the disk on the calling thread, and works on any
-    /// runtime.
+    /// [`Disk`](crate::tasks::Disk). Never waits for the disk on the calling thread, and works on
+    /// any runtime.
     ///
     /// The call copies the records and queues the append at once. A log's async appends get their
     /// offsets in the order of the calls, whichever future is polled first. Concurrent appends
@@ -93,7 +96,15 @@ impl Log {
         })
     }
 
-    fn batch_of(&self, records: &[SimpleRecord<'_>]) -> Result<BatchBuilder, BuildError> {
+    fn batch_of(&self, records: &[SimpleRecord<'_>]) -> Result<BatchBuilder, AppendError> {
+        // Copying a huge record can exhaust the memory. This sum omits only the timestamp deltas,
+        // and the append checks the exact size.
+        let sizes =
+            records.iter().zip(0..=i32::MAX).map(|(record, delta)| record.size_bytes(delta, 0));
+        let size_bytes = sizes.fold(BatchHeader::LEN, usize::saturating_add);
+        let max_bytes = self.shared.config.load().max_message_bytes();
+        check_batch_size(size_bytes, Position::default(), max_bytes)?;
+
         let now = self.now();
         let mut batch = BatchBuilder::new(BatchSettings::default());
         for record in records {

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use alluvium_node::LogConfig;
 use alluvium_platform::blocking;
-use alluvium_record_format::{BatchHeader, Offset};
+use alluvium_record_format::Offset;
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{
     ActiveSegment, FileKind, RollInput, Segment, SegmentError, SegmentFileName, Suffix,
 };
 
 use super::Writer;
-use super::append::{Incoming, offset_after};
+use super::append::Incoming;
 use crate::log::{Effect, Effects, Log, LogError, SegmentList, Shared};
 use crate::trace;
 
@@ -21,35 +21,6 @@ use crate::trace;
 const MAX_LOCK_WAIT: Duration = Duration::from_micros(500);
 
 impl Log {
-    /// Returns whether a leader append of this batch may do more than write to the page cache.
-    ///
-    /// The result is `true` if the log uses `flush.messages` or group commit, if the batch would
-    /// roll a segment, or if the writer lock stays held for 0.5 ms.
-    ///
-    /// This is a hint: a concurrent append can fill the segment first, and the kernel can throttle
-    /// any write. The first call on a reopened segment may read its first batch header and indexes.
-    /// Without a resume point, one append reads the batch headers after its last time index entry.
-    #[doc(hidden)]
-    #[deprecated(since = "0.2.4", note = "use `append_as_leader_async`; any append can block")]
-    #[must_use]
-    pub fn append_may_block(&self, batch: &BatchHeader) -> bool {
-        let shared = &*self.shared;
-        let config = shared.config.load();
-        if self.append_lane() == crate::Lane::Commit {
-            return true;
-        }
-        let input = RollInput {
-            append_bytes: u32::try_from(batch.size_bytes()).unwrap_or(u32::MAX),
-            max_timestamp: batch.max_timestamp(),
-            max_offset: offset_after(shared.log_end(), batch.last_offset_delta().into()),
-            segment_bytes: config.roll_bytes(),
-            max_age_ms: i64::try_from(config.roll_ms()).unwrap_or(i64::MAX),
-            now: shared.clock.now(),
-        };
-        let Some(mut writer) = shared.writer.try_lock_for(MAX_LOCK_WAIT) else { return true };
-        writer.active.as_mut().is_some_and(|active| !matches!(active.should_roll(&input), Ok(None)))
-    }
-
     /// Rolls a new segment at the log end offset and returns its base offset.
     ///
     /// An empty active segment is recreated.
@@ -103,7 +74,6 @@ impl Writer {
         };
         let reason = match self.interrupted_roll {
             Some(_) => None,
-            None if incoming.is_legacy && !self.active().takes_legacy() => None,
             None => match self.active_mut().should_roll(&input)? {
                 None if self.has_prepared_roll || !shared.copies.is_sole() => return Ok(()),
                 None => {

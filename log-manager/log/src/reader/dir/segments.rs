@@ -16,10 +16,11 @@ use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, SkippingWalker, Span,
 use super::files::{SegmentFile, list};
 use super::index::skip_older;
 use crate::gaps::{DirGaps, Ledger};
+use crate::hosting::LogState;
+use crate::read::MissingOffsets;
 use crate::reader::error::ReadError;
 use crate::reader::options::after;
 use crate::reader::source::Chunk;
-use crate::{LogState, MissingOffsets};
 
 /// The number of searches that concurrent renames may invalidate in a row.
 const MAX_ATTEMPTS: u32 = 100;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{MetadataLog, Node, ServerProperties};
+use alluvium_log_manager::node::{MetadataLog, Node, ServerProperties};
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use xtask::workspace;

@@ -5,9 +5,10 @@ use std::mem;
 
 use alluvium_metadata::{MetadataImage, PartitionImage, TopicImage};
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use serde_json::{Value, json};
 use xtask_rig::cluster::{CONTROLLER, Cluster, Kind};
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 use xtask_rig::wait::eventually;
 
 use crate::cluster::{controller, image};
@@ -95,7 +96,7 @@ struct Sequence<'a> {
 pub(super) fn run(cluster: &mut Cluster, seed: u64) -> Result<()> {
     BROKERS.iter().try_for_each(|id| cluster.add(*id, Kind::Alluvium).map(drop))?;
     cluster.start(&BROKERS)?;
-    let (image, mut rng) = (image::compare(cluster)?, Rng::new(seed));
+    let (image, mut rng) = (image::compare(cluster)?, Rng::with_seed(seed));
     let mut steps = ROUND.repeat(1 + SHUFFLED_ROUNDS);
     rng.shuffle(&mut steps[ROUND.len()..]);
     steps.extend((0..BROKERS.len()).map(Step::Start));
@@ -130,7 +131,7 @@ impl Sequence<'_> {
             Step::MinIsr(topic) => self.set_min_isr(topic),
             Step::Configure(topic) => {
                 let key = if topic.is_some() { "segment.ms" } else { "log.roll.ms" };
-                let value = (!self.rng.one_in(3)).then(|| 60_000 + self.rng.index(1_000));
+                let value = (!self.rng.one_in(3)).then(|| 60_000 + self.rng.usize(..1_000));
                 let topic = topic.map(|it| &*self.topics[it]);
                 controller::configure(self.cluster, CONTROLLER, topic, key, value)
             }
@@ -215,7 +216,7 @@ impl Sequence<'_> {
         let mut moves = Vec::new();
         for (index, partition) in partitions(&self.image, &self.topics[topic]) {
             let mut replicas = BROKERS.to_vec();
-            let removed = partition.replicas[self.rng.index(partition.replicas.len())];
+            let removed = partition.replicas[self.rng.usize(..partition.replicas.len())];
             replicas.retain(|it| *it != removed);
             self.rng.shuffle(&mut replicas);
             let replicas = (!cancels).then_some(replicas);
@@ -245,7 +246,7 @@ impl Sequence<'_> {
             let mut partitions = partitions(&self.image, &self.topics[index]);
             self.was_cleared[index] |= partitions.any(|it| !it.1.elr.is_empty());
         }
-        let (topic, count) = (topic.map(|it| &*self.topics[it]), 1 + self.rng.index(3));
+        let (topic, count) = (topic.map(|it| &*self.topics[it]), 1 + self.rng.usize(..3));
         controller::set_min_isr(self.cluster, CONTROLLER, topic, count)
     }
 

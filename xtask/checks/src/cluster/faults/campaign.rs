@@ -3,10 +3,10 @@
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use serde_json::json;
 use xtask::workspace;
 use xtask_rig::cluster::{CONTROLLER, Cluster, Kind, Node, Programs, TEST_PROPERTIES};
-use xtask_rig::rng::Rng;
 use xtask_rig::wait::eventually;
 
 use super::links::{Links, Outage};
@@ -98,7 +98,7 @@ impl Campaign {
         }
         cluster.driver.run(&format!("expect-stalls {TOPIC}"))?;
         cluster.driver.start_load(TOPIC, rate)?;
-        Ok(Self { cluster, setup, links, rng: Rng::new(seed) })
+        Ok(Self { cluster, setup, links, rng: Rng::with_seed(seed) })
     }
 
     pub(super) fn inject(&mut self, fault: Fault) -> Result<()> {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 use std::{fmt, iter};
 
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::links::Breakage;
 
@@ -118,23 +119,23 @@ const ROUND: [(Action, bool); 22] = [
 
 /// Returns endless rounds of faults. The first is in order and targets only our brokers.
 pub(super) fn faults(seed: u64) -> impl Iterator<Item = Fault> {
-    let (mut rng, mut left, mut is_first) = (Rng::new(seed), ROUND.to_vec(), true);
+    let (mut rng, mut left, mut is_first) = (Rng::with_seed(seed), ROUND.to_vec(), true);
     iter::repeat_with(move || {
         if left.is_empty() {
             (left, is_first) = (ROUND.to_vec(), false);
         }
-        let (action, leads) = left.remove(if is_first { 0 } else { rng.index(left.len()) });
+        let (action, leads) = left.remove(if is_first { 0 } else { rng.usize(..left.len()) });
         // Broker 1 may be the Java one, whose read errors say nothing about Alluvium.
         let is_any = !is_first && action != Action::FailReads;
-        let broker = if is_any && rng.one_in(5) { 1 } else { [2, 3][rng.index(2)] };
+        let broker = if is_any && rng.one_in(5) { 1 } else { [2, 3][rng.usize(..2)] };
         let mut peers = [broker % 3 + 1, (broker + 1) % 3 + 1];
-        peers.rotate_left(rng.index(2));
+        peers.rotate_left(rng.usize(..2));
         if is_first && action.hits_peer() && peers[0] == 1 {
             peers.reverse();
         }
         let breakage = if rng.one_in(2) { Breakage::Stall } else { Breakage::Close };
         let is_brief = !is_first && rng.one_in(4);
-        let duration = is_brief.then(|| Duration::from_millis(200 + rng.below(1800)));
+        let duration = is_brief.then(|| Duration::from_millis(200 + rng.u64(..1800)));
         Fault { action, broker, peers, leads, breakage, duration }
     })
 }

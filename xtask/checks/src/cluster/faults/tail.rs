@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use alluvium_log_manager::{LogDir, LogState, PartitionPath};
+use alluvium_log_manager::hosting::LogState;
+use alluvium_log_manager::node::{LogDir, PartitionPath};
 use alluvium_record_format::{Batch, Position};
 use alluvium_segment::Io;
 use anyhow::{Context, Result};
+use fastrand::Rng;
 use xtask::workspace;
-use xtask_rig::rng::Rng;
 
 /// Truncates the active segment at a random byte past the checkpointed recovery point. Returns the
 /// number of bytes lost.
@@ -24,7 +25,7 @@ pub(super) fn lose(dir: &Path, rng: &mut Rng) -> Result<usize> {
     {
         flushed += batch.bytes().len();
     }
-    let kept = flushed + rng.index((bytes.len() - flushed).max(1));
+    let kept = flushed + rng.usize(..(bytes.len() - flushed).max(1));
     File::options().write(true).open(&segment)?.set_len(kept.try_into()?)?;
     Ok(bytes.len() - kept)
 }

@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    BrokerConfig, Log, LogConfig, LogManager, ManualClock, NewLog, TaskQueue,
-};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::files::STORED_CONFIG;

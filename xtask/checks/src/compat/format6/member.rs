@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use alluvium_log_manager::Node;
+use alluvium_log_manager::node::Node;
 use alluvium_segment::files::{CLUSTER_MARKER, METADATA_LOG};
 use anyhow::{Result, ensure};
 use fs_err as fs;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use alluvium_store::Durability;
 use anyhow::{Context, Result};
+use fastrand::Rng;
 use serde::de::DeserializeOwned;
-use xtask_rig::rng::Rng;
 
 use super::STORE;
 use crate::crash::marks::Marks;
@@ -24,7 +24,7 @@ pub(in crate::crash) const fn durability(seed: u64) -> Option<Durability> {
 }
 
 pub(super) fn run(root: &Path, durability: Durability, seed: u64) -> Result<()> {
-    let (mut marks, mut rng) = (Marks::new(root)?, Rng::new(seed));
+    let (mut marks, mut rng) = (Marks::new(root)?, Rng::with_seed(seed));
     let mut report = |mark: Mark| {
         // The first word sets the weight of the crash points that follow.
         let word = match mark {

@@ -7,7 +7,8 @@ use alluvium_recovery::journal::SHARED_SYNC_LOGS;
 use alluvium_store::record_format::Offset;
 use alluvium_store::{Config, Log, Record, Store};
 use anyhow::Result;
-use xtask_rig::rng::Rng;
+use fastrand::Rng;
+use xtask_rig::rng::Odds;
 
 use super::STORE;
 use super::model::read;
@@ -29,7 +30,7 @@ struct Workload {
 pub(in crate::crash) fn run(root: &Path, seed: u64) -> Result<()> {
     let options = Store::options().maintenance_interval(Duration::from_hours(1));
     let (store, marks) = (options.open(root.join(STORE))?, Marks::new(root)?);
-    let mut it = Workload { store, marks, rng: Rng::new(seed), count: 0 };
+    let mut it = Workload { store, marks, rng: Rng::with_seed(seed), count: 0 };
     for step in 0..STEPS {
         // Enough logs to be synced and closed together.
         if seed.is_multiple_of(3) && step == STEPS - 10 {
@@ -49,14 +50,14 @@ pub(in crate::crash) fn run(root: &Path, seed: u64) -> Result<()> {
 
 impl Workload {
     fn step(&mut self) -> Result<()> {
-        let name = LOGS[self.rng.index(LOGS.len())];
+        let name = LOGS[self.rng.usize(..LOGS.len())];
         let log = self.log(name)?;
         let (start, end) = (log.start_offset(), log.end_offset());
-        let within = start + self.rng.below(end - start + 1);
+        let within = start + self.rng.u64(..=end - start);
         if self.rng.one_in(6) {
             log.raw().advance_resume_point()?;
         }
-        match self.rng.below(20) {
+        match self.rng.u64(..20) {
             0 => self.configure(name).map(drop),
             1 => {
                 self.mark("deleting", name, (0, 0))?;
@@ -71,7 +72,7 @@ impl Workload {
             3 if name != "table" => {
                 // Only the deletion of whole segments is durable at once.
                 let bases = log.raw().segments();
-                let start = u64::try_from(bases[self.rng.index(bases.len())].0.get())?.max(start);
+                let start = u64::try_from(bases[self.rng.usize(..bases.len())].0.get())?.max(start);
                 self.mark("truncating", name, (0, start))?;
                 log.raw().delete_records(Some(Offset::new(start.try_into()?)))?;
                 log.raw().delete_old_segments()?;
@@ -110,12 +111,12 @@ impl Workload {
         let mut pending = Vec::new();
         for log in logs {
             self.count += 1;
-            let bytes = match self.rng.below(12) {
+            let bytes = match self.rng.u64(..12) {
                 _ if log.name().starts_with("many") => 10,
                 // Too large for the journal.
                 0 if log.name() == "plain" => 200_000,
-                0..=5 => 10_000 + self.rng.index(30_000),
-                _ => self.rng.index(1_000),
+                0..=5 => 10_000 + self.rng.usize(..30_000),
+                _ => self.rng.usize(..1_000),
             };
             let (key, value) = (self.count % KEYS, format!("{} {}", self.count, "x".repeat(bytes)));
             // The cleaner thread also runs when the store is opened.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{error, fmt};
 
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_record_format::{Codec, CorruptClass, Entries, Entry, Position};
 use anyhow::{Context, Result, bail};
 use rustls::pki_types::pem::PemObject;

@@ -4,9 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{
-    BrokerConfig, LeaderRequest, Log, LogManager, ManualClock, NewLog, TaskQueue, TopicPartition,
-};
+use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
+use alluvium_log_manager::{BrokerConfig, LeaderRequest, Log, LogManager, NewLog, TopicPartition};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, LeaderEpoch, Offset, ProducerEpoch, ProducerId,
     Sequence, SimpleRecord, Timestamp, TxnOutcome,

@@ -8,8 +8,9 @@ use std::time::Instant;
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
 use alluvium_log_manager::hosting::{CompactionGuard, LogHost, PeriodicWork};
 use alluvium_log_manager::lifecycle::{CleaningGate, NoCleaner};
+use alluvium_log_manager::tasks::Lane;
 use alluvium_log_manager::{
-    Copies, Isolation, Lane, LeaderRequest, Log, LogConfig, LogError, LogManager, OffsetQuery,
+    Copies, Isolation, LeaderRequest, Log, LogConfig, LogError, LogManager, OffsetQuery,
     ReadOptions, TopicPartition,
 };
 use alluvium_record_format::{
@@ -177,7 +178,8 @@ fn write(fixture: &Fixture, log: &Log, meter: &mut Meter) {
     meter.repeat("Log::unblock", |_| block_on(log.unblock(Lane::Read, Log::size_bytes)));
     meter.repeat("Log::start_verification", |id| {
         let (id, epoch) = (ProducerId::new(id.into()), ProducerEpoch::new(0));
-        let request = alluvium_log_manager::VerificationRequest::new(id, epoch, Sequence::new(1));
+        let request =
+            alluvium_log_manager::recovery::VerificationRequest::new(id, epoch, Sequence::new(1));
         log.start_verification(&request).unwrap()
     });
     let last = |_| Offset::new(lead(plain(0)).last_offset.unwrap().get());

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use alluvium_tasks::parallel_map;
 
 use super::{Backlog, MIN_BYTES};
-use crate::Task;
+use crate::tasks::Task;
 
 /// The time without appends after which a burst has ended.
 const QUIET: Duration = Duration::from_secs(5);

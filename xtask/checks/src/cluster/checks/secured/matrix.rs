@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use fs_err as fs;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use xtask_rig::cluster::security::{ADMIN, Identity, Login, PLAIN, SCRAM_512};
 use xtask_rig::cluster::{Acl, Cluster, Operation, Partition, Resource, Session};
-use xtask_rig::rng::Rng;
+use xtask_rig::rng::Odds;
 use xtask_rig::wait::eventually;
 
 use super::outcome::{Scope, errors, is_denied};
@@ -48,7 +49,7 @@ pub(in super::super) fn compare_apis(cluster: &mut Cluster, seed: u64) -> Result
         requests::FORWARDED_CASES,
     ]
     .concat();
-    let (mut matrix, mut rng) = (Matrix::new(cluster)?, Rng::new(seed));
+    let (mut matrix, mut rng) = (Matrix::new(cluster)?, Rng::with_seed(seed));
     for acls in acl_sets(&mut rng) {
         cluster.set_acls(&acls)?;
         for mut request in matrix.requests(&mut rng, &cases, &topics)? {
@@ -72,7 +73,7 @@ pub(in super::super) fn compare_coordinators(cluster: &mut Cluster, seed: u64) -
     let topics = NAMES.iter().map(|name| Topic::find(cluster, name));
     let topics = topics.chain([Ok(Topic::unknown())]).collect::<Result<Vec<_>>>()?;
     let cases: Vec<_> = requests::GROUP_CASES.iter().map(|it| (it.0, Scope::ALL, it.2)).collect();
-    let (mut matrix, mut rng) = (Matrix::new(cluster)?, Rng::new(!seed));
+    let (mut matrix, mut rng) = (Matrix::new(cluster)?, Rng::with_seed(!seed));
     let mut rounds = Vec::new();
     for acls in acl_sets(&mut rng) {
         cluster.set_acls(&acls)?;
@@ -118,7 +119,7 @@ fn acl_sets(rng: &mut Rng) -> Vec<Vec<Acl>> {
     everything.push(Acl::allow("*", Operation::All, Resource::Cluster, Acl::CLUSTER));
     let mut sets = vec![Vec::new(), everything.clone()];
     for round in 0..ROUNDS {
-        let mut acls: Vec<_> = (0..20 + rng.below(60)).map(|_| random_acl(rng)).collect();
+        let mut acls: Vec<_> = (0..20 + rng.u64(..60)).map(|_| random_acl(rng)).collect();
         // In these sets, only the denials matter.
         if round % 4 == 3 {
             acls.extend(everything.clone());
@@ -134,14 +135,14 @@ fn random_acl(rng: &mut Rng) -> Acl {
         IdempotentWrite, Read, Write,
     };
     let common = [All, Describe, DescribeConfigs, AlterConfigs];
-    let (resource, specific): (_, &[_]) = match rng.below(8) {
+    let (resource, specific): (_, &[_]) = match rng.u64(..8) {
         0..3 => (Resource::Topic, &[Read, Read, Write, Write, Create, Delete, Alter]),
         3..5 => (Resource::Group, &[Read, Read, Read, Delete]),
         5 => (Resource::TransactionalId, &[Write, Write, Write, Write]),
         _ => (Resource::Cluster, &[Create, Alter, ClusterAction, IdempotentWrite]),
     };
     let operation = pick(rng, &[&common, specific].concat());
-    let (name, is_prefixed) = match (resource, rng.below(5)) {
+    let (name, is_prefixed) = match (resource, rng.u64(..5)) {
         (Resource::Cluster, _) => (Acl::CLUSTER, false),
         (_, 0) => ("*", false),
         (_, 1 | 2) => (pick(rng, &PREFIXES), true),
@@ -151,7 +152,7 @@ fn random_acl(rng: &mut Rng) -> Acl {
     // A denial for all users would also stop the nodes.
     let stops_nodes =
         !is_allowed && resource == Resource::Cluster && matches!(operation, All | ClusterAction);
-    let user = match rng.below(12) {
+    let user = match rng.u64(..12) {
         0 | 1 if !stops_nodes => "*",
         2 => ADMIN,
         _ => pick(rng, &USERS),
@@ -161,7 +162,7 @@ fn random_acl(rng: &mut Rng) -> Acl {
 }
 
 fn pick<T: Copy>(rng: &mut Rng, items: &[T]) -> T {
-    items[rng.index(items.len())]
+    items[rng.usize(..items.len())]
 }
 
 /// One request of one caller.
@@ -236,7 +237,7 @@ impl Matrix {
                 let (mut topics, mut names): (Vec<_>, _) = (topics.iter().collect(), NAMES);
                 rng.shuffle(&mut topics);
                 rng.shuffle(&mut names);
-                topics.truncate(1 + rng.index(3));
+                topics.truncate(1 + rng.usize(..3));
                 let arguments = Arguments {
                     version: pick(rng, &versions),
                     broker: JAVA,
@@ -244,7 +245,7 @@ impl Matrix {
                     shift: pick(rng, &[0, 0, 0, 1]),
                     groups: [names[0], names[1]],
                     transaction: pick(rng, &NAMES),
-                    choice: rng.index(60),
+                    choice: rng.usize(..60),
                 };
                 requests.push(Request { caller, case: *case, arguments });
             }

@@ -1,0 +1,92 @@
+//! Deliberate bugs for the model-based checkers, as patches to the product.
+
+use crate::patch::Patch;
+use crate::patch::durability::Fault;
+
+/// A checker that compares the product with a model or with a baseline.
+#[derive(Clone, Copy, Debug)]
+pub enum Checker {
+    Histories,
+    Backups,
+    /// The handover model of `alluvium-cleaner`.
+    Records,
+    /// The handover model of `alluvium-log-manager`.
+    Configs,
+    Upgrades,
+    Years,
+}
+
+#[derive(Debug)]
+pub struct ModelMutant {
+    pub fault: Fault,
+    /// The checkers that must fail, each with a part of its report.
+    pub symptoms: &'static [(Checker, &'static str)],
+}
+
+/// Returns the patches of all mutants. They are applied together.
+pub fn patches() -> Vec<Patch> {
+    MUTANTS.iter().map(|it| it.fault.patch()).collect()
+}
+
+pub const MUTANTS: &[ModelMutant] = &[
+    ModelMutant {
+        fault: Fault {
+            name: "double-ack",
+            description: "two atomic writes acknowledge the same record",
+            file: "store/src/log/consumers/ack.rs",
+            old: "let reason = if first < stored {",
+            new: "if $on { return Ok(()); } $old",
+        },
+        symptoms: &[(Checker::Histories, "it is not linearizable")],
+    },
+    ModelMutant {
+        fault: Fault {
+            name: "unprotected-consumer",
+            description: "compaction removes a tombstone that a consumer has not read",
+            file: "store/src/log/deletion/holds.rs",
+            old: "all.filter(|it| entries.get(&key::missed_delete(it.0)).is_none())",
+            new: "$old.filter(|_| !$on)",
+        },
+        symptoms: &[(Checker::Histories, "a consumer misses a delete")],
+    },
+    ModelMutant {
+        fault: Fault {
+            name: "pruned-loss",
+            description: "a backup prunes the last run that has the records of a loss",
+            file: "distributed/tiered/src/archive/prune.rs",
+            old: "run.is_partial || losses.remove(&loss)",
+            new: "!$on && ($old)",
+        },
+        symptoms: &[(Checker::Backups, ": Pruned")],
+    },
+    ModelMutant {
+        fault: Fault {
+            name: "truncating-load",
+            description: "`load` treats an only copy as a replica",
+            file: "recovery/src/loader/config.rs",
+            old: "recorded.copies == Some(Copies::Sole)",
+            new: "!$on && $old",
+        },
+        symptoms: &[(Checker::Records, "`load` truncates an only copy")],
+    },
+    ModelMutant {
+        fault: Fault {
+            name: "ignored-floor",
+            description: "a new default deletes the records that a topic's floor keeps",
+            file: "log-manager/node/src/config/floors.rs",
+            old: "fn raised(key: &str, value: &str, floor: &str) -> String {",
+            new: "$old if $on { return value.into(); }",
+        },
+        symptoms: &[(Checker::Configs, " ignores the "), (Checker::Upgrades, "the baseline keeps")],
+    },
+    ModelMutant {
+        fault: Fault {
+            name: "kept-producers",
+            description: "a standalone log never expires its producers",
+            file: "log-manager/log/src/log/tasks/periodic.rs",
+            old: "PeriodicWork::Producers => {",
+            new: "PeriodicWork::Producers if $on => Ok(()), $old",
+        },
+        symptoms: &[(Checker::Years, "ProducersKept")],
+    },
+];
