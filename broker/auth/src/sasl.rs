@@ -91,16 +91,9 @@ pub struct ServerExchange {
 
 impl ServerExchange {
     /// Starts an exchange. SCRAM uses `lookup` if it is given, and otherwise `users`.
-    ///
-    /// # Errors
-    ///
-    /// Does not fail for a supported mechanism.
-    pub fn start(
-        mechanism: Mechanism,
-        users: Arc<Users>,
-        lookup: Option<ScramLookup>,
-    ) -> Result<Self, Failed> {
-        Ok(Self { mechanism, users, lookup, challenge: None })
+    #[must_use]
+    pub fn start(mechanism: Mechanism, users: Arc<Users>, lookup: Option<ScramLookup>) -> Self {
+        Self { mechanism, users, lookup, challenge: None }
     }
 
     /// Handles a client's message. Returns the response, and the user's name after the last one.

@@ -119,10 +119,9 @@ impl<'a> Authentication<'a> {
                 Arc::clone(&it.users),
                 lookup(state, it.mechanism),
             );
-            Some((it, Box::new(exchange.ok()?)))
+            (it, Box::new(exchange))
         };
-        self.exchange =
-            offered.find(|it| it.mechanism.name() == &*request.mechanism).and_then(start);
+        self.exchange = offered.find(|it| it.mechanism.name() == &*request.mechanism).map(start);
         self.is_bare = header.version == 0;
         let step = if self.exchange.is_some() {
             Step::Running(self)

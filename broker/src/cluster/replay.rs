@@ -60,6 +60,7 @@ impl Replay {
         while let Some(len) = batch_len(&records)? {
             let bytes = records.split_to(len);
             let batch = Batch::parse(&bytes, Position::new(0))?;
+            // The copy of the metadata log stores the batch before anything decodes its records.
             batch.verify_crc()?;
             let header = batch.header();
             let (found, expected) = (header.base_offset().get(), self.end().offset);
@@ -104,7 +105,6 @@ impl Replay {
 
     fn apply(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         let batch = Batch::parse(bytes, Position::new(0))?;
-        batch.verify_crc()?;
         let mut decompressor = Decompressor::default();
         let mut records = decompressor.records(&batch, MAX_BATCH_BYTES)?;
         while let Some(record) = records.next_record().transpose()? {
@@ -135,4 +135,27 @@ fn batch_len(bytes: &[u8]) -> anyhow::Result<Option<usize>> {
     let len = usize::try_from(u32::from_be_bytes([a, b, c, d]))?.saturating_add(12);
     ensure!(len <= MAX_BATCH_BYTES, "batch size {len} exceeds {MAX_BATCH_BYTES}");
     Ok((len <= bytes.len()).then_some(len))
+}
+
+#[cfg(test)]
+mod tests {
+    use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord};
+
+    use super::*;
+
+    #[test]
+    fn a_corrupt_batch_is_refused_on_receipt() {
+        let mut builder = BatchBuilder::new(BatchSettings::default());
+        builder.append(&SimpleRecord::new().value(b"metadata")).unwrap();
+        let valid = builder.finish().unwrap().to_vec();
+        let mut corrupt = valid.clone();
+        corrupt[valid.len() - 2] ^= 1;
+
+        let mut replay = Replay::default();
+        let error = replay.append(corrupt.into()).unwrap_err().to_string();
+        assert!(error.contains("CRC"), "{error}");
+        assert_eq!(replay.end().offset, 0);
+        replay.append(valid.into()).unwrap();
+        assert_eq!(replay.end().offset, 1);
+    }
 }

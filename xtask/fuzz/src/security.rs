@@ -69,7 +69,7 @@ pub fn sasl(data: &[u8]) {
         Mechanism::ALL.map(|it| side(it).expect("valid users"))
     });
     for (users, login) in &*SIDES {
-        let mut server = ServerExchange::start(login.mechanism(), Arc::clone(users), None).ok();
+        let mut server = Some(ServerExchange::start(login.mechanism(), Arc::clone(users), None));
         let mut client = ClientExchange::start(login).ok();
         for message in data.split(|byte| *byte == b'\n') {
             server = server.and_then(|it| match it.step(message).ok()?.1 {

@@ -8,7 +8,7 @@ use alluvium_auth::sasl::{ClientExchange, Login, Mechanism, Progress, ServerExch
 fn server(mechanism: Mechanism) -> ServerExchange {
     let module = parse_module(r#"a.Module required user_app="pässword" "user_a,b=c"=other;"#);
     let users = Users::new(mechanism, &[module.unwrap()]).unwrap();
-    ServerExchange::start(mechanism, Arc::new(users), None).unwrap()
+    ServerExchange::start(mechanism, Arc::new(users), None)
 }
 
 fn client(mechanism: Mechanism, user: &str, password: &str) -> (ClientExchange, Vec<u8>) {
