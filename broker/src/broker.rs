@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
+use alluvium_log_manager::Copies;
+use alluvium_log_manager::Durability;
 use alluvium_log_manager::config::ConfigError;
-use alluvium_log_manager::hosting::ShortagePolicy;
 use alluvium_log_manager::lifecycle::StartReport;
 use alluvium_log_manager::node::NodeKind;
 use alluvium_log_manager::tasks::SystemClock;
@@ -290,6 +291,8 @@ impl BrokerState {
         let options = LogManager::options(settings.logs.clone())
             // A full config per partition would freeze the defaults and shadow the metadata log.
             .store_configs(false)
+            // A request's `acks` decides whether its records need a sync.
+            .durability(Durability::PageCache)
             .cleaning_gate(Arc::clone(&gate) as _)
             .when_all_offline(move || notifier.notify_one());
         let Storage { identity, manager, tiering, mode } = match cluster {
@@ -357,8 +360,9 @@ impl Storage {
         for (topic, config) in by_topic {
             options = options.topic(topic, config.complete());
         }
-        // No other replica can take over from a full disk.
-        options = counts.set_aside_disowned(options.shortage_policy(ShortagePolicy::Retry));
+        // Kafka may use its disk again, and would not maintain the files of an only copy.
+        let copies = if configs.is_kafka_disk() { Copies::Undeclared } else { Copies::Sole };
+        options = counts.set_aside_disowned(options.copies(copies).report_lost_logs(false));
         let (manager, report) = options.start().map_err(fail("load the logs", Reason::Logs))?;
         configs.sync();
         let mut topics = Topics::load(manager.clone(), configs, counts)
@@ -378,7 +382,11 @@ impl Storage {
             drop(producer_ids.reserve());
         }
         let producer_ids = Arc::new(producer_ids);
-        let own = Standalone { topics, producer_ids, offsets_topic: OffsetsTopic::new(&report) };
+        let own = Standalone {
+            topics,
+            producer_ids,
+            offsets_topic: OffsetsTopic::new(&report, settings.acks_durability),
+        };
         Ok(Self { identity, manager, tiering, mode: Mode::Standalone(Box::new(own)) })
     }
 

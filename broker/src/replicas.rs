@@ -166,6 +166,7 @@ impl Replicas {
             let min_in_sync = usize::try_from(hosted.min_in_sync).unwrap_or(usize::MAX);
             let config = ReplicaConfig::default()
                 .min_in_sync_replicas(min_in_sync)
+                .durability(self.settings.acks_durability)
                 .max_lag(self.settings.max_lag);
             let state = PartitionState::from(&hosted.state);
             let is_in_sync = hosted.state.isr.contains(&node_id);

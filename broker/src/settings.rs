@@ -23,6 +23,7 @@ mod unsupported;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use alluvium_log_manager::Durability;
 pub(crate) use alluvium_log_manager::config::config_def::{Key, Resource, Type, Update, list};
 use alluvium_log_manager::node::ServerProperties;
 use alluvium_log_manager::{BrokerConfig, LogConfig};
@@ -38,6 +39,8 @@ use self::listeners::{Listeners, host_and_port};
 pub(crate) use self::security::{Channel, Protocol, SecuritySettings, is_security_key, unusable};
 use self::sockets::Sockets;
 pub(crate) use self::tiered::{TieredSettings, with_broker_defaults};
+
+const ACKS_DURABILITY: &str = "alluvium.acks.durability";
 
 /// The broker's settings.
 ///
@@ -78,6 +81,9 @@ pub struct Settings {
     pub delete_topics: bool,
     /// `min.insync.replicas` for topics without an override. It is capped at the replica count.
     pub min_in_sync_replicas: u32,
+    /// `alluvium.acks.durability`: what `acks=all` and an offset commit wait for if no other broker
+    /// is in sync.
+    pub acks_durability: Durability,
     /// `metadata.log.dir`: the location of Kafka's metadata log, if not in a log directory.
     pub metadata_log_dir: Option<PathBuf>,
     /// See [`Args::allow_unsupported_metadata`].
@@ -137,6 +143,7 @@ impl Settings {
             auto_create_topics: true,
             delete_topics: true,
             min_in_sync_replicas: 1,
+            acks_durability: Durability::GroupCommit,
             metadata_log_dir: None,
             allow_unsupported_metadata: false,
             recreate_lost_partitions: false,
@@ -293,8 +300,7 @@ impl Settings {
 
     /// Returns whether the config relies on controllers in other processes.
     pub(crate) fn is_member_config(&self) -> bool {
-        let roles = self.static_config.get("process.roles").unwrap_or_default();
-        roles.trim_matches([',', ' ']).eq_ignore_ascii_case("broker")
+        unsupported::only_role(&self.static_config, "broker").is_some()
     }
 
     /// Returns whether the operator chose the default retention time, or supplied a config file.
@@ -323,6 +329,17 @@ impl Settings {
     ) -> Result<Sockets<'a>, SettingsError> {
         self.min_in_sync_replicas =
             integer(config, "min.insync.replicas", self.min_in_sync_replicas)?;
+        self.acks_durability = match config.get(ACKS_DURABILITY) {
+            None | Some("synced") => Durability::GroupCommit,
+            Some("page-cache") => Durability::PageCache,
+            Some(text) => {
+                return Err(SettingsError::value(
+                    ACKS_DURABILITY,
+                    text,
+                    "`synced` or `page-cache`",
+                ));
+            }
+        };
         let none = &Configs::new();
         connections::check(Layers { own: none, cluster: none, file: config }).map_err(
             |(key, reason)| match config.get(key) {

@@ -6,6 +6,7 @@ use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log_manager::Durability;
 use alluvium_log_manager::hosting::{CheckpointKeeper, LogState};
 use alluvium_log_manager::node::{Checkpoints, DirKind, LogDir};
 use alluvium_log_manager::repair::{Partition, log_dirs};
@@ -130,6 +131,8 @@ impl DataDir {
     ) -> Result<LogOptions, CliError> {
         let options = Log::options()
             .config(config)
+            .assuming(copies_of(partition)?)
+            .durability(Durability::PageCache)
             // A repair checks what Kafka would, and writes only what its dry run lists.
             .full_scan(true)
             .recovery_budget_bytes(None)
@@ -152,7 +155,7 @@ impl DataDir {
             .full_scan(true)
             .segment(config.segment())
             .tiered(config.remote_storage())
-            .copies(partition.location.copies()?.unwrap_or_default())
+            .copies(copies_of(partition)?)
             .evidence(&Evidence::read(&Io::new(), &partition.path)?)
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
@@ -423,4 +426,10 @@ mod tests {
         assert_eq!(noted(point), "0\n2\nt 0 3\nu 3 6\n");
         assert_eq!(noted(start), "0\n2\nt 0 2\nu 3 6\n");
     }
+}
+
+/// Returns what the files say about a partition's replicas. A Kafka broker's disk is repaired as
+/// Kafka would.
+fn copies_of(partition: &Partition) -> Result<Copies, CliError> {
+    Ok(partition.location.copies()?.unwrap_or(Copies::Undeclared))
 }

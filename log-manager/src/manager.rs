@@ -5,6 +5,7 @@ mod cached_checkpoint;
 mod checkpoints;
 mod cleaned;
 mod configs;
+mod copies;
 mod create;
 mod create_all;
 mod data_dir;
@@ -160,7 +161,9 @@ struct Shared {
     stores_configs: bool,
     detects_tiering: bool,
     caller_owns_cleanup: bool,
-    records_copies: bool,
+    durability: Option<alluvium_log::Durability>,
+    /// Whether a checkpointed log without a directory counts as lost.
+    reports_lost_logs: bool,
     /// Background tasks of offline logs, which hold their directory's lock until they finish.
     offline_tasks: Mutex<Vec<Arc<InFlight>>>,
     deletions: Mutex<Vec<Deletion>>,

@@ -76,7 +76,10 @@ mod tests {
         let disk = tempfile::tempdir().unwrap();
         let clock = Arc::new(ManualClock::new(Timestamp::new(1_700_000_000_000)));
         let config = LogConfig::from_properties([("cleanup.policy", "compact")]).unwrap();
-        let log = Log::options().config(config).clock(clock.clone());
+        let log = Log::options()
+            .copies(alluvium_log_manager::Copies::Replicated)
+            .config(config)
+            .clock(clock.clone());
         let log = log.open(disk.path().join("users-0")).unwrap();
         let batch = |offset| {
             let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(offset)));

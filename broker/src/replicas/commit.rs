@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use alluvium_log_manager::{AppendError, Appended, LeaderRequest, LogError};
 use alluvium_record_format::{LeaderEpoch, Offset};
-use alluvium_replication::{Acks, PendingCommit, ReplicationError};
+use alluvium_replication::{Acks, CommitState, PendingCommit, ReplicationError};
 use alluvium_segment::platform::Shortage;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
@@ -19,6 +19,8 @@ use crate::error::ApiError;
 pub(crate) struct Commit {
     partition: Arc<Partition>,
     pending: PendingCommit,
+    /// Whether no follower was in sync at the time of the append.
+    pub(crate) needs_sync: bool,
 }
 
 impl Partition {
@@ -78,11 +80,12 @@ impl Partition {
             return Err(ReplicationError::NotLeader);
         }
         let result = leader.append(batch, acks, request);
+        let needs_sync = leader.needs_sync();
         drop(leader);
         // A failed append may still have written the batch.
         self.publish();
         let (appended, pending) = result.map_err(|error| self.fail_over(error))?;
-        Ok((appended, Commit { partition: Arc::clone(self), pending }))
+        Ok((appended, Commit { partition: Arc::clone(self), pending, needs_sync }))
     }
 
     /// Takes the log directory offline after a disk error, so that the controller removes this
@@ -150,9 +153,7 @@ impl Commit {
     ///
     /// This method is cancel safe.
     pub(crate) async fn wait(&self, deadline: Instant) -> Result<(), ApiError> {
-        let check =
-            || Ok(self.partition.replica.leader(None)?.is_committed(self.pending)?.then_some(()));
-        let result = self.partition.wait_for(deadline, check).await;
+        let result = self.wait_as_leader(deadline).await;
         // A pipelined append is checked late, possibly after the leader has resigned.
         result.or_else(|error| match *self.partition.last_led.lock() {
             Some((epoch, committed))
@@ -162,5 +163,25 @@ impl Commit {
             }
             _ => Err(error),
         })
+    }
+
+    async fn wait_as_leader(&self, deadline: Instant) -> Result<(), ApiError> {
+        let partition = &self.partition;
+        let check = || {
+            let state = partition.replica.leader(None)?.commit_state(self.pending)?;
+            Ok(Some(state).filter(|it| *it != CommitState::Replicating))
+        };
+        // The check after a sync notices a replica that has lost its leadership meanwhile.
+        while let CommitState::Unsynced(last) = partition.wait_for(deadline, check).await? {
+            let synced = timeout_at(deadline, partition.log.commit_through_async(last)).await;
+            match synced.map_err(|_elapsed| ResponseError::RequestTimedOut)? {
+                // The replica has become a follower, and truncated the records.
+                Err(LogError::OffsetOutOfRange { .. }) => {
+                    return Err(ResponseError::NotLeaderOrFollower.into());
+                }
+                synced => synced.map_err(ReplicationError::from)?,
+            };
+        }
+        Ok(())
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Partition {
     pub(super) replica: Replica,
     /// Notified when the high watermark, the low watermark or the role changes.
     pub(super) progress: Notify,
-    /// The leader epoch and high watermark before the last state change as the leader.
+    /// The leader epoch and the committed end before the last state change as the leader.
     pub(super) last_led: Mutex<Option<(LeaderEpoch, Offset)>>,
     /// The end offset of the applied metadata. Held during a role change, and so during I/O.
     pub(super) applied_end: Mutex<i64>,
@@ -151,7 +151,9 @@ impl Partition {
 
     pub(super) fn apply(self: &Arc<Self>, state: &PartitionState, config: ReplicaConfig) {
         if let Ok(leader) = self.replica.leader(None) {
-            *self.last_led.lock() = Some((leader.epoch(), self.log.high_watermark()));
+            let end = self.log.high_watermark();
+            let end = if leader.needs_sync() { end.min(self.log.durable_offset()) } else { end };
+            *self.last_led.lock() = Some((leader.epoch(), end));
         }
         *self.awaiting.lock() = None;
         match self.replica.apply(state, config) {

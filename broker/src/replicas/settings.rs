@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::settings::{Settings, SettingsError};
+use alluvium_log_manager::Durability;
 
 const SELECTOR: &str = "replica.selector.class";
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -11,6 +12,7 @@ const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelect
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicaSettings {
     pub(super) max_lag: Duration,
+    pub(super) acks_durability: Durability,
     pub(super) fetch_wait: Duration,
     pub(super) fetch_backoff: Duration,
     pub(super) socket_timeout: Duration,
@@ -42,6 +44,7 @@ impl ReplicaSettings {
         Ok(Self {
             is_rack_aware,
             max_lag,
+            acks_durability: settings.acks_durability,
             // A longer wait would let an idle follower fall out of the ISR.
             fetch_wait: time("replica.fetch.wait.max.ms")?.min(max_lag),
             fetch_backoff: time("replica.fetch.backoff.ms")?,

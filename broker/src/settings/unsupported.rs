@@ -77,12 +77,15 @@ pub(super) fn check(
     if !unused.is_empty() {
         tracing::warn!(keys = ?unused, "ignoring settings that no listener or authorizer uses");
     }
-    match config.get("process.roles").map(|it| it.trim_matches([',', ' '])) {
-        Some(roles) if roles.eq_ignore_ascii_case("controller") => {
-            Err(SettingsError::value("process.roles", roles, "a list that includes `broker`"))
-        }
-        _ => Ok(()),
-    }
+    only_role(config, "controller").map_or(Ok(()), |roles| {
+        Err(SettingsError::value("process.roles", roles, "a list that includes `broker`"))
+    })
+}
+
+/// Returns the value of `process.roles` if it names only `role`.
+pub(super) fn only_role<'a>(config: &'a ServerProperties, role: &str) -> Option<&'a str> {
+    let roles = config.get("process.roles")?.trim_matches([',', ' ']);
+    roles.eq_ignore_ascii_case(role).then_some(roles)
 }
 
 /// Returns whether a key without prefixes configures TLS or SASL.

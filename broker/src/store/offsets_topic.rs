@@ -1,7 +1,9 @@
 //! The offsets topic of a single node, which leads every partition and is its only replica.
 
+use alluvium_log_manager::Durability;
 use alluvium_log_manager::lifecycle::StartReport;
 use alluvium_log_manager::{LeaderRequest, Log, ReadOptions};
+use alluvium_replication::Acks;
 use kafka_protocol::ResponseError;
 use tokio::sync::OnceCell;
 
@@ -20,15 +22,21 @@ const SAMPLED_RECORDS: usize = 100;
 pub(crate) struct OffsetsTopic {
     /// Whether partitions may be missing. A wrong partition count would hide committed offsets.
     is_incomplete: bool,
+    /// Whether a commit is answered only once it is on disk.
+    needs_sync: bool,
     opened: OnceCell<()>,
 }
 
 impl OffsetsTopic {
-    pub(crate) fn new(report: &StartReport) -> Self {
+    pub(crate) fn new(report: &StartReport, durability: Durability) -> Self {
         let is_incomplete = report.dirs.iter().any(|dir| {
             dir.failure.is_some() || dir.not_loaded.iter().any(|it| it.0.topic() == OFFSETS_TOPIC)
         });
-        Self { is_incomplete, opened: OnceCell::new() }
+        Self {
+            is_incomplete,
+            needs_sync: Acks::All.needs_sync(1, durability),
+            opened: OnceCell::new(),
+        }
     }
 }
 
@@ -51,12 +59,17 @@ impl Standalone {
         if self.offsets_topic.is_incomplete {
             return Err(format!("a log directory or a partition of {OFFSETS_TOPIC} is offline"));
         }
-        let load = || load_all(&self.topics, groups, admin);
+        let load = || load_all(&self.topics, groups, admin, self.offsets_topic.needs_sync);
         self.offsets_topic.opened.get_or_try_init(load).await.copied()
     }
 }
 
-async fn load_all(topics: &Topics, groups: &Coordinator, admin: &Pool) -> Result<(), String> {
+async fn load_all(
+    topics: &Topics,
+    groups: &Coordinator,
+    admin: &Pool,
+    needs_sync: bool,
+) -> Result<(), String> {
     let settings = groups.settings();
     if settings.replication_factor.is_some_and(|factor| factor > 1) {
         tracing::warn!("ignoring `offsets.topic.replication.factor`: this is the only broker");
@@ -69,7 +82,7 @@ async fn load_all(topics: &Topics, groups: &Coordinator, admin: &Pool) -> Result
     let count = admin.run(|| partition_count(topics, &topic, settings)).await?;
     for index in 0..count {
         if let Some(log) = topic.log(index) {
-            groups.load(index, count, LocalLog(log.clone()));
+            groups.load(index, count, LocalLog { log: log.clone(), needs_sync });
         } else {
             tracing::error!("{OFFSETS_TOPIC}-{index} is missing, so its groups are unavailable");
         }
@@ -116,20 +129,30 @@ fn first_groups(log: &Log) -> impl Iterator<Item = String> {
     })
 }
 
-/// A log without followers, in which a batch is committed as soon as it is appended.
-struct LocalLog(Log);
+/// A log without followers.
+struct LocalLog {
+    log: Log,
+    needs_sync: bool,
+}
 
 impl OffsetsLog for LocalLog {
     fn log(&self) -> &Log {
-        &self.0
+        &self.log
     }
 
-    async fn append(&self, mut batch: Vec<u8>) -> Outcome {
-        let appended = self.0.unblock(self.0.append_lane(), move |log| {
-            log.append_as_leader(&mut batch, LeaderRequest::new(leader_epoch(log)))?;
-            log.increment_high_watermark(log.log_end_offset())?;
+    async fn append(&self, batch: Vec<u8>) -> Outcome {
+        let log = &self.log;
+        let appended = async {
+            let request = LeaderRequest::new(leader_epoch(log));
+            let last = log.append_as_leader_async(batch, request).await?.last_offset;
+            if let Some(last) = last.filter(|_| self.needs_sync) {
+                log.commit_through_async(last).await?;
+            }
+            if !log.copies().is_sole() {
+                log.unblock(log.append_lane(), Log::advance_high_watermark).await?;
+            }
             anyhow::Ok(())
-        });
+        };
         appended.await.map_err(|error| {
             tracing::error!("cannot append to {OFFSETS_TOPIC}: {error:#}");
             ResponseError::CoordinatorNotAvailable

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use alluvium_log_manager::config::ConfigError;
 use alluvium_log_manager::{Log, LogConfig, LogError, LogManager, ManagerError, NewLog};
-use alluvium_record_format::{LeaderEpoch, Uuid};
+use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, TopicPartition};
 use alluvium_segment::{NameError, validate_topic};
 use parking_lot::{Mutex, RwLock};
@@ -356,7 +356,7 @@ impl Topics {
         let new = partitions.iter().map(|it| (it.clone(), NewLog::new().topic_id(id).is_new()));
         let logs =
             self.manager.get_or_create_all(new).map_err(|source| TopicError::Manager { source })?;
-        logs.iter().try_for_each(become_leader).map_err(|source| TopicError::Log { source })?;
+        logs.iter().try_for_each(Log::lead_alone).map_err(|source| TopicError::Log { source })?;
         Ok(logs)
     }
 }
@@ -382,15 +382,6 @@ impl Registry {
         self.by_id.remove(&topic.id);
         Some(topic)
     }
-}
-
-/// Becomes the leader: assigns an epoch if there is none and commits the whole log.
-fn become_leader(log: &Log) -> Result<(), LogError> {
-    let end = log.log_end_offset();
-    if log.latest_epoch().is_none() {
-        log.assign_epoch(LeaderEpoch::new(0), end)?;
-    }
-    log.update_high_watermark(end).map(drop)
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), TopicError> {

@@ -10,7 +10,7 @@ use alluvium_log_manager::config::{CleanupPolicy, LogConfigBuilder};
 use alluvium_log_manager::hosting::ShortagePolicy;
 use alluvium_log_manager::tasks::{Inline, ManualClock};
 use alluvium_log_manager::{
-    BrokerConfig, Isolation, LeaderRequest, Log, LogConfig, LogManager, NewLog,
+    BrokerConfig, Copies, Isolation, LeaderRequest, Log, LogConfig, LogManager, NewLog,
 };
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
@@ -112,6 +112,7 @@ impl Broker {
         let io = Io::with_hook(Arc::<Faults>::clone(&faults));
         let gate = CleanerGate::new();
         let (logs, _report) = LogManager::options(config(dirs.clone(), defaults))
+            .copies(Copies::Replicated)
             .clock(Arc::<ManualClock>::clone(&clock))
             .background(Arc::new(Inline::default()))
             .pool(FilePool::with_io(64, io))
@@ -169,7 +170,8 @@ impl Broker {
 
 /// Starts a log manager with no cleaner.
 pub(crate) fn without_cleaner(dirs: &[PathBuf]) -> LogManager {
-    let options = LogManager::options(config(dirs.to_vec(), compacted()));
+    let options =
+        LogManager::options(config(dirs.to_vec(), compacted())).copies(Copies::Replicated);
     options.background(Arc::new(Inline::default())).start().unwrap().0
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use alluvium_cleaner::{CleanOptions, Outcome};
 use alluvium_log_manager::NewLog;
 use alluvium_record_format::{Offset, Timestamp, TxnOutcome::Abort};
-use alluvium_recovery::{LoadConfig, load};
+use alluvium_recovery::{Copies, LoadConfig, load};
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
 
 use crate::broker::{
@@ -71,7 +71,8 @@ const FAR: i64 = i32::MAX as i64 + 1;
 /// Recovers the log. `is_unclean` puts the recovery point at its start instead of its end.
 pub(crate) fn start(log_dir: &Path, io: Io, end: i64, is_unclean: bool) -> Fixture {
     let fixture = Fixture::at(log_dir, io);
-    let mut settings = LoadConfig::new(Timestamp::new(NOW)).segment(config());
+    let mut settings =
+        LoadConfig::new(Timestamp::new(NOW)).copies(Copies::Replicated).segment(config());
     if !is_unclean {
         settings = settings.recovery_point(Offset::new(end));
     }

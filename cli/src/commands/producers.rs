@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_record_format::Offset;
+use alluvium_recovery::Copies;
 use alluvium_recovery::{LoadConfig, ProducerEntry, Warning};
 use clap::Args;
 use serde_json::json;
@@ -49,7 +50,7 @@ pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), Cli
         let flushed = active.map_or(Offset::MAX, |(files, _)| files.base);
         let config = LoadConfig::new(SystemClock.now())
             .clean_shutdown(!partition.is_live)
-            .keep_corruption(false)
+            .copies(Copies::Replicated)
             .tiered(false)
             .log_start_offset(log_start)
             .recovery_point(flushed);

@@ -109,7 +109,8 @@ fn copies(
     config: &LogConfig,
 ) -> Result<Copies, CliError> {
     if args.all || args.copies.is_some() {
-        return Ok(Copies::sole_if(args.copies == Some(CopiesArg::Sole)));
+        let is_sole = args.copies == Some(CopiesArg::Sole);
+        return Ok(if is_sole { Copies::Sole } else { Copies::Replicated });
     }
     if let Some(copies) = partition.location.copies()? {
         return Ok(copies);
@@ -160,10 +161,7 @@ fn recover(
     (config, copies): (&LogConfig, Copies),
     lock: &DirLock,
 ) -> Result<(LoadReport, Changes), CliError> {
-    let mut options = data
-        .options(partition, config.clone())?
-        .lock(lock.clone())
-        .keep_corruption(copies.is_sole());
+    let mut options = data.options(partition, config.clone())?.lock(lock.clone()).assuming(copies);
     if args.all {
         let stored = data.open_state(partition)?;
         options =

@@ -10,6 +10,7 @@ use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
 use alluvium_log_manager::tasks::Inline;
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::Offset;
+use alluvium_recovery::Copies;
 use alluvium_recovery::LoadPlan;
 use alluvium_segment::{FileKind, SegmentFileName};
 use clap::Args;
@@ -198,7 +199,7 @@ fn preview(
     console: &mut Console,
 ) -> Result<Offset, CliError> {
     let (start, end) = (load.log_start_offset(), load.log_end_offset());
-    let is_sole = partition.location.copies()?.unwrap_or_default().is_sole();
+    let is_sole = partition.location.copies()? != Some(Copies::Replicated);
     let target =
         if is_sole { batch_start(partition, target)?.max(start).min(target) } else { target };
     let name = partition.path.display();

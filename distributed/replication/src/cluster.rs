@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use alluvium_log_manager::Durability;
 use alluvium_log_manager::metadata::PartitionImage;
 use alluvium_log_manager::record_format::LeaderEpoch;
 
@@ -91,24 +92,39 @@ impl From<&PartitionImage> for PartitionState {
     }
 }
 
-/// The replication settings of a partition. The defaults are Kafka's.
+/// The replication settings of a partition. The defaults are Kafka's, except for
+/// [`durability`](Self::durability).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct ReplicaConfig {
-    pub(crate) min_in_sync_replicas: usize,
+    pub(crate) min_in_sync_replicas: Option<usize>,
+    pub(crate) durability: Durability,
     pub(crate) max_lag: Duration,
 }
 
 impl Default for ReplicaConfig {
     fn default() -> Self {
-        Self { min_in_sync_replicas: 1, max_lag: Duration::from_secs(30) }
+        Self {
+            min_in_sync_replicas: None,
+            durability: Durability::GroupCommit,
+            max_lag: Duration::from_secs(30),
+        }
     }
 }
 
 impl ReplicaConfig {
     /// Sets `min.insync.replicas`. As in Kafka, the number of replicas caps the effective value.
+    ///
+    /// Defaults to the value in the log's config, and otherwise to 1.
     pub const fn min_in_sync_replicas(mut self, count: usize) -> Self {
-        self.min_in_sync_replicas = count;
+        self.min_in_sync_replicas = Some(count);
+        self
+    }
+
+    /// Sets what `acks=all` waits for if the leader is the only in-sync replica. Defaults to the
+    /// disk. [`Durability::PageCache`] does as Kafka does, and a power failure then loses records.
+    pub const fn durability(mut self, durability: Durability) -> Self {
+        self.durability = durability;
         self
     }
 

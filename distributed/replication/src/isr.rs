@@ -10,8 +10,8 @@ use alluvium_log_manager::Offset;
 use crate::error::{Result, code};
 use crate::progress::{NO_BROKER_EPOCH, Progress};
 use crate::{
-    Cluster, FetchPosition, FollowerFetch, IsrOutcome, IsrProposal, IsrResponse, PartitionState,
-    ReplicaConfig, ReplicationError, Storage,
+    Acks, Cluster, FetchPosition, FollowerFetch, IsrOutcome, IsrProposal, IsrResponse,
+    PartitionState, ReplicaConfig, ReplicationError, Storage,
 };
 
 #[derive(Debug)]
@@ -236,7 +236,13 @@ impl IsrTracker {
     }
 
     pub(crate) fn min_isr(&self) -> usize {
-        self.config.min_in_sync_replicas.min(self.state.replicas.len())
+        self.config.min_in_sync_replicas.unwrap_or(1).min(self.state.replicas.len())
+    }
+
+    /// Returns whether `acks=all` waits for the disk. Every member of the committed ISR has the
+    /// records below the high watermark.
+    pub(crate) fn needs_sync(&self) -> bool {
+        Acks::All.needs_sync(self.state.isr.len(), self.config.durability)
     }
 
     pub(crate) fn is_under_min_isr(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 
 use alluvium_log_manager::record_format::LeaderEpoch;
-use alluvium_log_manager::{Appended, LeaderRequest, Log, Offset};
+use alluvium_log_manager::{Appended, Durability, LeaderRequest, Log, Offset};
 use parking_lot::MappedRwLockReadGuard;
 
 use crate::error::Result;
@@ -20,6 +20,30 @@ pub enum Acks {
     Leader,
     /// `acks=all`, which is subject to `min.insync.replicas`.
     All,
+}
+
+impl Acks {
+    /// Returns whether the acknowledgement must wait for the leader's disk, once `in_sync` replicas
+    /// have the records.
+    ///
+    /// `acks=all` survives one failure, so it needs a second broker or a sync. A `durability` of
+    /// [`Durability::PageCache`] waives that, as Kafka does.
+    #[must_use]
+    pub fn needs_sync(self, in_sync: usize, durability: Durability) -> bool {
+        self == Self::All && in_sync < 2 && durability != Durability::PageCache
+    }
+}
+
+/// What an `acks=all` append still waits for; see [`Leader::commit_state`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "a caller must handle every state")]
+pub enum CommitState {
+    /// The high watermark has not passed the records.
+    Replicating,
+    /// Only the leader's page cache has the records. Sync the log through this offset.
+    Unsynced(Offset),
+    /// The append can be acknowledged.
+    Committed,
 }
 
 /// An append that may not be replicated yet; see [`Leader::is_committed`].
@@ -142,26 +166,49 @@ impl<S: Storage> Leader<'_, S> {
         self.leadership.isr.lock().advance_high_watermark(self.storage)
     }
 
-    /// Returns whether an `acks=all` append can be acknowledged.
+    /// Returns whether an `acks=all` append can be acknowledged: the in-sync replicas have it, and
+    /// it is on a second broker or on the disk.
     ///
-    /// Check again when the log [changes](Log::changed) and after a role change.
+    /// Without an in-sync follower, the call blocks to sync the log. Concurrent calls share a sync.
+    /// After `false`, check again when the log [changes](Log::changed) and after a role change.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`commit_state`](Self::commit_state), or with the error of the sync.
+    pub fn is_committed(&self, commit: PendingCommit) -> Result<bool> {
+        match self.commit_state(commit)? {
+            CommitState::Replicating => Ok(false),
+            CommitState::Unsynced(last) => self.storage.commit_through(last).map(|()| true),
+            CommitState::Committed => Ok(true),
+        }
+    }
+
+    /// Like [`is_committed`](Self::is_committed), but leaves the sync to the caller.
     ///
     /// # Errors
     ///
     /// Returns `NotLeader` if the replica was a follower since the append, because other records
     /// may now have the same offsets. Returns `NotEnoughReplicasAfterAppend` if the ISR shrank.
-    pub fn is_committed(&self, commit: PendingCommit) -> Result<bool> {
+    pub fn commit_state(&self, commit: PendingCommit) -> Result<CommitState> {
         if commit.leader_epoch < self.leadership.since {
             return Err(ReplicationError::NotLeader);
         }
         if self.storage.high_watermark() < commit.end_offset {
-            return Ok(false);
+            return Ok(CommitState::Replicating);
         }
         let isr = self.leadership.isr.lock();
         if isr.maximal_isr_len() < isr.min_isr() {
             return Err(ReplicationError::NotEnoughReplicasAfterAppend);
         }
-        Ok(true)
+        let is_exposed = isr.needs_sync() && self.storage.durable_offset() < commit.end_offset;
+        let last = commit.end_offset.checked_add(-1).filter(|_| is_exposed);
+        Ok(last.map_or(CommitState::Committed, CommitState::Unsynced))
+    }
+
+    /// Returns whether `acks=all` currently waits for the disk, because no follower is in sync.
+    #[must_use]
+    pub fn needs_sync(&self) -> bool {
+        self.leadership.isr.lock().needs_sync()
     }
 
     /// Validates a follower's fetch and records its progress, which may advance the high watermark.

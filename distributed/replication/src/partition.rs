@@ -59,7 +59,10 @@ impl<S: Storage> Partition<S> {
     /// The log [holds its tombstones](Log::hold_tombstones) until a state with a complete ISR is
     /// applied, and again whenever an assigned replica is outside the ISR.
     pub fn new(storage: S, cluster: Arc<dyn Cluster>) -> Self {
-        hold::update(&storage, None);
+        // `apply` reports the refusal, and would never end the hold.
+        if storage.check_replica().is_ok() {
+            hold::update(&storage, None);
+        }
         let (assignment, following, lag) = Default::default();
         Self { storage, cluster, assignment, following, lag }
     }
@@ -84,9 +87,13 @@ impl<S: Storage> Partition<S> {
     ///
     /// # Errors
     ///
-    /// Returns a storage error, which leaves the replica idle. It leads again only in a new epoch.
+    /// Refuses a log that is not opened with `Copies::Replicated`. A storage error leaves the
+    /// replica idle, and it leads again only in a new epoch.
     #[doc(alias = "makeLeader", alias = "makeFollower")]
-    pub fn apply(&self, state: &PartitionState, config: ReplicaConfig) -> Result<Role> {
+    pub fn apply(&self, state: &PartitionState, mut config: ReplicaConfig) -> Result<Role> {
+        self.storage.check_replica()?;
+        config.min_in_sync_replicas =
+            config.min_in_sync_replicas.or_else(|| self.storage.min_in_sync_replicas());
         let mut current = self.assignment.write();
         let epochs = Some((state.leader_epoch, state.partition_epoch));
         if current.is_stopped || epochs < current.epochs {

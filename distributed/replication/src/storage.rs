@@ -24,6 +24,18 @@ pub trait Storage {
     fn acknowledgeable_offset(&self) -> Offset {
         self.log_end_offset()
     }
+    /// Returns the offset below which records survive a power failure.
+    fn durable_offset(&self) -> Offset;
+    /// Blocks until the records up to and including `last` are durable.
+    fn commit_through(&self, last: Offset) -> Result<()>;
+    /// Fails unless the storage leaves its high watermark to the replication protocol.
+    fn check_replica(&self) -> Result<()> {
+        Ok(())
+    }
+    /// Returns the `min.insync.replicas` of the storage's own config, if it has one.
+    fn min_in_sync_replicas(&self) -> Option<usize> {
+        None
+    }
     /// Returns the offset below which records are committed.
     fn high_watermark(&self) -> Offset;
     /// Returns the latest leader epoch.
@@ -96,6 +108,22 @@ macro_rules! delegate_to_log {
 
         fn acknowledgeable_offset(&self) -> Offset {
             Log::acknowledgeable_offset(self.borrow())
+        }
+
+        fn durable_offset(&self) -> Offset {
+            Log::durable_offset(self.borrow())
+        }
+
+        fn commit_through(&self, last: Offset) -> Result<()> {
+            Ok(Log::commit_through(self.borrow(), last).map(drop)?)
+        }
+
+        fn check_replica(&self) -> Result<()> {
+            Ok(Log::check_replica(self.borrow())?)
+        }
+
+        fn min_in_sync_replicas(&self) -> Option<usize> {
+            Log::config(self.borrow()).min_in_sync_replicas().map(|count| count as usize)
         }
 
         fn high_watermark(&self) -> Offset {

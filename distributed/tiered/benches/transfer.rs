@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig};
+use alluvium_log_manager::{Copies, Isolation, LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Header, LeaderEpoch, Offset, SimpleRecord, Timestamp,
 };
@@ -170,7 +170,10 @@ fn batches() -> Result<Vec<Vec<u8>>> {
 
 fn write_log(dir: &std::path::Path, batches: &[Vec<u8>]) -> Result<Log> {
     let config = LogConfig::builder().remote_storage(true).segment_bytes(SEGMENT_MIB << 20);
-    let log = Log::open(dir, config.properties([("local.retention.bytes", "0")])?.build()?)?;
+    let log = Log::options()
+        .copies(Copies::Replicated)
+        .config(config.properties([("local.retention.bytes", "0")])?.build()?)
+        .open(dir)?;
     for batch in batches.iter().cycle().take_while(|_| log.segment_count() <= SEGMENTS as usize) {
         log.append_as_leader(&mut batch.clone(), LeaderRequest::new(LeaderEpoch::new(0)))?;
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_node::LogConfig;
+use alluvium_node::{Copies, LogConfig};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Entries, Entry, LeaderEpoch, Offset, Position, SimpleRecord,
     Timestamp,
@@ -42,6 +42,7 @@ impl Fixture {
             .file_delete_delay_ms(0)
             .build();
         let log = Log::options()
+            .copies(Copies::Replicated)
             .config(config.unwrap())
             .clock(clock)
             .background(Arc::<TaskQueue>::clone(&tasks))

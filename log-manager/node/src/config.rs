@@ -126,6 +126,9 @@ settings! {
     /// Whether old records are deleted, compacted or both.
     cleanup_policy: CleanupPolicy = CleanupPolicy::DELETE, "cleanup.policy", Bounds::Any;
 
+    /// The number of in-sync replicas that `acks=all` requires. Only replication applies it.
+    min_in_sync_replicas: Option<u32> = None, "min.insync.replicas", Bounds::Int(1, I32_MAX);
+
     /// The codec that batches are stored in.
     compression_type: CompressionType = CompressionType::Producer, "compression.type", Bounds::Any;
 

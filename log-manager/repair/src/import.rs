@@ -14,6 +14,7 @@ use alluvium_record_format::{
     BatchBuilder, BatchHeader, BatchSettings, BuildError, Codec, ControlRecord, Header,
     LeaderEpoch, Offset, Position, Sequence, SimpleRecord, Timestamp, TimestampType, Uuid,
 };
+use alluvium_recovery::Copies;
 use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::{DirLock, Io, LockError, ownership};
 
@@ -131,6 +132,8 @@ impl Import {
         ownership::create_dir_all(&dir).map_err(RepairError::io("create", &dir))?;
         let options = Log::options().config(config).background(Arc::new(Inline::default()));
         let log = options
+            // The destination decides about replicas, and `finish` syncs the log.
+            .assuming(Copies::Replicated)
             .state(LogState::default())
             .lock(DirLock::acquire(staging.root())?)
             .open(&dir)?;

@@ -184,7 +184,9 @@ impl<'a> Salvage<'a> {
         if let Some((base, _)) = self.sources.first().filter(|_| is_tiered) {
             output::keep_open_transactions(self.partition, *base, out)?;
         }
-        let log = Log::options().config(config).state(LogState::default()).lock(lock).open(out)?;
+        // The output gets the marker of its source once it is complete.
+        let options = Log::options().config(config).assuming(Copies::Replicated);
+        let log = options.state(LogState::default()).lock(lock).open(out)?;
         let payloads = PayloadReader::default();
         let aborts = Aborts::read(self.partition)?;
         let mut copier = Copier { listener, aborts, log, payloads, summary, epoch: None };

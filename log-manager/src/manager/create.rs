@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_log::Copies;
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, LogOptions};
 use alluvium_node::{LogConfig, StoredConfig};
@@ -329,11 +330,13 @@ impl Shared {
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
         if let Some(copies) = dir.copies.get() {
-            options = if self.records_copies {
-                options.copies(*copies)
-            } else {
-                options.keep_corruption(copies.is_sole())
-            };
+            options = options.copies(*copies);
+        } else if self.logs.get(partition).is_some_and(|it| it.log.copies() == Copies::Undeclared) {
+            // A future replica is new, but its records are not.
+            options = options.copies(Copies::Undeclared);
+        }
+        if let Some(durability) = self.durability {
+            options = options.durability(durability);
         }
         options = options.managed(dir.journal.get().cloned());
         Ok(match dir.lock() {

@@ -247,7 +247,7 @@ impl DataDir {
         // The scan of another log can have created the file.
         let copies = self.copies.get().copied().filter(|_| self.had_recovery_points);
         let listed = self.recovery_points.offset(partition).unwrap_or_default();
-        StoredOffsets::forces_scan(path, copies.unwrap_or_default(), listed)
+        StoredOffsets::forces_scan(path, copies.unwrap_or(Copies::Undeclared), listed)
     }
 
     /// Returns the state of the log in `path`. If a standalone log left a state file, moves its
@@ -363,7 +363,7 @@ impl OffsetKeeper for ManagedKeeper {
     fn allow_resume(&self, offset: Offset) -> Result<(), FileError> {
         let Self { dir, partition, .. } = self;
         let path = dir.path().join(partition.to_string());
-        let copies = dir.copies.get().copied().unwrap_or_default();
+        let copies = dir.copies.get().copied().unwrap_or(Copies::Undeclared);
         let is_needed = |listed| StoredOffsets::forces_scan(&path, copies, listed);
         dir.recovery_points.raise_together(&self.io, dir, (partition, offset), is_needed)
     }

@@ -103,7 +103,7 @@ impl Shared {
         // A load that fails can have changed the files.
         let was_closed = std::mem::take(&mut deferred.is_closed);
         let is_clean = was_closed && dir.was_clean() && !deferred.needs_recovery;
-        let is_lost = self.reports_lost_logs() && matches!(path.try_exists(), Ok(false));
+        let is_lost = self.reports_lost_logs && matches!(path.try_exists(), Ok(false));
         let found = if is_lost { self.recreate_lost(dir, partition) } else { path.try_exists() };
         // Opening would create an empty log.
         let found =

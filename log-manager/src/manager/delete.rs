@@ -280,7 +280,7 @@ impl Shared {
         };
         let name = PartitionDirName::parse(&path.file_name().unwrap_or_default().to_string_lossy())
             .map(|name| TopicPartition::new(name.topic, name.partition));
-        if let Some(partition) = name.filter(|_| self.reports_lost_logs())
+        if let Some(partition) = name.filter(|_| self.reports_lost_logs)
             && !dir.path().join(partition.to_string()).exists()
         {
             // After a crash, the checkpoint entry alone would report the log as lost. The files go

@@ -210,11 +210,19 @@ impl Shared {
         listed: &HashSet<TopicPartition>,
         jobs: &mut Vec<Job>,
     ) -> io::Result<()> {
-        if !self.reports_lost_logs() {
+        if !self.reports_lost_logs {
             return Ok(());
         }
+        // An operator can have moved the log to another directory, which may now be offline.
+        let is_absent = |partition: &TopicPartition| {
+            let lacks = |other: &Arc<DataDir>| {
+                let path = other.path().join(partition.to_string());
+                other.is_live() && matches!(path.try_exists(), Ok(false))
+            };
+            !listed.contains(partition) && self.dirs.iter().all(lacks)
+        };
         for (partition, _) in dir.recovery_points.offsets().iter() {
-            if !listed.contains(partition) && self.recreate_lost(dir, partition)? {
+            if is_absent(partition) && self.recreate_lost(dir, partition)? {
                 let path = dir.path().join(partition.to_string());
                 jobs.push(Job { path, partition: partition.clone(), is_future: false });
             }
@@ -250,7 +258,7 @@ impl Shared {
         partition: &TopicPartition,
         path: &Path,
     ) -> Result<(), LogError> {
-        let is_suspect = self.reports_lost_logs()
+        let is_suspect = self.reports_lost_logs
             && dir.recovery_points.offset(partition).is_some()
             && !StartFile::exists(path)
             && path.ends_with(partition.to_string());
@@ -260,11 +268,6 @@ impl Shared {
                 && self.recreate_lost(dir, partition)?)
         };
         refill().map(drop).map_err(|source| hosting::directory_error(path.into(), source))
-    }
-
-    /// Returns whether a checkpointed log without a directory counts as lost.
-    pub(super) fn reports_lost_logs(&self) -> bool {
-        matches!(&self.dirs[..], [only] if only.copies.get().is_some_and(|it| it.is_sole()))
     }
 
     fn load(

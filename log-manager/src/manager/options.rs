@@ -5,9 +5,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log::Copies;
 use alluvium_log::hosting::{CommitJournal, SharedSync, ShortagePolicy};
 use alluvium_log::tasks::{Background, Clock, SystemClock};
+use alluvium_log::{Copies, Durability};
 use alluvium_node::{BrokerConfig, LogConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{OffsetCheckpoint, TopicPartition};
@@ -69,7 +69,8 @@ pub struct ManagerOptions {
     pub(super) caller_owns_cleanup: bool,
     pub(super) journal: Option<Arc<StartJournal>>,
     pub(super) copies: Option<Copies>,
-    pub(super) records_copies: bool,
+    pub(super) durability: Option<Durability>,
+    pub(super) reports_lost_logs: bool,
     pub(super) shortage_policy: Option<ShortagePolicy>,
     pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
@@ -100,7 +101,8 @@ impl ManagerOptions {
             caller_owns_cleanup: false,
             journal: None,
             copies: None,
-            records_copies: false,
+            durability: None,
+            reports_lost_logs: true,
             shortage_policy: None,
             metadata_log_dir: None,
             clock: Arc::new(SystemClock),
@@ -152,8 +154,8 @@ impl ManagerOptions {
     }
 
     /// Sets whether a full disk takes its log directory offline. Defaults to
-    /// [`ShortagePolicy::Retry`] for a directory with [only copies](Self::copies), and otherwise to
-    /// [`ShortagePolicy::FailOver`], as in Kafka.
+    /// [`ShortagePolicy::FailOver`] for [replicas](Self::copies), as in Kafka, and otherwise to
+    /// [`ShortagePolicy::Retry`].
     pub fn shortage_policy(mut self, policy: ShortagePolicy) -> Self {
         self.shortage_policy = Some(policy);
         self
@@ -174,20 +176,28 @@ impl ManagerOptions {
         self
     }
 
-    /// Declares whether the logs are replicated or the only copy.
+    /// Declares whether the logs are replicated or the only copy. That decides their recovery, and
+    /// the defaults of [`durability`](Self::durability) and
+    /// [`shortage_policy`](Self::shortage_policy). Defaults to [`Copies::assumed`].
     ///
-    /// The value is recorded in each log directory, for later startups and the repair
-    /// commands. Defaults to [`PartitionPath::copies`](alluvium_node::PartitionPath::copies), or
-    /// else to `Replicated`, as in Kafka.
+    /// A log directory of only copies is marked, for later startups and the repair commands.
+    /// Replicas have no marker, so declare them at every startup.
     pub fn copies(mut self, copies: Copies) -> Self {
-        (self.copies, self.records_copies) = (Some(copies), true);
+        self.copies = Some(copies);
         self
     }
 
-    /// Overrides [`copies`](Self::copies) for one startup, and changes no marker. `true` means
-    /// [`Copies::Sole`], which also applies to the recovery after a crash.
-    pub fn keep_corruption(mut self, keep: bool) -> Self {
-        (self.copies, self.records_copies) = (Some(Copies::sole_if(keep)), false);
+    /// Sets when appends become durable; see [`LogOptions::durability`](crate::LogOptions::durability).
+    pub fn durability(mut self, durability: Durability) -> Self {
+        self.durability = Some(durability);
+        self
+    }
+
+    /// Sets whether an only copy whose directory is gone is recreated, so that it reports the loss
+    /// and keeps its offsets. Defaults to `true`. Disable this if the caller has its own list of
+    /// partitions, and handles a missing one.
+    pub fn report_lost_logs(mut self, report: bool) -> Self {
+        self.reports_lost_logs = report;
         self
     }
 

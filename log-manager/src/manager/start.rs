@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use alluvium_log::hosting::{DirHealth, ShortagePolicy};
 use alluvium_log::tasks::TaskBoard;
 use alluvium_log::{LogError, hosting};
-use alluvium_node::{BrokerConfig, LogDir, Node, UnknownConfig};
+use alluvium_node::{BrokerConfig, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::journal::{self, JournalReport};
 use alluvium_recovery::{
@@ -24,7 +24,7 @@ use super::data_dir::DataDir;
 use super::executors::Executors;
 use super::scope::ScopeLock;
 use super::tasks::{Schedule, TickGuard};
-use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
+use super::{LogManager, ManagerError, ManagerOptions, Shared, copies, identity};
 
 /// The result of startup.
 #[derive(Debug, Default)]
@@ -153,8 +153,8 @@ impl ManagerOptions {
         let mut deleted_files = Vec::new();
         for dir in dirs.iter().filter(|dir| dir.is_live()) {
             deleted_files.push(dir.offer_deleted_files(&io));
-            self.resolve_copies(dir, &io).unwrap_or_else(|source| dir.fail(source.into()));
         }
+        copies::resolve(&dirs, self.copies, &io);
         let mut report = StartReport { dirs: dirs.iter().map(|dir| prepare(dir, &io)).collect() };
         let journal = self.journal.as_deref().filter(|_| dirs.len() == 1);
         for dir in &dirs {
@@ -176,6 +176,7 @@ impl ManagerOptions {
                 pool,
                 tasks,
                 producers,
+                reports_lost_logs: self.reports_lost_logs && copies::are_sole(&dirs),
                 dirs,
                 logs: DashMap::new(),
                 futures: DashMap::new(),
@@ -193,7 +194,7 @@ impl ManagerOptions {
                 stores_configs: self.stores_configs,
                 caller_owns_cleanup: self.caller_owns_cleanup,
                 detects_tiering: self.detects_tiering,
-                records_copies: self.records_copies,
+                durability: self.durability,
                 offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),
                 unmade: Mutex::default(),
@@ -215,10 +216,12 @@ impl ManagerOptions {
             return Err(ManagerError::NoLogDirs);
         }
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
-        let health = |path: PathBuf| {
-            let policy = self.shortage_policy_of(&path);
-            DirHealth::sharing(path, policy, tasks.clone())
-        };
+        let policy = self.shortage_policy.unwrap_or(match self.copies {
+            Some(Copies::Replicated) => ShortagePolicy::FailOver,
+            // No replica is known that could take over.
+            _ => ShortagePolicy::Retry,
+        });
+        let health = |path: PathBuf| DirHealth::sharing(path, policy, tasks.clone());
         for path in self.config.log_dirs() {
             let dir = open_dir(&path, io, |path, lock| DataDir::new(health(path), lock, &dirs))?;
             if dirs.iter().any(|other| other.path() == dir.path()) {
@@ -227,31 +230,6 @@ impl ManagerOptions {
             dirs.push(Arc::new(dir));
         }
         Ok(dirs)
-    }
-
-    /// Returns the caller's policy, or else `Retry` where no replica can take over.
-    fn shortage_policy_of(&self, log_dir: &Path) -> ShortagePolicy {
-        self.shortage_policy.unwrap_or_else(|| match self.copies_of(log_dir) {
-            Ok(Some(Copies::Sole)) => ShortagePolicy::Retry,
-            // `resolve_copies` takes the directory offline after an error.
-            _ => ShortagePolicy::FailOver,
-        })
-    }
-
-    /// Returns the caller's declaration, or else the one that the directory has recorded.
-    fn copies_of(&self, log_dir: &Path) -> Result<Option<Copies>, FileError> {
-        self.copies.map_or_else(|| LogDir::new(log_dir).copies(), |copies| Ok(Some(copies)))
-    }
-
-    fn resolve_copies(&self, dir: &DataDir, io: &Io) -> Result<(), FileError> {
-        if let Some(copies) = self.copies_of(dir.path())? {
-            dir.copies.get_or_init(|| copies);
-        }
-        match self.copies.filter(|_| self.records_copies).map(|it| it.record(io, dir.path())) {
-            // A shortage must not prevent startup. The next one tries again.
-            Some(Err(error)) if !dir.health().tolerates(&error) => Err(error),
-            _ => Ok(()),
-        }
     }
 
     fn read_node(&self) -> Result<Node, ManagerError> {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use alluvium_log_manager::lifecycle::StartReport;
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
-use alluvium_log_manager::{BrokerConfig, LogConfig, LogManager, ManagerError, ManagerOptions};
+use alluvium_log_manager::{
+    BrokerConfig, Copies, LogConfig, LogManager, ManagerError, ManagerOptions,
+};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::{FilePool, Io};
 use tempfile::TempDir;
@@ -69,8 +71,13 @@ impl Cluster {
         self.options().start()
     }
 
-    /// Returns the base options for starting the log manager.
+    /// Returns the options for starting a manager of replicas, as Kafka's is.
     pub(crate) fn options(&self) -> ManagerOptions {
+        self.undeclared().copies(Copies::Replicated)
+    }
+
+    /// Returns options that say nothing about replicas or durability.
+    pub(crate) fn undeclared(&self) -> ManagerOptions {
         let io = Io::with_hook(Arc::<Faults>::clone(&self.faults));
         LogManager::options(self.config())
             .clock(Arc::<ManualClock>::clone(&self.clock))

@@ -3,31 +3,36 @@
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 
-use alluvium_segment::{Io, PartitionDirName, files};
+use alluvium_segment::{FileKind, Io, Listing, PartitionDirName, files};
 
-use super::recorded::{dir_name, stored_config};
+use super::recorded::shows_host;
 use crate::durable::{exists, remove, write_file};
-use crate::{DurableOffset, FileAction, FileError, Properties, sync_directory};
+use crate::{DurableOffset, FileAction, FileError, sync_directory};
 
-/// Whether another replica has a log's records. [`Copies::of_partition`] reads it from a disk.
+/// Whether another replica has a log's records. A program declares it, or else
+/// [`assumed`](Self::assumed) decides.
 ///
-/// | | `Replicated` | `Sole` |
-/// |---|---|---|
-/// | Recovery finds corruption in synced data | Truncates the log | Keeps it, and later records |
-/// | Synced records are missing at the end | Reuses their offsets | Reports and skips them |
-/// | High watermark at startup | The stored one | The durable offset |
-/// | A checkpointed directory is missing | Ignored | Reported as a lost log |
-/// | After each sync | Nothing | Stores the [`DurableOffset`] |
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+/// | | `Sole` | `Replicated` | `Undeclared` |
+/// |---|---|---|---|
+/// | An append returns, by default | On disk | In the page cache | On disk |
+/// | Recovery finds corruption in synced data | Keeps it | Truncates the log | Keeps it |
+/// | Synced records are missing at the end | Reports them | Reuses their offsets | Reports them |
+/// | High watermark at startup | The durable offset | The stored one | The stored one |
+/// | A manager's disk is full | Retries | Goes offline | Retries |
+/// | A checkpointed directory is missing | Reports the loss | Ignores it | Ignores it |
+/// | `append_records` | Allowed | Refused | Refused |
+/// | The calls of a replication protocol | Refused | Allowed | Refused |
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Copies {
     /// The log can fetch lost records again, as Kafka assumes.
-    #[default]
     Replicated,
-    /// The log is the only copy of its records, as in a store.
+    /// The log is the only copy of its records. A new log is one by default.
     #[doc(alias = "unreplicated", alias = "only")]
     Sole,
+    /// The log exists without the marker of an only copy, so it may be either.
+    Undeclared,
 }
 
 impl Copies {
@@ -37,10 +42,29 @@ impl Copies {
         matches!(self, Self::Sole)
     }
 
-    /// Returns `Sole` if `is_sole`, and otherwise `Replicated`.
+    /// Returns whether a replica can restore what the log loses.
     #[must_use]
-    pub const fn sole_if(is_sole: bool) -> Self {
-        if is_sole { Self::Sole } else { Self::Replicated }
+    pub const fn is_replicated(self) -> bool {
+        matches!(self, Self::Replicated)
+    }
+
+    /// Returns how to treat the log in `dir` if its program declares nothing.
+    ///
+    /// A log is an only copy if its files say so, if it has no segment yet, or if no host has used
+    /// it. It then has no high watermark that a replication protocol could have held back. Any
+    /// other log is `Undeclared`, also on a Kafka broker's disk, where a partition can have one
+    /// replica. `has_host` is for a caller that knows of a host which leaves no file.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a file cannot be examined.
+    pub fn assumed(dir: &Path, has_host: bool) -> Result<Self, FileError> {
+        if let Some(copies) = Self::of_partition(dir)? {
+            return Ok(if copies.is_sole() { copies } else { Self::Undeclared });
+        }
+        let listing = Listing::read(dir).map_err(|e| FileError::io(dir, FileAction::List, e))?;
+        let is_new = listing.names(FileKind::Log).next().is_none();
+        Ok(if !is_new && (has_host || shows_host(dir)?) { Self::Undeclared } else { Self::Sole })
     }
 
     /// Returns whether the logs in a log directory have replicas, or `None` if only
@@ -64,7 +88,10 @@ impl Copies {
     }
 
     /// Returns whether a log directory has a file that only a store creates.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if the directory cannot be examined.
     pub fn has_store_files(dir: &Path) -> Result<bool, FileError> {
         let state_log = PartitionDirName::new(files::STORE_STATE_TOPIC, 0).to_string();
         Ok(has_any(dir, &[files::RESERVE, &state_log])? || has_any(dir, &files::JOURNAL)?)
@@ -74,7 +101,7 @@ impl Copies {
     /// allow both. The parent of `dir` must be its log directory: `docs/reference/node.md#copies`.
     ///
     /// A cluster's files decide first, then the only-copy marker, then `meta.properties`, and last
-    /// the traces of a store or of an only copy. A log without any of these is replicated.
+    /// the files that only a store or an only copy writes.
     ///
     /// # Errors
     ///
@@ -88,24 +115,11 @@ impl Copies {
             return Ok(Some(Self::Sole));
         }
         if has_any(log_dir, &[files::META_PROPERTIES])? {
-            return Ok(Some(Self::Replicated));
+            // Our standalone broker also formats its directories.
+            return Ok((!has_any(log_dir, &[files::BROKER_TOPICS])?).then_some(Self::Replicated));
         }
         // Only an only copy writes this file, and a crash leaves it behind.
-        if has_any(dir, &[files::DURABLE_OFFSET])? {
-            return Ok(Some(Self::Sole));
-        }
-        let is_tracked = has_any(dir, &[files::FIRST_SEGMENT])?;
-        let is_standalone = has_any(dir, &[files::LOG_STATE])? && !files::is_managed(log_dir);
-        // Every log of a store is partition 0, and has a stored config.
-        let is_like_store = !is_standalone
-            && dir_name(dir).is_none_or(|name| name.partition == 0)
-            && has_any(dir, &[files::STORED_CONFIG])?;
-        if is_like_store && stored_config(dir)?.as_ref().is_some_and(has_store_defaults) {
-            return Ok(Some(Self::Sole));
-        }
-        let is_unclear = is_tracked
-            || (is_like_store && !has_any(dir, &[files::PARTITION_METADATA, files::LOG_STATE])?);
-        Ok((!is_unclear).then_some(Self::Replicated))
+        Ok(has_any(dir, &[files::DURABLE_OFFSET])?.then_some(Self::Sole))
     }
 
     /// Returns whether a log directory or partition directory is marked as the only copy.
@@ -118,12 +132,13 @@ impl Copies {
     }
 
     /// Durably creates or removes the marker of a log directory or partition directory.
+    /// `Undeclared` changes nothing.
     ///
     /// # Errors
     ///
     /// Returns [`FileError::Io`] if a system call fails.
     pub fn record(self, io: &Io, dir: &Path) -> Result<(), FileError> {
-        if !self.is_sole() {
+        if self.is_replicated() {
             // A replicated log never writes this file, so it counts as a marker too.
             DurableOffset::remove(io, dir)?;
         }
@@ -135,14 +150,6 @@ impl Copies {
         }
         sync_directory(io, dir)
     }
-}
-
-/// Returns whether a config has at least two of the defaults in which a store differs from Kafka.
-/// The stored config is synced, and every backup has it.
-fn has_store_defaults(config: &Properties) -> bool {
-    let defaults =
-        [("flush.ms", "1000"), ("max.message.bytes", "16777216"), ("file.delete.delay.ms", "0")];
-    defaults.into_iter().filter(|(key, value)| config.value(key) == Some(value)).count() >= 2
 }
 
 /// Returns whether `dir` has one of the names. A dangling symlink counts, because its target may be

@@ -57,9 +57,7 @@ impl Recorded {
         let path =
             PartitionDir::listed_path(dir).map_err(|e| FileError::io(dir, FileAction::List, e))?;
         let log_dir = path.parent().unwrap_or(&path);
-        let partition = StoredOffsets::checkpoint_key(&path);
-        let is_brokers = partition.is_some() && has_any(log_dir, &BROKER_FILES)?;
-        let key = partition.filter(|_| files::is_managed(log_dir));
+        let key = StoredOffsets::checkpoint_key(&path).filter(|_| files::is_managed(log_dir));
         let mut entries = HashMap::new();
         if let Some(key) = &key {
             for kind in CheckpointKind::ALL {
@@ -81,9 +79,7 @@ impl Recorded {
             offsets: StoredOffsets::resolve(io, &path, entry, has_marker)?,
             evidence: Evidence::read(io, &path)?,
             may_be_tiered: may_be_tiered || Self::has_catalog(&path)?,
-            has_host: is_brokers
-                || (key.is_some() && shows_manager(log_dir, &path)?)
-                || has_any(&path, &HOST_FILES)?,
+            has_host: shows_host(&path)?,
             path,
         })
     }
@@ -106,6 +102,15 @@ impl Recorded {
     pub fn has_catalog(dir: &Path) -> Result<bool, FileError> {
         has_any(dir, &[files::REMOTE_CATALOG])
     }
+}
+
+/// Returns whether a `Log`, a manager or a broker has used the partition in `dir`.
+pub(super) fn shows_host(dir: &Path) -> Result<bool, FileError> {
+    let log_dir = dir.parent().unwrap_or(dir);
+    let is_listed = StoredOffsets::checkpoint_key(dir).is_some();
+    Ok((is_listed && has_any(log_dir, &BROKER_FILES)?)
+        || (is_listed && files::is_managed(log_dir) && shows_manager(log_dir, dir)?)
+        || has_any(dir, &HOST_FILES)?)
 }
 
 /// The files in a partition directory that only a host creates.
@@ -138,7 +143,7 @@ pub(super) fn dir_name(dir: &Path) -> Option<PartitionDirName> {
 }
 
 /// Returns the entries of a readable stored config. `alluvium-node` validates and reports the file.
-pub(super) fn stored_config(dir: &Path) -> Result<Option<Properties>, FileError> {
+fn stored_config(dir: &Path) -> Result<Option<Properties>, FileError> {
     Properties::read_optional(&Io::new(), &dir.join(files::STORED_CONFIG))
         .or_else(|error| if Shortage::of(&error).is_some() { Err(error) } else { Ok(None) })
 }

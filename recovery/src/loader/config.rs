@@ -4,12 +4,12 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::SegmentConfig;
 
 use crate::evidence::{Evidence, Recorded, StoredOffsets};
-use crate::{Copies, ProducerStateConfig, ScanConfig};
+use crate::{Copies, FileError, ProducerStateConfig, ScanConfig};
 
 /// The inputs of a load. These and the directory's content fully determine the result.
 ///
 /// What the directory has [`Recorded`] replaces the defaults of `clean_shutdown`, `recovery_point`,
-/// `log_start_offset`, `tiered` and `keep_corruption`. To override a recorded value, call its
+/// `log_start_offset`, `tiered` and `copies`. To override a recorded value, call its
 /// setter, or assign the field a value other than its default.
 ///
 /// A caller that calls all five setters is the log's host, as `Log` is. It also supplies the
@@ -55,10 +55,12 @@ pub struct LoadConfig {
     /// Whether to scan every segment and rewrite each wrong or missing index, including the
     /// transaction index. This causes no additional truncation. Defaults to `false`.
     pub rebuild_indexes: bool,
-    /// Whether corruption in synced data stays in place, so that later records remain readable and
-    /// no offset is reused. Torn writes are still truncated. Defaults to `false`, as in Kafka,
-    /// where a replica truncates the log and fetches the rest again. Scans then use one thread.
-    pub keep_corruption: bool,
+    /// Whether the log has replicas. Defaults to `None`, for [`Copies::assumed`].
+    ///
+    /// Unless the log is replicated, corruption in synced data stays in place, so that later
+    /// records remain readable and no offset is reused. Torn writes are still truncated, and scans
+    /// use one thread.
+    pub copies: Option<Copies>,
     /// Whether a full disk postpones writing indexes and producer snapshots instead of failing the
     /// load. Defaults to `false`.
     pub defer_writes: bool,
@@ -69,15 +71,9 @@ pub struct LoadConfig {
     /// truncation. Applies only if it exceeds the log start offset. Defaults to 0.
     pub start_if_empty: Offset,
     /// The offset from which the log has no deliberate gap, if that is known. An unsynced segment
-    /// that ends there or later, but before the next segment, then ends the log. Requires
-    /// `keep_corruption`. Defaults to `None`.
+    /// that ends there or later, but before the next segment, then ends the log. A replica
+    /// ignores it. Defaults to `None`.
     pub gapless_from: Option<Offset>,
-    /// Whether the last writer may have synced records without storing how far, as a writer that
-    /// uses only segments does. Unless a side file shows otherwise, corruption in a sealed segment
-    /// and a single flipped bit are then not torn writes. Requires `keep_corruption`. Defaults to
-    /// `false` for a host, and is always set for any other caller.
-    #[cfg_attr(feature = "serde", serde(default))]
-    pub untracked_syncs: bool,
     /// Whether recovery ignores the [`ResumePoint`](crate::ResumePoint), and scans whole segments
     /// as Kafka does. Defaults to `false`. A caller other than a host also gets this by setting the
     /// recovery point to 0.
@@ -95,10 +91,8 @@ const CLEAN: u8 = 1;
 const POINT: u8 = 1 << 1;
 const START: u8 = 1 << 2;
 const TIERED: u8 = 1 << 3;
-const KEEP: u8 = 1 << 4;
-const COPIES: u8 = 1 << 5;
-const EMPTY_START: u8 = 1 << 6;
-const GAPLESS: u8 = 1 << 7;
+const EMPTY_START: u8 = 1 << 4;
+const GAPLESS: u8 = 1 << 5;
 
 impl LoadConfig {
     /// Creates a config that follows what the directory records. If it records nothing, the load
@@ -115,12 +109,11 @@ impl LoadConfig {
             now,
             tiered: false,
             rebuild_indexes: false,
-            keep_corruption: false,
+            copies: None,
             defer_writes: false,
             defer_empty_snapshot: false,
             start_if_empty: Offset::new(0),
             gapless_from: None,
-            untracked_syncs: false,
             full_scan: false,
             named: 0,
             synced_point: None,
@@ -163,21 +156,14 @@ impl LoadConfig {
         Self { rebuild_indexes, ..self }
     }
 
-    /// Sets whether the log has replicas. [`Copies::Sole`] sets `keep_corruption`, and the load
-    /// marks the directory as the only copy.
+    /// Declares whether the log has replicas. The load marks the directory of an only copy.
     #[must_use]
     pub const fn copies(self, copies: Copies) -> Self {
-        self.naming(COPIES).keep_corruption(copies.is_sole())
+        Self { copies: Some(copies), ..self }
     }
 
-    pub(super) const fn is_sole(&self) -> bool {
-        self.keep_corruption
-    }
-
-    /// Sets whether corruption in synced data stays in place instead of truncating the log.
-    #[must_use]
-    pub const fn keep_corruption(self, keep_corruption: bool) -> Self {
-        Self { keep_corruption, ..self.naming(KEEP) }
+    pub(super) fn keeps_corruption(&self) -> bool {
+        self.copies != Some(Copies::Replicated)
     }
 
     /// Sets whether a full disk postpones writing indexes and producer snapshots.
@@ -223,12 +209,6 @@ impl LoadConfig {
         Self { log_start_offset: offset, ..self.naming(START) }
     }
 
-    /// Sets whether the last writer may have synced records without storing how far.
-    #[must_use]
-    pub const fn untracked_syncs(self, untracked_syncs: bool) -> Self {
-        Self { untracked_syncs, ..self }
-    }
-
     /// Sets whether recovery ignores the resume point.
     #[must_use]
     pub const fn full_scan(self, full_scan: bool) -> Self {
@@ -236,15 +216,17 @@ impl LoadConfig {
     }
 
     /// Replaces each default with the recorded value.
-    pub(super) fn over(self, recorded: &Recorded) -> Self {
+    pub(super) fn over(self, recorded: &Recorded) -> Result<Self, FileError> {
         let (offsets, evidence) = (recorded.offsets, &recorded.evidence);
         let point = self.given(POINT, self.recovery_point);
-        // Only a caller that asks to keep corruption vouches for its recovery point.
-        let vouched = if self.is_sole() { self.synced_point() } else { Offset::new(0) };
-        let (copies, listed) = (recorded.copies.unwrap_or_default(), offsets.recovery_point);
+        // Only a caller that declares an only copy vouches for its recovery point.
+        let is_vouched = self.copies == Some(Copies::Sole);
+        let vouched = if is_vouched { self.synced_point() } else { Offset::new(0) };
+        let (copies, listed) =
+            (recorded.copies.unwrap_or(Copies::Undeclared), offsets.recovery_point);
         let is_forced =
             recorded.has_host && StoredOffsets::forces_scan(&recorded.path, copies, listed);
-        Self {
+        Ok(Self {
             // An explicit recovery point is a request to recover from there.
             clean_shutdown: self
                 .given(CLEAN, self.clean_shutdown)
@@ -255,9 +237,7 @@ impl LoadConfig {
                 .given(START, self.log_start_offset)
                 .unwrap_or(offsets.log_start_offset),
             tiered: self.given(TIERED, self.tiered).unwrap_or(recorded.may_be_tiered),
-            keep_corruption: self
-                .given(KEEP, self.keep_corruption)
-                .unwrap_or_else(|| recorded.copies == Some(Copies::Sole)),
+            copies: Some(self.copies.map_or_else(|| Copies::assumed(&recorded.path, false), Ok)?),
             start_if_empty: self
                 .given(EMPTY_START, self.start_if_empty)
                 .or_else(|| evidence.recorded_start())
@@ -265,10 +245,9 @@ impl LoadConfig {
             gapless_from: self
                 .given(GAPLESS, self.gapless_from)
                 .unwrap_or_else(|| evidence.gapless_from()),
-            untracked_syncs: true,
             full_scan: self.full_scan || point.map_or(is_forced, |it| it.get() == 0),
             ..self
-        }
+        })
     }
 
     /// Returns the recovery point as evidence of a sync. The maximum offset only skips the scan.
@@ -278,11 +257,7 @@ impl LoadConfig {
     }
 
     pub(super) const fn is_for_host(&self) -> bool {
-        self.names(CLEAN | POINT | START | TIERED | KEEP)
-    }
-
-    pub(super) const fn declares_sole(&self) -> bool {
-        self.names(COPIES) && self.is_sole()
+        self.names(CLEAN | POINT | START | TIERED) && self.copies.is_some()
     }
 
     /// Returns `value` if the caller has set it.

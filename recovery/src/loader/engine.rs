@@ -169,7 +169,7 @@ impl<'p> Loader<'p> {
                 _ if first_unflushed.is_some_and(|first| base >= first) => {
                     Some(Need::Recover(Reason::Unflushed, OnCorruption::Truncate))
                 }
-                _ if self.config.is_sole() && self.directory.marked.contains(&base) => {
+                _ if self.config.keeps_corruption() && self.directory.marked.contains(&base) => {
                     let policy = next.map_or(OnCorruption::Truncate, |_| OnCorruption::Keep);
                     Some(Need::Recover(Reason::CorruptionKept, policy))
                 }
@@ -207,7 +207,7 @@ impl<'p> Loader<'p> {
         let tail = self.directory.tail(SegmentFileName::new(base, FileKind::Log))?;
         self.end = Some((base, tail.next_offset));
         // The scan decides whether a header or the evidence is wrong.
-        if self.config.is_sole() && tail.next_offset != self.synced.max(base) {
+        if self.config.keeps_corruption() && tail.next_offset != self.synced.max(base) {
             let reason = tail.damage.map_or(Reason::IndexDamaged, Reason::Damage);
             return Ok(Some(Need::Recover(reason, OnCorruption::Truncate)));
         }

@@ -45,7 +45,7 @@ impl Loader<'_> {
                         next
                     }
                     // A corrupt header must not move the log end either.
-                    _ if self.config.is_sole() && tail.next_offset > next => {
+                    _ if self.config.keeps_corruption() && tail.next_offset > next => {
                         self.valid_end(base_offset, next)?
                     }
                     _ => tail.next_offset,
@@ -72,7 +72,7 @@ impl Loader<'_> {
     /// Returns the end offsets of the fully scanned segments, by base offset.
     fn walked_to(&self) -> BTreeMap<Offset, Offset> {
         let scanned = self.report.recovered.iter();
-        let whole = scanned.filter(|it| it.damage.is_none() || self.config.is_sole());
+        let whole = scanned.filter(|it| it.damage.is_none() || self.config.keeps_corruption());
         whole.map(|segment| (segment.base_offset, segment.next_offset)).collect()
     }
 

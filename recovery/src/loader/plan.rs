@@ -339,7 +339,7 @@ fn open_segments(
     let open = |(base, next): (&Offset, Option<_>)| {
         let segment = Segment::open(dir, *base, config.segment)
             .map_err(|e| LoadError::segment(&dir.path(), e))?;
-        if config.is_sole() {
+        if config.keeps_corruption() {
             segment.skip_corruption(next, corrupt.remove(base).unwrap_or_default());
         }
         if next.is_none() {

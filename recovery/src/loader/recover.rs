@@ -208,7 +208,7 @@ impl Loader<'_> {
             from_bytes: file_bytes.into(),
             to_bytes: found.kept_bytes.into(),
         };
-        if self.config.is_sole() {
+        if self.config.keeps_corruption() {
             // Old bytes that reappeared inside a torn write would pass for corruption.
             return self.directory.change_synced(change, found.truncation_reason());
         }
@@ -246,7 +246,7 @@ impl Loader<'_> {
             state,
             &mut self.directory,
             &bases,
-            (&replay, self.config.is_sole()),
+            (&replay, self.config.keeps_corruption()),
             &mut open,
             &mut warn,
         )
@@ -285,7 +285,14 @@ impl Loader<'_> {
         };
         let mut scratch = Scratch::new(&mut self.directory);
         let mut warn = |warning| self.report.warn(warning);
-        rebuild(state, &mut scratch, &bases, (&replay, self.config.is_sole()), &mut open, &mut warn)
-            .map_err(|e| LoadError::file(self.directory.path(), e))
+        rebuild(
+            state,
+            &mut scratch,
+            &bases,
+            (&replay, self.config.keeps_corruption()),
+            &mut open,
+            &mut warn,
+        )
+        .map_err(|e| LoadError::file(self.directory.path(), e))
     }
 }

@@ -32,7 +32,8 @@ impl Loader<'_> {
         names.retain(|name| name.suffix == Suffix::None);
         let has_start_file = self.config.gapless_from.is_some();
         // A checkpoint entry for an empty directory belongs to an earlier log of the same name.
-        if !self.config.is_sole() || (names.is_empty() && self.durable.is_none() && !has_start_file)
+        if !self.config.keeps_corruption()
+            || (names.is_empty() && self.durable.is_none() && !has_start_file)
         {
             return Ok(());
         }
@@ -76,7 +77,7 @@ impl Loader<'_> {
         found: &Found,
     ) -> Result<bool, FileError> {
         let (base, end) = (recovery.base, found.next_offset);
-        if !self.config.is_sole()
+        if !self.config.keeps_corruption()
             || recovery.policy == OnCorruption::Keep
             || !self.directory.has_durable_offset
             || found.has_gap
@@ -114,7 +115,7 @@ impl Loader<'_> {
     /// Starts a new segment if the last one is corrupt or ends below the synced offset, and updates
     /// the corruption markers. Appends never follow corruption in the same file.
     pub(super) fn resume_after_corruption(&mut self) -> Result<(), FileError> {
-        let Some((base, end)) = self.end.filter(|_| self.config.is_sole()) else {
+        let Some((base, end)) = self.end.filter(|_| self.config.keeps_corruption()) else {
             return Ok(());
         };
         if end < self.synced {

@@ -95,7 +95,7 @@ impl Loader<'_> {
         if let Some(prefix) = prefix {
             scanner.skip(&prefix);
         }
-        if config.is_sole() {
+        if config.keeps_corruption() {
             let (end, stop) = scanner.scan_keeping(file)?;
             return scanner.finish(file, end, stop);
         }
@@ -309,9 +309,9 @@ impl Scanner<'_, '_> {
         Ok(match self.loader.directory.next_base(self.recovery.base) {
             _ if self.recovery.policy == OnCorruption::Keep => false,
             // Kafka deletes the later segments even if no offset is missing.
-            Some(next) => config.is_sole() && end >= next,
+            Some(next) => config.keeps_corruption() && end >= next,
             None => {
-                (config.segment.preallocate_bytes.is_some() || config.is_sole())
+                (config.segment.preallocate_bytes.is_some() || config.keeps_corruption())
                     && end >= config.recovery_point
                     && is_zero_from(file, Position::new(position))?
             }

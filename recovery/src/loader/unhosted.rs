@@ -40,7 +40,8 @@ impl Resolved {
     fn read(dir: &PartitionDir, given: &LoadConfig) -> Result<Self, FileError> {
         let read = || Recorded::read(dir.io(), &dir.path());
         let recorded = (!given.is_for_host()).then(read).transpose()?;
-        Ok(Self { config: recorded.as_ref().map_or(*given, |it| given.over(it)), recorded })
+        let config = recorded.as_ref().map_or(Ok(*given), |it| given.over(it))?;
+        Ok(Self { config, recorded })
     }
 
     /// Updates the markers before the first change to the log.
@@ -50,7 +51,7 @@ impl Resolved {
             // Never written back: the marker would also vouch for the caller's appends.
             CleanShutdown::remove(dir.io(), log_dir)?;
         }
-        let is_new = self.config.declares_sole() && *copies != Some(Copies::Sole);
+        let is_new = self.config.copies == Some(Copies::Sole) && *copies != Some(Copies::Sole);
         match is_new.then(|| Copies::Sole.record(dir.io(), path)) {
             // A full disk must not prevent startup. The next one tries again.
             Some(Err(error)) if !error.is_storage_full() => Err(error),

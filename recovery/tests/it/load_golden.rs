@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{LoadConfig, ProducerSnapshot, ScanConfig, SnapshotEntry};
+use alluvium_recovery::{Copies, LoadConfig, ProducerSnapshot, ScanConfig, SnapshotEntry};
 use alluvium_segment::SegmentConfig;
 
 use crate::directory::Disk;
@@ -20,6 +20,7 @@ fn recover(partition: &str, interval: u32, recovery_point: i64, scan: ScanConfig
     theirs.copy_golden(&format!("recovered/{partition}"));
     let segment = SegmentConfig::new().index_interval_bytes(interval).max_index_bytes(4096);
     let config = LoadConfig::new(Timestamp::new(1_795_980_000_000))
+        .copies(Copies::Replicated)
         .segment(segment)
         .scan(scan)
         .recovery_point(Offset::new(recovery_point));

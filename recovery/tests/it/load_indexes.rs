@@ -1,6 +1,7 @@
 //! Recovery of corrupt and missing indexes.
 
 use alluvium_record_format::{Offset, TxnOutcome};
+use alluvium_recovery::Copies;
 use alluvium_recovery::LoadConfig;
 use alluvium_segment::SegmentConfig;
 use testkit::at_offset;
@@ -241,11 +242,11 @@ fn a_roll_of_a_flushed_segment_that_a_power_failure_undid_is_completed() {
         ("log", padded(&three_batches())),
     ];
     for (kind, bytes) in undone {
-        for keep_corruption in [false, true] {
+        for copies in [Copies::Replicated, Copies::Sole] {
             let (disk, config) = rolled_at_the_recovery_point();
             let sealed = disk.files();
             disk.write(&format!("{:020}.{kind}", 0), &bytes);
-            let log = disk.load(&config.keep_corruption(keep_corruption));
+            let log = disk.load(&config.copies(copies));
             assert_eq!((log.log_end_offset.get(), log.report.warnings), (12, vec![]), "{kind}");
             for name in ["log", "index", "timeindex"].map(|kind| format!("{:020}.{kind}", 0)) {
                 assert_eq!(disk.files()[&name], sealed[&name], "{name} after a bad {kind}");

@@ -1,8 +1,9 @@
-//! `LoadConfig::keep_corruption` against every flipped byte and many torn writes.
+//! The recovery of an only copy against every flipped byte and many torn writes.
 
 use std::ops::ControlFlow;
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
+use alluvium_recovery::Copies;
 use alluvium_recovery::{Change, DurableOffset, Io, LoadConfig, LoadPlan, plan};
 use testkit::three_batches;
 
@@ -10,7 +11,7 @@ use crate::directory::Disk;
 use crate::logs::{NOW, flip, segments, unclean};
 
 fn keeping() -> LoadConfig {
-    unclean().keep_corruption(true)
+    unclean().copies(Copies::Sole)
 }
 
 fn dry_run(disk: &Disk, log: &[u8], config: &LoadConfig) -> LoadPlan {
@@ -106,7 +107,7 @@ fn a_replica_load_that_truncates_deletes_the_durable_offset() {
     let disk = Disk::new();
     DurableOffset::write(&Io::new(), &disk.path(), Offset::new(9)).unwrap();
     disk.segment(0, &flip(three_batches(), 200, 1));
-    assert_eq!(disk.load(&unclean().keep_corruption(false)).log_end_offset.get(), 3);
+    assert_eq!(disk.load(&unclean().copies(Copies::Replicated)).log_end_offset.get(), 3);
     assert_eq!(disk.load(&keeping()).log_end_offset.get(), 3);
 }
 

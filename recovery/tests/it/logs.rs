@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{LoadConfig, LoadError, LoadedLog, list_quarantine, load, plan};
+use alluvium_recovery::{Copies, LoadConfig, LoadError, LoadedLog, list_quarantine, load, plan};
 use alluvium_segment::{ActiveSegment, Birth, SegmentConfig};
 use testkit::at_offset;
 use testkit::one_record;
@@ -29,7 +29,7 @@ pub(crate) const NOW: Timestamp = Timestamp::new(5000);
 /// An unclean load with an index entry for each batch but the first.
 pub(crate) fn unclean() -> LoadConfig {
     let segment = SegmentConfig::new().index_interval_bytes(1).max_index_bytes(1024);
-    LoadConfig::new(NOW).segment(segment)
+    LoadConfig::new(NOW).copies(Copies::Replicated).segment(segment)
 }
 
 /// Returns the config for a clean shutdown at this offset.

@@ -41,7 +41,7 @@ pub(crate) fn raise_high_watermark(log: &RawLog, visible: Offset) -> Result<()> 
     if log.high_watermark() >= visible {
         return Ok(());
     }
-    match log.increment_high_watermark(visible) {
+    match log.raise_high_watermark(visible) {
         // The records were written before a concurrent close, so the append succeeded.
         // The same holds for a concurrent truncation.
         Ok(_) | Err(LogError::Closed { .. } | LogError::IllegalOffset { .. }) => Ok(()),

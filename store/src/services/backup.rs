@@ -152,14 +152,13 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
     let starts: OffsetCheckpoint =
         logs.iter().map(|log| (log.partition.clone(), log.view.log_start_offset)).collect();
     starts.write(&Io::new(), CheckpointKind::LogStart, dir)?;
-    Copies::Sole.record(&Io::new(), dir)?;
     let mut start_files = Vec::new();
     for path in logs.iter().map(|log| dir.join(log.partition.to_string())) {
         start_files.extend(StartFile::read(&Io::new(), &path)?.map(|file| (path, file)));
     }
     // A replica's recovery truncates at the first invalid batch, which the sizes then reveal.
     let options =
-        LogManager::options(broker_config(dir, &Options::default())?).keep_corruption(false);
+        LogManager::options(broker_config(dir, &Options::default())?).copies(Copies::Replicated);
     let (manager, _) = options.shortage_policy(ShortagePolicy::Retry).start()?;
     for Snapshot { partition, segment_sizes, .. } in logs {
         let copied: u64 = segment_sizes.iter().copied().map(u64::from).sum();
@@ -186,8 +185,7 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
 
 /// Opens the verified copy as a store does, which completes its start files and manifests.
 fn record_evidence(dir: &Path) -> Result<()> {
-    let options =
-        LogManager::options(broker_config(dir, &Options::default())?).keep_corruption(true);
-    let (manager, _) = options.shortage_policy(ShortagePolicy::Retry).start()?;
+    let options = LogManager::options(broker_config(dir, &Options::default())?);
+    let (manager, _) = options.copies(Copies::Sole).start()?;
     stop_manager(&manager)
 }

@@ -67,6 +67,8 @@ impl Engine {
         let (gate, is_synced) = (CleanerGate::new(), options.durability == Durability::Synced);
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .copies(Copies::Sole)
+            // The store commits through its journal.
+            .durability(alluvium_log_manager::Durability::PageCache)
             .caller_owns_cleanup(true)
             .clock(Arc::clone(&options.clock.0))
             .known_end_offsets(idle_list.end_offsets())

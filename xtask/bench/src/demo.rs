@@ -10,7 +10,7 @@ mod write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use alluvium_log_manager::{Log, LogConfig};
+use alluvium_log_manager::{Durability, Log, LogConfig};
 use anyhow::{Context, Result, ensure};
 use xtask::{flags, workspace};
 
@@ -50,13 +50,17 @@ pub(crate) fn run(flags: &flags::Demo) -> Result<()> {
 
 /// Writes the records, reopens the log and reads them back.
 fn fill(partition: &Path, table: &mut Table) -> Result<()> {
-    let log = Log::open(partition, config()?)?;
+    let log = Log::options().durability(Durability::PageCache).config(config()?).open(partition)?;
     write::all_codecs(&log, table)?;
     let segments = log.segments().len();
     ensure!(segments >= 3, "expected at least 3 segments, found {segments}");
     let closed = log.close()?;
     drop(log);
-    let log = Log::options().config(config()?).state(closed.into()).open(partition)?;
+    let log = Log::options()
+        .durability(Durability::PageCache)
+        .config(config()?)
+        .state(closed.into())
+        .open(partition)?;
     ensure!(log.log_end_offset().get() == RECORDS, "the log ends at {}", log.log_end_offset());
     read::every_record(&log, "read every record and compare it", table)?;
     read::by_offset(&log, table)?;
@@ -69,7 +73,11 @@ fn fill(partition: &Path, table: &mut Table) -> Result<()> {
 fn killed(partition: &PathBuf, table: &mut Table) -> Result<()> {
     let acknowledged = kill::while_it_appends(partition, table)?;
     let start = Instant::now();
-    let log = Log::open(partition, config()?).context("cannot open the log after the kill")?;
+    let log = Log::options()
+        .durability(Durability::PageCache)
+        .config(config()?)
+        .open(partition)
+        .context("cannot open the log after the kill")?;
     table.timed("open the log: check all batches", "bytes", log.size_bytes(), start.elapsed());
     let end = log.log_end_offset().get();
     ensure!(end > acknowledged, "{acknowledged} was acknowledged, the log ends at {end}");

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_log_manager::hosting::LogState;
-use alluvium_log_manager::{LeaderRequest, Log, LogOptions};
+use alluvium_log_manager::{Copies, Durability, LeaderRequest, Log, LogOptions};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::ScanConfig;
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, Io, PartitionDir, SegmentConfig};
@@ -60,6 +60,8 @@ impl LogDir {
     /// Returns log options that share this lock and file pool and skip recovery.
     pub(super) fn options(&self) -> LogOptions {
         Log::options()
+            .copies(Copies::Replicated)
+            .durability(Durability::PageCache)
             .lock(self.lock.clone())
             .pool(Arc::clone(&self.pool))
             .state(LogState { clean: true, ..LogState::default() })

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use alluvium_log_manager::lifecycle::StartReport;
 use alluvium_log_manager::{
-    BrokerConfig, Isolation, LeaderRequest, LogConfig, LogManager, ManagerOptions,
+    BrokerConfig, Copies, Durability, Isolation, LeaderRequest, LogConfig, LogManager,
+    ManagerOptions,
 };
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::FilePool;
@@ -166,7 +167,10 @@ fn unclean_open(dir: &Path, layout: Layout) -> Result<()> {
 }
 
 fn start(dir: &Path, pool: Arc<FilePool>) -> Result<(LogManager, StartReport)> {
-    let options: ManagerOptions = LogManager::options(config(dir)?).pool(pool);
+    let options: ManagerOptions = LogManager::options(config(dir)?)
+        .copies(Copies::Replicated)
+        .durability(Durability::PageCache)
+        .pool(pool);
     options.start().context("startup failed")
 }
 

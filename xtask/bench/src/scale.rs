@@ -7,8 +7,8 @@ pub(super) mod written_logs;
 use std::thread;
 use std::time::Duration;
 
-use alluvium_log_manager::LogManager;
 use alluvium_log_manager::hosting::LogState;
+use alluvium_log_manager::{Copies, Durability, LogManager};
 use alluvium_record_format::{
     BatchBuilder, BatchMut, BatchSettings, Offset, Position, ProducerEpoch, ProducerId, Sequence,
 };
@@ -99,7 +99,9 @@ fn partitions(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut heap = 0.0;
     let outcome = Contest::cost(bench, name, "us").rounds(1, 3).run(|turn| {
         let count = if turn == Turn::Ours { 10 * usual } else { usual };
-        let options = LogManager::options(config(&path(count))?);
+        let options = LogManager::options(config(&path(count))?)
+            .copies(Copies::Replicated)
+            .durability(Durability::PageCache);
         let (before, start) = (allocations::live_bytes(), std::time::Instant::now());
         let (manager, _) = options.start()?;
         let elapsed = start.elapsed();

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
+use alluvium_log_manager::{BrokerConfig, Copies, Log, LogConfig, LogManager, NewLog};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result, ensure};
 use xtask::workspace;
@@ -37,7 +37,7 @@ pub(crate) fn run(seconds: u64) -> Result<()> {
         .file_delete_delay_ms(0)
         .build()?;
     let config = BrokerConfig::builder().log_dirs(vec![dir.clone()]).log_defaults(defaults);
-    let manager = LogManager::start(config.build()?)?;
+    let manager = LogManager::options(config.build()?).copies(Copies::Replicated).start()?.0;
     let logs = (0..LOGS)
         .map(|number| {
             let log = manager.get_or_create(&load(number), &NewLog::new().is_new())?;

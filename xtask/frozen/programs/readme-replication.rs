@@ -1,8 +1,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alluvium_replication::log_manager::{BatchBuilder, BatchSettings, Isolation, LogConfig, SimpleRecord};
-use alluvium_replication::{
+use alluvium_replication::log_manager::{BatchBuilder, BatchSettings, Isolation, SimpleRecord};
+use alluvium_replication::{Copies, 
     Acks, Broker, Cluster, FetchResponse, LeaderRequest, Log, Offset, Partition, PartitionState, ReplicaConfig,
 };
 
@@ -20,7 +20,7 @@ impl Cluster for Node {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = std::env::temp_dir().join(format!("example-{}", std::process::id()));
     std::fs::create_dir(&dir)?;
-    let open = |disk: &str| Log::open(dir.join(disk).join("orders-0"), LogConfig::default());
+    let open = |disk: &str| Log::options().copies(Copies::Replicated).open(dir.join(disk).join("orders-0"));
     let one = Partition::new(open("one")?, Arc::new(Node(1, Instant::now())));
     let two = Partition::new(open("two")?, Arc::new(Node(2, Instant::now())));
 

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use alluvium_record_format::{BatchMut, Offset, Position, Timestamp};
-use alluvium_recovery::{LoadConfig, load, plan};
+use alluvium_recovery::{Copies, LoadConfig, load, plan};
 use alluvium_segment::{DirLock, FilePool, PartitionDir, SegmentConfig};
 use arbitrary::Arbitrary;
 use tempfile::TempDir;
@@ -80,7 +80,7 @@ pub fn loader(directory: &Directory) {
     let lock = DirLock::acquire(root.path()).unwrap();
     let pool = FilePool::new(16);
     let dir = PartitionDir::open(&path, &lock, &pool).unwrap();
-    let config = LoadConfig::new(Timestamp::new(1_000_000))
+    let config = LoadConfig::new(Timestamp::new(1_000_000)).copies(Copies::Replicated)
         .segment(SegmentConfig::new().index_interval_bytes(100).max_index_bytes(4096))
         .clean_shutdown(directory.is_clean)
         .recovery_point(Offset::new(directory.recovery_point.into()))

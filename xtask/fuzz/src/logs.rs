@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
-use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig, LogOptions};
+use alluvium_log_manager::{Copies, Isolation, LeaderRequest, Log, LogConfig, LogOptions};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Codec, Entries, Entry, LeaderEpoch, Offset, Position,
     SimpleRecord, Timestamp,
@@ -81,7 +81,7 @@ pub fn operations(operations: &[Operation]) {
         .build()
         .unwrap();
     let options = || -> LogOptions {
-        Log::options()
+        Log::options().copies(Copies::Replicated)
             .config(config.clone())
             .lock(lock.clone())
             .clock(Arc::<ManualClock>::clone(&clock))

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alluvium_log::{BatchBuilder, BatchSettings, Isolation, LeaderRequest, Log, SimpleRecord};
+use alluvium_log::{
+    BatchBuilder, BatchSettings, Copies, Isolation, LeaderRequest, Log, SimpleRecord,
+};
 use alluvium_replication::{
     Acks, Broker, Cluster, FetchResponse, Partition, PartitionState, ReplicaConfig,
 };
@@ -26,7 +28,9 @@ impl Cluster for Node {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let disks = tempfile::tempdir()?;
     let start = |id: i32| -> Result<Partition, Box<dyn std::error::Error>> {
-        let log = Log::options().open(disks.path().join(format!("{id}/orders-0")))?;
+        let log = Log::options()
+            .copies(Copies::Replicated)
+            .open(disks.path().join(format!("{id}/orders-0")))?;
         let replica = Partition::new(log, Arc::new(Node(id, Instant::now())));
         // The controller has elected node 1.
         replica.apply(&PartitionState::new(&[1, 2]), ReplicaConfig::default())?;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use alluvium_log_manager::record_format::{Header, crc32c};
-use alluvium_log_manager::{
+use alluvium_log_manager::{Copies, 
     BatchBuilder, BatchSettings, BrokerConfig, LeaderEpoch, LeaderRequest, Log, LogManager, NewLog,
     Offset, SimpleRecord, Timestamp, TopicPartition,
 };
@@ -29,7 +29,7 @@ fn main() -> Result<()> {
     let config = BrokerConfig::builder().log_dirs(vec![dir.into()]).transaction_verification(false);
     fs::create_dir_all(dir)?;
     let (before, start) = (read_mib()?, Instant::now());
-    let manager = LogManager::start(config.build()?)?;
+    let manager = LogManager::options(config.build()?).copies(Copies::Replicated).start()?.0;
     let figures = match (step.as_str(), rest) {
         ("load", []) => format!(r#""ms":{}"#, start.elapsed().as_secs_f64() * 1e3),
         ("append", [partitions, mib, rate, pause]) => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use alluvium_log_manager::Durability;
 use alluvium_log_manager::LeaderRequest;
 use alluvium_log_manager::tasks::{Disk, Lane};
 use alluvium_record_format::{BatchHeader, Position};
@@ -52,8 +53,9 @@ pub(crate) async fn append_all(
         }
     }
     let usage = Arc::clone(&state.usage);
+    let durability = state.settings.acks_durability;
     let work = move |appends: Vec<Append>| {
-        let mut outcomes: Vec<_> = appends.into_iter().map(one).collect();
+        let mut outcomes: Vec<_> = appends.into_iter().map(|it| one(it, durability)).collect();
         // An earlier start would compete with the appends for descriptors.
         let syncs = outcomes.iter_mut().flatten().filter_map(|it| it.2.as_mut());
         let syncs: Vec<_> = syncs.filter(|_| starts_syncs).collect();
@@ -93,14 +95,15 @@ fn split(
     })
 }
 
-fn one(append: Append) -> Outcome {
+fn one(append: Append, durability: Durability) -> Outcome {
     let Append { local, index, mut records, acks, guard, is_early } = append;
     let partition = match &local {
         Local::Sole(..) => {
             let log = local.log();
             let appended = append_sole(log, &mut records)?;
             let response = accepted(index, &appended, log);
-            return Ok((response, None, PendingSync::of(local, appended.last_offset)?));
+            let sync = PendingSync::of(local, appended.last_offset, acks.needs_sync(1, durability));
+            return Ok((response, None, sync?));
         }
         Local::Replica(partition) => partition,
     };
@@ -117,7 +120,9 @@ fn one(append: Append) -> Outcome {
         Ok((appended, commit)) => {
             let response = accepted(index, &appended, &partition.log);
             let commit = (acks == Acks::All).then_some(commit);
-            Ok((response, commit, PendingSync::of(local, appended.last_offset)?))
+            // The wait for the commit would sync too, but one log after another.
+            let needs_sync = commit.as_ref().is_some_and(|it| it.needs_sync);
+            Ok((response, commit, PendingSync::of(local, appended.last_offset, needs_sync)?))
         }
         Err(ReplicationError::Append(error)) => Err(Failure::of_append(&error, &partition.log)),
         Err(other) => Err(ApiError::from(other).into()),

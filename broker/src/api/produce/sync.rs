@@ -1,4 +1,4 @@
-//! The syncs that `flush.messages` requires.
+//! The syncs that `flush.messages` requires, or `acks=all` without an in-sync follower.
 //!
 //! A log's syncs queue on its disk and run one at a time, so none holds a thread while it waits.
 //! Each covers every earlier append, and those that it has covered then end without I/O.
@@ -40,9 +40,15 @@ impl PendingSync {
     /// Returns `None`, and advances the high watermark, if the record at `last` needs no sync.
     ///
     /// In that order, only a later append can still hold the record back, and its sync covers both.
-    pub(super) fn of(local: Local, last: Option<Offset>) -> Result<Option<Self>, ApiError> {
+    pub(super) fn of(
+        local: Local,
+        last: Option<Offset>,
+        acks_need_sync: bool,
+    ) -> Result<Option<Self>, ApiError> {
         let log = local.log();
-        if let Some(last) = last.filter(|it| *it >= log.acknowledgeable_offset()) {
+        let safe_end =
+            if acks_need_sync { log.durable_offset() } else { log.acknowledgeable_offset() };
+        if let Some(last) = last.filter(|it| *it >= safe_end) {
             return Ok(Some(Self { local, last, call: None }));
         }
         // A replica's append has advanced it, unless a sync was pending then.
@@ -82,7 +88,7 @@ fn finish(local: &Local, synced: Result<(), LogError>) -> Result<(), ApiError> {
         }
         (Local::Replica(partition), synced) => Ok(partition.finish_sync(synced)?),
         (Local::Sole(..), synced) => synced
-            .and_then(|()| log.increment_high_watermark(log.acknowledgeable_offset()).map(drop))
+            .and_then(|()| log.raise_high_watermark(log.acknowledgeable_offset()).map(drop))
             .map_err(|error| Failure::of_append(&error.into(), log).api_error),
     }
 }

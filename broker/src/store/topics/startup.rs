@@ -9,7 +9,7 @@ use alluvium_recovery::{PartitionMetadata, TopicPartition};
 use alluvium_segment::Io;
 use parking_lot::{Mutex, RwLock};
 
-use super::{MAX_PARTITIONS, Registry, TopicError, Topics, become_leader};
+use super::{MAX_PARTITIONS, Registry, TopicError, Topics};
 use crate::identity::random_uuid;
 use crate::store::{PartitionCounts, TopicConfigs};
 use crate::topic::Topic;
@@ -136,7 +136,7 @@ fn load_topic(
             let written = PartitionMetadata::new(id).write(&io, &log.dir().path());
             written.map_err(|source| TopicError::File { source })?;
         }
-        become_leader(&log).map_err(|source| TopicError::Log { source })?;
+        log.lead_alone().map_err(|source| TopicError::Log { source })?;
         logs.resize(logs.len().max(index.saturating_add(1)), None);
         if let Some(slot) = logs.get_mut(index) {
             *slot = Some(log);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use alluvium_replication::log_manager::{BatchBuilder, BatchSettings, LogConfig, SimpleRecord};
+use alluvium_replication::log_manager::{BatchBuilder, BatchSettings, SimpleRecord};
 use alluvium_replication::{
-    Broker, Cluster, LeaderEpoch, Log, Offset, Partition, PartitionState, ReplicaConfig,
+    Broker, Cluster, Copies, LeaderEpoch, Log, Offset, Partition, PartitionState, ReplicaConfig,
 };
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -80,7 +80,7 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn new(state: &PartitionState) -> Self {
         let (dir, view) = (tempfile::tempdir().unwrap(), View::new(0));
-        let log = Log::open(dir.path().join("t-0"), LogConfig::default()).unwrap();
+        let log = Log::options().copies(Copies::Replicated).open(dir.path().join("t-0")).unwrap();
         let replica = Self { partition: Partition::new(log, view.clone()), view, _dir: dir };
         replica.apply(state);
         replica

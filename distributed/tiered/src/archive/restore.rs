@@ -14,6 +14,7 @@ use alluvium_log_manager::tasks::Inline;
 use alluvium_log_manager::{Log, LogConfig, Offset};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::Uuid;
+use alluvium_recovery::Copies;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_recovery::{LeaderEpochCache, encode_epochs, replace_file};
 use alluvium_segment::{
@@ -265,6 +266,8 @@ fn recover(
     let options = Log::options().config(config.clone()).background(Arc::new(Inline::default()));
     let state =
         LogState { log_start_offset: start, high_watermark: Some(end), ..LogState::default() };
+    // A replica's recovery truncates at the first invalid batch, which the size then reveals.
+    let options = options.assuming(Copies::Replicated);
     let opened = options.state(state).lock(DirLock::acquire(work)?).open(staged)?;
     let (valid, reached) = (opened.size_bytes(), opened.log_end_offset());
     if config.cleanup_policy().compacts() {

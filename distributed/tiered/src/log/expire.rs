@@ -183,7 +183,7 @@ impl TieredLog {
     pub(super) fn raise_log_start(&self, offset: Offset) -> Result<()> {
         if offset > self.log.log_start_offset() {
             // Uploaded records were committed, whatever a stale checkpoint says.
-            self.log.increment_high_watermark(offset.min(self.log.local_log_start_offset()))?;
+            self.log.raise_high_watermark(offset.min(self.log.local_log_start_offset()))?;
             self.log.increment_log_start_offset(offset.min(self.log.high_watermark()))?;
         }
         Ok(())

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_log_manager::tasks::ManualClock;
-use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig, ReadError, ReadOptions};
+use alluvium_log_manager::{
+    Copies, Isolation, LeaderRequest, Log, LogConfig, ReadError, ReadOptions,
+};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Sequence,
     SimpleRecord, Timestamp, TxnOutcome,
@@ -46,7 +48,9 @@ impl Fixture {
             ("local.retention.bytes", "0"),
             ("retention.ms", "-1"),
         ];
-        let options = Log::options().config(LogConfig::from_properties(config).unwrap());
+        let options = Log::options()
+            .copies(Copies::Replicated)
+            .config(LogConfig::from_properties(config).unwrap());
         let clock = Arc::new(ManualClock::new(Timestamp::new(1000)));
         let options =
             options.producers(ProducerStateConfig::default().transaction_verification(false));

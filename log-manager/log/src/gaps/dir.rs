@@ -208,7 +208,7 @@ impl DirGaps {
             first,
             first_epoch,
             is_tiered: partition.has_catalog()?,
-            copies: partition.copies()?.unwrap_or_default(),
+            copies: partition.copies()?.unwrap_or(Copies::Undeclared),
             leftovers,
         };
         let missing = check.decide(|| {

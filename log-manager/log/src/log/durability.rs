@@ -38,7 +38,7 @@ pub(super) struct Flusher {
     /// recovery point only while a transaction index entry is missing.
     flushed: AtomicI64,
     recovery_point: AtomicI64,
-    /// The end of the last append that has left its sync to the caller.
+    /// The end of the last append that needs a commit.
     owed: AtomicI64,
     backlog: Arc<Backlog>,
     /// On the monotonic clock.
@@ -57,7 +57,7 @@ impl Flusher {
         backlog.set_producer_count(loaded.producers.producers().len());
         Self {
             unsynced: Mutex::new(loaded.unsynced.iter().map(|it| dir.file_path(*it)).collect()),
-            durability: options.durability,
+            durability: options.resolved_durability(),
             commits: Commits::new(point),
             journal: None,
             flushed: AtomicI64::new(point.get()),

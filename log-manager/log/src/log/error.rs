@@ -21,6 +21,15 @@ pub enum LogError {
         /// The partition directory.
         path: PathBuf,
     },
+    /// A replication protocol has called a log that is not declared as a replica.
+    #[error("the log in {} is not declared as a replica; {remedy}", path.display())]
+    #[non_exhaustive]
+    NotReplica {
+        /// The partition directory.
+        path: PathBuf,
+        /// The next step. It is a field because `main` and `unwrap` print only the `Debug` form.
+        remedy: &'static str,
+    },
     /// The log directory is offline after a failure.
     #[error("{} is offline", path.display())]
     #[non_exhaustive]
@@ -200,7 +209,7 @@ pub enum AppendError {
         source: BuildError,
     },
     /// The log may have replicas, which must decide its high watermark.
-    #[error("the log in {} counts as replicated; {remedy}", path.display())]
+    #[error("the log in {} may have replicas; {remedy}", path.display())]
     #[non_exhaustive]
     Replicated {
         /// The partition directory.
@@ -258,6 +267,7 @@ impl LogError {
             }
             | Self::IllegalOffset { .. }
             | Self::NegativeEpoch { .. }
+            | Self::NotReplica { .. }
             | Self::SegmentExists { .. }
             | Self::SegmentsChanged { .. } => ErrorCode::UnknownServerError,
             Self::Closed { .. }

@@ -20,11 +20,10 @@ use crate::tasks::{Background, Clock, Disk, SystemClock};
 /// # Examples
 ///
 /// ```
-/// use alluvium_log::{Copies, Durability, Log};
+/// use alluvium_log::{Durability, Log};
 ///
 /// let disk = tempfile::tempdir()?;
-/// let options = Log::options().copies(Copies::Sole).durability(Durability::GroupCommit);
-/// let log = options.open(disk.path().join("wal-0"))?;
+/// let log = Log::options().durability(Durability::PageCache).open(disk.path().join("cache-0"))?;
 /// assert!(log.close()?.clean);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -49,7 +48,7 @@ pub struct LogOptions {
     /// Whether a log manager opens the log, so that a missing checkpoint entry means no flush.
     pub(crate) is_managed: bool,
     pub(crate) journal: Option<Arc<dyn CommitJournal>>,
-    pub(super) durability: Durability,
+    durability: Option<Durability>,
     pub(super) lock: Option<DirLock>,
     pub(super) health: Option<DirHealth>,
     pub(super) pool: Option<Arc<FilePool>>,
@@ -73,7 +72,7 @@ impl LogOptions {
             disk: None,
             producers: ProducerStateConfig::new(),
             scan: ScanConfig::new(),
-            durability: Durability::PageCache,
+            durability: None,
             lock: None,
             health: None,
             pool: None,
@@ -89,11 +88,6 @@ impl LogOptions {
     pub(super) fn override_state(&self, stored: LogState) -> LogState {
         let Some(given) = self.state else { return stored };
         LogState { high_watermark: given.high_watermark.or(stored.high_watermark), ..given }
-    }
-
-    /// Returns whether the caller has passed a high watermark.
-    pub(super) fn has_high_watermark(&self) -> bool {
-        self.state.is_some_and(|it| it.high_watermark.is_some())
     }
 
     /// Returns whether the recovery point is a request to scan everything, and not a record of
@@ -151,12 +145,11 @@ impl LogOptions {
         self
     }
 
-    /// Declares whether the log is replicated or the only copy.
+    /// Declares whether the log is replicated or the only copy, which decides its recovery and its
+    /// default [`durability`](Self::durability). Defaults to [`Copies::assumed`].
     ///
-    /// The value is recorded in the partition directory, for later opens and the repair
-    /// commands. Defaults to [`PartitionPath::copies`](alluvium_node::PartitionPath::copies), or
-    /// else to `Replicated`, as in Kafka. In a KRaft node's directory, that default ignores the
-    /// recorded value.
+    /// An only copy is marked in its directory, for later opens and the repair commands. A replica
+    /// has no marker, so declare it at every open.
     ///
     /// # Examples
     ///
@@ -164,9 +157,9 @@ impl LogOptions {
     /// use alluvium_log::{Copies, Log};
     ///
     /// let disk = tempfile::tempdir()?;
-    /// let dir = disk.path().join("wal-0");
-    /// Log::options().copies(Copies::Sole).open(&dir)?.close()?;
-    /// assert_eq!(Log::options().open(&dir)?.copies(), Copies::Sole);
+    /// assert_eq!(Log::options().open(disk.path().join("wal-0"))?.copies(), Copies::Sole);
+    /// let replica = Log::options().copies(Copies::Replicated).open(disk.path().join("orders-0"))?;
+    /// assert_eq!(replica.copies(), Copies::Replicated);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn copies(mut self, copies: Copies) -> Self {
@@ -174,15 +167,21 @@ impl LogOptions {
         self
     }
 
-    /// Overrides [`copies`](Self::copies) for one open, and changes no marker. `true` means
-    /// [`Copies::Sole`], which also applies to the recovery after a crash.
-    pub fn keep_corruption(mut self, keep: bool) -> Self {
-        (self.copies, self.records_copies) = (Some(Copies::sole_if(keep)), false);
+    /// Like [`copies`](Self::copies), but changes no marker. This is for a tool that works on
+    /// another program's log.
+    pub fn assuming(mut self, copies: Copies) -> Self {
+        (self.copies, self.records_copies) = (Some(copies), false);
         self
     }
 
     pub(super) fn resolved_copies(&self) -> Copies {
-        self.copies.unwrap_or_default()
+        self.copies.expect("the open resolves the copies first")
+    }
+
+    pub(super) fn resolved_durability(&self) -> Durability {
+        let is_replicated = self.resolved_copies().is_replicated();
+        let default = if is_replicated { Durability::PageCache } else { Durability::GroupCommit };
+        self.durability.unwrap_or(default)
     }
 
     /// Sets the owner of the log's blocking work. By default, the logs of a device share one.
@@ -233,9 +232,10 @@ impl LogOptions {
         self
     }
 
-    /// Sets when appends become durable.
+    /// Sets when appends become durable. Defaults to [`Durability::PageCache`] for a
+    /// [replica](Self::copies), and otherwise to [`Durability::GroupCommit`].
     pub fn durability(mut self, durability: Durability) -> Self {
-        self.durability = durability;
+        self.durability = Some(durability);
         self
     }
 

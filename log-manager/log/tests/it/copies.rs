@@ -1,7 +1,7 @@
 //! What a replicated log and an only copy show after a crash.
 
 use alluvium_log::hosting::LogState;
-use alluvium_log::{Copies, Log};
+use alluvium_log::{Copies, Durability, Log};
 
 use crate::disk::{Disk, append_records};
 
@@ -24,7 +24,14 @@ fn an_only_copy_shows_its_durable_records_until_it_is_declared_replicated() {
         if is_formatted {
             disk.put(&[("../meta.properties", b"version=1\nnode.id=1\ncluster.id=c")]);
         }
-        crash(&disk, disk.options().copies(Copies::Sole).open(disk.dir()).unwrap());
+        crash(
+            &disk,
+            disk.options()
+                .copies(Copies::Sole)
+                .durability(Durability::PageCache)
+                .open(disk.dir())
+                .unwrap(),
+        );
         let log = disk.open_unclean();
         assert_eq!((shown(&log), log.durable_offset().get()), ((Copies::Sole, 3), 3));
         drop(log);

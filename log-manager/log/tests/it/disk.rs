@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use alluvium_log::hosting::LogState;
 use alluvium_log::tasks::{ManualClock, TaskQueue};
 use alluvium_log::{
-    AppendError, Appended, Closed, Isolation, LeaderRequest, Log, LogError, LogOptions,
+    AppendError, Appended, Closed, Copies, Durability, Isolation, LeaderRequest, Log, LogError,
+    LogOptions,
 };
 use alluvium_node::{LogConfig, LogConfigBuilder};
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};
@@ -176,8 +177,13 @@ impl Disk {
         self.root.path().join("orders-0")
     }
 
-    /// Returns the base options for opening the log.
+    /// Returns the options for opening the log as a replica, as Kafka does.
     pub(crate) fn options(&self) -> LogOptions {
+        self.undeclared().copies(Copies::Replicated)
+    }
+
+    /// Returns options that say nothing about replicas or durability.
+    pub(crate) fn undeclared(&self) -> LogOptions {
         let io = Io::with_hook(Arc::<Faults>::clone(&self.faults));
         Log::options()
             .config(self.config.clone())

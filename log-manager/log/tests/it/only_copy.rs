@@ -97,7 +97,7 @@ fn only_a_log_without_replicas_gets_a_start_file() {
         disk.dir().join(files::FIRST_SEGMENT).exists()
     };
     assert!(!has_file(disk.open_unclean()));
-    assert!(!has_file(disk.options().keep_corruption(true).open(disk.dir()).unwrap()));
+    assert!(!has_file(disk.options().assuming(Copies::Sole).open(disk.dir()).unwrap()));
     // An earlier release has declared the log, and has kept no start file.
     Copies::Sole.record(&alluvium_segment::Io::new(), &disk.dir()).unwrap();
     assert!(has_file(disk.open_unclean()));

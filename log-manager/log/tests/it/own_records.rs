@@ -17,7 +17,7 @@ use crate::disk::{Disk, is_about};
 pub(crate) const RECORD: SimpleRecord<'_> = SimpleRecord::new().key(b"key").value(b"value");
 
 pub(crate) fn open(disk: &Disk) -> Log {
-    disk.options().copies(Copies::Sole).open(disk.dir()).unwrap()
+    disk.options().copies(Copies::Sole).durability(Durability::PageCache).open(disk.dir()).unwrap()
 }
 
 /// Opens a log that has `count` sealed segments of two single-record batches each.

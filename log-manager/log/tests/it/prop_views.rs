@@ -187,7 +187,6 @@ impl Program {
             |config, it| config.tiered(it.rng.bool()),
             |config, it| config.rebuild_indexes(it.rng.bool()),
             |config, it| config.copies(it.copies()),
-            |config, it| config.keep_corruption(it.rng.bool()),
             |config, it| config.defer_writes(it.rng.bool()),
             |config, it| config.defer_empty_snapshot(it.rng.bool()),
             |config, it| config.recovery_point(it.offset()),
@@ -195,7 +194,6 @@ impl Program {
             |config, it| config.gapless_from(Some(it.offset())),
             |config, it| config.evidence(&Evidence::read(&Io::new(), &it.path()).unwrap()),
             |config, it| config.log_start_offset(it.offset()),
-            |config, it| config.untracked_syncs(it.rng.bool()),
             |config, it| config.full_scan(it.rng.bool()),
         ];
         let (dir, progress) = (self.dir()?, &mut |_| ControlFlow::Continue(()));
@@ -294,6 +292,6 @@ impl Program {
     }
 
     fn copies(&mut self) -> Copies {
-        if self.rng.bool() { Copies::Sole } else { Copies::Replicated }
+        [Copies::Sole, Copies::Replicated, Copies::Undeclared][self.rng.usize(..3)]
     }
 }

@@ -1,5 +1,6 @@
 //! Segment rolling.
 
+use alluvium_log::Copies;
 use alluvium_log::hosting::LogState;
 use alluvium_record_format::Offset;
 use testkit::at_offset;
@@ -195,7 +196,8 @@ fn a_roll_syncs_the_indexes_of_a_segment_that_was_already_flushed() {
 fn only_the_first_roll_of_a_log_without_a_replica_fsyncs_the_directory() {
     for (is_sole, expected) in [(true, [1, 0]), (false, [0, 0])] {
         let disk = Disk::new();
-        let log = disk.options().keep_corruption(is_sole).open(disk.dir()).unwrap();
+        let copies = if is_sole { Copies::Sole } else { Copies::Replicated };
+        let log = disk.options().assuming(copies).open(disk.dir()).unwrap();
         let syncs = [(); 2].map(|()| {
             append(&log, &batch(&[(None, NOW.get())]));
             disk.faults.take_calls();

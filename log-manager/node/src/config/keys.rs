@@ -11,7 +11,6 @@ pub(super) const OTHER: &[&str] = &[
     "leader.replication.throttled.replicas",
     "local.retention.bytes",
     "local.retention.ms",
-    "min.insync.replicas",
     "remote.copy.lag.bytes",
     "remote.copy.lag.ms",
     "remote.log.copy.disable",
@@ -21,8 +20,9 @@ pub(super) const OTHER: &[&str] = &[
 ];
 
 /// The keys that Kafka's authorizer or Alluvium's broker reads, and that Kafka's key table lacks.
-pub(super) const UNLISTED: [&str; 5] = [
+pub(super) const UNLISTED: [&str; 6] = [
     "allow.everyone.if.no.acl.found",
+    "alluvium.acks.durability",
     "alluvium.groups.max.bytes",
     "alluvium.groups.max.count",
     "cluster.id",

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use alluvium_log::Durability;
 use alluvium_log::Log;
 use alluvium_log::hosting::LogState;
 use alluvium_log::tasks::Inline;
@@ -12,6 +13,7 @@ use alluvium_record_format::{
     BatchBuilder, BatchHeader, BatchMut, BatchSettings, ControlRecord, EndTxnMarker, LeaderEpoch,
     Offset, Position, ProducerId, TxnOutcome,
 };
+use alluvium_recovery::Copies;
 use alluvium_recovery::{EpochEntry, FileError, LeaderEpochCache, ProducerEntry, read_epochs};
 use alluvium_segment::platform::sync::sync_all;
 use alluvium_segment::{DirLock, Io, files};
@@ -43,6 +45,8 @@ pub(super) fn run(incoming: &Incoming, plan: &mut Plan, staged: &Path) -> Result
         return Ok(prepend_epochs(&plan.earlier_epochs, staged)?);
     }
     let options = Log::options().config(incoming.config.clone().unwrap_or_default());
+    let copies = Copies::of_partition(staged)?.unwrap_or(Copies::Undeclared);
+    let options = options.assuming(copies).durability(Durability::PageCache);
     let stored = LogState::resolve(&Io::new(), staged, |_| None, false)?;
     let options =
         options.background(Arc::new(Inline::default())).state(LogState { clean: false, ..stored });
@@ -110,7 +114,7 @@ fn abort_open_transactions(log: &Log, plan: &mut Plan) -> Result<(), InstallErro
         let Some(first) = producer.current_txn_first_offset else { continue };
         let id = producer.producer_id;
         append_abort(log, &producer, log.log_end_offset(), epoch)?;
-        log.update_high_watermark(log.log_end_offset())?;
+        log.advance_high_watermark()?;
         plan.notes
             .push(format!("aborted the transaction that producer {id} had open at offset {first}"));
     }

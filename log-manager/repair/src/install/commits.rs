@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use alluvium_log::Durability;
 use alluvium_log::Log;
 use alluvium_log::hosting::{CheckpointKeeper, LogState};
 use alluvium_log::tasks::{Clock, Inline, SystemClock};
@@ -12,6 +13,7 @@ use alluvium_node::{LogDir, PartitionPath};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Uuid,
 };
+use alluvium_recovery::Copies;
 use alluvium_recovery::{CheckpointKind, TopicPartition};
 use alluvium_segment::Io;
 
@@ -133,7 +135,8 @@ impl Installer {
         UnfinishedRestore::new(dir.path()).write_checkpoints()?;
         let state = LogState::read(&io, &location, &dir.checkpoints(&io)?)?;
         let options = Log::options().config(self.node.config(&location).config().clone());
-        let options = options.state(state).lock(lock.clone());
+        let options = options.assuming(location.copies()?.unwrap_or(Copies::Undeclared));
+        let options = options.durability(Durability::PageCache).state(state).lock(lock.clone());
         let options =
             options.offset_keeper(Arc::new(CheckpointKeeper::new(dir.path(), plan.key.clone())));
         dir.without_shutdown_marker(|| {

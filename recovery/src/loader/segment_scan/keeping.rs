@@ -1,4 +1,4 @@
-//! The scan for [`Copies::Sole`](crate::Copies::Sole), which keeps corruption.
+//! The scan of a log without known replicas, which keeps corruption.
 
 use alluvium_record_format::{BatchHeader, Offset};
 use alluvium_segment::CorruptRange;
@@ -68,10 +68,10 @@ impl Scanner<'_, '_> {
         // A marked segment was synced before it was sealed.
         let is_marked =
             next_base.is_some() && loader.directory.marked.contains(&self.recovery.base);
-        // A host that tracks its syncs has a durable offset file or a start file.
-        let is_untracked = loader.config.untracked_syncs
-            && !loader.directory.has_durable_offset
-            && loader.config.gapless_from.is_none();
+        // A host that tracks its syncs has a durable offset file or a start file. Any other writer
+        // may have synced everything.
+        let is_untracked =
+            !loader.directory.has_durable_offset && loader.config.gapless_from.is_none();
         let is_complete =
             !is_tail || range.header.and_then(|it| it.end).is_some_and(|end| end <= range.end);
         Ok(range.first_offset < loader.synced

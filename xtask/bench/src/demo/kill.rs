@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{LeaderRequest, Log};
+use alluvium_log_manager::{Durability, LeaderRequest, Log};
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset};
 use anyhow::{Context, Result, bail};
 use xtask_rig::process::Process;
@@ -50,7 +50,7 @@ fn number(line: io::Result<String>) -> Result<i64> {
 
 /// Appends batches forever and prints each one's last offset after the append returns.
 pub(super) fn append_until_killed(partition: &Path) -> Result<()> {
-    let log = Log::open(partition, config()?)?;
+    let log = Log::options().durability(Durability::PageCache).config(config()?).open(partition)?;
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let mut stdout = io::stdout().lock();
     for codec in CODECS.into_iter().cycle() {

@@ -1,6 +1,6 @@
 //! The record reader, compared with a hand-written loop over `Log::read`.
 
-use alluvium_log_manager::{Isolation, Log, LogConfig, ReadOptions, RecordReader};
+use alluvium_log_manager::{Durability, Isolation, Log, ReadOptions, RecordReader};
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};
 use anyhow::{Result, ensure};
 use xtask::workspace;
@@ -22,7 +22,7 @@ fn run(bench: &Bench, name: &'static str, is_directory: bool) -> Result<Outcome>
     let disk = workspace::scratch().join("bench").join(name);
     workspace::empty_dir(&disk)?;
     let (dir, batches) = (disk.join("scan-0"), Batches::build(bench.size(COUNT), BATCH_BYTES)?);
-    let log = Log::open(&dir, LogConfig::default())?;
+    let log = Log::options().durability(Durability::PageCache).open(&dir)?;
     for batch in batches.iter() {
         log.append_as_follower(batch, LeaderEpoch::new(0))?;
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use alluvium_log_manager::hosting::LogState;
-use alluvium_log_manager::{LeaderRequest, Log, LogConfig};
+use alluvium_log_manager::{Copies, Durability, LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp, Uuid,
 };
@@ -42,6 +42,8 @@ pub(crate) fn make(dir: &Path, layout: Layout) -> Result<usize> {
     let config = LogConfig::builder().retention_ms(None).build()?;
     // With `clean`, the log writes no standalone state files, which a broker would not have.
     let log = Log::options()
+        .copies(Copies::Replicated)
+        .durability(Durability::PageCache)
         .config(config)
         .state(LogState { clean: true, ..LogState::default() })
         .open(&first)?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log_manager::hosting::{CheckpointKeeper, LogState};
-use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig};
+use alluvium_log_manager::{Copies, Durability, Isolation, LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::{DirLock, FilePool};
 use anyhow::{Context, Result, ensure};
@@ -29,6 +29,8 @@ pub(super) fn run(dir: &Path, segments: u32, process: &Process) -> Result<()> {
         (0..LOGS)
             .map(|number| {
                 Log::options()
+                    .copies(Copies::Replicated)
+                    .durability(Durability::PageCache)
                     .config(config.clone())
                     .state(LogState {
                         recovery_point: Offset::new(i64::from(each)),
@@ -48,7 +50,12 @@ pub(super) fn run(dir: &Path, segments: u32, process: &Process) -> Result<()> {
     let (took, ()) = timed(|| logs.iter().try_for_each(|log| read_all(log, each, process)))?;
     println!("read every segment in order, then randomly: {} ms", took.as_millis());
     let grown = dir.join(disk::partition(LOGS).to_string());
-    let log = Log::options().lock(lock).pool(pool).open(grown)?;
+    let log = Log::options()
+        .copies(Copies::Replicated)
+        .durability(Durability::PageCache)
+        .lock(lock)
+        .pool(pool)
+        .open(grown)?;
     let (took, ()) = timed(|| grow(&log, each, process))?;
     println!("append and roll {each} times in another log: {} ms", took.as_millis());
     let (took, ()) = timed(|| logs.iter().try_for_each(|log| drop_all(log, process)))?;

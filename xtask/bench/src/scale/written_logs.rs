@@ -10,7 +10,7 @@ use std::{env, process, thread};
 
 use alluvium_cleaner::LogCleaner;
 use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
-use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogManager, NewLog};
+use alluvium_log_manager::{Copies, Durability, Isolation, LeaderRequest, Log, LogManager, NewLog};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::time::{ClockId, clock_gettime};
@@ -94,7 +94,11 @@ pub(crate) fn run_as_child() -> Option<Result<()>> {
 
 fn write_and_crash(dir: &Path, topics: usize) -> Result<()> {
     let clock = Arc::new(ManualClock::new(SystemClock.now()));
-    let (manager, _) = LogManager::options(config(dir)?).clock(Arc::clone(&clock) as _).start()?;
+    let (manager, _) = LogManager::options(config(dir)?)
+        .copies(Copies::Replicated)
+        .durability(Durability::PageCache)
+        .clock(Arc::clone(&clock) as _)
+        .start()?;
     let mut logs = Vec::new();
     let create_s = seconds(|| {
         for name in (0..topics).map(|it| format!("events-{it}")) {
@@ -121,7 +125,15 @@ fn write_and_crash(dir: &Path, topics: usize) -> Result<()> {
 
 fn restart_and_stop(dir: &Path, topics: usize) -> Result<()> {
     let mut started = None;
-    let restart_s = seconds(|| Ok(started.replace(LogManager::start(config(dir)?)?)))?;
+    let restart_s = seconds(|| {
+        Ok(started.replace(
+            LogManager::options(config(dir)?)
+                .copies(Copies::Replicated)
+                .durability(Durability::PageCache)
+                .start()?
+                .0,
+        ))
+    })?;
     println!("restart_s {restart_s}");
     let manager = started.context("no manager")?;
     let logs: Result<Vec<_>, _> = manager.partitions().iter().map(|it| manager.log(it)).collect();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use alluvium_log_manager::lifecycle::BrokerIdentity;
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
-use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
+use alluvium_log_manager::{BrokerConfig, Copies, Log, LogConfig, LogManager, NewLog};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{ProducerStateConfig, TopicPartition};
 use anyhow::{Result, ensure};
@@ -77,6 +77,7 @@ pub(super) fn write(work: &Path, alluvium: &Alluvium) -> Result<()> {
 fn write_standalone(clean: &Path, killed: &Path) -> Result<()> {
     fs::create_dir(clean)?;
     let log = Log::options()
+        .copies(Copies::Replicated)
         .config(config("delete")?)
         .producers(ProducerStateConfig::new().transaction_verification(false))
         .background(Arc::new(TaskQueue::new(clock())))
@@ -142,6 +143,7 @@ fn start(dir: &Path) -> Result<LogManager> {
     let dirs = format!("{0}/d1,{0}/d2", dir.display());
     let properties = [("log.dirs", &*dirs), ("transaction.partition.verification.enable", "false")];
     let mut options = LogManager::options(BrokerConfig::from_properties(properties)?.0)
+        .copies(Copies::Replicated)
         .identity(BrokerIdentity::new("QWxsdXZpdW1Db21wYXQwMA", 1).format_new_dirs())
         .background(Arc::new(TaskQueue::new(clock())))
         .clock(clock());

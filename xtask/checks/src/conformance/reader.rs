@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use alluvium_log_manager::{Isolation, Log, LogConfig, OwnedRecord, ReadOptions, RecordReader};
+use alluvium_log_manager::{Copies, Isolation, Log, OwnedRecord, ReadOptions, RecordReader};
 use alluvium_record_format::{LeaderEpoch, Timestamp, TimestampType, crc32c};
 use anyhow::{Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -36,7 +36,7 @@ fn compare(dir: &Path, copy: &Path, isolation: Isolation, view: &Path) -> Result
     // The first line holds the offset range.
     let theirs = text.lines().skip(1).map(serde_json::from_str);
     let theirs: Vec<Value> = theirs.collect::<Result<_, _>>()?;
-    let log = Log::open(copy, LogConfig::default())?;
+    let log = Log::options().copies(Copies::Replicated).open(copy)?;
     // The checkpoint can lag. A sole replica commits its whole log when it becomes the leader.
     log.increment_high_watermark(log.log_end_offset())?;
     for fetch_bytes in [1, 1 << 20] {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::Log;
 use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::node::Node;
 use alluvium_log_manager::tasks::{Inline, ManualClock};
+use alluvium_log_manager::{Copies, Log};
 use alluvium_record_format::{Entries, Entry, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{DirLock, FilePool, Io};
@@ -66,6 +66,7 @@ fn recover_all(
             ..LogState::default()
         };
         let options = Log::options()
+            .copies(Copies::Replicated)
             .config(node.topic_config(topic).config().clone())
             .state(state)
             .clock(Arc::clone(&clock) as Arc<_>)

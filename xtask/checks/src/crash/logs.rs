@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
-use alluvium_log_manager::{BrokerConfig, Log, LogConfig, LogManager, NewLog};
+use alluvium_log_manager::{BrokerConfig, Copies, Log, LogConfig, LogManager, NewLog};
 use alluvium_recovery::{ProducerStateConfig, TopicPartition};
 use alluvium_segment::{FilePool, Io};
 use anyhow::{Result, ensure};
@@ -96,6 +96,7 @@ impl Logs {
             return Ok(logs);
         }
         let mut options = LogManager::options(broker_config(root, full_scan)?)
+            .copies(Copies::Replicated)
             .pool(pool)
             .clock(Arc::<ManualClock>::clone(clock))
             .background(Arc::<TaskQueue>::clone(&logs.tasks));
@@ -130,6 +131,7 @@ impl Logs {
             return Ok(log);
         }
         let log = Log::options()
+            .copies(Copies::Replicated)
             .full_scan(self.full_scan)
             .config(topic_config(None)?)
             .producers(ProducerStateConfig::new().transaction_verification(false))

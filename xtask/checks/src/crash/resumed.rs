@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
-use alluvium_log_manager::{BrokerConfig, Isolation, Log, LogManager, OffsetQuery};
+use alluvium_log_manager::{BrokerConfig, Copies, Isolation, Log, LogManager, OffsetQuery};
 use alluvium_record_format::{Entries, Entry, Offset, Position, Timestamp};
 use anyhow::{Result, ensure};
 
@@ -37,7 +37,8 @@ pub(crate) fn recover(dir: &Path, full_scan: bool) -> Result<(LogManager, Vec<Lo
         ("transaction.partition.verification.enable", "false"),
     ];
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW)));
-    let options = LogManager::options(BrokerConfig::from_properties(properties)?.0);
+    let options = LogManager::options(BrokerConfig::from_properties(properties)?.0)
+        .copies(Copies::Replicated);
     let options = options.clock(Arc::<ManualClock>::clone(&clock));
     let (manager, _) = options.background(Arc::new(TaskQueue::new(clock))).start()?;
     let logs = manager.partitions().iter().map(|it| manager.log(it)).collect::<Result<_, _>>()?;

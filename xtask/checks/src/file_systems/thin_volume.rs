@@ -66,7 +66,10 @@ fn check_closed_file(name: &str) -> Result<()> {
     let mount = Mount::create(name, |_| Ok(()))?;
     let dir = mount.root().join("data");
     let config = BrokerConfig::builder().log_dirs(vec![dir.clone()]).recovery_budget_bytes(None);
-    let (manager, _) = LogManager::options(config.build()?).pool(FilePool::new(1)).start()?;
+    let (manager, _) = LogManager::options(config.build()?)
+        .durability(alluvium_log_manager::Durability::PageCache)
+        .pool(FilePool::new(1))
+        .start()?;
     let logs = manager.create_topic("events", 2, [], &NewLog::new())?;
     logs.iter().try_for_each(|log| append(log, BYTES).map(drop))?;
     mount.exhaust_pool()?;
@@ -160,13 +163,19 @@ impl Writer {
                 Ok(store.close()?)
             }
             Self::Log => {
-                let log = Log::options().open(dir.join("events-0"))?;
+                let log = Log::options()
+                    .durability(alluvium_log_manager::Durability::PageCache)
+                    .open(dir.join("events-0"))?;
                 work(&|| append(&log, bytes))?;
                 Ok(log.close().map(drop)?)
             }
             Self::Manager => {
-                let manager =
-                    LogManager::start(BrokerConfig::builder().log_dirs(vec![dir.into()]).build()?)?;
+                let manager = LogManager::options(
+                    BrokerConfig::builder().log_dirs(vec![dir.into()]).build()?,
+                )
+                .durability(alluvium_log_manager::Durability::PageCache)
+                .start()?
+                .0;
                 let log =
                     manager.get_or_create(&TopicPartition::new("events", 0), &NewLog::new())?;
                 work(&|| append(&log, bytes))?;

@@ -7,7 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
-use alluvium_log_manager::{Copies, Isolation, LeaderRequest, Log, LogConfig, OffsetQuery};
+use alluvium_log_manager::{
+    Copies, Durability, Isolation, LeaderRequest, Log, LogConfig, OffsetQuery,
+};
 use alluvium_platform::blocking;
 use alluvium_platform::cache::Loader;
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, SimpleRecord, Timestamp};
@@ -61,7 +63,11 @@ impl<'a> Fixture<'a> {
         let clock = Arc::new(ManualClock::new(Timestamp::new(START)));
         let tasks = Arc::new(TaskQueue::new(clock.clone()));
         let config = LogConfig::builder().segment_bytes(SEGMENT_BYTES.try_into()?).build()?;
-        let options = Log::options().config(config).copies(Copies::Sole).clock(clock);
+        let options = Log::options()
+            .durability(Durability::PageCache)
+            .config(config)
+            .copies(Copies::Sole)
+            .clock(clock);
         let options = options.background(tasks.clone()).recovery_budget_bytes(None);
         let log = options.open(device.root().join(format!("{topic}-0")))?;
         Ok(Self { device, log, tasks })

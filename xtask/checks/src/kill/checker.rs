@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 
-use alluvium_log_manager::LogManager;
+use alluvium_log_manager::{Copies, LogManager};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
@@ -85,7 +85,11 @@ pub(super) struct Opened {
 
 impl Opened {
     pub(super) fn start(disk: &Path) -> Result<Self> {
-        let manager = LogManager::start(child::broker(disk)?).context("cannot start the logs")?;
+        let manager = LogManager::options(child::broker(disk)?)
+            .copies(Copies::Replicated)
+            .start()
+            .map(|it| it.0)
+            .context("cannot start the logs")?;
         Ok(Self { manager })
     }
 

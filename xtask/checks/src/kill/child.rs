@@ -5,7 +5,9 @@ use std::io::Write;
 use std::path::Path;
 use std::thread;
 
-use alluvium_log_manager::{BrokerConfig, LeaderRequest, Log, LogConfig, LogManager, NewLog};
+use alluvium_log_manager::{
+    BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager, NewLog,
+};
 use alluvium_record_format::{Codec, LeaderEpoch};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result};
@@ -29,7 +31,8 @@ const THREADS: u64 = 3;
 
 /// Starts the logs and appends until the process dies.
 pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
-    let manager = LogManager::start(broker(&dir.join(DISK))?)?;
+    let manager =
+        LogManager::options(broker(&dir.join(DISK))?).copies(Copies::Replicated).start()?.0;
     manager.tick_in_background(3);
     let acks = dir.join(ACKS);
     fs::create_dir_all(&acks)?;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use alluvium_cleaner::CleanerGate;
 use alluvium_log_manager::lifecycle::StartReport;
-use alluvium_log_manager::{BrokerConfig, Isolation, Log, LogManager, OwnedRecord, ReadOptions};
+use alluvium_log_manager::{
+    BrokerConfig, Copies, Isolation, Log, LogManager, OwnedRecord, ReadOptions,
+};
 use alluvium_record_format::{ControlRecord, Timestamp, TimestampType};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Result, ensure};
@@ -41,7 +43,7 @@ pub(super) fn open<'a>(
     ];
     let (config, _unknown) = BrokerConfig::from_properties(properties)?;
     let defaults = config.log_defaults();
-    let mut options = LogManager::options(config);
+    let mut options = LogManager::options(config).copies(Copies::Replicated);
     if let Some(gate) = gate {
         options = options.cleaning_gate(gate);
     }

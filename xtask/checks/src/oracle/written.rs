@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log_manager::tasks::{Inline, ManualClock};
-use alluvium_log_manager::{Log, LogConfig};
+use alluvium_log_manager::{Copies, Log, LogConfig};
 use alluvium_record_format::{LeaderEpoch, Timestamp};
 use anyhow::{Context, Result, ensure};
 use xtask::workspace::{self, entries, name};
@@ -44,6 +44,7 @@ fn write(partition: &Path, batches: &[Planned]) -> Result<()> {
     // Keep the clock near the records, so that no producer expires.
     let clock = ManualClock::new(Timestamp::new(scenarios::DAY_ONE));
     let log = Log::options()
+        .copies(Copies::Replicated)
         .config(config)
         .clock(Arc::new(clock))
         .background(Arc::new(Inline::default()))

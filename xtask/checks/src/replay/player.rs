@@ -7,7 +7,7 @@ use alluvium_log_manager::hosting::LogState;
 use alluvium_log_manager::read::FoundOffset;
 use alluvium_log_manager::tasks::{Inline, ManualClock};
 use alluvium_log_manager::{
-    Appended, Fetched, Isolation, LeaderRequest, Log, LogConfig, OffsetQuery,
+    Appended, Copies, Fetched, Isolation, LeaderRequest, Log, LogConfig, OffsetQuery,
 };
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery::{ProducerEntry, ProducerStateConfig};
@@ -268,6 +268,7 @@ fn open(
     start: Start,
 ) -> Result<Log> {
     let options = Log::options()
+        .copies(Copies::Replicated)
         .config(config.clone())
         .state(LogState {
             recovery_point: start.recovery_point,

@@ -3,12 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::fs::File;
 
+use alluvium_replication::log_manager::Isolation;
 use alluvium_replication::log_manager::hosting::LogState;
 use alluvium_replication::log_manager::record_format::BatchHeader;
 use alluvium_replication::log_manager::record_format::{Batch, Position};
 use alluvium_replication::log_manager::recovery::LeaderEpochCache;
-use alluvium_replication::log_manager::{Isolation, LogConfig};
-use alluvium_replication::{LeaderEpoch, LeaderRequest, Log, Offset, ReplicationError, Storage};
+use alluvium_replication::{
+    Copies, LeaderEpoch, LeaderRequest, Log, Offset, ReplicationError, Storage,
+};
 use fastrand::Rng;
 use tempfile::TempDir;
 
@@ -46,7 +48,7 @@ fn first_batch(bytes: &[u8]) -> Option<BatchId> {
 impl Disk for Log {
     fn create() -> (Self, Option<TempDir>) {
         let dir = tempfile::tempdir().unwrap();
-        (Log::open(dir.path().join("t-0"), LogConfig::default()).unwrap(), Some(dir))
+        (Log::options().copies(Copies::Replicated).open(dir.path().join("t-0")).unwrap(), Some(dir))
     }
 
     fn produce(&self, epoch: LeaderEpoch, count: usize, value: &[u8]) {
@@ -73,7 +75,7 @@ impl Disk for Log {
         file.set_len(size.saturating_sub(rng.u32(..600)).into()).unwrap();
         let state =
             LogState { recovery_point: base, high_watermark: Some(base), ..LogState::default() };
-        Log::options().state(state).open(dir).unwrap()
+        Log::options().copies(Copies::Replicated).state(state).open(dir).unwrap()
     }
 }
 
@@ -84,6 +86,7 @@ pub(super) struct MemoryLog {
     epochs: RefCell<LeaderEpochCache>,
     start: Cell<Offset>,
     high_watermark: Cell<Offset>,
+    durable: Cell<Offset>,
     end: Cell<Offset>,
 }
 
@@ -145,6 +148,15 @@ impl Storage for MemoryLog {
         self.end.get()
     }
 
+    fn durable_offset(&self) -> Offset {
+        self.durable.get()
+    }
+
+    fn commit_through(&self, _last: Offset) -> Outcome {
+        self.durable.set(self.end.get());
+        Ok(())
+    }
+
     fn high_watermark(&self) -> Offset {
         self.high_watermark.get()
     }
@@ -192,7 +204,7 @@ impl Storage for MemoryLog {
     fn truncate_to(&self, offset: Offset) -> Outcome {
         let kept = self.find(offset);
         self.batches.borrow_mut().truncate(kept);
-        for bound in [&self.start, &self.high_watermark, &self.end] {
+        for bound in [&self.start, &self.high_watermark, &self.durable, &self.end] {
             bound.set(bound.get().min(offset));
         }
         self.epochs.borrow_mut().truncate_from_end(self.end.get());
@@ -202,7 +214,7 @@ impl Storage for MemoryLog {
     fn truncate_fully_and_start_at(&self, offset: Offset) -> Outcome {
         self.batches.borrow_mut().clear();
         self.epochs.borrow_mut().clear();
-        for bound in [&self.start, &self.high_watermark, &self.end] {
+        for bound in [&self.start, &self.high_watermark, &self.durable, &self.end] {
             bound.set(offset);
         }
         Ok(())

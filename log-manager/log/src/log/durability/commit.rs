@@ -14,13 +14,12 @@ use crate::sync::{AtomicBool, AtomicI64, Mutex};
 use crate::trace;
 
 /// Controls when an append becomes durable.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Durability {
     /// An append returns once it is in the page cache, as in Kafka. The log is flushed after a
     /// roll, according to `flush.messages` and `flush.ms`, and on request.
-    #[default]
     PageCache,
     /// An append returns once it is on disk. Concurrent appends share one sync, so throughput grows
     /// with the number of writers.

@@ -35,7 +35,7 @@ impl Log {
         Self { defers_syncs: true, ..self.clone() }
     }
 
-    /// Returns whether an append has [deferred](Self::deferring_syncs) a sync that has not ended.
+    /// Returns whether an append waits for a commit, or has [deferred](Self::deferring_syncs) one.
     #[must_use]
     pub fn owes_sync(&self) -> bool {
         Offset::new(self.shared.flusher.owed.load(Ordering::Acquire)) > self.durable_offset()
@@ -51,7 +51,7 @@ impl Log {
 }
 
 impl Flusher {
-    /// Returns whether `flush.messages` is reached at `end`, and records a sync that is deferred.
+    /// Returns whether `flush.messages` is reached at `end`, and records a sync that is owed.
     /// The caller holds the writer lock, and publishes `end` afterwards.
     pub(crate) fn note_end(&self, config: &LogConfig, end: Offset, defers_sync: bool) -> bool {
         // A deferred sync is a commit, which leaves the indexes to recovery.
@@ -59,7 +59,7 @@ impl Flusher {
             if defers_sync { self.flushed().max(self.commits.durable()) } else { self.flushed() };
         let unsynced = u64::try_from(end.get().saturating_sub(from.get())).unwrap_or(0);
         let is_due = unsynced >= config.flush_messages();
-        if defers_sync && (is_due || self.commits_appends()) {
+        if self.commits_appends() || (defers_sync && is_due) {
             self.owed.store(end.get(), Ordering::Release);
         }
         is_due

@@ -93,7 +93,7 @@ impl Shared {
     /// Deletes the stored durable offset once the final producer snapshot records the log end.
     /// Kafka would not lower it when it truncates the log.
     pub(crate) fn retire_durable_offset(&self) {
-        if self.copies.is_sole() {
+        if !self.copies.is_replicated() {
             // If this fails, the file remains correct.
             drop(self.dir.io().remove(&self.dir.path().join(DurableOffset::FILE_NAME)));
         }

@@ -73,7 +73,7 @@ impl Log {
         self.shared.config.make_local();
         drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
         let start = self.local_log_start_offset();
-        self.increment_high_watermark(start)?;
+        self.raise_high_watermark(start)?;
         self.increment_log_start_offset(start).map(drop)
     }
 

@@ -149,7 +149,7 @@ impl Shared {
     fn align_truncation(&self, truncation: &mut Truncation) -> Result<bool, LogError> {
         let (offset, start) = (truncation.offsets.end, self.log_start());
         let is_inside = start < offset && offset < self.log_end();
-        if !(is_inside && self.copies.is_sole() && matches!(truncation.goal, Goal::Prefix)) {
+        if !is_inside || self.copies.is_replicated() || !matches!(truncation.goal, Goal::Prefix) {
             return Ok(false);
         }
         let segments = self.segments();

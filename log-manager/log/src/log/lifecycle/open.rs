@@ -39,8 +39,8 @@ impl Log {
     /// Restores the recovery point, log start offset and high watermark. A cleanly closed log is
     /// not rescanned. [`load_report`](Self::load_report) lists any repairs and quarantined data.
     ///
-    /// A new log counts as replicated. Without replicas, use [`options`](Self::options) to declare
-    /// [`Copies::Sole`].
+    /// A new log is an only copy, and syncs each append. Use [`options`](Self::options) to declare
+    /// a replica, or to choose the page cache.
     ///
     /// # Errors
     ///
@@ -75,7 +75,7 @@ impl Log {
     /// Syncs and stores what the first append and the first read rely on.
     fn finish_open(&self, was_clean: bool) -> Result<(), LogError> {
         let shared = &self.shared;
-        if !was_clean && shared.copies.is_sole() {
+        if !was_clean && !shared.copies.is_replicated() {
             shared.clear_past_end()?;
         }
         if !was_clean {
@@ -173,14 +173,13 @@ impl LogOptions {
         }
         let partition = open_partition(path.path(), &lock, &pool)?;
         let _deleted_files = offer_untracked(pool.io(), path.path());
-        let is_untracked = self.is_first_host(&path)?;
         self.resolve_copies(pool.io(), &path)?;
         let config = self.resolve_config(pool.io(), &path)?;
         let (state, offsets) = OffsetStore::open(pool.io(), &path, &lock, &mut self, is_new)?;
         let (mut gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
         let load_config = self.load_config(&config.load(), state).evidence(&evidence);
-        let loaded = load(&partition, &load_config.untracked_syncs(is_untracked), progress)
-            .map_err(|source| LogError::Load { source })?;
+        let loaded =
+            load(&partition, &load_config, progress).map_err(|source| LogError::Load { source })?;
         let synced = loaded.synced_offset;
         gaps.note_synced(synced);
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
@@ -227,33 +226,25 @@ impl LogOptions {
             .map_err(|source| LogError::Thread { path: dir.to_path_buf(), source })
     }
 
-    /// Returns whether only the lower crates have written the log, which do not store their syncs.
-    fn is_first_host(&self, partition: &PartitionPath) -> Result<bool, LogError> {
-        let dir = partition.path();
-        if self.is_managed {
-            // A manager marks its log directory, whereas `load` marks the partition.
-            return Ok(!self.has_high_watermark() && Copies::is_marked_sole(dir)?);
-        }
-        Ok(self.owns_state()
-            && !is_managed(partition.log_dir())
-            && !dir.join(LogState::FILE_NAME).exists())
-    }
-
-    /// Returns whether the log has no replica. [`keep_corruption`](Self::keep_corruption) does not
-    /// make a replicated log an only copy, so it must leave no start file there.
+    /// Returns whether the log has no replica. [`assuming`](Self::assuming) does not make a
+    /// replicated log an only copy, so it must leave no start file there.
     fn is_only_copy(&self, partition: &PartitionPath) -> Result<bool, LogError> {
         Ok(self.resolved_copies().is_sole()
             && (self.records_copies || partition.copies()? == Some(Copies::Sole)))
     }
 
     fn resolve_copies(&mut self, io: &Io, partition: &PartitionPath) -> Result<(), LogError> {
-        if self.copies.is_none() {
-            self.copies = partition.copies()?;
-        }
-        // A manager marks its log directory instead.
-        let copies = self.resolved_copies();
-        if self.records_copies && !(self.is_managed && copies.is_sole()) {
-            match copies.record(io, partition.path()) {
+        let records = if let Some(declared) = self.copies {
+            // A manager marks its log directory instead.
+            self.records_copies && !(self.is_managed && declared.is_sole())
+        } else {
+            let assumed = Copies::assumed(partition.path(), !self.owns_state())?;
+            self.copies = Some(assumed);
+            self.records_copies = partition.copies()?.is_none();
+            self.records_copies
+        };
+        if records {
+            match self.resolved_copies().record(io, partition.path()) {
                 // A full disk must not prevent startup. The next one tries again.
                 Err(error) if Shortage::of(&error).is_some_and(Shortage::is_storage) => {}
                 marked => marked?,
@@ -288,6 +279,7 @@ impl LogOptions {
         }
         let deleted = loaded.deleted.iter().map(|name| dir.file_path(*name)).collect();
         effects.delete(settings.file_delete_delay_ms(), Vec::new(), deleted);
+        let copies = self.resolved_copies();
         let flusher = Flusher::new(&self, &loaded, &dir);
         let load_report = std::mem::take(&mut loaded.report);
         let lag_start = LagStart::at_open(&loaded, &settings, self.clock.now());
@@ -298,7 +290,7 @@ impl LogOptions {
             renamed_to: OnceLock::new(),
             dir,
             clock: self.clock,
-            copies: self.copies.unwrap_or_default(),
+            copies,
             is_in_store: OnceLock::new(),
             load_report,
             health,

@@ -302,7 +302,7 @@ impl Shared {
     /// Makes `scan` count the rest of a segment that ends inside a batch as lost. Readers do not,
     /// because they report the corruption.
     fn with_torn<'a>(&self, scan: &Scan<'a>) -> Scan<'a> {
-        Scan { is_torn_lost: self.copies.is_sole(), ..*scan }
+        Scan { is_torn_lost: !self.copies.is_replicated(), ..*scan }
     }
 
     pub(super) fn with_evidence<T>(

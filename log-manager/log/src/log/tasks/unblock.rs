@@ -51,6 +51,10 @@ impl Log {
         request: LeaderRequest,
     ) -> impl Future<Output = Result<Appended, AppendError>> + Send + use<> {
         self.append_async(move |log| {
+            if log.shared.shows_appends() {
+                let (appended, unshown) = log.write_and_show(&mut batches, request)?;
+                return Ok((appended, unshown.map(|it| log.commit_and_show_async(it))));
+            }
             let appended = log.deferring_syncs().append_as_leader(&mut batches, request)?;
             let unsynced = appended.last_offset.filter(|it| *it >= log.acknowledgeable_offset());
             let appended = Appended { durable_offset: log.durable_offset(), ..appended };

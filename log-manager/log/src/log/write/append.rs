@@ -30,6 +30,9 @@ impl Log {
     /// the append fails after its write, such as in a sync, the records may be in the log. Only an
     /// idempotent producer's retry is then recognized as a duplicate.
     ///
+    /// An only copy shows the records to consumers before the call returns. A replica waits for its
+    /// [high watermark](Self::increment_high_watermark).
+    ///
     /// The append is atomic for readers. A refused one changes no records, but as in Kafka it may
     /// record the epoch and roll a segment. Bytes that are not a complete batch are refused. For an
     /// empty buffer, `first_offset` is `None`.
@@ -163,7 +166,8 @@ impl Log {
         self.sync_append(appended, flush_due)
     }
 
-    /// Waits for any sync that `flush.messages` or group commit requires.
+    /// Waits for any sync that `flush.messages` or group commit requires. That commits the records
+    /// of an only copy.
     fn sync_append(&self, appended: Appended, flush_due: bool) -> Result<Appended, AppendError> {
         if self.defers_syncs {
             return Ok(appended);
@@ -172,6 +176,9 @@ impl Log {
             blocking::run(|| self.shared.flush_after_append())?;
         }
         let durable_offset = self.shared.commit_append(appended.last_offset)?;
+        if let Some(last) = appended.last_offset.filter(|_| self.shared.shows_appends()) {
+            self.shared.show_through(last)?;
+        }
         Ok(Appended { durable_offset, ..appended })
     }
 }

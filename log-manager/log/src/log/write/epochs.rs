@@ -17,8 +17,26 @@ impl Log {
     /// # Errors
     ///
     /// Returns `NegativeEpoch` or `IllegalOffset` for a negative argument. Returns `Closed` or
-    /// `Offline` if the log is out of service.
+    /// `Offline` if the log is out of service, and `NotReplica` unless it is declared as a replica.
     pub fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<(), LogError> {
+        self.shared.check_replica()?;
+        self.start_epoch(epoch, start_offset)
+    }
+
+    /// Makes a log without followers ready to serve: starts epoch 0 if it has no epoch, and commits
+    /// all of its records.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service.
+    pub fn lead_alone(&self) -> Result<(), LogError> {
+        if self.latest_epoch().is_none() {
+            self.start_epoch(LeaderEpoch::new(0), self.log_end_offset())?;
+        }
+        self.advance_high_watermark().map(drop)
+    }
+
+    fn start_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<(), LogError> {
         self.shared.check_open()?;
         check_epoch(epoch)?;
         check_offset(start_offset, Offset::MAX)?;

@@ -16,9 +16,9 @@ impl Log {
     /// Appends batches copied from another log, preserving offsets, timestamps and checksums.
     ///
     /// The call takes any amount of batches, and rolls between them if they need several segments.
-    /// Offset gaps are allowed. A batch without an epoch continues the previous epoch. Consumers
-    /// see the records once the caller raises the [high watermark](Self::update_high_watermark).
-    /// Like any append, the call waits for the sync of `flush.messages` or group commit.
+    /// Offset gaps are allowed. A batch without an epoch continues the previous epoch. Like any
+    /// append, the call waits for the sync of `flush.messages` or group commit. An only copy then
+    /// shows the records, and a replica waits for its [high watermark](Self::update_high_watermark).
     ///
     /// The call ignores a trailing partial batch, and stops before the first batch with an epoch
     /// above `leader_epoch`. To copy a log whatever its epochs are, pass [`LeaderEpoch::MAX`].
@@ -76,12 +76,14 @@ impl Log {
     ///
     /// See [`append_as_follower`](Self::append_as_follower). Also rejects a negative epoch, a batch
     /// from another epoch (`InvalidBatch::LeaderEpoch`) and an oversized batch (`BatchTooLarge`).
+    /// Returns `NotReplica` unless the log is declared as a replica.
     pub fn append_as_raft_leader(
         &self,
         batches: &[u8],
         leader_epoch: LeaderEpoch,
     ) -> Result<Appended, AppendError> {
         const ORIGIN: AppendOrigin = AppendOrigin::RaftLeader;
+        self.shared.check_replica()?;
         check_epoch(leader_epoch)?;
         self.shared.check_open()?;
         let config = self.shared.config.load();

@@ -17,9 +17,9 @@ impl Log {
     /// compressed if `compression.type` names a codec, and must fit into `max.message.bytes`
     /// before that. An earlier open transaction hides it from `read_committed` consumers.
     ///
-    /// Under [`Durability::GroupCommit`](crate::Durability::GroupCommit), the records are on disk
-    /// before the call returns and before the high watermark passes them. By default they are in
-    /// the page cache, where they survive a process crash but not a power failure.
+    /// The records are on disk before the call returns and before the high watermark passes them.
+    /// Under [`Durability::PageCache`](crate::Durability::PageCache), they survive a process crash
+    /// but not a power failure.
     ///
     /// Several threads can append concurrently. A concurrent [`close`](Self::close) either waits
     /// for the append, or makes it fail without a write. An async task calls
@@ -27,7 +27,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Returns `Replicated` unless the log is declared as [`Copies::Sole`], and `StoreOwned` for a
+    /// Returns `Replicated` unless the log is an [only copy](Copies::Sole), and `StoreOwned` for a
     /// log of `alluvium-store`. Returns `Build` for a timestamp below -1. Otherwise fails like
     /// [`append_as_leader`](Self::append_as_leader). After a failed sync, or `Closed` because of a
     /// move to another disk, the records may be in the log.
@@ -35,10 +35,10 @@ impl Log {
     /// # Examples
     ///
     /// ```
-    /// use alluvium_log::{Copies, Log, Offset, SimpleRecord};
+    /// use alluvium_log::{Log, Offset, SimpleRecord};
     ///
     /// let disk = tempfile::tempdir()?;
-    /// let log = Log::options().copies(Copies::Sole).open(disk.path().join("orders-0"))?;
+    /// let log = Log::options().open(disk.path().join("orders-0"))?;
     /// let record = SimpleRecord::new().key(b"order-1").value(b"placed");
     /// assert_eq!(log.append_records(&[record])?.first_offset, Some(Offset::new(0)));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -113,16 +113,23 @@ impl Log {
         Ok(batch)
     }
 
-    /// Writes the batch. Shows it to consumers, or returns it if it needs a commit first.
     fn write_records(
         &self,
         mut batch: BatchBuilder,
     ) -> Result<(Appended, Option<Unshown>), AppendError> {
+        self.shared.check_sole_writer()?;
+        self.write_and_show(batch.finish_mut()?, LeaderRequest::in_latest_epoch())
+    }
+
+    /// Appends a batch. Shows it to consumers, or returns it if it needs a commit first.
+    pub(in crate::log) fn write_and_show(
+        &self,
+        batch: &mut [u8],
+        request: LeaderRequest,
+    ) -> Result<(Appended, Option<Unshown>), AppendError> {
         let shared = &*self.shared;
         let running = shared.tasks.in_flight().begin().ok_or_else(|| shared.closed())?;
-        shared.check_sole_writer()?;
-        let request = LeaderRequest::in_latest_epoch();
-        let appended = self.deferring_syncs().append_as_leader(batch.finish_mut()?, request)?;
+        let appended = self.deferring_syncs().append_as_leader(batch, request)?;
         let Some(last) = appended.last_offset else { return Ok((appended, None)) };
         let unshown = Unshown { last, _running: running };
         if last >= self.acknowledgeable_offset() {
@@ -144,31 +151,41 @@ pub(in crate::log) struct Unshown {
 impl Unshown {
     /// Raises the high watermark past the batch, also during a close.
     pub(in crate::log) fn show(self, shared: &Shared) -> Result<(), LogError> {
-        let mut writer = shared.lock_writer();
-        // The log that replaces this one may have copied the old high watermark.
-        if writer.is_frozen {
-            return Err(shared.closed());
-        }
-        shared.check_not_abandoned()?;
-        let mut end = offset_after(self.last, 1);
-        // After a truncation, the offsets can belong to another append that is not yet durable.
-        if shared.flusher.commits_appends() {
-            end = end.min(shared.flusher.commits().durable());
-        }
-        if shared.high_watermark() < end {
-            writer.set_high_watermark(shared, end);
-            drop(writer);
-            shared.notifier.notify();
-        }
-        Ok(())
+        shared.show_through(self.last)
     }
 }
 
 impl Shared {
+    /// Returns whether the log raises its own high watermark. A store decides that for its logs.
+    pub(in crate::log) fn shows_appends(&self) -> bool {
+        self.copies.is_sole() && !self.has_journal()
+    }
+
+    /// Raises the high watermark past `last`, whose sync has ended.
+    pub(super) fn show_through(&self, last: Offset) -> Result<(), LogError> {
+        let mut writer = self.lock_writer();
+        // The log that replaces this one may have copied the old high watermark.
+        if writer.is_frozen {
+            return Err(self.closed());
+        }
+        self.check_not_abandoned()?;
+        let mut end = offset_after(last, 1);
+        // After a truncation, the offsets can belong to another append that is not yet durable.
+        if self.flusher.commits_appends() {
+            end = end.min(self.flusher.commits().durable());
+        }
+        if self.high_watermark() < end {
+            writer.set_high_watermark(self, end);
+            drop(writer);
+            self.notifier.notify();
+        }
+        Ok(())
+    }
+
     /// Fails if a replication protocol or a store decides what the log's consumers see.
     fn check_sole_writer(&self) -> Result<(), AppendError> {
         if !self.copies.is_sole() {
-            let remedy = "open it with `copies(Copies::Sole)` if it has no replica, or use \
+            let remedy = "open it with `copies(Copies::Sole)` if it has none, or use \
                           `append_as_leader`";
             return Err(AppendError::Replicated { path: self.public_path(), remedy });
         }

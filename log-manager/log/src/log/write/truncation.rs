@@ -105,7 +105,7 @@ impl Writer {
         }
         let _span = trace::info_span!("truncate", log, to).entered();
         shared.dir.remove_resume_point()?;
-        if shared.copies.is_sole() {
+        if !shared.copies.is_replicated() {
             // Recovery takes a snapshot past the log end as evidence of lost records.
             while let Some(later) = self.snapshots.newest().filter(|it| *it > offset) {
                 self.snapshots.remove(later, "the snapshot is past the truncation offset")?;

@@ -15,6 +15,15 @@ impl Log {
         self.shared.high_watermark()
     }
 
+    /// Checks that a replication protocol may drive the log.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotReplica` unless the log is declared as a replica.
+    pub fn check_replica(&self) -> Result<(), LogError> {
+        self.shared.check_replica()
+    }
+
     /// Returns the offset below which every transaction is complete and replicated.
     #[must_use]
     pub fn last_stable_offset(&self) -> Offset {
@@ -24,16 +33,17 @@ impl Log {
     /// Sets the high watermark, clamped to the log's offset range, and returns the new value.
     ///
     /// It may move backwards, as followers require. A leader calls
-    /// [`Self::increment_high_watermark`] instead. A log without replicas needs neither, because
-    /// [`Self::append_records`] raises the high watermark.
+    /// [`Self::increment_high_watermark`] instead. An only copy raises its own high watermark.
     ///
     /// Source: `UnifiedLog.updateHighWatermark` in Kafka.
     ///
     /// # Errors
     ///
-    /// Returns `Closed` or `Offline` if the log is out of service.
+    /// Returns `Closed` or `Offline` if the log is out of service, and `NotReplica` unless it is
+    /// declared as a replica.
     pub fn update_high_watermark(&self, offset: Offset) -> Result<Offset, LogError> {
         let shared = &*self.shared;
+        shared.check_replica()?;
         let mut writer = shared.lock_writer();
         shared.check_open()?;
         let set = writer.set_high_watermark(shared, offset);
@@ -42,19 +52,23 @@ impl Log {
         Ok(set)
     }
 
-    /// Advances the high watermark to the log end offset and returns the new value.
+    /// Commits the records without waiting for any follower, and returns the high watermark.
     ///
-    /// This makes batches visible to consumers, such as those copied from another log. It does not
-    /// wait for a sync. To append its own records, a log without replicas calls
-    /// [`Self::append_records`] instead. The high watermark never moves backwards, even if several
-    /// writers call this concurrently.
+    /// It passes every record except those that still wait for a sync, and never moves backwards.
+    /// An only copy does this after each append.
     ///
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service.
     pub fn advance_high_watermark(&self) -> Result<Offset, LogError> {
-        // The offset is clamped to the log end offset under the writer lock.
-        self.update_high_watermark(Offset::new(i64::MAX))
+        let shared = &*self.shared;
+        let mut writer = shared.lock_writer();
+        shared.check_open()?;
+        let end = self.acknowledgeable_offset().max(shared.high_watermark());
+        let set = writer.set_high_watermark(shared, end);
+        drop(writer);
+        shared.notifier.notify();
+        Ok(set)
     }
 
     /// Advances the high watermark, as a leader does. Returns the previous value, or `None` if it
@@ -65,8 +79,19 @@ impl Log {
     /// # Errors
     ///
     /// Returns `IllegalOffset` if `offset` exceeds the log end offset. Returns `Closed` or
-    /// `Offline` if the log is out of service.
+    /// `Offline` if the log is out of service, and `NotReplica` unless it is declared as a replica.
     pub fn increment_high_watermark(&self, offset: Offset) -> Result<Option<Offset>, LogError> {
+        self.shared.check_replica()?;
+        self.raise_high_watermark(offset)
+    }
+
+    /// Like [`Log::increment_high_watermark`], but also for an only copy, whose host decides when
+    /// its records are committed.
+    ///
+    /// # Errors
+    ///
+    /// Returns `IllegalOffset`, `Closed` or `Offline`.
+    pub fn raise_high_watermark(&self, offset: Offset) -> Result<Option<Offset>, LogError> {
         let shared = &*self.shared;
         shared.check_open()?;
         let check = || {
@@ -100,6 +125,17 @@ impl Log {
 }
 
 impl Shared {
+    /// Refuses a call of a replication protocol. An only copy commits its records by itself, so
+    /// consumers would see records that no follower has.
+    pub(super) fn check_replica(&self) -> Result<(), LogError> {
+        if self.copies.is_replicated() {
+            return Ok(());
+        }
+        let remedy = "to replicate it, open it or start its manager with \
+                      `copies(Copies::Replicated)`";
+        Err(LogError::NotReplica { path: self.public_path(), remedy })
+    }
+
     /// Raises the high watermark of an only copy to its durable offset, at startup. No replica
     /// would advance it, and the stored one lags after a crash.
     pub(crate) fn show_durable_records(&self) {

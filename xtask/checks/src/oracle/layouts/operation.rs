@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
-use alluvium_log_manager::{BrokerConfig, LeaderRequest, Log, LogConfig, LogManager};
+use alluvium_log_manager::{BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager};
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use anyhow::{Context, Result, ensure};
 use xtask::workspace;
@@ -115,7 +115,8 @@ impl Operation {
 fn store_config(node: &Node<'_>, topic: &Topic, dir: &Path) -> Result<()> {
     let properties = node.properties();
     let pairs = properties.lines().filter_map(|line| line.split_once('='));
-    let options = LogManager::options(BrokerConfig::from_properties(pairs)?.0);
+    let options =
+        LogManager::options(BrokerConfig::from_properties(pairs)?.0).copies(Copies::Replicated);
     let (manager, _report) = options.topic(&topic.name, log_config(topic)?).start()?;
     manager.stop(None)?;
     expect_file(dir, "alluvium-config.properties")
@@ -172,7 +173,7 @@ fn append_standalone(topic: &mut Topic, dir: &Path) -> Result<()> {
     let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     batch
         .append(&SimpleRecord::new().key(key).value(value).timestamp(Timestamp::new(timestamp)))?;
-    let log = Log::open(dir, log_config(topic)?)?;
+    let log = Log::options().copies(Copies::Replicated).config(log_config(topic)?).open(dir)?;
     let epoch = log.latest_epoch().context("the log has no leader epoch")?;
     log.append_as_leader(&mut batch.finish()?.to_vec(), LeaderRequest::new(epoch))?;
     log.close()?;

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
-use alluvium_log_manager::{BrokerConfig, LeaderRequest, Log, LogManager, NewLog, TopicPartition};
+use alluvium_log_manager::{
+    BrokerConfig, Copies, LeaderRequest, Log, LogManager, NewLog, TopicPartition,
+};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, LeaderEpoch, Offset, ProducerEpoch, ProducerId,
     Sequence, SimpleRecord, Timestamp, TxnOutcome,
@@ -70,7 +72,8 @@ impl Fixture {
     pub(super) fn open(root: &Path) -> Self {
         let clock = Arc::new(ManualClock::new(NOW));
         let tasks = Arc::new(TaskQueue::new(clock.clone()));
-        let options = LogManager::options(Self::config(root)).clock(clock.clone());
+        let options =
+            LogManager::options(Self::config(root)).copies(Copies::Replicated).clock(clock.clone());
         let (manager, _) = options.background(tasks.clone()).start().unwrap();
         Self { manager, clock, tasks, root: root.into() }
     }
