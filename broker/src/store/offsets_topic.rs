@@ -1,8 +1,7 @@
 //! The offsets topic of a single node, which leads every partition and is its only replica.
 
-use alluvium_log_manager::Durability;
 use alluvium_log_manager::lifecycle::StartReport;
-use alluvium_log_manager::{LeaderRequest, Log, ReadOptions};
+use alluvium_log_manager::{Durability, Isolation, LeaderRequest, Log, ReadOptions};
 use alluvium_replication::Acks;
 use kafka_protocol::ResponseError;
 use tokio::sync::OnceCell;
@@ -122,7 +121,10 @@ fn partition_count(
 
 /// Returns the groups of a log's first records. Loading reports unreadable records.
 fn first_groups(log: &Log) -> impl Iterator<Item = String> {
-    let records = log.reader(ReadOptions::new()).into_iter().map_while(Result::ok);
+    let records = log
+        .reader(ReadOptions::new().isolation(Isolation::LogEnd))
+        .into_iter()
+        .map_while(Result::ok);
     records.take(SAMPLED_RECORDS).filter_map(|record| {
         let key = record.key.as_deref()?;
         alluvium_metadata::Coordinator::Group.decode(key, None).ok()?.key.get("group").ok()

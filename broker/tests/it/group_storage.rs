@@ -2,7 +2,7 @@
 
 mod failover;
 
-use alluvium_log_manager::{ReadOptions, RecordReader};
+use alluvium_log_manager::{Isolation, ReadOptions, RecordReader};
 use alluvium_metadata::{Message, Struct, schemas};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Sequence,
@@ -274,7 +274,10 @@ fn compaction_keeps_the_latest_commits_and_deletions() {
     client.call(2, &DeleteGroupsRequest::default().with_groups_names(vec![group("deleted")]));
     eventually(|| {
         assert_eq!(commit(&mut client, 9, &commit_request("busy", 3, "")), 0);
-        let reader = RecordReader::open(disk.path("d/__consumer_offsets-0"), ReadOptions::new());
+        let reader = RecordReader::open(
+            disk.path("d/__consumer_offsets-0"),
+            ReadOptions::new().isolation(Isolation::LogEnd),
+        );
         reader.unwrap().into_iter().next().unwrap().is_ok_and(|first| first.offset.get() == 2)
     });
     assert!(broker.stop());

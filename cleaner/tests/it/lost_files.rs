@@ -11,7 +11,7 @@ use std::sync::Arc;
 use alluvium_cleaner::clean_log;
 use alluvium_log_manager::tasks::{ManualClock, TaskQueue};
 use alluvium_log_manager::{
-    BrokerConfig, Copies, Log, LogManager, NewLog, ReadError, ReadOptions, RecordReader,
+    BrokerConfig, Copies, Isolation, Log, LogManager, NewLog, ReadError, ReadOptions, RecordReader,
     SimpleRecord, TopicPartition,
 };
 use alluvium_record_format::{Entries, Offset, Position, Timestamp};
@@ -83,7 +83,7 @@ fn write(host: Host, policy: &str, ending: Ending) -> (TempDir, Vec<i64>) {
     }
     log.commit_all().unwrap();
     log.delete_pending_files().unwrap();
-    let expected = offsets(log.reader(ReadOptions::new())).unwrap();
+    let expected = offsets(log.reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap();
     match (ending, &manager) {
         (Ending::Close, None) => drop(log.close().unwrap()),
         (Ending::Close, Some(manager)) => assert!(manager.stop(None).unwrap().dirs[0].is_clean),
@@ -129,11 +129,15 @@ fn losses(root: &Path) -> Vec<Vec<PathBuf>> {
 
 /// Returns the calls that hide a loss or delete records, and whether any call has failed.
 fn check(host: Host, root: &Path, expected: &[i64]) -> (Vec<&'static str>, bool) {
-    let closed = RecordReader::open(root.join(PARTITION), ReadOptions::new());
+    let closed =
+        RecordReader::open(root.join(PARTITION), ReadOptions::new().isolation(Isolation::LogEnd));
     let mut reads = vec![("directory", closed.and_then(offsets).ok())];
     let (mut faults, mut has_error) = (Vec::new(), true);
     if let Ok((log, _manager)) = open(host, root, REOPENED) {
-        reads.push(("reader", offsets(log.reader(ReadOptions::new())).ok()));
+        reads.push((
+            "reader",
+            offsets(log.reader(ReadOptions::new().isolation(Isolation::LogEnd))).ok(),
+        ));
         reads.push(("range", ranged(&log).ok()));
         has_error = !log.missing_offsets().unwrap().is_empty();
         if !has_error && reads[1].1.is_none() {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_cleaner::clean_log;
 use alluvium_log_manager::tasks::Inline;
-use alluvium_log_manager::{Copies, Log, LogConfig, ReadOptions, RecordReader};
+use alluvium_log_manager::{Copies, Isolation, Log, LogConfig, ReadOptions, RecordReader};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoVerdict};
@@ -74,12 +74,12 @@ fn completes(calls: usize, is_full: bool) -> bool {
     };
     if is_full {
         assert_eq!(log.missing_offsets().unwrap(), [], "after {calls} calls");
-        check(log.reader(ReadOptions::new()));
+        check(log.reader(ReadOptions::new().isolation(Isolation::LogEnd)));
     }
     drop(log);
-    check(RecordReader::open(&path, ReadOptions::new()).unwrap());
+    check(RecordReader::open(&path, ReadOptions::new().isolation(Isolation::LogEnd)).unwrap());
     let log = open(Io::new());
     assert_eq!(log.missing_offsets().unwrap(), [], "after {calls} calls");
-    check(log.reader(ReadOptions::new()));
+    check(log.reader(ReadOptions::new().isolation(Isolation::LogEnd)));
     is_complete
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use alluvium_cleaner::{CleanOptions, clean, clean_log};
 use alluvium_log_manager::{
-    Copies, Log, LogConfig, LogError, ReadError, ReadOptions, SimpleRecord,
+    Copies, Isolation, Log, LogConfig, LogError, ReadError, ReadOptions, SimpleRecord,
 };
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::{LoadConfig, load};
@@ -35,8 +35,10 @@ fn a_paused_reader_fails_exactly_if_a_record_that_it_has_read_was_truncated() {
         let root = tempfile::tempdir().unwrap();
         let log = open(&root.path().join("stock"), Copies::Sole);
         append(&log, "abcd");
-        let (mut tail, mut reader) =
-            (log.tail(0.into()), log.reader(ReadOptions::new()).into_iter());
+        let (mut tail, mut reader) = (
+            log.tail(0.into()),
+            log.reader(ReadOptions::new().isolation(Isolation::LogEnd)).into_iter(),
+        );
         assert_eq!((tail.by_ref().take(4).count(), reader.by_ref().count()), (4, 4));
         append(&log, "ef");
         log.truncate_to(truncated_to.into()).unwrap();
@@ -59,7 +61,7 @@ fn a_reader_continues_if_a_follower_fetches_the_truncated_batches_again() {
     let (log, mut bytes) = (open(&root.path().join("stock"), Copies::Sole), Vec::new());
     append(&log, "abcd");
     log.read_range(..).unwrap()[0].read_to(&mut bytes).unwrap();
-    let mut reader = log.reader(ReadOptions::new()).into_iter();
+    let mut reader = log.reader(ReadOptions::new().isolation(Isolation::LogEnd)).into_iter();
     assert_eq!(reader.by_ref().count(), 4);
     log.truncate_to(0.into()).unwrap();
     log.append_as_follower(&bytes, LeaderEpoch::new(0)).unwrap();
@@ -117,7 +119,11 @@ fn retention_keeps_a_compacted_log_that_has_lost_its_config() {
         fs::remove_file(dir.join(files::STORED_CONFIG)).unwrap();
         let log = Log::options().open(&dir).unwrap();
         log.delete_old_segments().unwrap();
-        let kept = log.reader(ReadOptions::new()).into_iter().map(Result::unwrap).count();
+        let kept = log
+            .reader(ReadOptions::new().isolation(Isolation::LogEnd))
+            .into_iter()
+            .map(Result::unwrap)
+            .count();
         assert_eq!(kept, 2, "{copies:?}, {is_offline}, {keys}");
     }
 }

@@ -97,7 +97,7 @@ fn check(calls: Vec<(u8, i64, u8)>) {
             "after call {call}"
         );
     }
-    assert!(log.reader(ReadOptions::new()).into_iter().count() <= 3);
+    assert!(log.reader(ReadOptions::new().isolation(Isolation::LogEnd)).into_iter().count() <= 3);
 }
 
 proptest! {

@@ -12,8 +12,8 @@ use alluvium_cleaner::{CleanOptions, clean, clean_log};
 use alluvium_log_manager::recovery::{LoadConfig, LoadedLog, load};
 use alluvium_log_manager::tasks::{Clock, Inline, ManualClock};
 use alluvium_log_manager::{
-    BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogManager, NewLog, ReadOptions,
-    SimpleRecord, Timestamp, TopicPartition,
+    BrokerConfig, Copies, Isolation, LeaderRequest, Log, LogConfig, LogManager, NewLog,
+    ReadOptions, SimpleRecord, Timestamp, TopicPartition,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings};
 use alluvium_segment::{DirLock, FilePool, PartitionDir};
@@ -77,7 +77,10 @@ impl Model {
     /// Compares the log with the model, and drops the records that `step` may have deleted.
     fn check(&mut self, log: &Log, step: &str, may_delete: impl Fn(&Self, i64) -> bool) -> Outcome {
         log.advance_high_watermark()?;
-        let offsets = log.reader(ReadOptions::new()).into_iter().map(|it| Ok(it?.offset.get()));
+        let offsets = log
+            .reader(ReadOptions::new().isolation(Isolation::LogEnd))
+            .into_iter()
+            .map(|it| Ok(it?.offset.get()));
         let found = offsets.collect::<Outcome<Vec<_>>>()?;
         let is_lost = |it: &&i64| !found.contains(it) && !may_delete(self, **it);
         if let Some(offset) = self.records.keys().find(is_lost) {

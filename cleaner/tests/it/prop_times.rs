@@ -7,7 +7,7 @@ use std::sync::Arc;
 use alluvium_cleaner::clean_log;
 use alluvium_log_manager::tasks::Inline;
 use alluvium_log_manager::{
-    Copies, LeaderRequest, Log, LogConfig, OffsetQuery, ReadOptions, RecordReader,
+    Copies, Isolation, LeaderRequest, Log, LogConfig, OffsetQuery, ReadOptions, RecordReader,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord, Timestamp};
 use fastrand::Rng;
@@ -53,7 +53,8 @@ fn append(log: &Log, now: &mut i64, rng: &mut Rng) {
 }
 
 fn compare(log: &Log, dir: &Path, rng: &mut Rng) {
-    let records = log.reader(ReadOptions::new()).into_iter().map(Result::unwrap);
+    let records =
+        log.reader(ReadOptions::new().isolation(Isolation::LogEnd)).into_iter().map(Result::unwrap);
     let records: Vec<_> = records.map(|it| (it.offset, it.timestamp.unwrap().get())).collect();
     // The result changes only at a new maximum.
     let (mut targets, mut largest) = (BTreeSet::from([0]), -1);
@@ -67,7 +68,11 @@ fn compare(log: &Log, dir: &Path, rng: &mut Rng) {
     for time in targets.iter().copied().map(Timestamp::new) {
         assert_eq!(find(OffsetQuery::AtOrAfter(time)), first(time.get()), "{time}");
         if rng.usize(..targets.len()) < 8 {
-            let reader = RecordReader::open(dir, ReadOptions::new().since(time)).unwrap();
+            let reader = RecordReader::open(
+                dir,
+                ReadOptions::new().isolation(Isolation::LogEnd).since(time),
+            )
+            .unwrap();
             let found = reader.into_iter().next().map(|it| it.unwrap().offset);
             assert_eq!(found, first(time.get()), "{time} in the directory");
         }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use alluvium_cleaner::{CleanError, CleanOptions, clean};
 use alluvium_log_manager::{
-    BrokerConfig, Copies, Log, LogConfig, LogManager, NewLog, ReadOptions, TopicPartition,
+    BrokerConfig, Copies, Isolation, Log, LogConfig, LogManager, NewLog, ReadOptions,
+    TopicPartition,
 };
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Position, SimpleRecord, Timestamp, Uuid,
@@ -109,7 +110,10 @@ fn crashed(root: &Path) -> TempDir {
 }
 
 fn offsets(log: &Log) -> Vec<i64> {
-    log.reader(ReadOptions::new()).into_iter().map(|it| it.unwrap().offset.get()).collect()
+    log.reader(ReadOptions::new().isolation(Isolation::LogEnd))
+        .into_iter()
+        .map(|it| it.unwrap().offset.get())
+        .collect()
 }
 
 fn compact(root: &Path, end: i64, days_later: i64) -> Result<(), CleanError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use alluvium_cleaner::{CleanOptions, clean};
 use alluvium_log_manager::{
-    BrokerConfig, Copies, Log, LogConfig, LogManager, ManagerError, NewLog, ReadOptions,
+    BrokerConfig, Copies, Isolation, Log, LogConfig, LogManager, ManagerError, NewLog, ReadOptions,
     TopicPartition,
 };
 use alluvium_recovery::{LoadConfig, load};
@@ -45,7 +45,10 @@ fn extend(segment: &Arc<Segment>) -> Result<(), SegmentError> {
 }
 
 fn offsets(log: &Log) -> Vec<i64> {
-    log.reader(ReadOptions::new()).into_iter().map(|it| it.unwrap().offset.get()).collect()
+    log.reader(ReadOptions::new().isolation(Isolation::LogEnd))
+        .into_iter()
+        .map(|it| it.unwrap().offset.get())
+        .collect()
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Lost segments in `verify`, `doctor`, `backup` and `salvage`, and gaps that are valid.
 
 use alluvium_log_manager::read::MissingOffsets;
-use alluvium_log_manager::{Log, LogConfig, Offset, ReadOptions};
+use alluvium_log_manager::{Isolation, Log, LogConfig, Offset, ReadOptions};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, SimpleRecord,
 };
@@ -201,7 +201,10 @@ fn gaps_from_a_follower_append_or_a_truncation_are_valid_and_hide_no_loss() {
     }
     log.truncate_to(Offset::new(9)).unwrap();
     append(9);
-    let read = log.reader(ReadOptions::new()).into_iter().map(|it| it.unwrap().offset.get());
+    let read = log
+        .reader(ReadOptions::new().isolation(Isolation::LogEnd))
+        .into_iter()
+        .map(|it| it.unwrap().offset.get());
     assert!(read.eq([0, 5, 6, 7, 9]));
     log.close().unwrap();
     drop(log);

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::num::NonZeroU64;
 
 use alluvium_log_manager::{
-    BrokerConfig, LogManager, OffsetQuery, ReadOptions, RecordReader, TopicPartition,
+    BrokerConfig, Isolation, LogManager, OffsetQuery, ReadOptions, RecordReader, TopicPartition,
 };
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use flate2::write::GzEncoder;
@@ -172,10 +172,16 @@ fn offline_lookups_are_exact() {
             reader.into_iter().next().map(|it| it.unwrap().offset.get())
         };
         for (offset, _) in &segment.records {
-            assert_eq!(first(ReadOptions::new().offsets(Offset::new(*offset)..)), Some(*offset));
+            assert_eq!(
+                first(
+                    ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(*offset)..)
+                ),
+                Some(*offset)
+            );
         }
         for time in 0..=311 {
-            let found = first(ReadOptions::new().since(Timestamp::new(time)));
+            let found =
+                first(ReadOptions::new().isolation(Isolation::LogEnd).since(Timestamp::new(time)));
             assert_eq!(found, segment.first_since(time), "{writer:?} {time}");
         }
         for (offset, _) in segment.records.iter().step_by(7) {
@@ -200,7 +206,9 @@ fn an_open_log_and_its_scrubber_use_them() {
             assert_eq!(found, segment.first_since(time), "{writer:?} {time}");
         }
         for (offset, _) in &segment.records {
-            let reader = log.reader(ReadOptions::new().offsets(Offset::new(*offset)..));
+            let reader = log.reader(
+                ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(*offset)..),
+            );
             assert_eq!(reader.into_iter().next().unwrap().unwrap().offset.get(), *offset);
         }
         // A wrapper's header lacks its first offset, so the log rebuilds such an index.

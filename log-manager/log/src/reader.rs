@@ -47,9 +47,10 @@ const FIRST_FETCH_BYTES: u32 = 16 << 10;
 
 /// Reads records in offset order from a [`Log`] or a partition directory.
 ///
-/// The reader verifies CRCs, decompresses every codec and magic, and skips control records. At
-/// [`Isolation::TxnCommitted`](crate::Isolation) it also skips aborted transactions. It buffers one
-/// fetch and one decompressed batch, and keeps no file open between calls.
+/// The reader verifies CRCs, decompresses every codec and magic, and skips control records. By
+/// [default](ReadOptions::isolation) it skips aborted transactions, and stops at an open one and at
+/// the high watermark. It buffers one fetch and one decompressed batch, and keeps no file open
+/// between calls.
 ///
 /// Reaching the end of the log is not final: the next call returns what was appended since. Rolls
 /// and compaction are transparent. If retention deletes unread records, the next fetch returns

@@ -45,7 +45,10 @@ impl Source {
         if let Some(log) = self.raw() {
             return Ok(start_offset(log));
         }
-        match self.reader(ReadOptions::new().offsets(to_offset(0)..))?.next_batch() {
+        match self
+            .reader(ReadOptions::new().isolation(Isolation::LogEnd).offsets(to_offset(0)..))?
+            .next_batch()
+        {
             Err(ReadError::OutOfRange { start, .. }) => Ok(from_offset(start)),
             Ok(_) | Err(ReadError::Corrupt { .. } | ReadError::Missing(_)) => Ok(0),
             Err(error) => Err(error.into()),
@@ -57,7 +60,9 @@ impl Source {
         if let Some(log) = self.raw() {
             return Ok(from_offset(log.log_end_offset()));
         }
-        let mut reader = self.reader(ReadOptions::new().control_records(true).fetch_bytes(1))?;
+        let mut reader = self.reader(
+            ReadOptions::new().isolation(Isolation::LogEnd).control_records(true).fetch_bytes(1),
+        )?;
         let mut corruption = None;
         let end = first_failing(self.start_offset()?..MAX_OFFSET, |offset| {
             reader.seek(to_offset(offset));

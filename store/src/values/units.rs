@@ -3,7 +3,7 @@
 use std::ops::{Bound, RangeBounds};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use alluvium_log_manager::{Isolation, ReadOptions};
+use alluvium_log_manager::ReadOptions;
 use alluvium_record_format::{Offset, Timestamp};
 
 pub(crate) fn signed(value: impl TryInto<i64>) -> i64 {
@@ -40,7 +40,5 @@ pub(crate) fn bounds(offsets: &impl RangeBounds<u64>) -> (Option<u64>, Option<u6
 
 pub(crate) fn committed(offsets: &impl RangeBounds<u64>) -> ReadOptions {
     let convert = |bound: Bound<&u64>| bound.cloned().map(to_offset);
-    ReadOptions::new()
-        .offsets((convert(offsets.start_bound()), convert(offsets.end_bound())))
-        .isolation(Isolation::TxnCommitted)
+    ReadOptions::new().offsets((convert(offsets.start_bound()), convert(offsets.end_bound())))
 }

@@ -32,7 +32,7 @@ const BATCHES: usize = 8_192;
 fn scan(bench: &Bench, name: &'static str) -> Result<Outcome> {
     sequential(bench, name, |dir, path| {
         let log = dir.options().open(path)?;
-        seconds(|| reader::scan(log.reader(ReadOptions::new())))
+        seconds(|| reader::scan(log.reader(ReadOptions::new().isolation(Isolation::LogEnd))))
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use alluvium_log_manager::{Log, ReadOptions};
+use alluvium_log_manager::{Isolation, Log, ReadOptions};
 use anyhow::{Result, ensure};
 
 use super::Run;
@@ -25,7 +25,9 @@ pub(super) const VERIFICATION: &[(&str, Run)] = &[
 ];
 
 fn scan(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, |_, log| reader::scan(log.reader(ReadOptions::new())))
+    run(bench, name, |_, log| {
+        reader::scan(log.reader(ReadOptions::new().isolation(Isolation::LogEnd)))
+    })
 }
 
 fn verify(bench: &Bench, name: &'static str) -> Result<Outcome> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use alluvium_log_manager::{Offset, ReadOptions};
+use alluvium_log_manager::{Isolation, Offset, ReadOptions};
 use alluvium_tiered::{
     Bucket, Catalog, LocalCatalog, ObjectKind, RemoteSegment, Result, SegmentSet, TieredError,
     TieredLog,
@@ -124,7 +124,12 @@ fn a_hung_bucket_blocks_neither_appends_nor_local_reads_nor_close() {
         let read = scope.spawn(|| it.read_error());
         wait_for(4);
         it.seal(1);
-        assert_eq!(it.read(ReadOptions::new().offsets(Offset::new(10)..)).unwrap().len(), 20);
+        assert_eq!(
+            it.read(ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(10)..))
+                .unwrap()
+                .len(),
+            20
+        );
         it.log.close().unwrap();
         it.bucket.close();
         assert!(matches!(upload.join().unwrap(), Err(TieredError::Closed)));

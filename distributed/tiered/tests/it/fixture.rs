@@ -146,7 +146,7 @@ impl Fixture {
     }
 
     pub(crate) fn read_error(&self) -> String {
-        self.read(ReadOptions::new()).unwrap_err().to_string()
+        self.read(ReadOptions::new().isolation(Isolation::LogEnd)).unwrap_err().to_string()
     }
 
     pub(crate) fn segment(&self, index: usize) -> Arc<RemoteSegment> {

@@ -17,9 +17,16 @@ fn every_offset_and_timestamp_is_found() {
     it.log.delete_records(Some(Offset::new(3))).unwrap();
     for offset in 3..40 {
         let rest = (offset..40).collect::<Vec<_>>();
-        assert_eq!(it.read(ReadOptions::new().offsets(Offset::new(offset)..)).unwrap(), rest);
+        assert_eq!(
+            it.read(ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(offset)..))
+                .unwrap(),
+            rest
+        );
         for time in [offset * 10 - 9, offset * 10].map(Timestamp::new) {
-            assert_eq!(it.read(ReadOptions::new().since(time)).unwrap(), rest);
+            assert_eq!(
+                it.read(ReadOptions::new().isolation(Isolation::LogEnd).since(time)).unwrap(),
+                rest
+            );
             assert_eq!(find(OffsetQuery::AtOrAfter(time)), Some(offset));
         }
     }
@@ -27,7 +34,9 @@ fn every_offset_and_timestamp_is_found() {
     assert_eq!(found, [Some(3), None, Some(3), Some(39), Some(30)]);
     assert_eq!(it.tiered.last_tiered().unwrap().unwrap().offset.get(), 29);
     assert_eq!(it.tiered.earliest_pending_upload().unwrap().unwrap().offset.get(), 30);
-    let deleted = it.read(ReadOptions::new().offsets(Offset::new(2)..)).unwrap_err();
+    let deleted = it
+        .read(ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(2)..))
+        .unwrap_err();
     assert_eq!(deleted.to_string(), "offset 2 is below the log start offset 3");
 }
 
@@ -79,7 +88,9 @@ fn a_random_read_with_cached_indexes_costs_one_request() {
     it.bucket.indexes(&it.segment(0)).unwrap();
     for offset in (0..50).rev() {
         it.store.reset();
-        let options = ReadOptions::new().offsets(Offset::new(offset)..=Offset::new(offset));
+        let options = ReadOptions::new()
+            .isolation(Isolation::LogEnd)
+            .offsets(Offset::new(offset)..=Offset::new(offset));
         assert_eq!(it.read(options.isolation(Isolation::TxnCommitted)).unwrap(), [offset]);
         assert_eq!(it.store.requests(), 1, "offset {offset}");
     }
@@ -119,7 +130,10 @@ fn an_abort_in_a_later_segment_of_either_tier_hides_its_records() {
         it.run();
         assert_eq!(it.log.local_log_start_offset().get(), local_start);
         it.assert_committed(2..24);
-        assert_eq!(it.read(ReadOptions::new()).unwrap(), (0..24).collect::<Vec<_>>());
+        assert_eq!(
+            it.read(ReadOptions::new().isolation(Isolation::LogEnd)).unwrap(),
+            (0..24).collect::<Vec<_>>()
+        );
     }
 }
 

@@ -55,7 +55,13 @@ fn an_unclean_leader_ignores_the_abandoned_epoch() {
     let ends: Vec<_> =
         new.tiered.lineage().unwrap().spans().iter().map(|it| it.end.get()).collect();
     assert_eq!(ends, [10, 14, 18]);
-    let records = new.tiered.reader(alluvium_log_manager::ReadOptions::new()).into_iter();
+    let records = new
+        .tiered
+        .reader(
+            alluvium_log_manager::ReadOptions::new()
+                .isolation(alluvium_log_manager::Isolation::LogEnd),
+        )
+        .into_iter();
     let sizes: Vec<_> = records.map(|it| it.unwrap().value.unwrap().len()).collect();
     assert_eq!(sizes, [&[1500; 14][..], &[1; 4]].concat());
 }

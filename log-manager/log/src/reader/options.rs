@@ -7,14 +7,15 @@ use alluvium_record_format::{Offset, Timestamp};
 use super::decoder::MAX_DECOMPRESSED_BYTES;
 use crate::Isolation;
 
-/// Options for a [`RecordReader`](crate::RecordReader). The default reads all data records.
+/// Options for a [`RecordReader`](crate::RecordReader). The default reads the committed records.
 ///
 /// # Examples
 ///
 /// ```
 /// use alluvium_log::{Isolation, Offset, ReadOptions};
 ///
-/// let options = ReadOptions::new().offsets(Offset::new(7)..).isolation(Isolation::TxnCommitted);
+/// let committed = ReadOptions::new().offsets(Offset::new(7)..);
+/// let everything = ReadOptions::new().isolation(Isolation::LogEnd);
 /// ```
 #[derive(Clone, Debug)]
 #[must_use]
@@ -44,7 +45,7 @@ impl ReadOptions {
             since: None,
             until: None,
             times: None,
-            isolation: Isolation::LogEnd,
+            isolation: Isolation::TxnCommitted,
             control_records: false,
             uncached: false,
             skip_missing: false,
@@ -86,7 +87,9 @@ impl ReadOptions {
         Self { times: is_bounded.then_some(times), ..self }
     }
 
-    /// Sets the isolation level. Defaults to [`Isolation::LogEnd`].
+    /// Sets the isolation level. Defaults to [`Isolation::TxnCommitted`].
+    ///
+    /// The other levels also return the records of aborted and open transactions.
     pub const fn isolation(self, isolation: Isolation) -> Self {
         Self { isolation, ..self }
     }

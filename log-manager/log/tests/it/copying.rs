@@ -3,7 +3,7 @@
 use std::fs;
 use std::ops::Range;
 
-use alluvium_log::{AppendError, LeaderEpoch, Log, LogError, Offset, ReadOptions};
+use alluvium_log::{AppendError, Isolation, LeaderEpoch, Log, LogError, Offset, ReadOptions};
 
 use testkit::at_offset;
 
@@ -60,7 +60,10 @@ fn a_follower_append_takes_offsets_that_no_segment_can_span() {
     let bytes = offsets.map(|it| at_offset(batch(&[(None, NOW.get())]), it)).concat();
     log.append_as_follower(&bytes, LeaderEpoch::MAX).unwrap();
     assert_eq!(bases(&log), [0, 1 << 31, 1 << 40]);
-    let read = log.reader(ReadOptions::new()).into_iter().map(|it| it.unwrap().offset.get());
+    let read = log
+        .reader(ReadOptions::new().isolation(Isolation::LogEnd))
+        .into_iter()
+        .map(|it| it.unwrap().offset.get());
     assert!(read.eq(offsets));
 }
 

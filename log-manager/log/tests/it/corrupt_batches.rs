@@ -33,7 +33,7 @@ fn ranged(log: &Log) -> Vec<i64> {
 }
 
 fn readers(disk: &Disk, log: &Log, from: Offset) -> [RecordReader; 2] {
-    let options = || ReadOptions::new().offsets(from..);
+    let options = || ReadOptions::new().isolation(Isolation::LogEnd).offsets(from..);
     [log.reader(options()), RecordReader::open(disk.dir(), options()).unwrap()]
 }
 
@@ -86,7 +86,7 @@ fn an_accepted_gap_does_not_hide_the_corrupt_batch_after_it() {
     corrupt(&disk, FLIPS[5], true);
     let log = open(&disk);
     log.accept_missing(0.into()..6.into()).unwrap();
-    let error = offsets(log.reader(ReadOptions::new())).unwrap_err();
+    let error = offsets(log.reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap_err();
     assert!(matches!(error, ReadError::Corrupt { .. }), "{error}");
 }
 

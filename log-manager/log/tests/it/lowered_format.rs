@@ -30,7 +30,13 @@ fn mixed() -> Vec<u8> {
 fn assert_complete(log: &Log) {
     assert_eq!((bases(log), log.log_end_offset().get()), (vec![0], 8));
     log.update_high_watermark(Offset::new(8)).unwrap();
-    assert_eq!(log.reader(ReadOptions::new()).into_iter().map(Result::unwrap).count(), 8);
+    assert_eq!(
+        log.reader(ReadOptions::new().isolation(Isolation::LogEnd))
+            .into_iter()
+            .map(Result::unwrap)
+            .count(),
+        8
+    );
     for offset in (0..8).map(Offset::new) {
         let slice = log.read(offset, 1, Isolation::LogEnd, true).unwrap().slice.unwrap();
         assert_eq!(slice.base_offset(), offset);

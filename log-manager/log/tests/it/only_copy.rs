@@ -37,7 +37,9 @@ fn the_gaps_of_an_unsynced_follower_append_are_no_loss() {
         }
         log.abandon();
         drop(log);
-        let unopened = RecordReader::open(disk.dir(), ReadOptions::new()).unwrap();
+        let unopened =
+            RecordReader::open(disk.dir(), ReadOptions::new().isolation(Isolation::LogEnd))
+                .unwrap();
         assert_eq!(offsets(unopened).unwrap(), [2, 3, 7, 9, 12]);
         let first = if scans_all {
             disk.options().state(LogState::default()).full_scan(true)
@@ -46,7 +48,10 @@ fn the_gaps_of_an_unsynced_follower_append_are_no_loss() {
         };
         for options in [first, disk.options()] {
             let log = options.open(disk.dir()).unwrap();
-            assert_eq!(offsets(log.reader(ReadOptions::new())).unwrap(), [2, 3, 7, 9, 12]);
+            assert_eq!(
+                offsets(log.reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap(),
+                [2, 3, 7, 9, 12]
+            );
             assert_eq!(log.missing_offsets().unwrap(), []);
             log.close().unwrap();
         }
@@ -61,7 +66,8 @@ fn a_synced_batch_that_is_missing_inside_a_segment_is_a_loss() {
     log.commit_all().unwrap();
     drop(log);
     fs::write(log_file(&disk, 0), sparse(&[0, 2])).unwrap();
-    let error = offsets(open(&disk).reader(ReadOptions::new())).unwrap_err();
+    let error =
+        offsets(open(&disk).reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap_err();
     assert!(
         matches!(&error, ReadError::Missing(it) if it.offsets == (1.into()..2.into())),
         "{error}"
@@ -174,8 +180,12 @@ fn a_copy_with_many_gaps_reports_only_a_lost_segment() {
             fs::remove_file(log_file(&disk, second)).unwrap();
         }
         let log = open(&disk);
-        let unopened = RecordReader::open(disk.dir(), ReadOptions::new()).unwrap();
-        for read in [log.reader(ReadOptions::new()), unopened].map(offsets) {
+        let unopened =
+            RecordReader::open(disk.dir(), ReadOptions::new().isolation(Isolation::LogEnd))
+                .unwrap();
+        for read in
+            [log.reader(ReadOptions::new().isolation(Isolation::LogEnd)), unopened].map(offsets)
+        {
             assert_eq!(read.ok(), (!is_lost).then(|| copied.clone()), "{is_synced}, {is_lost}");
         }
         assert_eq!(log.missing_offsets().unwrap().len(), usize::from(is_lost));
@@ -190,7 +200,10 @@ fn a_log_start_offset_inside_a_batch_after_a_gap_is_no_corruption() {
     log.delete_records(Some(1.into())).and_then(|_| log.truncate_to(1.into())).unwrap();
     log.append_records(&[RECORD]).unwrap();
     drop(log);
-    assert_eq!(offsets(open(&disk).reader(ReadOptions::new())).unwrap(), [1]);
+    assert_eq!(
+        offsets(open(&disk).reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap(),
+        [1]
+    );
 }
 
 fn lose_the_marker(lose: fn(&Path)) {
@@ -229,7 +242,10 @@ fn a_log_start_offset_inside_an_unsynced_gap_is_no_loss() {
     log.advance_high_watermark().and_then(|_| log.delete_records(Some(2.into()))).unwrap();
     log.abandon();
     drop(log);
-    assert_eq!(offsets(open(&disk).reader(ReadOptions::new())).unwrap(), [4]);
+    assert_eq!(
+        offsets(open(&disk).reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap(),
+        [4]
+    );
 }
 
 #[test]
@@ -243,9 +259,13 @@ fn an_interrupted_full_truncation_is_no_loss() {
     log.truncate_fully_and_start_at(9.into(), None).unwrap_err();
     drop(log);
     disk.faults.clear();
-    let unopened = RecordReader::open(disk.dir(), ReadOptions::new()).unwrap();
+    let unopened =
+        RecordReader::open(disk.dir(), ReadOptions::new().isolation(Isolation::LogEnd)).unwrap();
     assert_eq!(offsets(unopened).unwrap(), [0, 1]);
     let log = open(&disk);
-    assert_eq!(offsets(log.reader(ReadOptions::new())).unwrap(), [0, 1]);
+    assert_eq!(
+        offsets(log.reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap(),
+        [0, 1]
+    );
     assert_eq!(log.missing_offsets().unwrap(), []);
 }

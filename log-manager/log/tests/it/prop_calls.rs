@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use alluvium_log::tasks::Inline;
-use alluvium_log::{Copies, LeaderRequest, Log, ReadOptions};
+use alluvium_log::{Copies, Isolation, LeaderRequest, Log, ReadOptions};
 use alluvium_node::LogConfig;
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, SimpleRecord};
 use alluvium_recovery::{LoadConfig, load};
@@ -97,7 +97,10 @@ fn check(calls: Vec<(u8, i64, u8)>) {
                 assert!(records.iter().all(|it| it.0 < log.high_watermark().get()));
             }
         }
-        let found = log.reader(ReadOptions::new()).into_iter().map(Result::unwrap);
+        let found = log
+            .reader(ReadOptions::new().isolation(Isolation::LogEnd))
+            .into_iter()
+            .map(Result::unwrap);
         assert_eq!(
             found.map(|it| (it.offset.get(), it.value.unwrap()[0])).collect::<Vec<_>>(),
             records

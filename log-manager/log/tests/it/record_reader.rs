@@ -24,7 +24,9 @@ fn both(log: &Log, options: &ReadOptions) -> [OwnedRecords; 2] {
 }
 
 fn open(disk: &Disk) -> OwnedRecords {
-    RecordReader::open(disk.dir(), ReadOptions::new()).unwrap().into_iter()
+    RecordReader::open(disk.dir(), ReadOptions::new().isolation(Isolation::LogEnd))
+        .unwrap()
+        .into_iter()
 }
 
 fn drain(records: &mut OwnedRecords) -> Vec<i64> {
@@ -45,12 +47,16 @@ fn push(log: &Log, batch: Vec<u8>) {
 fn every_offset_range_returns_exactly_its_records() {
     let (_disk, log) = with_three_sealed();
     for (start, end) in (0..=9).flat_map(|start| (0..=10).map(move |end| (start, end))) {
-        let options = ReadOptions::new().offsets(Offset::new(start)..Offset::new(end));
+        let options = ReadOptions::new()
+            .isolation(Isolation::LogEnd)
+            .offsets(Offset::new(start)..Offset::new(end));
         let mut readers = both(&log, &options.uncached(end % 2 == 0));
         expect(&mut readers, &(start..end.min(9)).collect::<Vec<_>>());
         assert!(readers.iter().all(|reader| reader.is_finished() == (end <= 9)));
     }
-    for mut reader in both(&log, &ReadOptions::new().offsets(Offset::new(10)..)) {
+    for mut reader in
+        both(&log, &ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(10)..))
+    {
         assert!(matches!(reader.next(), Some(Err(ReadError::OutOfRange { .. }))));
         assert!(reader.next().is_none());
     }
@@ -70,10 +76,10 @@ fn time_ranges_handle_unordered_timestamps() {
         let (since, until) = (Timestamp::new(start), Timestamp::new(start + 9));
         let all = || (0..).zip(times.iter().copied().map(Timestamp::new));
         let inside = all().filter(|it| (since..until).contains(&it.1)).map(|it| it.0);
-        let options = ReadOptions::new().times(since..until);
+        let options = ReadOptions::new().isolation(Isolation::LogEnd).times(since..until);
         expect(&mut both(&log, &options), &inside.collect::<Vec<_>>());
         let between = all().skip_while(|it| it.1 < since).take_while(|it| it.1 < until);
-        let options = ReadOptions::new().since(since).until(until);
+        let options = ReadOptions::new().isolation(Isolation::LogEnd).since(since).until(until);
         expect(&mut both(&log, &options), &between.map(|it| it.0).collect::<Vec<_>>());
     }
 }
@@ -100,7 +106,7 @@ fn read_committed_waits_for_markers_and_skips_aborted_records() {
             assert_eq!(reader.next().unwrap().unwrap().batch.producer_id, Some(ProducerId::new(2)));
         }
         expect(&mut both(&log, &options.control_records(true)), &[1, 2, 3, 4, 5]);
-        expect(&mut both(&log, &ReadOptions::new()), &[0, 1, 4]);
+        expect(&mut both(&log, &ReadOptions::new().isolation(Isolation::LogEnd)), &[0, 1, 4]);
     }
 }
 
@@ -122,8 +128,10 @@ fn a_directory_reader_can_stop_at_the_checkpointed_high_watermark() {
 #[test]
 fn retention_of_unread_records_is_an_error() {
     let (_disk, log) = with_three_sealed();
-    let (mut started, mut fresh) =
-        (both(&log, &ReadOptions::new()), both(&log, &ReadOptions::new()));
+    let (mut started, mut fresh) = (
+        both(&log, &ReadOptions::new().isolation(Isolation::LogEnd)),
+        both(&log, &ReadOptions::new().isolation(Isolation::LogEnd)),
+    );
     assert_eq!(started.each_mut().map(|reader| reader.take(3).count()), [3, 3]);
     log.delete_records(Some(Offset::new(6))).unwrap();
     log.delete_old_segments().unwrap();
@@ -139,7 +147,7 @@ fn retention_of_unread_records_is_an_error() {
 #[test]
 fn truncation_is_an_error_even_after_the_log_has_regrown() {
     let (_disk, log) = with_three_sealed();
-    let mut readers = both(&log, &ReadOptions::new());
+    let mut readers = both(&log, &ReadOptions::new().isolation(Isolation::LogEnd));
     assert_eq!(readers.each_mut().map(Iterator::count), [9, 9]);
     log.truncate_to(Offset::new(6)).unwrap();
     for _ in 0..3 {
@@ -154,7 +162,7 @@ fn truncation_is_an_error_even_after_the_log_has_regrown() {
 #[test]
 fn compaction_hides_no_surviving_record_at_any_step() {
     let (disk, log) = with_three_sealed();
-    let options = ReadOptions::new().offsets(Offset::new(4)..);
+    let options = ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(4)..);
     let mut readers = both(&log, &options);
     let (replacement, dir) = (first_two(&log), disk.dir());
     disk.faults.watch(move |_| {
@@ -213,7 +221,8 @@ fn a_batch_above_the_limit_is_streamed_and_a_visit_resumes_inside_it() {
         let (_disk, log) = Disk::with_log();
         let settings = BatchSettings::new(Offset::new(0)).codec(codec);
         push(&log, batch_with(settings, &[(Some(&[7; 600][..]), NOW.get()); 3]));
-        let mut reader = log.reader(ReadOptions::new().max_decompressed_bytes(1000));
+        let mut reader = log
+            .reader(ReadOptions::new().isolation(Isolation::LogEnd).max_decompressed_bytes(1000));
         for expected in [Some(0), Some(1), Some(2), None] {
             assert_eq!(reader.visit(|it| ControlFlow::Break(it.offset.get())).unwrap(), expected);
         }
@@ -234,7 +243,8 @@ fn legacy_messages_are_read_from_every_offset() {
         let log = disk.open_unclean();
         for start in 0..ranges[2].end {
             let offsets = ranges.iter().cloned().flatten().filter(|offset| *offset >= start);
-            let options = ReadOptions::new().offsets(Offset::new(start)..);
+            let options =
+                ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(start)..);
             expect(&mut both(&log, &options), &offsets.collect::<Vec<_>>());
         }
     }
@@ -243,7 +253,7 @@ fn legacy_messages_are_read_from_every_offset() {
 #[test]
 fn followers_see_every_record_during_appends_and_rolls() {
     let (_disk, log) = Disk::with_log();
-    let mut readers = both(&log, &ReadOptions::new());
+    let mut readers = both(&log, &ReadOptions::new().isolation(Isolation::LogEnd));
     let writer = std::thread::spawn(move || {
         for n in 0..2000 {
             push(&log, batch(&[(Some(&[1; 5000]), NOW.get())]));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use alluvium_log::hosting::LogState;
-use alluvium_log::{Copies, Log, LogOptions, ReadOptions};
+use alluvium_log::{Copies, Isolation, Log, LogOptions, ReadOptions};
 use alluvium_record_format::TxnOutcome;
 use alluvium_recovery::{LoadConfig, ResumePoint, plan};
 use alluvium_segment::PartitionDir;
@@ -149,7 +149,12 @@ fn a_read_reports_corruption_below_the_point() {
     flip(&killed.path(&format!("{SEGMENT}.log")), 62, 1);
     let recovered = killed.open(Log::options());
     assert_eq!(recovered.advance_high_watermark().unwrap(), log.log_end_offset());
-    recovered.reader(ReadOptions::new()).into_iter().next().unwrap().unwrap_err();
+    recovered
+        .reader(ReadOptions::new().isolation(Isolation::LogEnd))
+        .into_iter()
+        .next()
+        .unwrap()
+        .unwrap_err();
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use alluvium_log::{OwnedRecord, ReadError, ReadOptions, RecordReader};
+use alluvium_log::{Isolation, OwnedRecord, ReadError, ReadOptions, RecordReader};
 use alluvium_record_format::Offset;
 use alluvium_recovery::CheckpointKind;
 
@@ -49,7 +49,11 @@ pub fn diff(dirs: [&Path; 2], is_compacted: bool) -> Result<ReplicaDiff, Inspect
     let ranges = [range(dirs[0])?, range(dirs[1])?];
     let start = ranges[0].start.max(ranges[1].start);
     let common = start..ranges[0].end.min(ranges[1].end).max(start);
-    let options = ReadOptions::new().offsets(common.clone()).control_records(true).uncached(true);
+    let options = ReadOptions::new()
+        .isolation(Isolation::LogEnd)
+        .offsets(common.clone())
+        .control_records(true)
+        .uncached(true);
     // Records that only one replica has lost are a divergence, not an error.
     let options = options.skip_missing(true);
     let mut a = RecordReader::open(dirs[0], options.clone())?;

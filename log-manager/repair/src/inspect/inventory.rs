@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use alluvium_log::read::RecordRef;
-use alluvium_log::{ReadError, ReadOptions, RecordReader};
+use alluvium_log::{Isolation, ReadError, ReadOptions, RecordReader};
 use alluvium_metadata::MetadataError;
 use alluvium_node::LogDir;
 use alluvium_record_format::{Offset, Uuid};
@@ -147,7 +147,8 @@ impl Replica {
         &self,
         mut apply: impl FnMut(&RecordRef<'_>) -> Result<(), MetadataError>,
     ) -> Result<(), InspectError> {
-        let options = ReadOptions::new().control_records(true).uncached(true);
+        let options =
+            ReadOptions::new().isolation(Isolation::LogEnd).control_records(true).uncached(true);
         let mut reader = RecordReader::open(&self.path, options)?;
         let mut failed = None;
         let mut visit = |record: RecordRef<'_>| {

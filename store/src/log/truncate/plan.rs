@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use alluvium_log_manager::read::BatchMeta;
-use alluvium_log_manager::{ReadError, ReadOptions, RecordReader};
+use alluvium_log_manager::{Isolation, ReadError, ReadOptions, RecordReader};
 use alluvium_record_format::{BatchBuilder, BatchSettings, Entry, ProducerId, SimpleRecord};
 
 use super::{Cut, Truncation};
@@ -172,7 +172,9 @@ fn for_each_transactional(
 }
 
 fn reader(log: &Target<'_>, offsets: Range<u64>) -> Result<RecordReader> {
-    let options = ReadOptions::new().offsets(to_offset(offsets.start)..to_offset(offsets.end));
+    let options = ReadOptions::new()
+        .isolation(Isolation::LogEnd)
+        .offsets(to_offset(offsets.start)..to_offset(offsets.end));
     log.source.reader(options.control_records(true))
 }
 

@@ -18,7 +18,7 @@ pub(super) fn every_record(log: &Log, what: &str, table: &mut Table) -> Result<(
     let start = Instant::now();
     let end = log.log_end_offset().get();
     let (mut key, mut value, mut next) = (Vec::new(), Vec::new(), 0);
-    let mut reader = log.reader(ReadOptions::new());
+    let mut reader = log.reader(ReadOptions::new().isolation(Isolation::LogEnd));
     while let Some(batch) = reader.next_batch()? {
         for record in batch.records()? {
             let record = record?;

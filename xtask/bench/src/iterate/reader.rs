@@ -27,7 +27,7 @@ fn run(bench: &Bench, name: &'static str, is_directory: bool) -> Result<Outcome>
         log.append_as_follower(batch, LeaderEpoch::new(0))?;
     }
     let ours = || {
-        let options = ReadOptions::new();
+        let options = ReadOptions::new().isolation(Isolation::LogEnd);
         scan(if is_directory { RecordReader::open(&dir, options)? } else { log.reader(options) })
     };
     ensure!(ours()? == baseline(&log)?, "the reader and the baseline see different records");

@@ -1,6 +1,6 @@
 //! What must hold for every running copy that has no flipped bit.
 
-use alluvium_log_manager::{Log, ReadOptions};
+use alluvium_log_manager::{Isolation, Log, ReadOptions};
 use anyhow::{Context, Result};
 
 use super::incidents::Incidents;
@@ -101,7 +101,9 @@ impl Year<'_> {
 
     /// Looks for old tombstones and abort markers. A commit marker stays as long as its records.
     fn check_tombstones(&mut self, node: usize, topic: &Topic, log: &Log) -> Result<()> {
-        for record in log.reader(ReadOptions::new().control_records(true)) {
+        for record in
+            log.reader(ReadOptions::new().isolation(Isolation::LogEnd).control_records(true))
+        {
             let record = record?;
             let time = record.timestamp.context("a record has no timestamp")?;
             let days = (log.now().get() - time.get()) / DAY_MS;
@@ -178,7 +180,9 @@ fn is_renewed(topic: &Topic, log: &Log) -> Result<bool> {
 fn first_segment_age_ms(log: &Log) -> Result<Option<i64>> {
     let Some(&(end, _)) = log.segments().get(1) else { return Ok(None) };
     let mut newest = None;
-    for record in log.reader(ReadOptions::new().offsets(..end).control_records(true)) {
+    for record in log.reader(
+        ReadOptions::new().isolation(Isolation::LogEnd).offsets(..end).control_records(true),
+    ) {
         newest = newest.max(record?.timestamp);
     }
     Ok(newest.map(|it| log.now().get() - it.get()))

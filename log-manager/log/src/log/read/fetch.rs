@@ -17,11 +17,11 @@ use crate::log::{Log, LogError, Shared};
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Isolation {
     /// Reads up to the log end offset, as followers do.
-    #[default]
     LogEnd,
     /// Reads up to the high watermark (`read_uncommitted`).
     HighWatermark,
     /// Reads up to the last stable offset (`read_committed`) and lists aborted transactions.
+    #[default]
     TxnCommitted,
 }
 

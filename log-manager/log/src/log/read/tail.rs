@@ -5,12 +5,12 @@ use alluvium_record_format::Offset;
 use crate::log::{Log, LogError};
 use crate::read::{LogVersion, OwnedRecords};
 use crate::reader::MAX_DECOMPRESSED_BYTES;
-use crate::{Isolation, OwnedRecord, ReadError, ReadOptions};
+use crate::{OwnedRecord, ReadError, ReadOptions};
 
 impl Log {
     /// Returns the records from offset `from` on, and blocks for new ones at the end of the log.
     ///
-    /// The iterator returns what a `read_committed` consumer sees ([`Isolation::TxnCommitted`]).
+    /// The iterator returns what a `read_committed` consumer sees.
     /// It ends once it has returned every such record, and the log has been closed or its last
     /// clone dropped. The directory stays locked until the iterator ends or is dropped.
     ///
@@ -87,7 +87,7 @@ pub(super) enum TailStep {
 impl Tail {
     /// Starts at `from`, or else wherever the log starts. Performs no I/O.
     pub(super) fn new(log: &Log, from: Option<Offset>) -> Self {
-        let mut options = ReadOptions::new().isolation(Isolation::TxnCommitted);
+        let mut options = ReadOptions::new();
         if let Some(from) = from {
             let lost = log.missing_start().filter(|_| from == log.log_start_offset());
             options = options.offsets(lost.map_or(from, |it| it.offsets.start)..);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use alluvium_cleaner::clean_log;
 use alluvium_log_manager::{
-    BrokerConfig, Copies, Log, LogConfig, LogManager, NewLog, ReadOptions, SimpleRecord,
+    BrokerConfig, Copies, Isolation, Log, LogConfig, LogManager, NewLog, ReadOptions, SimpleRecord,
 };
 use alluvium_record_format::{BatchSettings, LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
@@ -172,7 +172,7 @@ fn describe(logs: &[Log]) -> Result<String> {
     for log in logs {
         let offsets = log.log_start_offset()..log.log_end_offset();
         writeln!(text, "log {} offsets {}..{}", log.name(), offsets.start, offsets.end)?;
-        for record in log.reader(ReadOptions::new()) {
+        for record in log.reader(ReadOptions::new().isolation(Isolation::LogEnd)) {
             let record = record?;
             let key = record.key.as_deref().unwrap_or_default().escape_ascii();
             let crc = record.value.as_deref().map(crc32c::crc32c);
