@@ -37,7 +37,8 @@ pub mod read {
 
     pub use crate::gaps::MissingOffsets;
     pub use crate::log::{
-        AbortedTransaction, AsyncTail, FetchedBytes, FoundOffset, LogPosition, Place, RangePiece,
+        AbortedTransaction, AsyncTail, FetchedBytes, FoundOffset, LogPosition, LossCheck, Place,
+        RangePiece,
     };
     pub use crate::notify::{Changed, LogVersion};
     pub use crate::reader::{

@@ -45,6 +45,7 @@ pub use read::async_tail::AsyncTail;
 pub use read::buffers::FetchedBytes;
 pub use read::fetch::{AbortedTransaction, Fetched, Isolation};
 pub use read::lookup::{FoundOffset, OffsetQuery};
+pub use read::loss_check::LossCheck;
 pub use read::piece::RangePiece;
 pub use read::position::{LogPosition, Place};
 pub use tasks::in_flight::{InFlight, Running};

@@ -33,7 +33,7 @@ impl OpenLog {
         if self.raw.known_loss(wanted..to_offset(offset + 1)).is_some() {
             return None;
         }
-        let fetch = |isolation| self.raw.read(wanted, 1, isolation, true).ok();
+        let fetch = |it: Isolation| self.raw.read(wanted, 1, it.skip_missing(), true).ok();
         let slice = fetch(Isolation::LogEnd)?.slice?;
         let found = with_reader(|reader| {
             reader.visit(&**slice.file(), slice.position(), slice.len(), |header, record| {

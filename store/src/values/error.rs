@@ -236,6 +236,7 @@ classify! {
     LogError {
         LogError::Closed { .. } => Closed,
         LogError::OffsetOutOfRange { .. } => OutOfRange,
+        LogError::Missing { .. } => Corrupt,
         LogError::Segment { source: SegmentError::Corrupt { .. }, .. } => Corrupt,
     }
     ManagerError {

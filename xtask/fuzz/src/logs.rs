@@ -182,7 +182,7 @@ fn read_from(log: &Log, from: i64) -> Vec<(i64, i64)> {
     let mut next = Offset::new(from);
     let mut seen = Vec::new();
     while next < log.log_end_offset() {
-        let fetched = log.read(next, 600, Isolation::LogEnd, true).unwrap();
+        let fetched = log.read(next, 600, Isolation::LogEnd.skip_missing(), true).unwrap();
         let Some(slice) = fetched.slice.filter(|slice| !slice.is_empty()) else { break };
         let mut bytes = Vec::new();
         slice.read_to(&mut bytes).unwrap();

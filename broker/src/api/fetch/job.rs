@@ -255,6 +255,7 @@ fn read_sole(
     if let Some(diverging) = diverging(log, at)? {
         return Ok(Found::new(log, Some(diverging), None));
     }
-    let fetched = log.read(Offset::new(at.fetch_offset), max_bytes, isolation, is_first);
+    let start = Offset::new(at.fetch_offset);
+    let fetched = log.read(start, max_bytes, isolation.skip_missing(), is_first);
     Ok(Found::new(log, None, Some(fetched.map_err(|error| ApiError::from(&error))?)))
 }

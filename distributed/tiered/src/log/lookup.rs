@@ -25,7 +25,12 @@ impl TieredLog {
     /// Returns an error of the local log, or fails like [`fetch`](Self::fetch).
     pub fn offset_for(&self, query: OffsetQuery) -> Result<Option<FoundOffset>> {
         // The local tier first, so that a segment that leaves it meanwhile is still searched.
-        let local = self.log.offset_for(query)?;
+        let checked = self.log.offset_for(query);
+        // A local loss hides no match if the remote tier has an earlier one.
+        let local = match &checked {
+            Ok(local) => *local,
+            Err(_) => self.log.offset_for(query.skip_missing())?,
+        };
         let target = self.target_time(query, local)?;
         let find = |time: Option<Timestamp>| time.map_or(Ok(None), |time| self.find_remote(time));
         let (mut remote, local_time) = (find(target)?, local.and_then(|it| it.timestamp));
@@ -33,7 +38,7 @@ impl TieredLog {
             // The catalog states the time of a deleted record.
             remote = find(self.largest_remaining(local_time)?)?;
         }
-        Ok(remote.or(local))
+        Ok(if remote.is_some() { remote } else { checked? })
     }
 
     /// Raises `largest` to the largest timestamp of the remaining records that are not local.
@@ -68,7 +73,8 @@ impl TieredLog {
     ///
     /// Returns an error of the local log or the catalog.
     pub fn is_remote_lookup(&self, query: OffsetQuery) -> Result<bool> {
-        let Some(time) = self.target_time(query, self.log.offset_for(query)?)? else {
+        let Some(time) = self.target_time(query, self.log.offset_for(query.skip_missing())?)?
+        else {
             return Ok(false);
         };
         let (local, lineage) = (self.log.local_log_start_offset(), self.lineage()?);

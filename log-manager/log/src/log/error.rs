@@ -131,7 +131,9 @@ pub enum LogError {
         /// The base offset.
         base: Offset,
     },
-    /// Compaction would hide lost records. Restore them, or accept the loss.
+    /// A read has reached lost records, or compaction would hide them.
+    ///
+    /// Restore them, or accept the loss.
     #[error(transparent)]
     #[non_exhaustive]
     Missing {

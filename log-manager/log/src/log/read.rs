@@ -4,6 +4,7 @@ pub(super) mod async_tail;
 pub(super) mod buffers;
 pub(super) mod fetch;
 pub(super) mod lookup;
+pub(super) mod loss_check;
 pub(super) mod piece;
 pub(super) mod position;
 mod range;

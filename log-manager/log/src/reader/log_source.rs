@@ -107,7 +107,8 @@ struct Local<'a>(&'a Log);
 
 impl Local<'_> {
     fn read(&self, offset: Offset, max: u32, isolation: Isolation) -> Result<Fetched, ReadError> {
-        self.0.read(offset, max, isolation, true).map_err(|error| match error {
+        // The reader checks the gaps itself, because it also sees those inside a chunk.
+        self.0.read(offset, max, isolation.skip_missing(), true).map_err(|error| match error {
             LogError::OffsetOutOfRange { .. } => {
                 ReadError::OutOfRange { offset, start: self.0.local_log_start_offset() }
             }
@@ -273,11 +274,17 @@ impl RecordSource for LogSource {
         if time.get() <= 0 {
             return Ok(start);
         }
-        if let Some(found) = self.log.offset_for(OffsetQuery::AtOrAfter(time))? {
-            return Ok(found.offset);
+        let look_up = |query: OffsetQuery| self.log.offset_for(query.skip_missing());
+        match look_up(OffsetQuery::AtOrAfter(time)) {
+            Ok(Some(found)) => return Ok(found.offset),
+            Ok(None) => {}
+            Err(error) => return corrupt_segment(error).map(|base| base.max(start)),
         }
         // As in Kafka, the lookup ends at a segment without timestamps.
-        let newest = self.log.offset_for(OffsetQuery::MaxTimestamp)?;
+        let newest = match look_up(OffsetQuery::MaxTimestamp) {
+            Ok(newest) => newest,
+            Err(error) => return corrupt_segment(error).map(|_| start),
+        };
         Ok(if newest.is_some_and(|newest| newest.timestamp < Some(time)) { end } else { start })
     }
 
@@ -317,4 +324,13 @@ impl RecordSource for LogSource {
         }
         Err(ReadError::Missing(missing.undecided(batch.base_offset..after(offset))))
     }
+}
+
+/// Returns the base offset of the segment in which a lookup has met corruption, or else the error.
+///
+/// The reader scans from there, so that it can skip an accepted batch or report where one ends.
+fn corrupt_segment(error: LogError) -> Result<Offset, ReadError> {
+    let error = ReadError::from(error);
+    let name = error.corruption().and_then(|(path, _)| path.file_name()?.to_str());
+    name.and_then(SegmentFileName::parse).map(|name| name.offset).ok_or(error)
 }

@@ -297,7 +297,7 @@ pub(crate) fn read(log: &Log, start: i64) -> Result<Vec<(i64, i64)>, LogError> {
 pub(crate) fn read_as(
     log: &Log,
     start: i64,
-    isolation: Isolation,
+    isolation: impl Into<alluvium_log::read::LossCheck<Isolation>>,
 ) -> Result<Vec<(i64, i64)>, LogError> {
     let fetched = log.read(Offset::new(start), 1 << 20, isolation, true)?;
     let mut bytes = Vec::new();

@@ -44,7 +44,8 @@ fn a_read_continues_past_an_empty_segment() {
     log.roll().unwrap();
     let log = disk.reopen_with(log, &[("00000000000000000006.log", &third)]);
     assert_eq!(log.segments().len(), 3);
-    assert_eq!(read(&log, 3).unwrap(), [(6, 8)]);
+    assert_eq!(read_as(&log, 3, Isolation::LogEnd.skip_missing()).unwrap(), [(6, 8)]);
+    assert!(matches!(read(&log, 3), Err(LogError::Missing { .. })));
 }
 
 #[test]

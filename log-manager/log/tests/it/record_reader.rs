@@ -85,11 +85,10 @@ fn time_ranges_handle_unordered_timestamps() {
 }
 
 #[test]
-fn read_committed_waits_for_markers_and_skips_aborted_records() {
+fn the_default_reader_waits_for_markers_and_skips_aborted_records() {
     for fetch_bytes in [0, 100, 1 << 20] {
         let (_disk, log) = Disk::with_log();
-        let options =
-            ReadOptions::new().isolation(Isolation::TxnCommitted).fetch_bytes(fetch_bytes);
+        let options = ReadOptions::new().fetch_bytes(fetch_bytes);
         let mut readers = both(&log, &options);
         push(&log, transactional(1, 0));
         push(&log, transactional(2, 0));

@@ -1,13 +1,14 @@
 //! Segment rolling.
 
 use alluvium_log::Copies;
+use alluvium_log::Isolation;
 use alluvium_log::hosting::LogState;
 use alluvium_record_format::Offset;
 use testkit::at_offset;
 use testkit::one_record;
 
 use crate::batches::{NOW, batch, l3};
-use crate::disk::{Disk, append, bases, follow, read};
+use crate::disk::{Disk, append, bases, follow, read, read_as};
 
 /// Time-based rolling compares the incoming timestamp with that of the segment's first batch.
 #[test]
@@ -147,7 +148,9 @@ fn a_segment_that_spans_too_many_offsets_is_split_when_it_is_opened() {
             .unwrap();
         assert_eq!(bases(&log), [0, FAR], "clean: {clean}");
         assert_eq!(log.log_end_offset(), Offset::new(FAR + 3));
-        assert_eq!(read(&log, 5).unwrap(), [(FAR, FAR), (FAR + 1, FAR + 2)]);
+        // The directory has no evidence of the compaction that left this gap.
+        let rest = read_as(&log, 5, Isolation::LogEnd.skip_missing());
+        assert_eq!(rest.unwrap(), [(FAR, FAR), (FAR + 1, FAR + 2)]);
     }
 }
 

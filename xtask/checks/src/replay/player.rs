@@ -127,14 +127,21 @@ impl Player {
             }
             Operation::Read { offset, max_bytes, isolation, min_one_message } => {
                 let isolation = isolation_of(*isolation);
-                match log.read(Offset::new(*offset), *max_bytes, isolation, *min_one_message) {
+                match log.read(
+                    Offset::new(*offset),
+                    *max_bytes,
+                    isolation.skip_missing(),
+                    *min_one_message,
+                ) {
                     Ok(fetched) => Ok(fetched_json(&fetched)?),
                     Err(error) => Err(Failure::Log(error)),
                 }
             }
             Operation::OffsetForTimestamp { timestamp } => {
                 match OffsetQuery::from_kafka(*timestamp) {
-                    Some(query) => log.offset_for(query).map(found_json).map_err(Failure::Log),
+                    Some(query) => {
+                        log.offset_for(query.skip_missing()).map(found_json).map_err(Failure::Log)
+                    }
                     // This query applies only to tiered logs.
                     None => Ok(json!({"offset": -1, "timestamp": -1, "leader_epoch": -1})),
                 }

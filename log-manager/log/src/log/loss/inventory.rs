@@ -212,7 +212,7 @@ impl Shared {
     }
 
     /// Returns the remembered losses that overlap `offsets`, and are neither accepted nor deleted.
-    pub(super) fn known_losses(&self, offsets: Range<Offset>) -> Vec<MissingOffsets> {
+    pub(crate) fn known_losses(&self, offsets: Range<Offset>) -> Vec<MissingOffsets> {
         let (start, current) = (offsets.start.max(self.log_start()), self.gaps.current.lock());
         let parts = current.found.iter().flat_map(|loss| {
             let parts = current.ledger.unaccepted_parts(loss.offsets.clone());

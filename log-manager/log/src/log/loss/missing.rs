@@ -21,8 +21,8 @@ use crate::reader::{after, overlap};
 impl Log {
     /// Returns the ranges that were lost from the local segments, in order.
     ///
-    /// Reads the end of every sealed segment. A [`RecordReader`](crate::RecordReader) fails at
-    /// these ranges, whereas [`read`](Self::read) skips them, as Kafka does.
+    /// Reads the end of every sealed segment. Reads fail at these ranges until they are
+    /// [accepted](Self::accept_missing).
     ///
     /// In a replicated log whose `cleanup.policy` includes `compact`, a lost segment passes for
     /// compacted records, unless the log [tracks its start](Self::track_start).

@@ -1,13 +1,15 @@
 //! Appends from and reads into [`Bytes`], for a server whose protocol library owns the buffers.
 
+use std::cell::LazyCell;
 use std::io;
 
-use alluvium_record_format::{Entries, Offset, Position};
+use alluvium_record_format::{Entries, Entry, Offset, Position};
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::FileKind;
 use bytes::Bytes;
 
 use super::fetch::{AbortedTransaction, Isolation};
+use super::loss_check::LossCheck;
 use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, offset_after};
 
 /// The result of [`Log::read_bytes`].
@@ -56,15 +58,16 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like `read`, or with `File` if the data cannot be read. A failure in a later segment
+    /// Fails like `read`, or with `File` if the data cannot be read. A later loss or failure
     /// ends the result early, and the next read reports it.
     pub fn read_bytes(
         &self,
         start: Offset,
         max_bytes: u32,
-        isolation: Isolation,
+        isolation: impl Into<LossCheck<Isolation>>,
         min_one_message: bool,
     ) -> Result<FetchedBytes, LogError> {
+        let isolation = isolation.into();
         loop {
             let truncations = self.shared.flusher.commits().lower_count();
             let mut copy = Copied { next_offset: start, bytes: Vec::new(), aborted: Vec::new() };
@@ -80,7 +83,7 @@ impl Log {
             // Each segment lists a transaction that spans several.
             aborted.sort_unstable_by_key(|it| (it.first_offset, it.producer_id.get()));
             aborted.dedup();
-            let aborted = (isolation == Isolation::TxnCommitted).then_some(aborted);
+            let aborted = (isolation.request == Isolation::TxnCommitted).then_some(aborted);
             return Ok(FetchedBytes { records: bytes.into(), next_offset, aborted });
         }
     }
@@ -121,9 +124,11 @@ impl Copied {
         &mut self,
         log: &Log,
         mut room: u32,
-        isolation: Isolation,
+        isolation: LossCheck<Isolation>,
         min_one_message: bool,
     ) -> Result<(), LogError> {
+        // Lazy, because it takes a lock that a log without gaps does not need.
+        let gapless_from = LazyCell::new(|| log.gapless_from());
         loop {
             let (start, mut len) = (self.next_offset, self.bytes.len());
             let fetched = log.read(start, room, isolation, min_one_message && len == 0)?;
@@ -143,7 +148,17 @@ impl Copied {
                 .map(|it| it.base_offset())
                 .find(|it| *it > slice.segment_base())
                 .unwrap_or(log_end);
+            let first = len;
             for entry in Entries::new(&self.bytes[len..], Position::new(0)).map_while(Result::ok) {
+                // A read checks only the gap at its start, so the next one must start here.
+                if let Entry::Batch(batch) = &entry
+                    && let base = batch.header().base_offset()
+                    && (base > self.next_offset && len > first && !isolation.skip_missing)
+                    && gapless_from.is_some_and(|from| from < base)
+                {
+                    self.bytes.truncate(len);
+                    return Ok(());
+                }
                 // No CRC covers the base offset. The next read would skip valid records.
                 if entry.last_offset() >= end {
                     let cause = format!(

@@ -6,6 +6,7 @@ use alluvium_record_format::{Offset, Position, ProducerId};
 use alluvium_segment::{Segment, SegmentError, SegmentSlice};
 use alluvium_sparse_index::AbortedTxn;
 
+use super::loss_check::{LossCheck, refuse};
 use super::position::LogPosition;
 use super::segments::{SegmentList, Segments};
 use crate::log::{Log, LogError, Shared};
@@ -110,21 +111,45 @@ impl Log {
     /// # Errors
     ///
     /// Returns `OffsetOutOfRange` if `start` is outside the local log, or `Segment` if reading
-    /// fails.
+    /// fails. Returns `Missing` if the next records are lost, or `File` if corruption hides them,
+    /// unless the loss is [accepted](Self::accept_missing) or [skipped](Isolation::skip_missing).
     pub fn read(
         &self,
         start: Offset,
         max_bytes: u32,
-        isolation: Isolation,
+        isolation: impl Into<LossCheck<Isolation>>,
         min_one_message: bool,
+    ) -> Result<Fetched, LogError> {
+        let LossCheck { request: isolation, skip_missing } = isolation.into();
+        self.fetch(start, Limits { max_bytes, min_one_message, isolation }, skip_missing)
+    }
+
+    fn fetch(
+        &self,
+        start: Offset,
+        limits: Limits,
+        skip_missing: bool,
     ) -> Result<Fetched, LogError> {
         let shared = &*self.shared;
         if self.reads_after_close { shared.check_not_abandoned() } else { shared.check_open() }?;
-        let limits = Limits { max_bytes, min_one_message, isolation };
-        shared.with_segments(|segments| {
+        let fetch = |segments: &SegmentList| {
+            if !skip_missing && start < shared.log_start() {
+                refuse(self.missing_start().filter(|lost| lost.offsets.contains(&start)))?;
+            }
             shared.check_log_start(start)?;
-            shared.read_below(segments, start, shared.bound(segments, isolation)?, limits)
-        })
+            let bound = shared.bound(segments, limits.isolation)?;
+            let fetched = shared.read_below(segments, start, bound, limits)?;
+            let skipped = start..fetched.position.offset.min(bound.offset);
+            if !(skip_missing || skipped.is_empty()) {
+                self.check_skipped(skipped, fetched.slice.as_ref())?;
+            }
+            Ok(fetched)
+        };
+        match shared.with_segments(fetch) {
+            // A concurrent truncation can make a segment look shortened.
+            Err(LogError::File { .. }) => shared.with_segments(fetch),
+            fetched => fetched,
+        }
     }
 
     /// Returns the offset below which a read with `isolation` sees records.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_segment::{FoundRecord, Segment};
 
+use super::loss_check::LossCheck;
 use super::segments::SegmentList;
 use crate::log::{Log, LogError};
 
@@ -70,14 +71,35 @@ impl Log {
     /// Looks up an offset without taking a log lock. Returns `None` if no record matches.
     ///
     /// Unlike in Kafka, a time lookup considers only the records from the log start offset on.
+    /// As in Kafka, it also matches the records that a consumer cannot read yet or skips.
     ///
     /// Source: `UnifiedLog.fetchOffsetByTimestamp` in Kafka.
     ///
     /// # Errors
     ///
-    /// Returns `Segment` if reading fails. Returns `Closed` or `Offline` if the log is out of
-    /// service.
-    pub fn offset_for(&self, query: OffsetQuery) -> Result<Option<FoundOffset>, LogError> {
+    /// Returns `Segment` if reading fails, or the matching batch is corrupt. Returns `Closed` or
+    /// `Offline` if the log is out of service.
+    ///
+    /// A time lookup returns `Missing` if lost records directly precede its result, unless the loss
+    /// is [accepted](Self::accept_missing) or [skipped](OffsetQuery::skip_missing).
+    pub fn offset_for(
+        &self,
+        query: impl Into<LossCheck<OffsetQuery>>,
+    ) -> Result<Option<FoundOffset>, LogError> {
+        let LossCheck { request: query, skip_missing } = query.into();
+        let found = self.look_up(query)?;
+        let is_newest = query == OffsetQuery::MaxTimestamp;
+        if !skip_missing && (is_newest || matches!(query, OffsetQuery::AtOrAfter(_))) {
+            found.map_or(Ok(()), |found| self.check_preceding(found.offset))?;
+            // No record limits the timestamps of a loss at the end of the log.
+            if is_newest || found.is_none() {
+                self.check_preceding(self.log_end_offset())?;
+            }
+        }
+        Ok(found)
+    }
+
+    fn look_up(&self, query: OffsetQuery) -> Result<Option<FoundOffset>, LogError> {
         self.shared.check_open()?;
         match query {
             OffsetQuery::EarliestLocal if self.shared.is_tiered() => {

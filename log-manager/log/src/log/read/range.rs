@@ -117,10 +117,11 @@ impl Log {
         if end < start {
             return Err(LogError::IllegalOffset { offset: end, min: start, max });
         }
-        corrupt.map_or(Ok(parts), |Range { start, end }| {
-            let cause = format!("offsets {start}..{end} are corrupt; resume at offset {end}");
-            Err(self.corrupt(None, cause))
-        })
+        corrupt.map_or(Ok(parts), |offsets| Err(self.corrupt_range(offsets)))
+    }
+
+    pub(super) fn corrupt_range(&self, Range { start, end }: Range<Offset>) -> LogError {
+        self.corrupt(None, format!("offsets {start}..{end} are corrupt; resume at offset {end}"))
     }
 
     pub(super) fn slices_in(
