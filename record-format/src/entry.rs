@@ -72,7 +72,6 @@ impl<'a> Entry<'a> {
             Self::Legacy(entry) => {
                 let mut buffer = alloc::vec::Vec::new();
                 let first = entry
-                    .skipping_crc()
                     .inflate(LegacyEntry::MAX_WRAPPED_BYTES, &mut buffer)?
                     .next()
                     .transpose()?;

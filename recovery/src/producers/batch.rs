@@ -107,7 +107,7 @@ impl ProducerBatch {
 /// Reads a control batch's transaction marker. Returns `None` if compaction removed it.
 fn read_marker(batch: &Batch<'_>) -> Result<Option<TxnMarker>, Corruption> {
     let at = batch.payload_position();
-    let Some(record) = batch.skipping_crc().records()?.next().transpose()? else { return Ok(None) };
+    let Some(record) = batch.records()?.next().transpose()? else { return Ok(None) };
     let control = ControlRecord::parse(record.key(), record.value()).map_err(|e| e.at(at))?;
     let ControlRecord::EndTxn(marker) = control else {
         return Err(CorruptKind::ControlRecord.at(at));

@@ -43,8 +43,8 @@ impl Segment {
     /// Compressed batches are decompressed one record at a time, each limited to `max_record_bytes`
     /// (`max.decompressed.message.bytes`). Control records match, as in Kafka.
     ///
-    /// Cost: two index lookups and usually one or two `pread` calls. A compressed batch is
-    /// read in full. A target before the first record costs one 1 KiB `pread` and is then cached.
+    /// Cost: two index lookups and usually one or two `pread` calls. The matching batch is read in
+    /// full to verify its CRC. The result for a target before the first record is cached.
     /// A long run of older batches is [skipped](alluvium_sparse_index::TimeSkip).
     ///
     /// Source: `LogSegment.findOffsetByTimestamp` in Kafka.

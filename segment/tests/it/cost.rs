@@ -176,10 +176,10 @@ fn no_more_indexes_are_mapped_than_the_pool_allows_and_lookups_stay_right() {
     assert!(pool.open_indexes() > 0, "they are kept as far as the bound allows");
 }
 
-/// Even timestamps cost one `pread`. Skewed ones defeat the estimate, but are still found.
+/// The whole batch is needed for its CRC, so the distribution of timestamps does not matter.
 #[test]
-fn a_timestamp_lookup_sizes_its_read_from_the_time_index() {
-    for (power, most) in [(1, 1), (4, 3)] {
+fn a_timestamp_lookup_reads_its_batch_with_one_call() {
+    for power in [1, 4] {
         let (counter, _fixture, mut active) = counted_segment();
         let time = |offset: i64| offset / 32 * 32_i64.pow(power) + (offset % 32 + 1).pow(power);
         for base in (0..160).step_by(32) {
@@ -193,7 +193,7 @@ fn a_timestamp_lookup_sizes_its_read_from_the_time_index() {
             let found = segment.find_by_timestamp(target, Offset::new(0), usize::MAX).unwrap();
             assert_eq!(found.unwrap().offset.get(), offset);
             let reads = counter.count();
-            assert!(reads <= most, "{reads} reads for {offset}, power {power}");
+            assert_eq!(reads, 1, "{reads} reads for {offset}, power {power}");
         }
     }
 }

@@ -186,7 +186,7 @@ impl Finder {
         entry: &Entry<'_>,
         wanted: impl Fn(&RecordRef<'_>) -> bool,
     ) -> Result<Option<OwnedRecord>, Corruption> {
-        self.decoder.visit(&entry.skipping_crc(), |record| {
+        self.decoder.visit(entry, |record| {
             if wanted(&record) {
                 ControlFlow::Break(record.into())
             } else {

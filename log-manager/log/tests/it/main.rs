@@ -19,6 +19,7 @@ mod group_commit;
 mod hosts;
 mod index_lookups;
 mod io_errors;
+mod lost_reads;
 mod lowered_format;
 mod only_copy;
 mod outdated;

@@ -5,10 +5,8 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use alluvium_record_format::{
-    BatchHeader, Codec, CorruptClass, Corruption, Decompressor, Entry, Offset, Position, Records,
-    Timestamp,
+    BatchHeader, Codec, CorruptClass, Corruption, Decompressor, Entry, Offset, Position, Timestamp,
 };
-use alluvium_sparse_index::OffsetNeighbours;
 
 use super::{FoundRecord, Segment};
 use crate::error::{IoOp, SegmentError};
@@ -20,7 +18,7 @@ use crate::walk::{LARGE_BYTES, Span, to_usize};
 pub(super) struct Search<'a, B, R> {
     pub(super) segment: &'a Segment,
     pub(super) max_record_bytes: usize,
-    /// The requested timestamp, which sizes the first read.
+    /// The requested timestamp.
     pub(super) target: Timestamp,
     /// Whether a batch with this largest timestamp can hold the record.
     pub(super) may_match: B,
@@ -162,7 +160,10 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         if floor.offset != last {
             return Ok(None);
         }
-        let prefix = self.estimate_prefix(&near).unwrap_or(CHUNK_BYTES);
+        // The following index entry bounds the batch, so one read usually gets all of it.
+        let size =
+            near.after.map_or(left, |it| it.position.get().saturating_sub(next.position.get()));
+        let prefix = to_usize(size).clamp(BatchHeader::LEN, MAX_ESTIMATE_BYTES);
         self.read(file, work, next.position, to_usize(left).min(prefix))?;
         let Ok(batch) = BatchAt::of(work.bytes(), next.position) else { return Ok(None) };
         let adjoins = batch.magic == 2
@@ -170,24 +171,6 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             && batch.last_offset == next.offset
             && batch.size_bytes <= left;
         Ok(adjoins.then_some(batch))
-    }
-
-    /// Estimates how many bytes of the batch at `near.next` must be read to reach the match.
-    ///
-    /// Interpolates between two time index entries. Returns `None` unless both indexes have the
-    /// batch in the same slot, as they do while timestamps increase from batch to batch. A wrong
-    /// estimate affects only the number of reads.
-    fn estimate_prefix(&self, near: &OffsetNeighbours) -> Option<usize> {
-        let (next, after) = (near.next?, near.after?);
-        let size = u64::from(after.position.get().checked_sub(next.position.get())?);
-        let hints = self.segment.time_hints().ok()?;
-        let hints = hints.as_ref()?;
-        let high = hints.entry(near.slot).filter(|entry| entry.offset == next.offset)?;
-        let low = hints.entry(near.slot.checked_sub(1)?)?;
-        let elapsed = |time: Timestamp| time.get().abs_diff(low.timestamp.get());
-        let reach = size.checked_mul(elapsed(self.target))?.checked_div(elapsed(high.timestamp))?;
-        let prefix = reach.saturating_add(MARGIN_BYTES).min(size);
-        usize::try_from(prefix).ok().filter(|bytes| *bytes <= MAX_ESTIMATE_BYTES)
     }
 
     /// Reads the start of the first batch, if it contains `from`.
@@ -223,23 +206,6 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             return Ok(None);
         }
         let need = to_usize(batch.size_bytes);
-        if let Some(header) = &batch.header
-            && header.attributes().codec() == Some(Codec::None)
-        {
-            // In an uncompressed batch, the match may be in the prefix that is already buffered.
-            let mut looked_at = BatchHeader::LEN;
-            for piece in [work.len_at(batch.position).min(need), need.min(CHUNK_BYTES)] {
-                if piece <= looked_at {
-                    continue;
-                }
-                looked_at = piece;
-                self.read(file, work, batch.position, piece)?;
-                // Errors in a prefix are ignored. The full read below reports real corruption.
-                if let Ok(Some(found)) = self.find_plain(header, work.bytes(), batch.position) {
-                    return Ok(Some(found));
-                }
-            }
-        }
         if need > LARGE_BYTES {
             let checked = self.segment.walk(batch.position)?.check_large(batch.position)?;
             checked.map_err(|damage| self.corrupt(damage))?;
@@ -248,40 +214,27 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         self.find_whole(work, batch.position).map_err(|damage| self.corrupt(damage))
     }
 
-    /// Searches the complete records in `bytes`, a prefix of an uncompressed batch.
-    fn find_plain(
-        &self,
-        header: &BatchHeader,
-        bytes: &[u8],
-        at: Position,
-    ) -> Result<Option<Hit>, Corruption> {
-        let payload = bytes.get(BatchHeader::LEN..).unwrap_or_default();
-        for (index, record) in Records::new(header, payload, at)?.keys().enumerate() {
-            let record = record?;
-            if let Some(timestamp) = record.timestamp()
-                && (self.wanted)(record.offset(), timestamp)
-            {
-                let leader_epoch = header.leader_epoch();
-                let offset = record.offset();
-                let record = FoundRecord { offset, timestamp, leader_epoch };
-                let is_first_of_segment = index == 0 && at.get() == 0;
-                return Ok(Some(Hit { record, is_first_of_segment }));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Searches the fully buffered entry.
+    /// Verifies and searches the buffered entry.
     fn find_whole(&self, work: &mut Work, at: Position) -> Result<Option<Hit>, Corruption> {
         let Work { buffer, filled, decompressed, decompressor, .. } = work;
         match Entry::parse(&buffer[..*filled], at)? {
             Entry::Batch(batch) if batch.header().attributes().codec() == Some(Codec::None) => {
-                return self.find_plain(batch.header(), batch.bytes(), batch.payload_position());
+                let leader_epoch = batch.header().leader_epoch();
+                for (index, record) in batch.records()?.keys().enumerate() {
+                    let record = record?;
+                    if let Some(timestamp) = record.timestamp()
+                        && (self.wanted)(record.offset(), timestamp)
+                    {
+                        let offset = record.offset();
+                        let record = FoundRecord { offset, timestamp, leader_epoch };
+                        let is_first_of_segment = index == 0 && at.get() == 0;
+                        return Ok(Some(Hit { record, is_first_of_segment }));
+                    }
+                }
             }
             Entry::Batch(batch) => {
                 let leader_epoch = batch.header().leader_epoch();
-                let mut records =
-                    decompressor.records(&batch.skipping_crc(), self.max_record_bytes)?;
+                let mut records = decompressor.records(&batch, self.max_record_bytes)?;
                 while let Some(record) = records.next_partial() {
                     let record = record?;
                     if let Some(timestamp) = record.timestamp
@@ -294,9 +247,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             }
             Entry::Legacy(entry) => {
                 let limit = self.max_record_bytes;
-                for record in
-                    decompressor.inflate_legacy(&entry.skipping_crc(), limit, decompressed)?
-                {
+                for record in decompressor.inflate_legacy(&entry, limit, decompressed)? {
                     let record = record?;
                     if let Some(timestamp) = record.timestamp()
                         && (self.wanted)(record.offset(), timestamp)
@@ -362,11 +313,6 @@ struct Work {
 }
 
 impl Work {
-    /// Returns the number of buffered bytes that start at position `at`.
-    fn len_at(&self, at: Position) -> usize {
-        if self.at == at { self.filled } else { 0 }
-    }
-
     /// Returns the buffered bytes.
     fn bytes(&self) -> &[u8] {
         &self.buffer[..self.filled]
@@ -377,14 +323,8 @@ thread_local! {
     static WORK: Cell<Option<Box<Work>>> = const { Cell::new(None) };
 }
 
-/// The bytes read past an estimated match, to allow for records of different sizes.
-const MARGIN_BYTES: u64 = 2048;
-
 /// The largest read that is sized from index entries alone, which may be corrupt.
 const MAX_ESTIMATE_BYTES: usize = 64 << 10;
-
-/// The size of the first read from a batch when there is no estimate.
-const CHUNK_BYTES: usize = 8192;
 
 /// The size of the first read when the segment's first record is likely to match.
 const FIRST_BYTES: usize = 1024;

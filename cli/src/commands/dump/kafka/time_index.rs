@@ -144,7 +144,7 @@ impl<'i> Checker<'i> {
     fn max_timestamp(&mut self, head: &EntryHead) -> Result<Option<i64>, CliError> {
         let Ok(entry) = self.walker.entry(head)? else { return Ok(None) };
         let mut max = -1;
-        let visited = self.decoder.visit(&entry.skipping_crc(), |record| {
+        let visited = self.decoder.visit(&entry, |record| {
             max = max.max(record.timestamp.map_or(-1, Timestamp::get));
             ControlFlow::<()>::Continue(())
         });

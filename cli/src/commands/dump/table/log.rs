@@ -111,6 +111,7 @@ impl Table<'_> {
 
     fn records(&mut self, entry: &Entry<'_>) -> Result<(), CliError> {
         let console = &mut *self.console;
+        // The batch's line has reported a wrong CRC, and a dump shows what corrupt data holds.
         let failed = self.decoder.visit(&entry.skipping_crc(), |record| {
             self::record(record, self.options, self.internal, console);
             match console.spill() {

@@ -78,7 +78,7 @@ fn scan(
             if let Ok(Entry::Batch(batch)) = scanner.entry(&head)?
                 && batch.header().attributes().is_control() == is_control
             {
-                let records = batch.skipping_crc().records().into_iter().flatten().flatten();
+                let records = batch.records().into_iter().flatten().flatten();
                 records.for_each(|it| visit(it.key(), it.value()));
             }
         }
