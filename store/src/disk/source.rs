@@ -23,6 +23,8 @@ pub(crate) enum Source {
     Tiered(RawLog, Arc<Tiering>),
     /// A partition directory that another process may be changing.
     Dir(Arc<Path>),
+    /// The same, but a committed read returns only records that survive a power failure.
+    SyncedDir(Arc<Path>),
 }
 
 impl Source {
@@ -31,13 +33,14 @@ impl Source {
             Self::Raw(log) => log.reader(options),
             Self::Tiered(log, tiering) => tiering.reader(log, options),
             Self::Dir(path) => RecordReader::open(path, options)?,
+            Self::SyncedDir(path) => RecordReader::open(path, options.synced(true))?,
         })
     }
 
     pub(crate) fn raw(&self) -> Option<&RawLog> {
         match self {
             Self::Raw(log) | Self::Tiered(log, _) => Some(log),
-            Self::Dir(_) => None,
+            Self::Dir(_) | Self::SyncedDir(_) => None,
         }
     }
 
@@ -81,7 +84,7 @@ impl Source {
 
     /// Returns the offset below which another process may have compacted a directory.
     pub(crate) fn compacted_below(&self) -> Result<u64> {
-        let Self::Dir(path) = self else { return Ok(0) };
+        let (Self::Dir(path) | Self::SyncedDir(path)) = self else { return Ok(0) };
         Ok(from_offset(Ledger::read(&Io::new(), path)?.compacted_below))
     }
 

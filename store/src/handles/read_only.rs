@@ -25,8 +25,8 @@ use crate::values::units::{bounds, from_offset};
 
 /// A store that another process may have open, or that is on a read-only file system.
 ///
-/// It takes no lock and writes nothing. It sees a record once the writer has written it, which can
-/// be before its sync.
+/// It takes no lock and changes no file. Every record that it returns survives a power failure: a
+/// read that reaches the newest records first syncs their segment.
 ///
 /// # Examples
 ///
@@ -107,7 +107,8 @@ impl ReadOnlyStore {
         if PartitionPath::listed(dir.to_path_buf()).has_catalog()? {
             return Err(refusal("uses tiered storage, which needs `Store::open`"));
         }
-        let log = ReadOnlyLog { store: self.clone(), name: name.into(), source: Source::Dir(dir) };
+        let source = Source::SyncedDir(dir);
+        let log = ReadOnlyLog { store: self.clone(), name: name.into(), source };
         log.start_offset()?;
         let is_live = || DirLock::holder(&self.path).is_ok_and(|holder| holder.is_some());
         let problem = if is_live() { None } else { log.unrecovered()? };

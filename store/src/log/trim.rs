@@ -87,7 +87,7 @@ impl OpenLog {
     /// Completes the deletions that a crash interrupted. Maintenance repeats a failure.
     pub(super) fn finish_deletions(&self) {
         drop(finish_interrupted_trim(&self.raw));
-        // A queue's start offset is not stored with each deletion.
+        // A queue deletes even if it cannot store its start offset.
         drop(self.permit_at_open(Cause::Acknowledged).and_then(|it| self.trim_queue(it)));
     }
 
@@ -99,6 +99,9 @@ impl OpenLog {
             return Ok(());
         };
         self.disk.state.sync()?;
+        // Other processes read the stored offset. A shortage must not keep the queue from freeing
+        // space, and recovery derives the same offset from the positions.
+        self.commit_start(permit.below).or_else(Error::unless_shortage)?;
         self.delete_below(&permit, permit.below, QUEUE_ROLL_BYTES)
     }
 

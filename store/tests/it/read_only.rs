@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
-use alluvium_store::{Config, ErrorKind, Store};
+use alluvium_store::{Config, Durability, ErrorKind, Store};
 
-use crate::support::{kind, numbered, offsets, open, small_segments};
+use crate::support::{
+    child, child_argument, eventually, kind, numbered, offsets, open, open_busy, small_segments,
+};
 
 #[test]
 fn a_tail_follows_rolls_and_a_restart_of_the_writer() {
@@ -47,6 +50,71 @@ fn it_sees_trims_positions_and_only_committed_records() {
         (log.consumers().unwrap(), log.latest("k").unwrap()),
         (vec![("c".into(), 10)], None)
     );
+}
+
+#[test]
+fn it_shows_no_job_that_a_queue_has_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_busy(&dir);
+    let jobs = store.log_with("jobs", Config::queue()).unwrap();
+    let worker = jobs.consumer("worker").unwrap();
+    jobs.append(numbered(0..3)).unwrap();
+    let other = Store::open_read_only(&dir).unwrap().log("jobs").unwrap();
+    let mut overtaken = other.tail(0);
+    assert_eq!(offsets(overtaken.by_ref().take(3)), [0, 1, 2]);
+
+    jobs.append(numbered(3..8)).unwrap();
+    worker.ack(5).unwrap();
+    eventually(|| jobs.start_offset() == 6);
+    assert_eq!(other.start_offset().unwrap(), 6);
+    assert_eq!(offsets(other.records(..)), [6, 7]);
+    assert_eq!(offsets(other.records(..).rev()), [7, 6]);
+    assert_eq!(kind(other.records(5..).next().unwrap()), ErrorKind::OutOfRange);
+    assert_eq!(kind(overtaken.next().unwrap()), ErrorKind::OutOfRange);
+}
+
+/// A power failure must not take back a record that another process has acted on.
+#[test]
+fn it_returns_a_record_only_once_that_is_synced() {
+    if let Some(expected) = child_argument() {
+        let log = Store::open_read_only(".").unwrap().log("log").unwrap();
+        let results = [log.records(1..).next(), log.tail(1).next(), log.records(..).next_back()];
+        for result in results {
+            assert_eq!(result.unwrap().is_ok(), expected == "readable");
+        }
+        return;
+    }
+    if !testkit::strace::is_available() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let read_with_failing_syncs = |expected| {
+        let name = "read_only::it_returns_a_record_only_once_that_is_synced";
+        let reader = child(name, dir.path(), expected);
+        let output = Command::new("strace")
+            .args(["-f", "-o", "/dev/null", "-e", "inject=fdatasync:error=EIO"])
+            .arg(reader.get_program())
+            .args(reader.get_args())
+            .envs(reader.get_envs().filter_map(|(key, value)| Some((key, value?))))
+            .current_dir(&dir)
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+    };
+    // The writer's tasks would sync the log.
+    let options = Store::options().maintenance_interval(Duration::MAX);
+    let store = options.durability(Durability::Buffered).open(&dir).unwrap();
+    let log = store.log_with("log", Config::new().flush_interval(Duration::MAX)).unwrap();
+    // The first append can sync the log's creation.
+    log.append(numbered(0..1)).unwrap();
+    log.append(numbered(1..2)).unwrap();
+    assert!(log.raw().durable_offset() < log.raw().log_end_offset());
+    read_with_failing_syncs("unreadable");
+    // The reader does not repeat the writer's sync.
+    log.raw().flush(false).unwrap();
+    read_with_failing_syncs("readable");
+    store.close().unwrap();
+    read_with_failing_syncs("readable");
 }
 
 #[test]

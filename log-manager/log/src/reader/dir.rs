@@ -3,6 +3,7 @@
 pub(super) mod files;
 pub(super) mod index;
 mod segments;
+mod sync;
 
 use std::ops::Range;
 use std::path::Path;
@@ -10,6 +11,7 @@ use std::path::Path;
 use alluvium_node::{DirKind, PartitionPath};
 use alluvium_record_format::{BatchHeader, Entry, Offset, Timestamp};
 use segments::Segments;
+use sync::TailSync;
 
 use super::corruption::corrupt_until;
 use super::error::ReadError;
@@ -24,6 +26,7 @@ pub(super) struct DirSource {
     segments: Segments,
     markers: Markers,
     uses_checkpoint: bool,
+    sync: Option<TailSync>,
 }
 
 impl std::fmt::Debug for DirSource {
@@ -63,9 +66,10 @@ impl DirSource {
             return Err(ReadError::NotAPartition { path: path.into() });
         }
         let segments = Segments::open(PartitionPath::resolve(path)?, options.uncached)?;
-        let uses_checkpoint =
-            options.checkpointed_high_watermark && options.isolation != Isolation::LogEnd;
-        Ok(Self { segments, markers: Markers::default(), uses_checkpoint })
+        let is_bounded = options.isolation != Isolation::LogEnd;
+        let uses_checkpoint = options.checkpointed_high_watermark && is_bounded;
+        let sync = (options.synced && is_bounded).then(TailSync::default);
+        Ok(Self { segments, markers: Markers::default(), uses_checkpoint, sync })
     }
 
     /// Returns the offset below which batches are visible.
@@ -123,6 +127,18 @@ impl RecordSource for DirSource {
         if self.uses_checkpoint || request.isolation == Isolation::TxnCommitted {
             self.markers.revalidate(&mut self.segments, request.offset)?;
             self.isolate(request.isolation, chunk)?;
+        }
+        // An idle poll must stay cheap.
+        if chunk.bytes.is_empty() {
+            return Ok(());
+        }
+        self.segments.check_start(request.offset)?;
+        // The sync follows the read, so that it covers every byte read.
+        if let Some(sync) = &mut self.sync
+            && let Some(end) = chunk.end_offset()
+        {
+            // A transaction is durable only with its marker.
+            sync.sync_below(&self.segments, end.max(self.markers.scanned_end()))?;
         }
         Ok(())
     }

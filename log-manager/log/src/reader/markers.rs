@@ -84,6 +84,11 @@ impl Markers {
         }
     }
 
+    /// Returns the offset after the last batch scanned.
+    pub(super) const fn scanned_end(&self) -> Offset {
+        self.scanned.end
+    }
+
     fn restart(&mut self, offset: Offset) {
         self.outcomes.clear();
         (self.scanned, self.anchor) = (offset..offset, None);

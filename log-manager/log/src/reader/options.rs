@@ -32,6 +32,7 @@ pub struct ReadOptions {
     pub(super) uncached: bool,
     pub(super) skip_missing: bool,
     pub(super) checkpointed_high_watermark: bool,
+    pub(super) synced: bool,
     pub(super) fetch_bytes: u32,
     pub(super) max_decompressed_bytes: usize,
 }
@@ -50,6 +51,7 @@ impl ReadOptions {
             uncached: false,
             skip_missing: false,
             checkpointed_high_watermark: false,
+            synced: false,
             fetch_bytes: 1 << 20,
             max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
         }
@@ -119,6 +121,13 @@ impl ReadOptions {
     /// Has no effect on an open log or at [`Isolation::LogEnd`].
     pub const fn checkpointed_high_watermark(self, checkpointed_high_watermark: bool) -> Self {
         Self { checkpointed_high_watermark, ..self }
+    }
+
+    /// Returns a directory's records only once they are durable, and syncs them if necessary.
+    ///
+    /// Has no effect on an open log or at [`Isolation::LogEnd`].
+    pub const fn synced(self, synced: bool) -> Self {
+        Self { synced, ..self }
     }
 
     /// Sets the size of the read buffer. A larger batch is still read whole. Defaults to 1 MiB.

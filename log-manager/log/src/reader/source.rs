@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use alluvium_record_format::{
-    BatchHeader, CorruptKind, Corruption, Entry, Offset, Position, Timestamp,
+    BatchHeader, CorruptKind, Corruption, Entries, Entry, Offset, Position, Timestamp,
 };
 
 use super::abort_filter::AbortFilter;
 use super::error::ReadError;
+use super::options::after;
 use super::record::BatchMeta;
 use crate::Isolation;
 use crate::read::MissingOffsets;
@@ -155,6 +156,12 @@ impl Chunk {
     /// Returns the offsets that a fetch at `offset` has skipped, if it has found a batch.
     pub(super) fn skipped(&self, offset: Offset) -> Option<Range<Offset>> {
         Some(offset..BatchMeta::of(&self.entry(0).ok()?).base_offset.max(offset))
+    }
+
+    /// Returns the offset after the last complete batch, if there is one.
+    pub(super) fn end_offset(&self) -> Option<Offset> {
+        let entries = Entries::new(&self.bytes, self.position).map_while(Result::ok);
+        entries.map(|entry| after(entry.last_offset())).max()
     }
 
     /// Ends the chunk before a batch that overlaps the next segment, and fails if it is the first.

@@ -78,7 +78,7 @@ impl SegmentFile {
         })
     }
 
-    fn path(&self, dir: &Path, kind: FileKind) -> PathBuf {
+    pub(super) fn path(&self, dir: &Path, kind: FileKind) -> PathBuf {
         let suffix = if self.is_swap { Suffix::Swap } else { Suffix::None };
         dir.join(SegmentFileName::new(self.base, kind).with_suffix(suffix).to_string())
     }

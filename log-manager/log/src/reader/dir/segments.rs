@@ -11,11 +11,12 @@ use alluvium_node::{LogDir, PartitionPath};
 use alluvium_record_format::{
     BatchHeader, CorruptClass, CorruptKind, Corruption, Offset, Position, Prefix, Timestamp,
 };
+use alluvium_recovery::DurableOffset;
 use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, SkippingWalker, Span, WalkStep};
 
 use super::files::{SegmentFile, list};
 use super::index::skip_older;
-use crate::gaps::{DirGaps, Ledger};
+use crate::gaps::{DirGaps, Ledger, StartFile};
 use crate::hosting::LogState;
 use crate::read::MissingOffsets;
 use crate::reader::error::ReadError;
@@ -107,6 +108,26 @@ impl Segments {
             .map(|file| file.base)
             .unwrap_or_default()
             .max(self.state.log_start_offset)
+    }
+
+    /// Fails if an only copy has deleted `offset` since the checkpoints were read.
+    pub(super) fn check_start(&mut self, offset: Offset) -> Result<(), ReadError> {
+        // The start file changes first, and is cheaper to read than the checkpoints of all logs.
+        if self.inventory.is_some()
+            && StartFile::read(&Io::new(), self.path())?.and_then(|it| it.log_start) > Some(offset)
+        {
+            self.read_checkpoints()?;
+        }
+        let start = self.start_offset();
+        if offset < start { Err(ReadError::OutOfRange { offset, start }) } else { Ok(()) }
+    }
+
+    /// Returns the offset below which the owner has synced the log, and the files with later ones.
+    pub(super) fn unsynced(&self) -> Result<(Offset, &[SegmentFile]), ReadError> {
+        // A closed log has no such file.
+        let stored = DurableOffset::read(&Io::new(), self.path())?;
+        let durable = stored.unwrap_or(self.state.recovery_point);
+        Ok((durable, &self.files[self.floor(durable).unwrap_or(0)..]))
     }
 
     /// Returns the loss before the first segment.
