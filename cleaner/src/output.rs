@@ -4,7 +4,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use alluvium_record_format::{Batch, BatchHeader, Offset, Position};
-use alluvium_segment::replace::remove_cleaned;
+use alluvium_segment::replace::{remove_cleaned, restrict_cleaned};
 use alluvium_segment::{
     ActiveSegment, Birth, PartitionDir, Segment, SegmentConfig, SegmentError, Suffix,
 };
@@ -78,6 +78,8 @@ pub(crate) struct Output<'a> {
     /// The base offsets of all segments whose creation was attempted. `None` in a dry run.
     created: Option<&'a mut Vec<Offset>>,
     guard: Option<RoomGuard>,
+    /// The segments of the group. Empty in a dry run.
+    inputs: &'a [Arc<Segment>],
     /// Input and output bytes of the whole group.
     read_total: u64,
     pushed_total: u64,
@@ -108,6 +110,7 @@ impl<'a> Output<'a> {
             written: 0,
             created: None,
             guard: None,
+            inputs: &[],
             read_total: 0,
             pushed_total: 0,
         }
@@ -117,9 +120,11 @@ impl<'a> Output<'a> {
     /// before its files exist.
     pub(crate) fn begin(
         &mut self,
+        inputs: &'a [Arc<Segment>],
         created: &'a mut Vec<Offset>,
         room: Option<Room>,
     ) -> Result<(), SegmentError> {
+        self.inputs = inputs;
         (self.created, self.guard) = (Some(created), room.map(RoomGuard::new));
         self.create(self.base)
     }
@@ -151,8 +156,7 @@ impl<'a> Output<'a> {
             self.config,
             Birth::default(),
         )?;
-        self.active = Some(active);
-        Ok(())
+        restrict_cleaned(self.active.insert(active).segment(), self.inputs)
     }
 
     /// Seals the current segment and starts a new one at `base`.

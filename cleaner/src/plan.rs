@@ -170,7 +170,7 @@ impl Plan<'_> {
             if let Some(room) = room.filter(|room| !room.fits(0)) {
                 return Err(room.refuse(&dir.path(), 0));
             }
-            output.begin(self.unfinished, room).map_err(CleanError::segment)?;
+            output.begin(group, self.unfinished, room).map_err(CleanError::segment)?;
         }
         let cleaned = self.rewrite.group(self.segments, group, &mut output, self.host)?;
         if !options.dry_run {

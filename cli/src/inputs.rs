@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::node::PartitionPath;
 pub(crate) use alluvium_log_manager::repair::kafka_extension as extension;
+use alluvium_segment::ownership;
+use alluvium_tiered::archive::ScratchDir;
 use encoding_rs_rw::DecodingReader;
-use tempfile::TempDir;
 
 use crate::data_dir::partition_paths;
 use crate::error::CliError;
@@ -19,7 +20,7 @@ const MAX_SEGMENT_BYTES: u64 = 0x7fff_ffff;
 pub(crate) struct Inputs {
     pub(crate) paths: Vec<PathBuf>,
     /// The directories of those files, which are deleted on drop.
-    spooled: Vec<TempDir>,
+    spooled: Vec<ScratchDir>,
 }
 
 impl Inputs {
@@ -44,9 +45,11 @@ impl Inputs {
         // Only magic 2 starts with the first offset.
         let first = head.first_chunk().filter(|_| head.get(16) == Some(&2));
         let base = first.map_or(0, |bytes| i64::from_be_bytes(*bytes).max(0));
-        let dir = TempDir::with_prefix("stdin.")?;
+        let dir = ScratchDir::new().map_err(io::Error::other)?;
         let copy = dir.path().join(format!("{base:020}.log"));
-        if io::copy(&mut head.chain(stream), &mut File::create(&copy)?)? > MAX_SEGMENT_BYTES {
+        if io::copy(&mut head.chain(stream), &mut ownership::create_new(&copy)?)?
+            > MAX_SEGMENT_BYTES
+        {
             return Err(io::Error::other("the input exceeds the maximum segment size of 2 GiB"));
         }
         self.spooled.push(dir);

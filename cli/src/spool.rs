@@ -1,9 +1,10 @@
 //! Temporary local copies of the segments in a bucket.
 
-use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use alluvium_recovery::PartitionMetadata;
+use alluvium_segment::ownership;
 use alluvium_tiered::ObjectKind;
 use alluvium_tiered::archive::{ArchiveError, ArchivedLog, Extent, ScratchDir};
 
@@ -27,7 +28,7 @@ impl Spool {
     ) -> Result<Self, CliError> {
         let root = ScratchDir::new()?;
         let dir = root.path().join(log.name());
-        fs::create_dir(&dir).map_err(CliError::io("create", &dir))?;
+        ownership::create_dir(&dir).map_err(CliError::io("create", &dir))?;
         if let Some(id) = log.topic_id() {
             write(
                 &dir.join(PartitionMetadata::FILE_NAME),
@@ -67,5 +68,9 @@ impl Spool {
 }
 
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    fs::write(path, bytes).map_err(CliError::io("write", path))
+    let written = ownership::open_or_create(path).and_then(|mut file| {
+        file.set_len(0)?;
+        file.write_all(bytes)
+    });
+    written.map_err(CliError::io("write", path))
 }

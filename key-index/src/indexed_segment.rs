@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Offset, Record};
@@ -76,7 +77,9 @@ impl IndexedSegment {
         self.unsaved = builder.encode(stamp);
         // A new file, so that no link is followed. After a failure, the index stays in memory.
         drop(fs::remove_file(&path));
-        if File::create_new(&path).and_then(|mut it| it.write_all(&self.unsaved)).is_ok() {
+        // The hashes reveal keys. A user who cannot read the file builds the index in memory.
+        let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
+        if created.and_then(|mut it| it.write_all(&self.unsaved)).is_ok() {
             self.unsaved = Vec::new();
         }
         Ok(builder.hits(hash).collect())

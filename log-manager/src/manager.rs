@@ -11,6 +11,7 @@ mod create_all;
 mod data_dir;
 mod deferred;
 mod delete;
+mod disk_list;
 mod error;
 mod executors;
 mod host;

@@ -74,6 +74,8 @@ pub const BROKER_PARTITIONS: &str = "alluvium-partitions.properties";
 pub const PRODUCER_IDS: &str = "alluvium-producer-ids.properties";
 /// Marks a log directory that a broker used in cluster mode.
 pub const CLUSTER_MARKER: &str = "alluvium-cluster.properties";
+/// A log manager's list of its log directories, in each of them if it has several.
+pub const DISK_LIST: &str = "alluvium-disks.properties";
 /// The two files of a store's commit journal.
 pub const JOURNAL: [&str; 2] = ["alluvium-journal-0", "alluvium-journal-1"];
 /// The topic of the log with a store's consumer positions, limits and commit decisions.

@@ -12,8 +12,9 @@ use std::sync::atomic::Ordering;
 
 use alluvium_record_format::Offset;
 
-use crate::error::SegmentError;
+use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, Suffix};
+use crate::ownership::FileAccess;
 use crate::partition_dir::{Owner, PartitionDir};
 use crate::segment::Segment;
 
@@ -219,6 +220,21 @@ impl Replacement {
         }
         Ok(())
     }
+}
+
+/// Makes the log file of a `.cleaned` segment no more open than any of the segments that it merges.
+///
+/// # Errors
+///
+/// Fails if a file cannot be examined or changed.
+pub fn restrict_cleaned(cleaned: &Segment, inputs: &[Arc<Segment>]) -> Result<(), SegmentError> {
+    let mut access: Option<FileAccess> = None;
+    for path in inputs.iter().map(|input| input.path(FileKind::Log)) {
+        let input = path.metadata().map_err(|e| SegmentError::file(IoOp::Open, &path, e))?;
+        access = Some(access.map_or_else(|| FileAccess::of(&input), |it| it.and(&input)));
+    }
+    let restricted = access.unwrap_or(FileAccess::DEFAULT).restrict(&*cleaned.log_file()?);
+    restricted.map_err(|e| SegmentError::file(IoOp::Create, &cleaned.path(FileKind::Log), e))
 }
 
 /// Deletes leftover `.cleaned` files at `base` before a new segment is written there.

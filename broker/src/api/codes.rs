@@ -19,7 +19,7 @@ impl From<&TopicError> for ApiError {
             TopicError::PartitionCount { .. } | TopicError::FewerPartitions { .. } => {
                 ResponseError::InvalidPartitions.code()
             }
-            TopicError::ReadOnlyConfig | TopicError::OffsetsTopic => {
+            TopicError::ReadOnlyConfig | TopicError::KafkaDisk | TopicError::OffsetsTopic => {
                 ResponseError::PolicyViolation.code()
             }
             TopicError::Config { .. }

@@ -42,7 +42,7 @@ pub struct Args {
     ///
     /// Every client gets full access, regardless of ACLs, credentials and quotas, and writes
     /// diverge from replicas on other brokers. Topics with an unknown config keep all of their
-    /// records.
+    /// records. Clients can create topics and partitions, which Kafka discards if it returns.
     #[arg(long)]
     pub allow_unsupported_metadata: bool,
     /// Create an empty log for each partition that no log directory has, giving up its records.

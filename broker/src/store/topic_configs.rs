@@ -12,6 +12,7 @@ use alluvium_recovery::FileError;
 use alluvium_segment::Io;
 use parking_lot::{Mutex, RwLock};
 
+use super::TopicError;
 use super::config_file::{ByTopic, ConfigFile};
 use super::{CLUSTER_METADATA, DiskError, PartitionCounts};
 use crate::settings::{Settings, with_broker_defaults};
@@ -29,6 +30,8 @@ fn keep_everything(is_tiered: bool) -> Overrides {
 pub(crate) struct TopicConfigs {
     node: Node,
     defaults: LogConfig,
+    /// Whether the operator accepts that a Kafka disk diverges from its metadata log.
+    may_diverge: bool,
     /// The overrides in effect, from every source.
     effective: RwLock<ByTopic>,
     /// The file and the overrides that belong in it. Values from the metadata log never do, because
@@ -117,7 +120,13 @@ impl TopicConfigs {
         let defaults = with_broker_defaults(&defaults(&node)?, tiered)
             .map_err(|error| DiskError::InvalidConfig(error.to_string()))?;
         let (effective, stored) = (RwLock::new(effective), Mutex::new((file, stored)));
-        Ok(Self { node, defaults, effective, stored })
+        Ok(Self {
+            node,
+            defaults,
+            may_diverge: settings.allow_unsupported_metadata,
+            effective,
+            stored,
+        })
     }
 
     /// Brings the file up to date in every log directory. The caller must hold their locks.
@@ -187,6 +196,11 @@ impl TopicConfigs {
     /// Returns whether Kafka formatted the log directories.
     pub(crate) fn is_kafka_disk(&self) -> bool {
         self.node.kind() != NodeKind::Standalone
+    }
+
+    /// Refuses new partitions on a Kafka disk. Kafka would discard them with their records.
+    pub(super) fn check_new_partitions(&self) -> Result<(), TopicError> {
+        if self.is_kafka_disk() && !self.may_diverge { Err(TopicError::KafkaDisk) } else { Ok(()) }
     }
 
     /// Adds the overrides that a topic has without a client asking for them.

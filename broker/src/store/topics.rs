@@ -51,6 +51,12 @@ pub(crate) enum TopicError {
     MinInSync { value: String },
     #[error("the topic's config is in Kafka's metadata log, which is read-only for this broker")]
     ReadOnlyConfig,
+    #[error(
+        "the log directories belong to a Kafka node, which would discard partitions that its \
+         metadata log lacks; create them in Kafka, or start with --allow-unsupported-metadata if \
+         Kafka will not use these directories again"
+    )]
+    KafkaDisk,
     #[error("deleting or resizing `__consumer_offsets` would lose committed offsets")]
     OffsetsTopic,
     #[error(
@@ -157,7 +163,8 @@ impl Topics {
             return Err(TopicError::Collides { name: new.name.clone(), other: other.to_owned() });
         }
         check_count(i64::from(new.partition_count))?;
-        self.check_overrides(&new.name, &new.overrides)
+        let config = self.check_overrides(&new.name, &new.overrides)?;
+        self.configs.check_new_partitions().map(|()| config)
     }
 
     fn check_tiering(&self, name: &str, config: &LogConfig) -> Result<(), TopicError> {
@@ -208,7 +215,7 @@ impl Topics {
         if usize::try_from(count).is_ok_and(|count| count <= current) {
             return Err(TopicError::FewerPartitions { current, wanted });
         }
-        Ok(topic)
+        self.configs.check_new_partitions().map(|()| topic)
     }
 
     /// Increases a topic's partition count to `wanted`.

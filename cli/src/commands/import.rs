@@ -14,6 +14,7 @@ use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, parent
 use alluvium_log_manager::repair::{Import, Partition};
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{DamageKind, MetaProperties};
+use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{Io, PartitionDirName};
 use alluvium_store::StoreState;
 use clap::Args;
@@ -104,6 +105,7 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
     let mut loader = Loader {
         args,
         config: config(args)?,
+        access: access_to(&args.file),
         state: None,
         records: 0,
         next: None,
@@ -176,6 +178,13 @@ fn omission(args: &ImportArgs, header: &Header, is_complete: bool, next: Offset)
         .then(|| format!("no records at offsets {next}..{end}, so the export may be truncated"))
 }
 
+/// Returns the access that an export allows. The mode of a pipe says nothing about its records.
+fn access_to(export: &Path) -> FileAccess {
+    let path = if export == "-" { Path::new("/dev/stdin") } else { export };
+    let file = path.metadata().ok().filter(std::fs::Metadata::is_file);
+    file.map_or(FileAccess::DEFAULT, |file| FileAccess::of(&file))
+}
+
 fn config(args: &ImportArgs) -> Result<LogConfig, CliError> {
     // Rolling by time would create a segment per week of record timestamps.
     let no_roll = ("segment.ms", "9223372036854775807");
@@ -191,6 +200,7 @@ fn config(args: &ImportArgs) -> Result<LogConfig, CliError> {
 struct Loader<'a> {
     args: &'a ImportArgs,
     config: LogConfig,
+    access: FileAccess,
     state: Option<(Import, Header)>,
     records: u64,
     /// The offset after the last record or its batch.
@@ -235,7 +245,8 @@ impl Loader<'_> {
             }
             ExportLine::Header(line) => {
                 let header = line.header(self.args.keys, self.args.values)?;
-                let import = Import::stage(&self.args.out, self.config.clone(), header.begin)?;
+                let import =
+                    Import::stage(&self.args.out, self.config.clone(), header.begin, self.access)?;
                 self.state = Some((import, header));
             }
             ExportLine::Record(line) => self.record(*line)?,
@@ -248,7 +259,8 @@ impl Loader<'_> {
             Some(state) => state,
             state @ None => {
                 let header = line.implied_header(self.args.keys, self.args.values)?;
-                let import = Import::stage(&self.args.out, self.config.clone(), header.begin)?;
+                let import =
+                    Import::stage(&self.args.out, self.config.clone(), header.begin, self.access)?;
                 state.insert((import, header))
             }
         };

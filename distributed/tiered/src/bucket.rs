@@ -29,6 +29,8 @@ use futures_util::{StreamExt, TryStreamExt};
 use object_store::ObjectStoreExt;
 pub use options::BucketOptions;
 use parking_lot::Mutex;
+#[cfg(feature = "archive")]
+pub(crate) use write::restrict;
 
 use crate::error::Fault;
 use crate::{Manifest, ObjectKind, PartitionId, Result, SegmentIndexes, SegmentKey, TieredError};

@@ -16,7 +16,8 @@ use alluvium_record_format::{
 };
 use alluvium_recovery::Copies;
 use alluvium_recovery::PartitionMetadata;
-use alluvium_segment::{DirLock, Io, LockError, ownership};
+use alluvium_segment::ownership::FileAccess;
+use alluvium_segment::{DirLock, Io, LockError};
 
 use crate::RepairError;
 use crate::install::{Incoming, InstallError, Installer, Locking, Plan, Staging, parent};
@@ -121,15 +122,24 @@ impl Import {
         if fs::symlink_metadata(out).is_ok() {
             return Err(RepairError::io("create", out)(ErrorKind::AlreadyExists.into()).into());
         }
-        Self::stage(out, config, start)
+        Self::stage(out, config, start, FileAccess::DEFAULT)
     }
 
     /// Like [`create`](Self::create), but leaves an existing `out` to [`install`](Self::install).
-    pub fn stage(out: &Path, config: LogConfig, start: Offset) -> Result<Self, ImportError> {
+    ///
+    /// The new partition is no more open than `source`, or than an existing `out`.
+    pub fn stage(
+        out: &Path,
+        config: LogConfig,
+        start: Offset,
+        source: FileAccess,
+    ) -> Result<Self, ImportError> {
         let out = std::path::absolute(out).map_err(RepairError::io("resolve", out))?;
         let staging = Staging::create(&out)?;
         let dir = staging.root().join(STAGED);
-        ownership::create_dir_all(&dir).map_err(RepairError::io("create", &dir))?;
+        let replaced = if out.exists() { FileAccess::of_partition(&out) } else { source };
+        let access = FileAccess::with_mode(source.mode() & replaced.mode());
+        access.create_dir(&dir).map_err(RepairError::io("create", &dir))?;
         let options = Log::options().config(config).background(Arc::new(Inline::default()));
         let log = options
             // The destination decides about replicas, and `finish` syncs the log.

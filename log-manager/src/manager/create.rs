@@ -8,10 +8,11 @@ use std::sync::atomic::Ordering;
 use alluvium_log::Copies;
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, LogOptions};
-use alluvium_node::{LogConfig, StoredConfig};
+use alluvium_node::{LogConfig, NodeKind, StoredConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
-use alluvium_segment::{PartitionDirName, ownership};
+use alluvium_segment::ownership::FileAccess;
+use alluvium_segment::{PartitionDirName, PartitionDirState};
 
 use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
@@ -72,6 +73,7 @@ impl LogManager {
     /// # Errors
     ///
     /// Returns `InvalidPartition`, without touching the disk, if the name breaks Kafka's rules.
+    /// Returns `KafkaDisk` for a new log without a topic id in the directories of a Kafka node.
     /// Returns `Offline` if the log is or may be on a failed disk, and `Log` if it cannot be
     /// opened. Returns `File` if the topic config cannot be stored; the call can be retried, as it
     /// can after any shortage that leaves the directory online.
@@ -117,6 +119,10 @@ impl LogManager {
         }
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         check_name(partition, &name)?;
+        // Kafka sets such a log aside as stray. Only its controller assigns topic ids.
+        if new.topic_id.is_none() && shared.node.kind() == NodeKind::Kraft {
+            return Err(ManagerError::KafkaDisk { partition: partition.to_string() });
+        }
         if !new.is_new
             && let Some(dir) = shared.dirs.iter().find(|dir| !dir.is_live())
         {
@@ -129,7 +135,7 @@ impl LogManager {
         let requested = new.dir.as_ref().map(|path| shared.live_dir(path)).transpose()?;
         let placement = shared.place(partition, requested, new.preferred_dir);
         for dir in &placement.dirs {
-            match shared.make(dir, partition, &name, new.topic_id, false) {
+            match shared.make(dir, partition, &name, new.topic_id, FileAccess::DEFAULT) {
                 Ok(log) => {
                     shared.cache_topic_id(partition, new.topic_id);
                     return Ok(log);
@@ -197,8 +203,9 @@ impl Shared {
         partition: &TopicPartition,
         name: &PartitionDirName,
         topic_id: Option<Uuid>,
-        is_future: bool,
+        access: FileAccess,
     ) -> Result<Log, ManagerError> {
+        let is_future = matches!(name.state, PartitionDirState::Future(_));
         let path = dir.path().join(name.to_string());
         let pending = dir.disk.track();
         // These failures indicate a bad disk, unless they are shortages.
@@ -213,7 +220,7 @@ impl Shared {
             found => found.is_err(),
         };
         let exists = !is_made && std::fs::metadata(&path).map_err(failed)?.is_dir();
-        let created = if exists { Ok(()) } else { ownership::create_dir(&path).map_err(failed) };
+        let created = if exists { Ok(()) } else { access.create_dir(&path).map_err(failed) };
         drop(pending);
         let opened = created.and_then(|()| self.open_new(dir, partition, &path, topic_id, is_made));
         let log = opened.inspect_err(|error| {

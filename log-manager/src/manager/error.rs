@@ -87,6 +87,42 @@ pub enum ManagerError {
         /// The directory.
         path: PathBuf,
     },
+    /// A log directory is empty, and a disk of the last startup is missing.
+    #[error(
+        "log directory {} is empty or missing, and a disk that held logs was not found; mount it, \
+         or give up its logs by starting once without that directory in `log.dirs`",
+        path.display()
+    )]
+    #[non_exhaustive]
+    MissingDisk {
+        /// The empty directory.
+        path: PathBuf,
+    },
+    /// A log directory is empty, and the file system that `/etc/fstab` lists for it is not mounted.
+    #[error(
+        "log directory {} is empty or missing, and /etc/fstab lists {} above it, which is not \
+         mounted; mount it, or remove the directory from `log.dirs`",
+        path.display(),
+        point.display()
+    )]
+    #[non_exhaustive]
+    NotMounted {
+        /// The empty directory.
+        path: PathBuf,
+        /// The mount point.
+        point: PathBuf,
+    },
+    /// A new log on a Kafka node's disk has no topic id.
+    #[error(
+        "cannot create {partition} without a topic id, because the log directories belong to a \
+         Kafka node, which would discard it; create the topic in Kafka and pass its id to \
+         `NewLog::topic_id`, or use other directories"
+    )]
+    #[non_exhaustive]
+    KafkaDisk {
+        /// The partition.
+        partition: String,
+    },
     /// The thread that runs the background tasks could not be spawned.
     #[error("cannot start the background thread of the log manager")]
     #[non_exhaustive]
@@ -237,7 +273,7 @@ impl ManagerError {
             Self::Config { .. } => ErrorCode::InvalidConfig,
             Self::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
             Self::PartitionCount { .. } => ErrorCode::InvalidPartitions,
-            Self::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
+            Self::Unknown { .. } | Self::KafkaDisk { .. } => ErrorCode::UnknownTopicOrPartition,
             Self::UnknownDir { .. } | Self::SamePartition { .. } => ErrorCode::UnknownServerError,
             _ => ErrorCode::KafkaStorageError,
         }

@@ -10,7 +10,7 @@ use alluvium_recovery::{MetaConflict, MetaProperties, MetaVersion, replace_file}
 use alluvium_segment::Io;
 
 use super::data_dir::DataDir;
-use super::{LogManager, ManagerError};
+use super::{LogManager, ManagerError, ManagerOptions};
 
 /// The cluster and node that the log directories must belong to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,15 +64,17 @@ impl LogManager {
 /// A directory index and the properties to write once all checks pass.
 type Rewrite = (usize, MetaProperties);
 
-/// Checks each `meta.properties` against the others and `identity`, and assigns missing directory
-/// ids. An unreadable file takes its directory offline. On a mismatch, nothing is written.
+/// Checks each `meta.properties` against the others and the expected identity, assigns missing
+/// directory ids, and lists the disks. An unreadable file takes its directory offline. On a
+/// mismatch, nothing is written.
 ///
 /// Source: `MetaPropertiesEnsemble.verify` in Kafka.
 pub(super) fn check(
     dirs: &[Arc<DataDir>],
     io: &Io,
-    identity: Option<&BrokerIdentity>,
+    options: &ManagerOptions,
 ) -> Result<(), ManagerError> {
+    let identity = options.identity.as_ref();
     let mut known: Vec<(PathBuf, MetaProperties)> = Vec::new();
     let mut rewrites: Vec<Rewrite> = Vec::new();
     for (index, dir) in dirs.iter().enumerate().filter(|(_, dir)| dir.is_live()) {
@@ -115,6 +117,7 @@ pub(super) fn check(
     for (index, properties) in rewrites {
         write(&dirs[index], io, &properties);
     }
+    options.list_disks(dirs, io);
     Ok(())
 }
 
@@ -130,7 +133,7 @@ fn new_properties(identity: &BrokerIdentity, path: &Path) -> Result<MetaProperti
 }
 
 /// Returns whether `path` has subdirectories or cannot be listed.
-fn holds_partitions(path: &Path) -> bool {
+pub(super) fn holds_partitions(path: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(path) else { return true };
     let is_dir = |entry: std::fs::DirEntry| {
         let name = entry.file_name();
@@ -154,7 +157,7 @@ fn write(dir: &DataDir, io: &Io, properties: &MetaProperties) {
 }
 
 /// Generates an id as Kafka does: a version 4 UUID whose base64 form does not start with a dash.
-fn random_id() -> Uuid {
+pub(super) fn random_id() -> Uuid {
     loop {
         let half = || RandomState::new().hash_one(std::process::id());
         let mut bytes = ((u128::from(half()) << 64) | u128::from(half())).to_be_bytes();

@@ -243,7 +243,7 @@ impl Shared {
             return Ok(false);
         }
         let (io, path) = (self.pool.io(), dir.path().join(partition.to_string()));
-        fs::create_dir_all(&path)?;
+        alluvium_segment::ownership::create_dir_all(&path)?;
         let written = StartFile::write(io, &path, start, true)
             .and_then(|()| DurableOffset::write(io, &path, end));
         // With only the first file, the log would count as empty.

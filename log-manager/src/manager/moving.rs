@@ -8,6 +8,7 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::{
     FileAction, FileError, PartitionMetadata, TopicPartition, list_quarantine, sync_directory,
 };
+use alluvium_segment::ownership::{self, FileAccess};
 use alluvium_segment::{Io, PartitionDirName};
 
 use super::create::check_name;
@@ -57,7 +58,8 @@ impl LogManager {
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let future = name.to_future(shared.unique());
         check_name(partition, &future)?;
-        shared.make(&dir, partition, &future, topic_id, true)
+        let access = FileAccess::of_partition(&hosted.log.dir().path());
+        shared.make(&dir, partition, &future, topic_id, access)
     }
 
     /// Replaces a partition's log with its future replica, and deletes the old log.
@@ -271,6 +273,7 @@ fn copy_quarantine(io: &Io, from: &Path, to: &Path) -> Result<(), FileError> {
         let target = to.join(file.name.to_string());
         let copied = io.open(&source, false).and_then(|mut source| {
             let mut copy = io.create_new(&target)?;
+            ownership::copy(&source.metadata()?, &copy)?;
             std::io::copy(&mut source, &mut copy)?;
             io.sync(&copy, &|| target.clone())
         });

@@ -146,7 +146,7 @@ impl ManagerOptions {
         let tasks = TaskBoard::default();
         let dirs = self.open_dirs(&io, &tasks)?;
         let node = self.read_node()?;
-        identity::check(&dirs, &io, self.identity.as_ref())?;
+        identity::check(&dirs, &io, &self)?;
         // Before any file changes, so that a failure leaves the clean-shutdown marker.
         let executors = Executors::new(self.background.take(), &dirs)
             .map_err(|source| ManagerError::Thread { source })?;
@@ -215,6 +215,7 @@ impl ManagerOptions {
         if self.config.log_dirs().is_empty() {
             return Err(ManagerError::NoLogDirs);
         }
+        self.check_mounted(io)?;
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
         let policy = self.shortage_policy.unwrap_or(match self.copies {
             Some(Copies::Replicated) => ShortagePolicy::FailOver,
@@ -232,7 +233,7 @@ impl ManagerOptions {
         Ok(dirs)
     }
 
-    fn read_node(&self) -> Result<Node, ManagerError> {
+    pub(super) fn read_node(&self) -> Result<Node, ManagerError> {
         let mut node = Node::options().defaults(self.config.log_defaults());
         if let Some(dir) = &self.metadata_log_dir {
             node = node.metadata_log_dir(dir);

@@ -16,8 +16,9 @@ pub enum OpenMode {
     Read,
     /// Open an existing file for reading and writing.
     ReadWrite,
-    /// Create a file for reading and writing, and fail if the name is taken.
-    CreateNew,
+    /// Create a file for reading and writing, with this mode less the umask. Fail if the name is
+    /// taken.
+    CreateNew(u32),
 }
 
 /// Opens a file so that reads, mappings and `sendfile` do not update its access time (`O_NOATIME`).
@@ -33,9 +34,12 @@ pub enum OpenMode {
 /// Returns the error from `open`.
 pub fn open_without_atime(path: &Path, mode: OpenMode, flags: i32) -> io::Result<File> {
     let mut options = File::options();
-    options.read(true).write(mode != OpenMode::Read).create_new(mode == OpenMode::CreateNew);
+    options.read(true).write(mode != OpenMode::Read);
+    if let OpenMode::CreateNew(permissions) = mode {
+        options.create_new(true).mode(permissions);
+    }
     let mut open = |flags| options.custom_flags(flags).open(path).inspect(resident::forget);
-    return_on_linux!(if mode == OpenMode::CreateNew {
+    return_on_linux!(if matches!(mode, OpenMode::CreateNew(_)) {
         use rustix::fs::{OFlags, fcntl_setfl};
 
         // Some mounts give a new file another owner. `open` would then create the file before it
@@ -70,7 +74,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut expected = OFlags::NONBLOCK;
         expected.set(OFlags::NOATIME, !crate::is_portable());
-        for mode in [OpenMode::CreateNew, OpenMode::Read, OpenMode::ReadWrite] {
+        for mode in [OpenMode::CreateNew(0o600), OpenMode::Read, OpenMode::ReadWrite] {
             assert_eq!(flags_of(&dir.path().join("file"), mode), expected, "{mode:?}");
         }
     }

@@ -94,10 +94,6 @@ impl LogCopy {
         let (mut progress, mut buffer) = (self.progress.lock(), Vec::new());
         self.prepare(&mut progress)?;
         for index in 0..progress.pieces.len() {
-            if progress.pieces[index].size == 0 {
-                // This only copies the permissions, and the source may be gone.
-                drop(self.copy(index, &mut progress.pieces[index], 0..0, &mut buffer));
-            }
             while progress.failure.is_none() && !progress.pieces[index].uncopied.is_empty() {
                 let Range { start, end } = progress.pieces[index].uncopied;
                 let chunk = start..end.min(start.saturating_add(COPY_BYTES));
@@ -170,7 +166,11 @@ impl LogCopy {
         if progress.is_prepared {
             return Ok(());
         }
-        ownership::create_dir_all(&self.dir).map_err(Error::io("create directory", &self.dir))?;
+        // A failed call can have created the directory, from which the segments take their mode.
+        if !self.dir.is_dir() {
+            let access = ownership::FileAccess::of_partition(&self.log.dir().path());
+            access.create_dir(&self.dir).map_err(Error::io("create directory", &self.dir))?;
+        }
         for (pair, piece) in self.view.segments.windows(2).zip(&mut progress.pieces) {
             let offsets = pair[0].base_offset()..pair[1].base_offset();
             if let Some(intact) = intact_bytes(&self.log, &pair[0].path(FileKind::Log), offsets)? {
@@ -194,7 +194,6 @@ impl LogCopy {
         let from = piece.pinned.clone().map_or_else(|| self.view.segments[index].log_file(), Ok)?;
         let path = self.path(index);
         let copied = ownership::open_or_create(&path).and_then(|to| {
-            to.set_permissions(from.metadata()?.permissions())?;
             bytes.clone().step_by(COPY_BYTES as usize).try_for_each(|position| {
                 buffer.resize(COPY_BYTES.min(bytes.end - position) as usize, 0);
                 from.read_exact_at(buffer, position.into())?;

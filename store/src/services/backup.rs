@@ -12,6 +12,7 @@ use alluvium_log_manager::{Copies, LogManager};
 use alluvium_recovery::evidence::StartFile;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
+use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::platform::Shortage;
 use parking_lot::Mutex;
 
@@ -37,16 +38,15 @@ impl Engine {
         name.push(".partial");
         let partial = destination.with_file_name(name);
         let template = if destination.try_exists()? { &destination } else { &self.path };
-        let template = fs::metadata(template)?;
+        let access = FileAccess::of(&fs::metadata(template)?);
         remove_abandoned(&partial)?;
-        fs::create_dir(&partial).map_err(|error| {
+        access.create_dir(&partial).map_err(|error| {
             let exists = error.kind() == io::ErrorKind::AlreadyExists;
             let action = "back up until a running backup ends, or until you remove";
             Error::io(if exists { action } else { "create directory" }, &partial)(error)
         })?;
-        let restricted = fs::set_permissions(&partial, template.permissions());
-        let result = restricted.map_err(Error::io("set permissions on", &partial)).and_then(|()| {
-            verify(&copy_tiers(self, &partial)?, &partial)?;
+        let result = copy_tiers(self, &partial).and_then(|logs| {
+            verify(&logs, &partial)?;
             // A concurrent close or disk failure hides logs from the manager's list.
             self.check_open()?;
             let (io, parent) = (Io::new(), destination.parent().unwrap_or(&destination));

@@ -50,6 +50,10 @@ impl Topics {
     ) -> Result<(), TopicError> {
         let is_online = report.dirs.iter().all(|dir| dir.failure.is_none());
         if self.configs.is_kafka_disk() {
+            // A metadata response has no room for the reason that a topic is not created.
+            if let Err(refusal) = self.configs.check_new_partitions() {
+                tracing::warn!("new topics and partitions are refused: {refusal}");
+            }
             if is_online {
                 self.configs.list_log_dirs();
             }

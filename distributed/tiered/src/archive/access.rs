@@ -1,61 +1,44 @@
 //! Keeps the copies in a directory bucket as private as their source.
 
-use std::fs::{self, File, Metadata, Permissions};
+use std::fs::{self, Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use alluvium_segment::ownership;
+use alluvium_segment::ownership::FileAccess;
 
+use crate::bucket::restrict;
 use crate::{Bucket, Result, TieredError};
 
-/// The owner of a source file, and the permissions that remain after those of its directories.
-#[derive(Debug)]
-pub(super) struct Access {
-    source: Metadata,
-    pub(super) mode: u32,
+/// Returns the access to `file`, through the directories from `log_dir` down.
+pub(super) fn access_to(file: &Path, log_dir: &Path, source: &Metadata) -> FileAccess {
+    let dirs = file.ancestors().skip(1).take_while(|it| it.starts_with(log_dir));
+    dirs.flat_map(fs::metadata).fold(FileAccess::of(source), |access, dir| access.and(&dir))
 }
 
-impl Access {
-    /// Reads the access to `file`, through the directories from `log_dir` down.
-    pub(super) fn of(file: &Path, log_dir: &Path, source: Metadata) -> Self {
-        let mut mode = source.mode() & 0o644 | 0o600;
-        for dir in
-            file.ancestors().skip(1).take_while(|it| it.starts_with(log_dir)).flat_map(fs::metadata)
-        {
-            mode &= (dir.mode() & 0o011) << 2 | 0o600;
-        }
-        Self { source, mode }
-    }
-
+impl Bucket {
     /// Creates the directory `key`, and restricts it before any object is written to it.
-    pub(super) fn prepare(&self, bucket: &Bucket, key: &str) -> Result<()> {
-        bucket.create_dir(key)?;
-        self.restrict(bucket, key)
+    pub(super) fn prepare_copies(&self, key: &str, source: FileAccess) -> Result<()> {
+        self.create_dir(key)?;
+        self.restrict_copy(key, source)
     }
 
-    /// Restricts an object or a directory. Fails if it would stay readable by other users.
-    pub(super) fn restrict(&self, bucket: &Bucket, key: &str) -> Result<()> {
-        bucket.adopt(key);
-        let Some(path) = bucket.local_path(key).filter(|_| self.is_private()) else {
-            return Ok(());
-        };
-        let apply = || {
-            let file = File::open(&path)?;
-            let before = file.metadata()?;
-            // The source's owner must be able to restore what root has copied.
-            ownership::copy(&self.source, &file)?;
-            let is_same_group = file.metadata()?.gid() == self.source.gid();
-            let mode = self.mode & if is_same_group { 0o640 } else { 0o600 };
-            let mode = if before.is_dir() { mode | (mode & 0o440) >> 2 } else { mode };
-            file.set_permissions(Permissions::from_mode(mode & (before.mode() | 0o700)))
-        };
-        let is_closed = || fs::metadata(&path).is_ok_and(|it| it.mode() & 0o004 == 0);
-        apply()
-            .or_else(|error| is_closed().then_some(()).ok_or(error))
-            .map_err(TieredError::io("make as private as its source", &path))
-    }
-
-    const fn is_private(&self) -> bool {
-        self.mode & 0o004 == 0
+    /// Restricts an object or a directory. Fails if it would expose a private source.
+    pub(super) fn restrict_copy(&self, key: &str, source: FileAccess) -> Result<()> {
+        let Some(path) = self.local_path(key) else { return Ok(()) };
+        self.adopt(key);
+        if source.is_public() {
+            // The bucket's owner can read the source, and keeps the copy.
+            return restrict(&path, FileAccess::with_mode(source.mode()));
+        }
+        // The source's owner must be able to restore what root has copied.
+        restrict(&path, source)?;
+        match fs::metadata(&path).map(|it| it.mode()) {
+            // The mount has ignored or refused the change. Repeat it for the reason.
+            Ok(mode) if mode & 0o004 != 0 => {
+                fs::set_permissions(&path, Permissions::from_mode(mode & 0o770))
+                    .map_err(TieredError::io("make as private as its source", &path))
+            }
+            _ => Ok(()),
+        }
     }
 }

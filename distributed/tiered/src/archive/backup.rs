@@ -208,7 +208,9 @@ impl Backup {
             .committed
             .take_if(|_| assigned.is_none_or(|it| it.isr.iter().all(|id| Some(*id) == own_id)));
         let is_new = previous.filter(|it| Some(it.0) == latest).is_none_or(|(_, it)| {
-            Generation { created: generation.created, are_gaps_valid: true, ..it } != generation
+            let mode = it.mode.or(generation.mode);
+            Generation { created: generation.created, are_gaps_valid: true, mode, ..it }
+                != generation
         });
         let number = latest.unwrap_or(0).saturating_add(is_new.into());
         if is_new && !self.dry_run {

@@ -10,10 +10,10 @@ use alluvium_log_manager::repair::{LogFile, RepairError, ScanStep, Scanner};
 use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_log_manager::{Offset, Timestamp};
 use alluvium_recovery::{ProducerState, ProducerStateConfig, read_snapshot};
+use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{Io, Resync};
 
 use super::accept::Accepted;
-use super::access::Access;
 use super::cut::End;
 use super::generation::Generation;
 use super::listing::Listing;
@@ -117,6 +117,7 @@ impl<'a> Copier<'a> {
         let checkpoint = if checkpoint > end { Offset::default() } else { checkpoint };
         self.confirmed.extend(parts.iter().map(|it| it.segment.key.clone()));
         Ok(Generation {
+            mode: Some(FileAccess::of_partition(dir).mode()),
             created,
             committed: high_watermark.map(|it| it.min(end)),
             has_transactions: cut.is_some_and(|it| it.has_transactions),
@@ -288,7 +289,7 @@ impl<'a> Copier<'a> {
         &mut self,
         writer: PartWriter,
         producers: &ProducerState,
-        access: &Access,
+        access: &FileAccess,
     ) -> Result<Option<crate::RemoteSegment>> {
         let Some((segment, file, indexes)) = writer.finish(producers, SystemClock.now())? else {
             return Ok(None);
@@ -302,12 +303,14 @@ impl<'a> Copier<'a> {
                     // Removes the staging files of a killed upload.
                     self.bucket.delete(key)?;
                 }
-                access.prepare(self.bucket, &self.id.dir())?;
+                self.bucket.prepare_copies(&self.id.dir(), *access)?;
                 // A retention policy forbids replacing the objects of an interrupted upload.
                 let is_stored = |kind| !is_directory && self.listing.has_object(key, kind);
-                self.bucket.upload_missing(&segment, &file, &indexes, &is_stored, &mut drop)?;
+                let limit = FileAccess::with_mode(access.mode());
+                self.bucket
+                    .upload_missing(&segment, &file, &indexes, limit, &is_stored, &mut drop)?;
                 let mut objects = ObjectKind::ALL.into_iter().map(|kind| key.object(kind));
-                objects.try_for_each(|object| access.restrict(self.bucket, &object))?;
+                objects.try_for_each(|object| self.bucket.restrict_copy(&object, *access))?;
             }
             self.uploaded.insert(key.clone(), segment.size_bytes.into());
         }

@@ -46,6 +46,8 @@ pub(super) struct Generation {
     /// See [`BackupSummary::unproven`](super::BackupSummary::unproven).
     pub(super) unproven: Vec<u32>,
     pub(super) accepted: Accepted,
+    /// The permission bits that all segments had. Format 8 and earlier do not record them.
+    pub(super) mode: Option<u32>,
 }
 
 impl Generation {
@@ -93,6 +95,7 @@ impl Generation {
             epochs: encode_epochs(&self.epochs),
             gaps_valid: self.are_gaps_valid,
             losses: self.losses.iter().map(LossJson::from).collect(),
+            mode: self.mode,
             topic: self.topic.clone().map(TopicJson::from),
             transactions: self.has_transactions,
             unproven: self.unproven.clone(),
@@ -124,6 +127,7 @@ impl Generation {
             parts: lines.map(|line| parse_part(line, partition)).collect::<Result<_, _>>()?,
             topic: header.topic.map(TopicInfo::from),
             cluster_id: header.cluster_id,
+            mode: header.mode,
             losses: header.losses.into_iter().map(Loss::from).collect(),
         })
     }
@@ -156,6 +160,7 @@ struct HeaderJson {
     gaps_valid: bool,
     #[serde(default)]
     losses: Vec<LossJson>,
+    mode: Option<u32>,
     topic: Option<TopicJson>,
     #[serde(default)]
     transactions: bool,

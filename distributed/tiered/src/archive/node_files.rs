@@ -4,22 +4,22 @@
 //! end of a segment that has grown.
 
 use std::collections::BTreeSet;
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::node::{LogDir, MetadataLog, Node};
-use alluvium_log_manager::repair::install::{Staging, create_dir_all};
+use alluvium_log_manager::repair::install::{Staging, create_dir_all, parent};
 use alluvium_log_manager::repair::{Partition, rechecks};
 use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{MetaProperties, sync_directory};
-use alluvium_segment::{Io, files, ownership};
+use alluvium_segment::ownership::FileAccess;
+use alluvium_segment::{Io, files};
 use serde::{Deserialize, Serialize};
 
-use super::access::Access;
+use super::access::access_to;
 use super::{ArchiveError, BackupRun, Result, ScratchDir};
 use crate::error::Fault;
 use crate::json::{self, invalid};
@@ -73,8 +73,7 @@ impl NodeFile {
 
     fn download(&self, bucket: &Bucket, path: &Path) -> Result<()> {
         let failed = TieredError::io("write", path);
-        let mut file = ownership::create_new(path).map_err(&failed)?;
-        file.set_permissions(Permissions::from_mode(self.mode | 0o600)).map_err(&failed)?;
+        let mut file = FileAccess::with_mode(self.mode).create_file(path).map_err(&failed)?;
         self.read(bucket, |bytes| Ok(file.write_all(bytes).map_err(&failed)?))?;
         Ok(sync_all(&file).map_err(&failed)?)
     }
@@ -133,18 +132,18 @@ pub(super) fn copy(
         for (name, file) in opened {
             let path = dir.join(&name);
             let metadata = file.metadata().map_err(TieredError::io("read", &path))?;
-            let (rest, access) = (file.take(metadata.len()), Access::of(&path, dir, metadata));
+            let (rest, access) = (file.take(metadata.len()), access_to(&path, dir, &metadata));
             let chunks = for_each_chunk(rest, &path, |key, bytes| {
                 let is_new = stored.insert((key.to_owned(), bytes.len() as u64));
                 uploaded += if is_new { bytes.len() as u64 } else { 0 };
                 if is_new && !dry_run {
-                    access.prepare(bucket, CHUNKS)?;
+                    bucket.prepare_copies(CHUNKS, access)?;
                     bucket.check_lease()?;
                     bucket.put_object(key, bytes)?;
                 }
-                if dry_run { Ok(()) } else { access.restrict(bucket, key) }
+                if dry_run { Ok(()) } else { bucket.restrict_copy(key, access) }
             })?;
-            copied.push(NodeFile { dir: index, name, mode: access.mode, chunks });
+            copied.push(NodeFile { dir: index, name, mode: access.mode(), chunks });
         }
     }
     Ok((copied, uploaded))
@@ -225,8 +224,8 @@ impl BackupRun {
         Ok(Some(temp))
     }
 
-    /// Restores the identity files and the metadata log that `dirs` lack. They correspond to
-    /// [`log_dirs`](Self::log_dirs). Returns the paths that were created.
+    /// Restores the identity files and the metadata log that `dirs` lack. They must exist, and
+    /// correspond to [`log_dirs`](Self::log_dirs). Returns the paths that were created.
     ///
     /// Refuses a directory of another node, and one whose metadata log is newly formatted.
     pub(super) fn restore_node_files(
@@ -245,7 +244,6 @@ impl BackupRun {
             dirs.iter().any(|dir| dir.join(files::METADATA_LOG).symlink_metadata().is_ok());
         let (mut locks, mut created) = (Vec::new(), Vec::new());
         for dir in dirs.iter().filter(|_| !dry_run) {
-            create_dir_all(dir)?;
             locks.push(LogDir::new(dir).lock()?);
         }
         for (index, dir) in dirs.iter().enumerate() {
@@ -269,6 +267,19 @@ impl BackupRun {
             }
         }
         Ok(created)
+    }
+
+    /// Durably creates the missing `dirs`, each no more open than the files that it had.
+    pub(super) fn create_log_dirs(&self, dirs: &[PathBuf]) -> Result<()> {
+        for (index, dir) in dirs.iter().enumerate().filter(|(_, dir)| !dir.is_dir()) {
+            let modes = self.files.iter().filter(|it| it.dir == index).map(|it| it.mode);
+            let mode = modes.reduce(|widest, mode| widest | mode);
+            let access = mode.map_or(FileAccess::DEFAULT, FileAccess::with_mode);
+            create_dir_all(parent(dir))?;
+            access.create_dir(dir).map_err(TieredError::io("create", dir))?;
+            sync_directory(&Io::new(), parent(dir))?;
+        }
+        Ok(())
     }
 
     /// Refuses the directories of another node.

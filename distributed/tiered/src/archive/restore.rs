@@ -17,6 +17,7 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::Copies;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_recovery::{LeaderEpochCache, encode_epochs, replace_file};
+use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{
     DirLock, FileKind, Io, PartitionDirName, SegmentFileName, files, ownership,
 };
@@ -114,8 +115,12 @@ impl Restore {
         let work = work_for(&plan.path);
         let (staged, downloads) = (work.join(&name), work.join("downloads"));
         remove_dir(&staged)?;
-        for dir in [&staged, &downloads] {
-            ownership::create_dir_all(dir).map_err(TieredError::io("create", dir))?;
+        ownership::create_dir_all(&work).map_err(TieredError::io("create", &work))?;
+        // The files take their mode from these directories. An interrupted run leaves the second.
+        let mode = log.backup.as_ref().and_then(|it| it.mode);
+        let access = mode.map_or(FileAccess::PRIVATE, FileAccess::with_mode);
+        for dir in [&staged, &downloads].into_iter().filter(|dir| !dir.is_dir()) {
+            access.create_dir(dir).map_err(TieredError::io("create", dir))?;
         }
         let (bytes, downloaded_bytes) = download(log, &downloads, &staged, progress)?;
         // Recovery may have truncated the downloads, so a retry must not use them.

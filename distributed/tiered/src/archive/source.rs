@@ -14,9 +14,10 @@ use alluvium_log_manager::read::MissingOffsets;
 use alluvium_log_manager::repair::{LogFile, Partition, RepairError};
 use alluvium_record_format::{Offset, Position};
 use alluvium_recovery::{CheckpointKind, EpochEntry, read_epochs};
+use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{Io, Suffix};
 
-use super::access::Access;
+use super::access::access_to;
 use super::topic::is_assumed;
 use super::{ArchiveError, Result};
 use crate::TieredError;
@@ -126,14 +127,6 @@ pub(super) fn list(dir: &Path) -> Result<Partition> {
     }
 }
 
-/// Returns the access to a partition's active segment.
-pub(super) fn access_of(dir: &Path) -> Result<Access> {
-    let partition = Partition::read(dir)?;
-    let path = partition.logs().next_back().map_or(dir, |it| &it.1.path);
-    let metadata = fs::metadata(path).map_err(TieredError::io("stat", path))?;
-    Ok(Access::of(path, dir.parent().unwrap_or(dir), metadata))
-}
-
 impl LocalSegment {
     pub(super) fn is_active(&self) -> bool {
         self.offsets.end == Offset::MAX
@@ -148,10 +141,10 @@ impl LocalSegment {
             opened => opened?,
         };
         let tail_crc = tail_crc(&file)?;
-        let access = Access::of(
+        let access = access_to(
             &self.path,
             self.path.ancestors().nth(2).unwrap_or(&self.path),
-            self.metadata()?,
+            &self.metadata()?,
         );
         self.check_stamp().map(|()| OpenSegment { file, access, tail_crc })
     }
@@ -181,7 +174,7 @@ impl LocalSegment {
 
 pub(super) struct OpenSegment {
     pub(super) file: LogFile,
-    pub(super) access: Access,
+    pub(super) access: FileAccess,
     tail_crc: Option<u32>,
 }
 

@@ -8,12 +8,12 @@ use std::path::Path;
 
 use alluvium_log_manager::repair::PayloadReader;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Entries, Entry, Offset, Position};
+use alluvium_segment::ownership::FileAccess;
 
 use super::Result;
 use super::generation::Generation;
 use super::node_files::chunk_name;
 use super::records::read_entries;
-use super::source::access_of;
 use crate::{Bucket, PartitionId};
 
 const SUFFIX: &str = ".unproven.log";
@@ -120,11 +120,11 @@ impl<'a> Keeper<'a> {
         let key = self.key(number, &bytes);
         self.files.insert((number, key.clone()), bytes.len() as u64);
         if !self.dry_run {
-            let access = access_of(self.dir)?;
-            access.prepare(self.bucket, &self.id.dir())?;
+            let access = FileAccess::of_partition(self.dir);
+            self.bucket.prepare_copies(&self.id.dir(), access)?;
             self.bucket.check_lease()?;
             self.bucket.create_object(&key, bytes)?;
-            access.restrict(self.bucket, &key)?;
+            self.bucket.restrict_copy(&key, access)?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use alluvium_platform::mount;
 use alluvium_recovery::replace_file;
-use alluvium_segment::Io;
+use alluvium_segment::{Io, ownership};
 use futures_util::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
@@ -180,12 +180,12 @@ impl Bucket {
         uploaded.and(complete.map_err(|source| self.unavailable(source)))
     }
 
-    /// Durably creates the directory of an abandoned upload. Once its deletion is recorded, the
-    /// upload looks like any other to [`expect_segments`](Self::expect_segments).
+    /// Durably creates the directory of an upload. Once the deletion of an abandoned one is
+    /// recorded, it looks like any other to [`expect_segments`](Self::expect_segments).
     pub(super) fn create_partition_dir(&self, key: &SegmentKey) -> Result<()> {
         let Some(root) = &self.0.directory else { return Ok(()) };
         let dir = root.join(self.partition_dir(key));
-        fs::create_dir_all(&dir).map_err(TieredError::io("create", &dir))?;
+        ownership::create_dir_all(&dir).map_err(TieredError::io("create", &dir))?;
         let mut parents = dir.ancestors().skip(1).take_while(|it| it.starts_with(root));
         parents.try_for_each(|it| Io::new().sync_dir(it).map_err(TieredError::io("sync", it)))
     }

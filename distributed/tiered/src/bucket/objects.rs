@@ -6,11 +6,12 @@ use std::time::Instant;
 
 use alluvium_log_manager::repair::install::create_dir_all;
 use alluvium_log_manager::repair::rechecks;
+use alluvium_segment::ownership::FileAccess;
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutMode};
 
-use super::Bucket;
+use super::{Bucket, restrict};
 use crate::archive::Holder;
 use crate::error::Fault;
 use crate::{Result, TieredError};
@@ -72,7 +73,14 @@ impl Bucket {
             }
         }
         self.adopt(key);
-        Ok(())
+        self.restrict_to_dir(key)
+    }
+
+    /// Makes an object of a directory bucket no more open than its directory.
+    fn restrict_to_dir(&self, key: &str) -> Result<()> {
+        let Some(path) = self.local_path(key) else { return Ok(()) };
+        let dir = path.parent().and_then(|dir| dir.metadata().ok());
+        restrict(&path, dir.map_or(FileAccess::PRIVATE, |dir| FileAccess::with_mode(dir.mode())))
     }
 
     /// Creates a prefix of a directory bucket for the owner of its parent.
@@ -113,7 +121,8 @@ impl Bucket {
     /// Writes or replaces an object atomically.
     pub(crate) fn put_object(&self, key: &str, bytes: impl Into<Bytes>) -> Result<()> {
         let put = self.put_with(key, bytes.into(), PutMode::Overwrite);
-        put.map_err(|fault| fault.at(self.url_of(key)))
+        put.map_err(|fault| fault.at(self.url_of(key)))?;
+        self.restrict_to_dir(key)
     }
 
     fn put_with(&self, key: &str, bytes: Bytes, mode: PutMode) -> Result<(), Fault> {

@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_segment::ownership::FileAccess;
 use bytes::{Bytes, BytesMut};
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 
@@ -30,6 +32,7 @@ type Upload = Arc<tokio::sync::Mutex<Box<dyn MultipartUpload>>>;
 impl Bucket {
     /// Uploads the first `segment.size_bytes` of `log` and the indexes, and then the manifest.
     ///
+    /// In a directory bucket, the objects are no more open than `log`.
     /// Buffers at most 30 MiB of `log`. Calls `progress` with the size of each finished part.
     ///
     /// # Errors
@@ -44,15 +47,26 @@ impl Bucket {
         indexes: &SegmentIndexes,
         progress: &mut dyn FnMut(u64),
     ) -> Result<()> {
-        self.upload_missing(segment, log, indexes, &|_| false, progress)
+        // The brokers that share a bucket can be different users, so its owner and group stay.
+        let metadata = log.metadata();
+        let metadata =
+            metadata.map_err(TieredError::io("stat", local_name(&segment.key).as_ref()))?;
+        let access = FileAccess::with_mode(metadata.mode());
+        self.upload_missing(segment, log, indexes, access, &|_| false, progress)?;
+        let Some(root) = &self.0.directory else { return Ok(()) };
+        let paths = ObjectKind::ALL.map(|it| root.join(self.location(&segment.key, it).as_ref()));
+        paths.iter().try_for_each(|path| restrict(path, access))
     }
 
-    /// Like [`upload`](Self::upload), without the objects that `is_stored` accepts.
+    /// Like [`upload`](Self::upload), without the objects that `is_stored` accepts. The caller must
+    /// [`restrict`] the objects of a directory bucket.
+    #[expect(clippy::too_many_arguments, reason = "those of `upload`, and two for a backup")]
     pub(crate) fn upload_missing(
         &self,
         segment: &RemoteSegment,
         log: &File,
         indexes: &SegmentIndexes,
+        access: FileAccess,
         is_stored: &dyn Fn(ObjectKind) -> bool,
         progress: &mut dyn FnMut(u64),
     ) -> Result<()> {
@@ -66,6 +80,7 @@ impl Bucket {
             task.map_or(Ok(()), |it| it.wait().map_err(self.write_failed(key, kind)))
         };
         self.while_mounted(key, || {
+            self.prepare_partition_dir(key, access)?;
             let indexes = put(ObjectKind::Indexes, indexes.parts().cloned().collect());
             let sent = if is_stored(ObjectKind::Log) {
                 Ok(())
@@ -76,6 +91,19 @@ impl Bucket {
             sent.and(wait(indexes))?;
             wait(put(ObjectKind::Manifest, manifest.into()))
         })
+    }
+
+    /// Creates the directory of an upload, and restricts it to `access`.
+    ///
+    /// The object store creates files and directories with the umask alone, so only this directory
+    /// protects an object until it is restricted.
+    fn prepare_partition_dir(&self, key: &SegmentKey, access: FileAccess) -> Result<()> {
+        let Some(root) = &self.0.directory else { return Ok(()) };
+        let dir = root.join(self.partition_dir(key));
+        if !dir.is_dir() {
+            self.create_partition_dir(key)?;
+        }
+        restrict(&dir, access)
     }
 
     fn upload_log(
@@ -210,7 +238,15 @@ impl Bucket {
     }
 }
 
-fn remove_staged(path: &std::path::Path) -> io::Result<()> {
+/// Restricts an object or a directory of a directory bucket, unless it has been deleted.
+pub(crate) fn restrict(path: &Path, access: FileAccess) -> Result<()> {
+    match File::open(path).and_then(|file| access.restrict(&file)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(TieredError::io("set the permissions of", path)),
+    }
+}
+
+fn remove_staged(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,

@@ -1,22 +1,22 @@
 //! Creates the output directory and carries over the state that batches cannot rebuild.
 
+use std::fs::File;
+use std::io;
 use std::ops::Range;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::{fs, io};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_recovery::{FileError, read_epochs, read_snapshot, sync_directory};
+use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::platform::sync::sync_all;
 use alluvium_segment::{FileKind, Io, SegmentFileName, files, ownership};
 
 use crate::{Partition, RepairError};
 
-/// Creates `out` with the owner, group and mode of `source`, so that the broker can use the copy.
+/// Creates `out` with the owner of `source`, so that the broker can use the copy, and no more open.
 pub(super) fn create(source: &Path, out: &Path) -> Result<(), RepairError> {
-    let created = fs::create_dir(out).and_then(|()| copy_ownership(source, out));
-    created.map_err(RepairError::io("create", out))
+    FileAccess::of_partition(source).create_dir(out).map_err(RepairError::io("create", out))
 }
 
 /// Ends the copy with an empty segment after `gap`, so that new records do not reuse its offsets.
@@ -42,7 +42,14 @@ pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), 
 
 /// Copies a file with its owner and mode, and syncs the copy.
 pub(crate) fn copy_file(from: &Path, to: &Path) -> Result<(), RepairError> {
-    fs::copy(from, to).and_then(|_| copy_ownership(from, to)).map_err(RepairError::io("copy", from))
+    let copied = File::open(from).and_then(|mut source| {
+        let mut copy = ownership::open_or_create(to)?;
+        ownership::copy(&source.metadata()?, &copy)?;
+        let len = io::copy(&mut source, &mut copy)?;
+        copy.set_len(len)?;
+        sync_all(&copy)
+    });
+    copied.map_err(RepairError::io("copy", from))
 }
 
 /// Starts the copy at `base` with the source's producer snapshot, if that one has a transaction
@@ -69,15 +76,4 @@ pub(super) fn keep_remote_epochs(partition: &Partition, out: &Path) -> Result<()
     let mut remote = read_epochs(&Io::new(), &partition.path)?;
     remote.retain(|entry| entry.start_offset < first.base);
     crate::install::prepend_epochs(&remote, out)
-}
-
-/// Gives `to` the owner, group and mode of `from`, but keeps a read-only source's copy writable.
-fn copy_ownership(from: &Path, to: &Path) -> io::Result<()> {
-    let file = fs::File::open(to)?;
-    ownership::copy(&fs::metadata(from)?, &file)?;
-    let mode = file.metadata()?.permissions().mode();
-    if mode & 0o200 == 0 {
-        file.set_permissions(fs::Permissions::from_mode(mode | 0o200))?;
-    }
-    sync_all(&file)
 }

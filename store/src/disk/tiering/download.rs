@@ -1,7 +1,6 @@
 //! Copies a log's remote segments into a backup.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
@@ -12,7 +11,7 @@ use alluvium_platform::sync::sync_all;
 use alluvium_record_format::{
     EndTxnMarker, Entries, Entry, Offset, Position, ProducerEpoch, ProducerId, TxnOutcome,
 };
-use alluvium_segment::{FileKind, SegmentFileName};
+use alluvium_segment::{FileKind, SegmentFileName, ownership};
 use alluvium_tiered::{Bucket, Span, TieredError, TieredLog};
 
 use crate::disk::partition::marker_batch_at;
@@ -36,7 +35,6 @@ pub(super) fn download(
     dir: &Path,
 ) -> Result<Vec<u32>> {
     let (first, mut offset, mut sizes) = (&view.segments[0], view.log_start_offset, Vec::new());
-    let permissions = first.log_file()?.metadata()?.permissions();
     let mut download = Download { log, bucket, written: offset, open: BTreeMap::new() };
     while offset < first.base_offset() {
         let Some(span) = log.lineage()?.spans_from(offset).first().cloned() else {
@@ -47,8 +45,7 @@ pub(super) fn download(
         let name = SegmentFileName::new(span.segment.key.start_offset, FileKind::Log);
         let path = dir.join(name.to_string());
         let failed = Error::io("download a segment to", &path);
-        let (mut file, mut size) = (File::create_new(&path).map_err(&failed)?, 0);
-        file.set_permissions(permissions.clone()).map_err(&failed)?;
+        let (mut file, mut size) = (ownership::create_new(&path).map_err(&failed)?, 0);
         while offset < span.end {
             offset = download.read(&span, offset, |bytes| {
                 size += bytes.len();

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 
 use alluvium_log_manager::node::{LogDir, MetadataLog};
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::repair::install::{
-    Incoming, InstallError, Installer, Locking, create_dir_all,
-};
+use alluvium_log_manager::repair::install::{Incoming, InstallError, Installer, Locking};
 use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_recovery::CheckpointKind;
 use alluvium_segment::files;
@@ -93,7 +91,7 @@ impl RestorePlan<'_> {
         else {
             return Ok(());
         };
-        self.dirs.iter().try_for_each(|dir| create_dir_all(dir))?;
+        run.create_log_dirs(&self.dirs)?;
         let locks: Vec<_> =
             self.dirs.iter().map(|dir| LogDir::new(dir).lock()).collect::<Result<_, _>>()?;
         self.dirs.iter().try_for_each(|dir| markers.add(dir))?;
