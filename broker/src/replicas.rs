@@ -229,7 +229,7 @@ impl Replicas {
         let log = ManagedLog::new(
             self.manager.clone(),
             hosted.partition.clone(),
-            hosted.log.deferring_syncs(),
+            hosted.log.serving().deferring_syncs(),
         );
         let replica = alluvium_replication::Partition::new(log, Arc::clone(&self.members) as _);
         let proposals = Arc::clone(&self.of_disk(hosted.log.disk()).proposals);

@@ -73,7 +73,7 @@ impl CompactionLags {
         Ok(Self {
             first_young: first_young(dirty, min_ms, now, newest)?,
             overdue_ms: overdue_ms(
-                dirty.iter().map(|it| log.compaction_lag_start(it)),
+                dirty.iter().map(|it| log.cleaning().compaction_lag_start(it)),
                 max_ms,
                 now,
             )?,

@@ -201,7 +201,7 @@ impl LogCleaner {
         clock: Arc<dyn Clock>,
     ) -> Self {
         metrics::dead(0);
-        logs.add_cleaning_gate(&(Arc::clone(&gate) as _));
+        logs.cleaning().add_cleaning_gate(&(Arc::clone(&gate) as _));
         let shared = Arc::new(Shared {
             dirs: logs.disks().into_iter().map(|it| it.0).collect(),
             turns: Turns::default(),

@@ -29,22 +29,14 @@ use crate::{
 /// Returns [`CleanError::Refused`] unless the log's `cleanup.policy` includes `compact`. Otherwise
 /// fails like [`Cleaner::clean`].
 pub fn clean_log(log: &Log) -> Result<CleanReport, CleanError> {
-    let _only_compaction = log.lock_for_cleaning();
-    // The last compaction may have ended just after its own check.
-    log.retain_if_due();
-    let report = clean_locked(log);
-    log.retain_if_due();
-    report
-}
-
-fn clean_locked(log: &Log) -> Result<CleanReport, CleanError> {
-    log.warn_of_long_hold();
+    let _pass = log.cleaning().begin();
+    log.cleaning().warn_of_long_hold();
     // A run keeps the last batch of every known producer, even an empty one.
     log.remove_expired_producers().map_err(|source| CleanError::Log { source })?;
     roll_if_overdue(log)?;
     let (mut cleaner, mut checkpoint, now) = (Cleaner::new(CleanerConfig::new()), None, log.now());
     loop {
-        let view = log.cleaning_view().map_err(|source| CleanError::Log { source })?;
+        let view = log.cleaning().view().map_err(|source| CleanError::Log { source })?;
         if !view.config.cleanup_policy().compacts() {
             return Err(CleanError::refused(log.dir(), crate::bounds::NOT_COMPACTED));
         }
@@ -60,11 +52,11 @@ fn clean_locked(log: &Log) -> Result<CleanReport, CleanError> {
 
 /// Rolls for the maximum lag. Waits during a shortage, because compaction may free the space.
 pub(crate) fn roll_if_overdue(log: &Log) -> Result<(), CleanError> {
-    let is_early = log.is_compaction_roll_due(log.now()).is_ok_and(|is_due| !is_due);
+    let is_early = log.cleaning().is_compaction_roll_due(log.now()).is_ok_and(|is_due| !is_due);
     if is_early || Room::require_small_files(&mut OpenLog(log), &log.dir().path()).is_err() {
         return Ok(());
     }
-    match log.roll_for_compaction() {
+    match log.cleaning().roll_for_compaction() {
         Err(source) if Shortage::of(&source).is_none() => Err(CleanError::Log { source }),
         _ => Ok(()),
     }
@@ -95,11 +87,11 @@ impl CleanHost for OpenLog<'_> {
     }
 
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
-        self.0.replace_segments(replacement).map_err(|source| CleanError::Log { source })
+        self.0.cleaning().replace_segments(replacement).map_err(|source| CleanError::Log { source })
     }
 
     fn keep(&mut self, segments: &[Arc<Segment>]) -> Result<(), CleanError> {
-        self.0.keep_segments(segments).map_err(|source| CleanError::Log { source })
+        self.0.cleaning().keep_segments(segments).map_err(|source| CleanError::Log { source })
     }
 
     fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {
@@ -113,7 +105,7 @@ impl CleanHost for OpenLog<'_> {
     }
 
     fn guard(&self) -> Option<Arc<dyn CompactionGuard>> {
-        self.0.compaction_guard()
+        self.0.cleaning().compaction_guard()
     }
 
     fn reclaim_space(&mut self) {

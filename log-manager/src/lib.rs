@@ -48,7 +48,7 @@ pub mod config {
 
     #[doc(inline)]
     pub use alluvium_node::{
-        BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,
+        BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigChange, ConfigError, Expected,
         LogConfigBuilder, TieringConfig, UnknownKey, config_def,
     };
 }
@@ -61,8 +61,8 @@ pub mod lifecycle {
 
     pub use crate::gate::{CleaningGate, NoCleaner};
     pub use crate::manager::{
-        BrokerIdentity, DeferredLog, DirReport, DirStop, ScrubDamage, ScrubDamageKind, ScrubTick,
-        Scrubber, StartProgress, StartReport, StopReport,
+        BrokerIdentity, DeferredLog, DirReport, DirStop, ManagerCleaning, ManagerHosting,
+        ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport, StopReport,
     };
 }
 

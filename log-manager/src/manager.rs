@@ -14,6 +14,7 @@ mod delete;
 mod disk_list;
 mod error;
 mod executors;
+mod handles;
 mod host;
 mod identity;
 mod loading;
@@ -54,6 +55,7 @@ use crate::lifecycle::CleaningGate;
 pub use create::NewLog;
 pub use deferred::DeferredLog;
 pub use error::ManagerError;
+pub use handles::{ManagerCleaning, ManagerHosting};
 pub use identity::BrokerIdentity;
 pub use options::ManagerOptions;
 pub use scrub::{ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber};
@@ -80,16 +82,8 @@ use unmade::Unmade;
 /// KRaft metadata log or the broker defaults. If it cannot be determined, nothing is deleted; see
 /// [`unknown_config`](Self::unknown_config).
 ///
-/// A cleaner or a broker of your own needs the calls in [`hosting`](crate::hosting), and these:
-///
-/// | Task | Calls |
-/// |---|---|
-/// | Let the manager pause compaction | [`Self::add_cleaning_gate`] |
-/// | Find the logs to clean | [`Self::compacted_partitions`], [`Self::active_partitions`] |
-/// | Store a first dirty offset | [`Self::cleaner_checkpoint`], [`Self::set_cleaner_checkpoint`] |
-/// | Skip unused logs | [`Self::mark_idle`], [`Self::mark_active`], [`Self::is_idle`] |
-/// | Decide whether to run | [`Self::is_running`], [`Self::caller_owns_cleanup`] |
-/// | Use the manager's threads and time | [`Self::disks`], [`Self::clock`] |
+/// [`cleaning`](Self::cleaning) and [`hosting`](Self::hosting) have the calls for a cleaner or a
+/// maintenance loop of your own.
 ///
 /// # Examples
 ///
@@ -235,13 +229,6 @@ impl LogManager {
         self.shared.dirs.iter().filter_map(reason).collect()
     }
 
-    /// Returns the failure state of each log directory, in `log.dirs` order.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn dir_health(&self) -> Vec<DirHealth> {
-        self.shared.dirs.iter().map(|dir| dir.health().clone()).collect()
-    }
-
     /// Returns each log directory with the owner of its blocking work, in `log.dirs` order.
     /// Includes offline directories, and does no I/O.
     #[must_use]
@@ -281,12 +268,22 @@ impl LogManager {
     pub fn tasks(&self) -> &TaskBoard {
         &self.shared.tasks
     }
+}
 
+impl ManagerHosting<'_> {
+    /// Returns the failure state of each log directory, in `log.dirs` order.
+    #[must_use]
+    pub fn dir_health(self) -> Vec<DirHealth> {
+        self.manager.shared.dirs.iter().map(|dir| dir.health().clone()).collect()
+    }
+}
+
+impl ManagerCleaning<'_> {
     /// Makes the manager pause compaction through `gate` too, unless it already does.
     ///
     /// The gate receives the pauses that are in effect. A cleaner calls this when it is created.
-    pub fn add_cleaning_gate(&self, gate: &Arc<dyn CleaningGate>) {
-        self.shared.gate.add(gate);
+    pub fn add_cleaning_gate(self, gate: &Arc<dyn CleaningGate>) {
+        self.manager.shared.gate.add(gate);
     }
 }
 
@@ -329,7 +326,7 @@ impl Shared {
             let mut stays = |hosted: &Hosted| {
                 let stays = !Arc::ptr_eq(&hosted.dir, dir);
                 if !stays {
-                    self.offline_tasks.lock().push(hosted.log.detach_tasks());
+                    self.offline_tasks.lock().push(hosted.log.hosting().detach_tasks());
                     removed.push(hosted.clone());
                 }
                 stays
@@ -353,7 +350,7 @@ impl Shared {
             });
             // Outside the map locks, because this waits for appends and resumes cleaning.
             for hosted in removed {
-                hosted.log.abandon_at_once();
+                hosted.log.hosting().abandon_at_once();
             }
             dir.unlock();
             is_any_new = true;
@@ -380,7 +377,7 @@ impl Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let in_use = self.logs.iter().filter(|it| it.log.has_clones()).count();
+        let in_use = self.logs.iter().filter(|it| it.log.hosting().has_clones()).count();
         if in_use > 0 {
             tracing::warn!(
                 in_use,

@@ -264,7 +264,6 @@ impl PartitionDir {
 
     /// Publishes the hold of the log that owns the directory. Every cleaner has the segments, and
     /// therefore finds it here, whichever host it runs with.
-    #[doc(hidden)]
     pub fn set_tombstones_held_from(&self, from: Option<Offset>) {
         *self.tombstones_held_from.lock() = from;
     }

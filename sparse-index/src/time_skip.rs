@@ -90,7 +90,6 @@ impl TimeSkip {
 }
 
 /// Returns the value and number of the last slot that matches. The matching slots come first.
-#[doc(hidden)]
 pub fn last_slot<T>(slots: usize, matches: impl Fn(usize) -> Option<T>) -> Option<(T, usize)> {
     let (mut low, mut high, mut found) = (0_usize, slots, None);
     while low < high {

@@ -50,7 +50,7 @@ impl Disk {
 
 /// Fails with the first cause if the store's directory is offline.
 pub(crate) fn check_online(manager: &LogManager) -> Result<()> {
-    let Some(dir) = manager.dir_health().pop() else { return Ok(()) };
+    let Some(dir) = manager.hosting().dir_health().pop() else { return Ok(()) };
     let Some(reason) = dir.failure() else { return Ok(()) };
     let message = format!("store {} is offline", dir.dir().display());
     Err(Error::caused(message, Arc::clone(reason)).needing_reopen(true))
@@ -62,7 +62,7 @@ pub(crate) fn create_partition(
     partition: &TopicPartition,
     config: LogConfig,
 ) -> Result<RawLog> {
-    manager.commit_topic_config(partition.topic(), config)?;
+    manager.hosting().commit_topic_config(partition.topic(), config)?;
     // `AllOffline` names no cause.
     let created = manager.get_or_create(partition, &NewLog::new());
     check_online(manager).and_then(|()| Ok(created?))

@@ -104,7 +104,7 @@ impl OpenLog {
         });
         log.recover()?;
         log.finish_deletions();
-        log.raw.set_compaction_guard(Arc::downgrade(&log) as _);
+        log.raw.hosting().set_compaction_guard(Arc::downgrade(&log) as _);
         Ok(log)
     }
 
@@ -123,7 +123,7 @@ impl OpenLog {
         let producers = &self.producers;
         producers.adopt_open(&self.raw, &self.disk.state, name)?;
         if producers.has_abandoned() && !self.history.is_truncating() {
-            let prepared = self.raw.prepare_commit().map_err(Error::from);
+            let prepared = self.raw.hosting().prepare_commit().map_err(Error::from);
             prepared
                 .and_then(|()| producers.end_abandoned(&self.raw, || {}))
                 .or_else(Error::unless_shortage)?;

@@ -141,7 +141,7 @@ fn look_up(
         return Err(ResponseError::UnsupportedVersion.into());
     }
     let query = OffsetQuery::from_kafka(partition.timestamp);
-    let end = log.visible_end_offset(isolation);
+    let end = log.serving().visible_end_offset(isolation);
     // Just after an election, the end may be below one that the previous leader reported.
     let check_end = || match version {
         _ if is_settled || isolation == Isolation::LogEnd => Ok(()),

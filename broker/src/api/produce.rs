@@ -240,7 +240,7 @@ impl From<ApiError> for Failure {
 /// Appends the records to a standalone broker's log, without a sync.
 fn append_sole(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
     let request = LeaderRequest::new(leader_epoch(log)).ignore_partial_batch();
-    let appended = log.deferring_syncs().append_as_leader(records, request);
+    let appended = log.serving().deferring_syncs().append_as_leader(records, request);
     appended.map_err(|error| Failure::of_append(&error, log))
 }
 

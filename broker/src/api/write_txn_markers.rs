@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use alluvium_log_manager::LeaderRequest;
 use alluvium_log_manager::tasks::{Clock, SystemClock};
-use alluvium_log_manager::{LeaderRequest, Log};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, TxnOutcome,
 };
@@ -40,7 +40,8 @@ pub(super) async fn handle(
         }
     }
     let (mut appends, count) = (Appends::new(), writes.len());
-    let mut results = by_disk(state, writes, Log::append_lane, append).await.into_iter();
+    let mut results =
+        by_disk(state, writes, |it| it.serving().append_lane(), append).await.into_iter();
     for (marker, topics) in markers {
         let by_topic = appends.entry(marker.producer_id).or_default();
         for (topic, indexes) in topics {

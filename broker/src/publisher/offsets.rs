@@ -83,7 +83,7 @@ impl OffsetsLog for ReplicatedLog {
     async fn append(&self, mut batch: Vec<u8>) -> Outcome {
         let (partition, epoch) = (Arc::clone(&self.partition), self.epoch);
         let append = move |_: &Log| partition.append_internal(&mut batch, epoch);
-        let appended = self.log.unblock(self.log.append_lane(), append).await;
+        let appended = self.log.unblock(self.log.serving().append_lane(), append).await;
         let commit = appended.map_err(|error| match ResponseError::try_from_code(error.code) {
             Some(ResponseError::NotEnoughReplicas) => ResponseError::CoordinatorNotAvailable,
             _ => ResponseError::NotCoordinator,

@@ -44,7 +44,7 @@ impl Absence {
 
 /// Returns the time of the replica's last record, which every record that it lacks follows.
 fn last_write(log: &Log) -> Option<Timestamp> {
-    let segments = log.segment_list().1;
+    let segments = log.serving().segment_list().1;
     let last = segments.iter().rfind(|it| it.size_bytes() > 0)?;
     // A producer can choose a future timestamp, and recovery can renew the file's time.
     last.largest_timestamp().into_iter().chain(last.modified()).min()

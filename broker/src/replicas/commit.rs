@@ -55,7 +55,8 @@ impl Partition {
         request: impl FnOnce(LeaderEpoch) -> LeaderRequest,
     ) -> Result<Commit, ApiError> {
         let (_, commit) = self.append_in(since, batch, Acks::All, request)?;
-        let synced = if self.log.owes_sync() { self.log.commit_all().map(drop) } else { Ok(()) };
+        let synced =
+            if self.log.serving().owes_sync() { self.log.commit_all().map(drop) } else { Ok(()) };
         Ok(self.finish_sync(synced).map(|()| commit)?)
     }
 
@@ -102,7 +103,7 @@ impl Partition {
             | ReplicationError::Log(source)
                 if is_disk_error(&source) && is_spare() =>
             {
-                self.log.dir_failed(source).into()
+                self.log.hosting().dir_failed(source).into()
             }
             other => other,
         }

@@ -289,7 +289,7 @@ fn warn_of_absence(partition: &Partition, leader: i32, result: FetchResponse<'_>
 fn apply(partition: &Partition, sent: &FetchPosition, result: &Owned) -> Applied {
     let outcome = partition.replica.handle_fetch_response(sent, result.get());
     let outcome = outcome.map_err(|error| partition.fail_over(error));
-    if partition.log.owes_sync() {
+    if partition.log.serving().owes_sync() {
         // The next fetch waits for it. It starts here, because a new leader sends none.
         drop(commit_all(partition));
     }

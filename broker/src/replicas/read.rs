@@ -188,7 +188,7 @@ impl Partition {
     fn may_revert(&self, epoch: LeaderEpoch) -> bool {
         let committed = self.log.high_watermark();
         committed < self.log.log_end_offset()
-            && self.log.epoch_for_offset(Offset::new(committed.get() - 1)) != Some(epoch)
+            && self.log.serving().epoch_for_offset(Offset::new(committed.get() - 1)) != Some(epoch)
     }
 
     /// Returns whether a consumer may read from this follower (KIP-392). Only the leader can
@@ -209,7 +209,7 @@ impl Partition {
     ) -> Result<Found, LogError> {
         let (log, isolation) = (&self.log, read.client.isolation());
         let start = Offset::new(at.fetch_offset);
-        let is_behind = start < log.visible_end_offset(isolation);
+        let is_behind = start < log.serving().visible_end_offset(isolation);
         let mut fetched = None;
         if diverging.is_none() && (read.max_bytes > 0 || read.is_first || !is_behind) {
             let found = log.read(start, read.max_bytes, isolation.skip_missing(), read.is_first)?;

@@ -151,7 +151,7 @@ impl OffsetsLog for LocalLog {
                 log.commit_through_async(last).await?;
             }
             if !log.copies().is_sole() {
-                log.unblock(log.append_lane(), Log::advance_high_watermark).await?;
+                log.unblock(log.serving().append_lane(), Log::advance_high_watermark).await?;
             }
             anyhow::Ok(())
         };

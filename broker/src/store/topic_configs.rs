@@ -240,7 +240,7 @@ pub(crate) fn apply_config(
     topic: &str,
     config: &LogConfig,
 ) {
-    if let Err(error) = manager.try_set_topic_config(topic, config.complete()) {
+    if let Err(error) = manager.alter_topic_config(topic, config.complete()) {
         let error = &error as &dyn std::error::Error;
         tracing::error!(topic, error, "cannot store a topic config");
     }

@@ -363,7 +363,9 @@ impl Topics {
         let new = partitions.iter().map(|it| (it.clone(), NewLog::new().topic_id(id).is_new()));
         let logs =
             self.manager.get_or_create_all(new).map_err(|source| TopicError::Manager { source })?;
-        logs.iter().try_for_each(Log::lead_alone).map_err(|source| TopicError::Log { source })?;
+        logs.iter()
+            .try_for_each(|it| it.serving().lead_alone())
+            .map_err(|source| TopicError::Log { source })?;
         Ok(logs)
     }
 }

@@ -25,7 +25,7 @@ impl Tiering {
         };
         if !is_tiered(image, key.0) {
             self.release(&partition, log.config().tiering().delete_on_disable);
-            if let Err(error) = log.disable_tiering() {
+            if let Err(error) = log.tiering().disable_tiering() {
                 tracing::error!(log = log.name(), error = chain(&error), "cannot disable tiering");
             }
         } else if let Some(entry) = self.entry(key) {

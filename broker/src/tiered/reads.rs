@@ -90,7 +90,7 @@ impl RemoteReads {
             found.remote = Some(Remote::Moved);
             return Ok(found);
         }
-        found.is_behind = offset < log.visible_end_offset(isolation);
+        found.is_behind = offset < log.serving().visible_end_offset(isolation);
         if !found.is_behind {
             return Ok(found);
         }

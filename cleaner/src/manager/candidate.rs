@@ -93,7 +93,7 @@ impl DirtyRange {
             bound = bound.min(young);
         }
         let mut overdue_ms = lags.overdue_ms;
-        if let Some(guard) = open.compaction_guard() {
+        if let Some(guard) = open.cleaning().compaction_guard() {
             bound = bound.min(guard.compactable_below(first_dirty));
             if let Some(since) = guard.appended_since(first_dirty) {
                 let age_ms = now.get().abs_diff(since.get());

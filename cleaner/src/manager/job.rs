@@ -88,7 +88,7 @@ impl Shared {
         now: Timestamp,
     ) -> Result<CleanReport, CleanError> {
         let Candidate { partition, log, view, .. } = candidate;
-        let _only_compaction = log.lock_for_cleaning();
+        let _pass = log.cleaning().begin();
         self.leftovers.delete(partition, log).map_err(|error| disk_failed(log, error))?;
         let options = CleanOptions::of_log(log, view, &candidate.range, now)?;
         let mut host = OpenLogHost { shared: self, job, log, pending: Some(log.disk().track()) };
@@ -191,7 +191,7 @@ impl CleanHost for OpenLogHost<'_> {
 pub(super) fn disk_failed(log: &Log, error: CleanError) -> CleanError {
     match error {
         CleanError::Segment { source } if CleanError::is_disk(&source) => {
-            CleanError::Log { source: log.handle_failure(source) }
+            CleanError::Log { source: log.hosting().handle_failure(source) }
         }
         error => error,
     }
@@ -199,7 +199,7 @@ pub(super) fn disk_failed(log: &Log, error: CleanError) -> CleanError {
 
 /// Returns `true` if a live segment's `.log` file does not exist.
 fn is_file_missing(log: &Log) -> bool {
-    let segments = log.cleaning_view().map_or_else(|_closed| Vec::new(), |view| view.segments);
+    let segments = log.cleaning().view().map_or_else(|_closed| Vec::new(), |view| view.segments);
     // The segments below the start are about to be deleted.
     let start = log.log_start_offset();
     let expired = segments.partition_point(|it| it.base_offset() <= start).saturating_sub(1);

@@ -38,7 +38,7 @@ impl Leftovers {
         // If the log was moved or recreated, the files are deleted with its old directory.
         if owner.ptr_eq(&Arc::downgrade(log.dir())) {
             // This completes an interrupted swap, which still needs its files.
-            log.cleaning_view().map_err(|source| CleanError::Log { source })?;
+            log.cleaning().view().map_err(|source| CleanError::Log { source })?;
             for base in bases {
                 remove_cleaned(log.dir(), base).map_err(CleanError::segment)?;
             }

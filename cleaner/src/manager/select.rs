@@ -36,9 +36,9 @@ impl Shared {
         let failing = self.logs.tasks().status(TaskKind::Compaction).failing;
         // A log whose policy has changed can still have a failure to clear.
         let mut partitions = if failing.is_empty() {
-            self.logs.compacted_partitions()
+            self.logs.cleaning().compacted_partitions()
         } else {
-            self.logs.active_partitions()
+            self.logs.hosting().active_partitions()
         };
         let inspected = partitions.len();
         partitions.retain(|partition| {
@@ -182,10 +182,12 @@ impl Shared {
     /// Returns the time after which the cleaner rolls a log for its maximum lag.
     fn roll_deadline(&self, candidate: &Candidate) -> Result<Option<Timestamp>, CleanError> {
         let Candidate { log, view, range, .. } = candidate;
-        if self.logs.caller_owns_cleanup() || range.first_dirty >= view.log_end_offset {
+        if self.logs.hosting().caller_owns_cleanup() || range.first_dirty >= view.log_end_offset {
             return Ok(None);
         }
-        log.compaction_roll_deadline().map_err(|it| disk_failed(log, CleanError::segment(it)))
+        log.cleaning()
+            .compaction_roll_deadline()
+            .map_err(|it| disk_failed(log, CleanError::segment(it)))
     }
 
     /// Inspects a log that the caller has not claimed, and rolls it if it is overdue.
@@ -225,7 +227,7 @@ impl Shared {
         now: Timestamp,
     ) -> Result<Option<Candidate>, CleanError> {
         let Ok(log) = self.logs.log(partition) else { return Ok(None) };
-        let view = match log.cleaning_view() {
+        let view = match log.cleaning().view() {
             Ok(view) => view,
             Err(LogError::Offline { .. }) => return Ok(None),
             Err(source) if Shortage::of(&source).is_some() => {
@@ -233,11 +235,14 @@ impl Shared {
             }
             Err(_) => return Ok(None),
         };
-        let awaits_guard = self.logs.caller_owns_cleanup() && log.compaction_guard().is_none();
+        let awaits_guard = self.logs.hosting().caller_owns_cleanup()
+            && log.cleaning().compaction_guard().is_none();
         if awaits_guard || !view.config.cleanup_policy().compacts() {
             return Ok(None);
         }
-        let Ok(checkpoint) = self.logs.cleaner_checkpoint(partition) else { return Ok(None) };
+        let Ok(checkpoint) = self.logs.cleaning().cleaner_checkpoint(partition) else {
+            return Ok(None);
+        };
         let range = DirtyRange::of(&log, &view, checkpoint, now);
         let range = range.map_err(|error| disk_failed(&log, error))?;
         Ok(Some(Candidate { partition: partition.clone(), log, view, range }))
@@ -267,10 +272,12 @@ impl Shared {
         partition: &TopicPartition,
         offset: Offset,
     ) -> Result<(), CleanError> {
-        self.logs.set_cleaner_checkpoint(partition, offset).map_err(|error| match error {
-            ManagerError::Log { source, .. } => CleanError::Log { source },
-            source => CleanError::Checkpoint { source },
-        })
+        self.logs.cleaning().set_cleaner_checkpoint(partition, offset).map_err(
+            |error| match error {
+                ManagerError::Log { source, .. } => CleanError::Log { source },
+                source => CleanError::Checkpoint { source },
+            },
+        )
     }
 
     /// Applies retention to compacted logs and returns the number of deleted segments. This
@@ -278,16 +285,16 @@ impl Shared {
     ///
     /// Source: `LogCleaner.cleanableLogs` and `deleteOldSegments` in Kafka.
     fn retention(&self, thread: usize, partitions: &[TopicPartition]) -> usize {
-        if self.logs.caller_owns_cleanup() {
+        if self.logs.hosting().caller_owns_cleanup() {
             return 0;
         }
         let mut deleted = 0;
         for partition in partitions.iter().filter(|it| self.serves(thread, it)) {
             let Some(log) = self.logs.log(partition).ok().filter(is_compacted) else { continue };
             let Some(_claim) = self.gate.begin(partition) else { continue };
-            log.warn_of_long_hold();
+            log.cleaning().warn_of_long_hold();
             // The log reports a failure itself.
-            deleted += log.retain_unless_compacting().unwrap_or(0);
+            deleted += log.cleaning().retain_unless_compacting().unwrap_or(0);
         }
         deleted
     }

@@ -220,8 +220,8 @@ impl Shared {
     /// Source: the `uncleanable-bytes` gauge of `LogCleanerManager` in Kafka.
     fn cleanable_bytes(&self, partition: &TopicPartition, now: Timestamp) -> u64 {
         let Ok(log) = self.logs.log(partition) else { return 0 };
-        let Ok(view) = log.cleaning_view() else { return 0 };
-        let Ok(checkpoint) = self.logs.cleaner_checkpoint(partition) else { return 0 };
+        let Ok(view) = log.cleaning().view() else { return 0 };
+        let Ok(checkpoint) = self.logs.cleaning().cleaner_checkpoint(partition) else { return 0 };
         let range = catch_panic(|| DirtyRange::of(&log, &view, checkpoint, now));
         range.map_or(0, |range| range.cleanable_bytes)
     }

@@ -25,7 +25,7 @@ impl CleanHost for OwnHost<'_> {
     }
 
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
-        self.0.replace_segments(replacement).unwrap();
+        self.0.cleaning().replace_segments(replacement).unwrap();
         Ok(())
     }
 }
@@ -37,7 +37,7 @@ const WAYS: [Way; 3] = [
     |broker, _| drop(broker.cleaner.tick()),
     |_, log| drop(clean_log(log).unwrap()),
     |_, log| {
-        let view = log.cleaning_view().unwrap();
+        let view = log.cleaning().view().unwrap();
         let end = view.active().unwrap().base_offset();
         let options = CleanOptions::new(Offset::new(0), end, log.now()).topic(&view.config);
         let mut cleaner = Cleaner::new(CleanerConfig::new());
@@ -114,7 +114,7 @@ fn a_deleted_key_does_not_return_after_a_move() {
 fn the_holds_of_a_move_and_of_a_replica_are_independent() {
     let broker = Broker::new(2);
     let log = deleted_key(&broker);
-    let held_from = |log: &Log| log.tombstone_hold().map(|it| it.from.get());
+    let held_from = |log: &Log| log.hosting().tombstone_hold().map(|it| it.from.get());
     let start_move = || broker.logs.create_future(&t(0), other_dir(&broker.logs)).unwrap();
     start_move();
     log.hold_tombstones(None);

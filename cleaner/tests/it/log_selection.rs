@@ -321,7 +321,10 @@ impl CompactionGuard for Inspections {
 fn many_due_logs_share_their_inspections_and_keep_their_order() {
     let (broker, inspections) = (Broker::new(1), Arc::<Inspections>::default());
     for number in 0..64 {
-        broker.dirty(number, 1).set_compaction_guard(Arc::<Inspections>::downgrade(&inspections));
+        broker
+            .dirty(number, 1)
+            .hosting()
+            .set_compaction_guard(Arc::<Inspections>::downgrade(&inspections));
     }
     for number in 0..64 {
         assert_eq!(broker.cleaner.tick().partition, Some(t(number)));

@@ -82,7 +82,7 @@ fn write(host: Host, policy: &str, ending: Ending) -> (TempDir, Vec<i64>) {
         }
     }
     log.commit_all().unwrap();
-    log.delete_pending_files().unwrap();
+    log.hosting().delete_pending_files().unwrap();
     let expected = offsets(log.reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap();
     match (ending, &manager) {
         (Ending::Close, None) => drop(log.close().unwrap()),

@@ -24,8 +24,8 @@ fn a_config_survives_a_restart_unless_its_log_was_deleted() {
     let config = |ms| LogConfig::builder().retention_ms(ms).build().unwrap();
     let (manager, name, deleted) = start(dir.path());
     manager.delete(&name).unwrap();
-    manager.get_or_create(&name, &NewLog::new()).unwrap().try_set_config(config(None)).unwrap();
-    assert!(deleted.try_set_config(config(Some(1))).is_err());
+    manager.get_or_create(&name, &NewLog::new()).unwrap().alter_config(config(None)).unwrap();
+    assert!(deleted.alter_config(config(Some(1))).is_err());
     let sibling = manager.get_or_create(&TopicPartition::new("t", 1), &NewLog::new()).unwrap();
     assert_eq!(sibling.config(), config(None));
     drop((manager, deleted, sibling));
@@ -43,12 +43,11 @@ fn a_truncation_lowers_the_cleaner_checkpoint() {
     }
     log.roll().and_then(|_| log.advance_high_watermark()).unwrap();
     assert!(clean_log(&log).unwrap_err().to_string().contains("cleanup.policy"));
-    log.try_set_config(LogConfig::from_properties([("cleanup.policy", "compact")]).unwrap())
-        .unwrap();
+    log.alter_config(LogConfig::from_properties([("cleanup.policy", "compact")]).unwrap()).unwrap();
     LogCleaner::for_manager(&manager).tick();
-    assert_eq!(manager.cleaner_checkpoint(&name).unwrap(), Some(3.into()));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&name).unwrap(), Some(3.into()));
     log.truncate_to(1.into()).unwrap();
-    assert_eq!(manager.cleaner_checkpoint(&name).unwrap(), Some(0.into()));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&name).unwrap(), Some(0.into()));
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn completes(calls: usize, is_full: bool) -> bool {
             .unwrap()
     };
     let log = open(Io::with_hook(hook));
-    log.track_start();
+    log.hosting().track_start();
     for (offset, key) in (0..).zip(["a", "b", "b", "a"]) {
         log.append_as_follower(&batch(offset, &[(key, Some("1"))]), LeaderEpoch::new(0)).unwrap();
         log.roll().unwrap();

@@ -104,7 +104,7 @@ impl Run {
     }
 
     fn change(&self, change: Change) {
-        while self.log.check_open().is_ok() {
+        while self.log.hosting().check_open().is_ok() {
             let seen = self.log.version();
             let end = self.log.log_end_offset().get();
             let has_effect = match change {
@@ -112,7 +112,7 @@ impl Run {
                 Change::Retention => Ok(self.log.log_start_offset().get() > 0),
                 Change::Compaction => match clean_log(&self.log) {
                     Err(CleanError::Log { source, .. }) => Err(source),
-                    Err(_) if self.log.check_open().is_err() => return,
+                    Err(_) if self.log.hosting().check_open().is_err() => return,
                     report => Ok(report.unwrap().counts.records_read > 0),
                 },
                 Change::Truncation if end > 20 && fastrand::u8(..4) == 0 => {
@@ -256,7 +256,7 @@ fn a_compaction_first_runs_the_retention_pass_that_the_previous_one_delayed() {
     clean_log(&log).unwrap();
     assert_eq!(log.log_start_offset().get(), 0);
 
-    let previous = log.lock_for_cleaning();
+    let previous = log.cleaning().begin();
     tasks.run_due();
     drop(previous);
     assert_eq!(log.log_start_offset().get(), 0);
@@ -271,8 +271,8 @@ fn a_roll_that_recreates_the_empty_active_segment_does_not_fail_a_compaction() {
     let options = Log::options().config(config).copies(Copies::Sole);
     let log = options.open(disk.path().join("orders-0")).unwrap();
     log.append_records(&[SimpleRecord::new().key(b"k").value(b"v"); 2]).unwrap();
-    let (end, view) = (log.roll().unwrap(), log.cleaning_view().unwrap());
-    log.roll().and_then(|_| log.delete_pending_files()).unwrap();
+    let (end, view) = (log.roll().unwrap(), log.cleaning().view().unwrap());
+    log.roll().and_then(|_| log.hosting().delete_pending_files()).unwrap();
     let options = CleanOptions::new(0.into(), end, log.now()).high_watermark(end).dry_run(true);
     assert_eq!(clean(&view.segments, &options).unwrap().counts.records_written, 1);
 }

@@ -79,7 +79,7 @@ fn check(calls: Vec<(u8, i64, u8)>) {
             0..7 => append(&log, &mut records, call, number),
             7 | 8 => _ = log.roll().unwrap(),
             9 => _ = clean_log(&log).unwrap(),
-            10 => _ = clean_carelessly(log.cleaning_view().unwrap().segments, end + step, number),
+            10 => _ = clean_carelessly(log.cleaning().view().unwrap().segments, end + step, number),
             _ => {
                 log.close().unwrap();
                 drop(log);

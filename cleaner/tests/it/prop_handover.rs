@@ -208,7 +208,7 @@ impl World {
         for _ in 0..6 {
             let policy = log.config().cleanup_policy();
             match self.rng.u8(..9) {
-                0 => log.try_set_config(self.config(owner))?,
+                0 => log.alter_config(self.config(owner))?,
                 1 if policy.deletes() => {
                     let offset = self.rng.i64(log.log_start_offset().get()..=self.model.end);
                     self.steps.push(format!("delete below {offset}"));

@@ -88,13 +88,13 @@ fn check(copies: Copies, calls: &[(u8, u64)]) {
         match call {
             0 => _ = log.roll().unwrap(),
             1 => _ = clean_log(&log).unwrap(),
-            2 => _ = log.advance_resume_point().unwrap(),
+            2 => _ = log.hosting().advance_resume_point().unwrap(),
             3 => {
                 let end = log.log_end_offset().get();
                 log.truncate_to(rng.i64((end - 60).max(0)..=end).into()).unwrap();
             }
             4 => {
-                let segment = rng.choice(log.cleaning_view().unwrap().segments).unwrap();
+                let segment = rng.choice(log.cleaning().view().unwrap().segments).unwrap();
                 segment.rebuild_indexes().unwrap();
             }
             5..=7 => {
@@ -102,7 +102,7 @@ fn check(copies: Copies, calls: &[(u8, u64)]) {
                 if rng.bool() {
                     log.close().unwrap();
                 } else {
-                    log.abandon();
+                    log.hosting().abandon();
                 }
                 drop(log);
                 let kind = rng.choice(["index", "timeindex"]).unwrap();

@@ -61,7 +61,7 @@ fn clean_log_ends_with_the_retention_that_it_has_delayed() {
     let during = log.clone();
     let (sender, seen) = std::sync::mpsc::channel();
     let mut once = Some(move || {
-        during.run_periodic(PeriodicWork::Retention).unwrap();
+        during.hosting().run_periodic(PeriodicWork::Retention).unwrap();
         sender.send(bases(&during)).unwrap();
     });
     broker.faults.set(move |_| {
@@ -86,6 +86,6 @@ fn clean_log_keeps_no_empty_batch_of_an_expired_producer() {
 
 fn batch_count(log: &Log) -> usize {
     let mut count = 0;
-    log.segment_list().1.iter().for_each(|segment| each_batch(segment, |_| count += 1));
+    log.serving().segment_list().1.iter().for_each(|segment| each_batch(segment, |_| count += 1));
     count
 }

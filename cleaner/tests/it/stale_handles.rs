@@ -102,9 +102,9 @@ fn a_config_without_a_retention_keeps_the_stored_one() {
     let root = tempfile::tempdir().unwrap();
     let open = || Log::options().open(root.path().join("t-0")).unwrap();
     let config = |pair| LogConfig::from_properties([pair]).unwrap();
-    open().try_set_config(config(("retention.ms", "-1"))).unwrap();
+    open().alter_config(config(("retention.ms", "-1"))).unwrap();
     let log = open();
-    log.try_set_config(config(("max.message.bytes", "5000"))).unwrap();
+    log.alter_config(config(("max.message.bytes", "5000"))).unwrap();
     let live = log.config();
     drop(log);
     assert_eq!((live.retention_ms(), live), (None, open().config()));
@@ -129,5 +129,5 @@ fn a_future_replica_is_promoted_only_with_the_records_of_its_log() {
     log.advance_high_watermark().and_then(|_| log.increment_log_start_offset(1.into())).unwrap();
     assert_eq!(offsets(&manager.promote_future(&name).unwrap()), [1, 2]);
     manager.stop(None).unwrap();
-    assert!(manager.try_set_topic_config("t", LogConfig::default()).is_err());
+    assert!(manager.alter_topic_config("t", LogConfig::default()).is_err());
 }

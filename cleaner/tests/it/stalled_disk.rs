@@ -210,7 +210,7 @@ impl Dir {
         assert!(self.manager.get_or_create(&partition, &self.new_log()).unwrap().size_bytes() > 0);
         assert_eq!(self.manager.topic(topic).unwrap().len(), 1);
         assert_eq!(self.manager.topics()[topic], [0]);
-        assert_eq!(self.manager.cleaner_checkpoint(&partition).unwrap(), None);
+        assert_eq!(self.manager.cleaning().cleaner_checkpoint(&partition).unwrap(), None);
     }
 
     fn topic(&self, name: &str) -> String {

@@ -59,7 +59,7 @@ fn a_run_without_a_swap_lists_its_segments_and_refuses_a_loss() {
         let config = compacted().segment_bytes(1 << 20).build().unwrap();
         let open = || Log::options().config(config.clone()).copies(Copies::Sole).open(&dir);
         let log = open().unwrap();
-        log.track_start();
+        log.hosting().track_start();
         for key in ["a", "b", "c"] {
             append_and_roll(&log, &[(key, Some(&value))]);
         }

@@ -73,7 +73,7 @@ fn killed_store() -> Host {
     let host = Host::new();
     host.remove("d/meta.properties");
     let log = Log::open(host.path("d/t-0"), LogConfig::default()).unwrap();
-    log.track_start();
+    log.hosting().track_start();
     log.close().unwrap();
     drop(log);
     host.write(POINTS, "0\n1\nt 0 3\n");

@@ -107,7 +107,7 @@ macro_rules! delegate_to_log {
         }
 
         fn acknowledgeable_offset(&self) -> Offset {
-            Log::acknowledgeable_offset(self.borrow())
+            Log::serving(self.borrow()).acknowledgeable_offset()
         }
 
         fn durable_offset(&self) -> Offset {
@@ -119,7 +119,7 @@ macro_rules! delegate_to_log {
         }
 
         fn check_replica(&self) -> Result<()> {
-            Ok(Log::check_replica(self.borrow())?)
+            Ok(Log::serving(self.borrow()).check_replica()?)
         }
 
         fn min_in_sync_replicas(&self) -> Option<usize> {
@@ -148,7 +148,10 @@ macro_rules! delegate_to_log {
 
         fn increment_log_start_offset(&self, offset: Offset) -> Result<()> {
             // After a crash, the next fetch response has the offset again.
-            Ok(Log::unhosted(self.borrow()).increment_log_start_offset(offset).map(drop)?)
+            Ok(Log::hosting(self.borrow())
+                .unhosted()
+                .increment_log_start_offset(offset)
+                .map(drop)?)
         }
 
         fn append_as_follower(&self, batches: &[u8], epoch: LeaderEpoch) -> Result<()> {

@@ -115,7 +115,7 @@ fn compare(sides: [&dyn Fn() -> Result; 2], is_in_order: bool) -> Result<[f64; 2
 }
 
 async fn bare_upload(store: &FaultyStore, log: &Log) -> Result {
-    for segment in &log.cleaning_view()?.segments[..SEGMENTS as usize] {
+    for segment in &log.cleaning().view()?.segments[..SEGMENTS as usize] {
         let path = Path::from(format!("bare/{}", segment.base_offset()));
         let mut upload =
             WriteMultipart::new_with_chunk_size(store.put_multipart(&path).await?, PART_BYTES);

@@ -173,7 +173,8 @@ impl TieredLog {
             return Ok(());
         }
         let lineage = self.lineage()?;
-        let is_needed = |it: &&Span| !self.log.is_gap_accepted(it.segment.key.start_offset..it.end);
+        let is_needed =
+            |it: &&Span| !self.log.hosting().is_gap_accepted(it.segment.key.start_offset..it.end);
         let Some(Span { segment, .. }) = lineage.spans().iter().rfind(is_needed) else {
             return Ok(());
         };

@@ -167,7 +167,7 @@ fn cleaned(log: &Log) -> Replacement {
     active.append(&batch(Offset::new(1), &1_i64.to_be_bytes())).unwrap();
     let new = active.seal().unwrap();
     new.flush().unwrap();
-    let old = log.cleaning_view().unwrap().segments[..2].to_vec();
+    let old = log.cleaning().view().unwrap().segments[..2].to_vec();
     Replacement::new(log.dir(), vec![new], old).unwrap()
 }
 
@@ -183,7 +183,7 @@ fn a_reader_during_a_replacement_sees_all_old_records_or_the_new_ones() {
         log.update_high_watermark(Offset::new(3)).unwrap();
         let replacement = cleaned(log);
         thread::scope(|scope| {
-            scope.spawn(|| log.replace_segments(replacement).unwrap());
+            scope.spawn(|| log.cleaning().replace_segments(replacement).unwrap());
             scope.spawn(|| {
                 for _ in 0..3 {
                     tasks.run_due();

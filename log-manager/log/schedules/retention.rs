@@ -18,7 +18,7 @@ fn retention_tolerates_a_moving_high_watermark() {
         }
         log.update_high_watermark(Offset::new(1)).unwrap();
         let config = LogConfig::builder().retention_ms(None).retention_bytes(Some(0));
-        log.try_set_config(config.build().unwrap()).unwrap();
+        log.alter_config(config.build().unwrap()).unwrap();
         thread::scope(|scope| {
             scope.spawn(|| {
                 for offset in [3, 1, 0] {

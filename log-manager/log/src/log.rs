@@ -21,6 +21,7 @@ use alluvium_recovery::LoadReport;
 use alluvium_segment::{PartitionDir, SegmentError};
 
 use crate::Copies;
+use crate::hosting::Hosting;
 use crate::notify::Notifier;
 use crate::sync::Mutex;
 use crate::tasks::Clock;
@@ -32,6 +33,7 @@ pub use durability::journal_hook::{CommitJournal, JournalMember};
 pub use durability::shared_sync::{SharedSync, WeakLog, sync_threads};
 pub use error::{AppendError, LogError};
 pub use host::LogHost;
+pub use layout::cleaning_pass::CleaningPass;
 pub use layout::compaction_guard::CompactionGuard;
 pub use layout::hold::TombstoneHold;
 pub use layout::replace::CleaningView;
@@ -135,7 +137,7 @@ use write::view::View;
 /// | Append a producer's batch | [`Log::append_as_leader`] | [`Log::append_as_leader_async`] |
 /// | Wait until it is durable | [`Log::commit_through`] | [`Log::commit_through_async`] |
 /// | Show it to consumers | [`Log::increment_high_watermark`] | In [`Log::unblock`] |
-/// | Wait for `min_bytes` | [`Log::wait_for_bytes`] | [`Log::wait_for_bytes_async`] |
+/// | Wait for `min_bytes` | [`Serving::wait_for_bytes`] | [`Serving::wait_for_bytes_async`] |
 /// | Wait for any change | [`Log::wait_for_change`] | [`Log::changed`] |
 /// | Fetch batches | [`Log::read`] | [`Log::read_bytes`] |
 ///
@@ -149,13 +151,13 @@ use write::view::View;
 ///   [`Log::delete_records`], [`Log::truncate_to`].
 /// - **Replicate:** [`Log::append_as_follower`], [`Log::append_as_raft_leader`],
 ///   [`Log::update_high_watermark`], [`Log::increment_log_start_offset`],
-///   [`Log::truncate_fully_and_start_at`], [`Log::hold_tombstones`], [`Log::tombstone_hold`].
+///   [`Log::truncate_fully_and_start_at`], [`Log::hold_tombstones`], [`Hosting::tombstone_hold`].
 /// - **Track leader epochs:** [`Log::assign_epoch`], [`Log::latest_epoch`], [`Log::leader_epochs`],
 ///   [`Log::end_offset_for_epoch`].
 /// - **Track producers:** [`Log::start_verification`], [`Log::active_producers`],
 ///   [`Log::remove_expired_producers`].
 /// - **Handle lost records:** [`Log::missing_offsets`], [`Log::accept_missing`],
-///   [`Log::track_start`].
+///   [`Hosting::track_start`].
 /// - **Write a manager, a cleaner or a broker:** the calls listed in [`hosting`](crate::hosting).
 #[doc(alias = "UnifiedLog", alias = "LocalLog")]
 #[derive(Clone)]
@@ -225,21 +227,23 @@ impl Log {
     pub fn dir(&self) -> &Arc<PartitionDir> {
         &self.shared.dir
     }
+}
 
+impl Hosting<'_> {
     /// Returns whether the log has another clone.
     #[must_use]
-    pub fn has_clones(&self) -> bool {
-        self.guard.as_ref().is_some_and(|it| Arc::strong_count(it) > 1)
+    pub fn has_clones(self) -> bool {
+        self.log.guard.as_ref().is_some_and(|it| Arc::strong_count(it) > 1)
     }
 
-    /// Renames a future replica on promotion. [`name`](Self::name) follows only the first rename.
+    /// Renames a future replica on promotion. [`name`](Log::name) follows only the first rename.
     ///
     /// # Errors
     ///
     /// Fails like [`PartitionDir::rename`].
-    pub fn take_name(&self, name: String) -> Result<(), SegmentError> {
-        self.shared.dir.rename(&name)?;
-        self.shared.renamed_to.get_or_init(|| name);
+    pub fn take_name(self, name: String) -> Result<(), SegmentError> {
+        self.log.shared.dir.rename(&name)?;
+        self.log.shared.renamed_to.get_or_init(|| name);
         Ok(())
     }
 }

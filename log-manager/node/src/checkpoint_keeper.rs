@@ -55,7 +55,6 @@ impl CheckpointKeeper {
 
     /// Sets or removes this log's entry. Returns `false` without writing if the checkpoint is
     /// corrupt or cannot represent the topic name.
-    #[doc(hidden)]
     pub fn update(
         &self,
         io: &Io,

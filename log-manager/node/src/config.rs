@@ -2,6 +2,7 @@
 
 mod broker;
 mod broker_keys;
+mod change;
 mod error;
 mod floors;
 mod keys;
@@ -21,6 +22,7 @@ use alluvium_record_format::{Codec, TimestampType};
 use alluvium_segment::SegmentConfig;
 
 pub use broker::{BrokerConfig, BrokerConfigBuilder};
+pub use change::ConfigChange;
 pub use error::{ConfigError, Expected};
 pub(crate) use floors::{DELETION_KEYS, limit, raised};
 pub(crate) use layers::{LIMITS, POLICY};

@@ -41,7 +41,7 @@ pub trait OffsetKeeper: fmt::Debug + Send + Sync {
     /// `Log::segments` starts there. A managed log also calls this when its caller deletes records.
     ///
     /// Called without the writer lock. A call may overlap `Log::close` or
-    /// `Log::abandon`. It can come after they return only if the log
+    /// `Hosting::abandon`. It can come after they return only if the log
     /// directory has failed.
     ///
     /// # Errors

@@ -12,8 +12,8 @@ mod read_limit;
 pub use checkpoint_cache::cache_checkpoints;
 pub use checkpoint_keeper::CheckpointKeeper;
 pub use config::{
-    BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,
-    LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
+    BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigChange, ConfigError,
+    Expected, LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
 };
 pub use keeper::OffsetKeeper;
 pub use node::{

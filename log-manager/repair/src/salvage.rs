@@ -208,7 +208,7 @@ impl<'a> Salvage<'a> {
         copier.summary.end = copier.log.log_end_offset();
         if self.partition.location.copies()? == Some(Copies::Sole) {
             Copies::Sole.record(&Io::new(), out)?;
-            copier.log.track_start();
+            copier.log.hosting().track_start();
         }
         copier.log.close()?;
         if self.end > copier.summary.end {

@@ -1,5 +1,6 @@
 //! Keeps idle logs out of the periodic tasks, until they are used again.
 
+use crate::lifecycle::ManagerHosting;
 use std::collections::{BTreeSet, HashMap};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -9,7 +10,7 @@ use alluvium_log::read::{Changed, LogVersion};
 use alluvium_recovery::TopicPartition;
 use parking_lot::Mutex;
 
-use super::{Hosted, LogManager, Shared};
+use super::{Hosted, Shared};
 
 /// The active and the idle partitions. No other lock is taken under this one.
 #[derive(Debug, Default)]
@@ -68,23 +69,24 @@ impl Activity {
     }
 }
 
-impl LogManager {
+impl ManagerHosting<'_> {
     /// Returns the online partitions that are neither [idle](Self::mark_idle) nor deferred, sorted.
     #[must_use]
-    pub fn active_partitions(&self) -> Vec<TopicPartition> {
-        let mut partitions = self.shared.activity.active();
-        partitions.retain(|it| self.shared.logs.contains_key(it));
+    pub fn active_partitions(self) -> Vec<TopicPartition> {
+        let mut partitions = self.manager.shared.activity.active();
+        partitions.retain(|it| self.manager.shared.logs.contains_key(it));
         partitions
     }
 
-    /// [Closes](alluvium_log::Log::close_unused_files) the files of a log that is unchanged since
+    /// [Closes](alluvium_log::Hosting::close_unused_files) the files of a log that is unchanged since
     /// `seen`, and hides it from the periodic tasks and the cleaner. Returns whether it did.
     ///
     /// A change, a read or a new config makes the log active again. The passage of time does not:
     /// call [`mark_active`](Self::mark_active) when its retention or compaction is due.
     #[must_use]
-    pub fn mark_idle(&self, partition: &TopicPartition, seen: LogVersion) -> bool {
-        let (Ok(log), activity) = (self.log(partition), &self.shared.activity) else {
+    pub fn mark_idle(self, partition: &TopicPartition, seen: LogVersion) -> bool {
+        let (Ok(log), activity) = (self.manager.log(partition), &self.manager.shared.activity)
+        else {
             return false;
         };
         let waker = Waker::from(Arc::new(Activator(Arc::downgrade(activity), partition.clone())));
@@ -93,7 +95,7 @@ impl LogManager {
         log.dir().wake_on_open(waker.clone());
         let mut changed = log.changed(seen);
         if Pin::new(&mut changed).poll(&mut Context::from_waker(&waker)).is_pending()
-            && log.close_unused_files()
+            && log.hosting().close_unused_files()
             && let Some(idle) = activity.0.lock().idle.get_mut(partition)
         {
             idle.changed = Some(changed);
@@ -105,14 +107,14 @@ impl LogManager {
 
     /// Returns whether a log is [idle](Self::mark_idle) or deferred.
     #[must_use]
-    pub fn is_idle(&self, partition: &TopicPartition) -> bool {
-        self.shared.activity.0.lock().idle.contains_key(partition)
+    pub fn is_idle(self, partition: &TopicPartition) -> bool {
+        self.manager.shared.activity.0.lock().idle.contains_key(partition)
     }
 
     /// Includes an [idle](Self::mark_idle) log in the periodic tasks again.
-    pub fn mark_active(&self, partition: &TopicPartition) {
-        if self.shared.logs.contains_key(partition) {
-            self.shared.activity.activate(partition);
+    pub fn mark_active(self, partition: &TopicPartition) {
+        if self.manager.shared.logs.contains_key(partition) {
+            self.manager.shared.activity.activate(partition);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Writes the offset checkpoints of each log directory.
 
+use crate::lifecycle::ManagerHosting;
 use std::sync::Arc;
 
 use alluvium_log::tasks::TaskKind;
@@ -24,16 +25,17 @@ impl LogManager {
         }
         self.shared.retire_failed_dirs();
     }
+}
 
+impl ManagerHosting<'_> {
     /// Sets whether a change to one log leaves the checkpoint files to the periodic task, so that
     /// its cost does not grow with the number of logs. By default, it does in a log directory
     /// with more than 16 logs, except for a deletion.
     ///
     /// Offsets are then added to the [`RaisedOffsets`](alluvium_recovery::RaisedOffsets), which
     /// Kafka does not read after a crash.
-    #[doc(hidden)]
-    pub fn defer_checkpoints(&self, defer: bool) {
-        for dir in &self.shared.dirs {
+    pub fn defer_checkpoints(self, defer: bool) {
+        for dir in &self.manager.shared.dirs {
             dir.set_defers_checkpoints(defer);
         }
     }
@@ -42,13 +44,12 @@ impl LogManager {
     ///
     /// # Errors
     ///
-    /// Fails like [`log`](Self::log). Returns `Stopped`, or the failure to write the checkpoint.
-    #[doc(hidden)]
+    /// Fails like [`log`](LogManager::log). Returns `Stopped`, or the failure to write the checkpoint.
     pub fn checkpoint_log_start_offset(
-        &self,
+        self,
         partition: &TopicPartition,
     ) -> Result<(), ManagerError> {
-        let shared = &*self.shared;
+        let shared = &*self.manager.shared;
         shared.check_running()?;
         let Hosted { log, dir, .. } = shared.hosted(partition)?;
         if !dir.defers_checkpoints() {
@@ -56,7 +57,7 @@ impl LogManager {
         }
         let raised = dir
             .log_starts
-            .raise(shared.pool.io(), &dir, partition, || log.log_start_to_checkpoint());
+            .raise(shared.pool.io(), &dir, partition, || log.hosting().log_start_to_checkpoint());
         shared
             .written(&dir, raised)
             .inspect_err(|_| shared.retry_checkpoint(&dir, CheckpointKind::LogStart))
@@ -67,9 +68,8 @@ impl LogManager {
     /// # Errors
     ///
     /// Fails like a flush.
-    #[doc(hidden)]
-    pub fn checkpoint_journal(&self) -> Result<(), LogError> {
-        self.shared.journal().map_or(Ok(()), |journal| journal.checkpoint())
+    pub fn checkpoint_journal(self) -> Result<(), LogError> {
+        self.manager.shared.journal().map_or(Ok(()), |journal| journal.checkpoint())
     }
 }
 
@@ -166,7 +166,7 @@ fn offset_of(log: &Log, kind: CheckpointKind) -> Option<Offset> {
     match kind {
         CheckpointKind::RecoveryPoint => Some(log.recovery_point()),
         CheckpointKind::HighWatermark => Some(log.high_watermark()),
-        CheckpointKind::LogStart => log.log_start_to_checkpoint(),
+        CheckpointKind::LogStart => log.hosting().log_start_to_checkpoint(),
         _ => None,
     }
 }

@@ -1,5 +1,6 @@
 //! Maintains each log directory's `cleaner-offset-checkpoint`.
 
+use crate::lifecycle::ManagerCleaning;
 use std::sync::Arc;
 
 use alluvium_log::Log;
@@ -7,9 +8,9 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, TopicPartition};
 
 use super::data_dir::DataDir;
-use super::{LogManager, ManagerError, Shared};
+use super::{ManagerError, Shared};
 
-impl LogManager {
+impl ManagerCleaning<'_> {
     /// Returns a log's first dirty offset from the cleaner checkpoint, if it has an entry.
     ///
     /// Unlike Kafka, ignores stale entries in other log directories.
@@ -18,12 +19,15 @@ impl LogManager {
     ///
     /// # Errors
     ///
-    /// See [`log`](Self::log).
+    /// See [`log`](crate::LogManager::log).
     pub fn cleaner_checkpoint(
-        &self,
+        self,
         partition: &TopicPartition,
     ) -> Result<Option<Offset>, ManagerError> {
-        self.shared.hosted(partition).map(|hosted| hosted.dir.cleaned.published_offset(partition))
+        self.manager
+            .shared
+            .hosted(partition)
+            .map(|hosted| hosted.dir.cleaned.published_offset(partition))
     }
 
     /// Durably records a log's first dirty offset. If that rewrites the checkpoint, it also prunes
@@ -37,14 +41,14 @@ impl LogManager {
     ///
     /// # Errors
     ///
-    /// See [`log`](Self::log). Returns `Stopped` after shutdown, or `Log` if the write fails, which
+    /// See [`log`](crate::LogManager::log). Returns `Stopped` after shutdown, or `Log` if the write fails, which
     /// takes the directory offline unless it can be retried.
     pub fn set_cleaner_checkpoint(
-        &self,
+        self,
         partition: &TopicPartition,
         offset: Offset,
     ) -> Result<(), ManagerError> {
-        let shared = &*self.shared;
+        let shared = &*self.manager.shared;
         let hosted = shared.hosted(partition)?;
         let is_there = |name: &TopicPartition| shared.is_in_dir(name, &hosted.dir);
         let io = shared.pool.io();
@@ -52,7 +56,7 @@ impl LogManager {
             match shared.check_running() {
                 Ok(()) => ManagerError::Log {
                     partition: partition.to_string(),
-                    source: hosted.log.handle_failure(source),
+                    source: hosted.log.hosting().handle_failure(source),
                 },
                 // A concurrent shutdown is not a disk failure.
                 Err(stopped) => stopped,

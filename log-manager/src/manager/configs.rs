@@ -3,6 +3,7 @@
 mod storing;
 mod topics;
 
+use crate::lifecycle::ManagerHosting;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::atomic::Ordering;
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError};
 use alluvium_node::{
-    LogConfig, NodeError, PartitionPath, StoredConfig, TopicConfig, UnknownConfig,
+    ConfigChange, LogConfig, NodeError, PartitionPath, StoredConfig, TopicConfig, UnknownConfig,
 };
 use alluvium_platform::Shortage;
 use alluvium_recovery::TopicPartition;
@@ -24,48 +25,46 @@ use super::{Hosted, LogManager, ManagerError, Shared, StartReport};
 impl LogManager {
     /// Sets and unsets single keys of a topic, like Kafka's `IncrementalAlterConfigs`.
     ///
-    /// `None` returns a key to the manager's default. Every other key keeps its value. The change
-    /// applies to existing and future partitions. It is stored in each partition directory, so
-    /// create a partition before stopping.
+    /// Every other key keeps its value. The change applies to existing and future partitions. It is
+    /// stored in each partition directory, so create a partition before stopping.
     ///
     /// # Errors
     ///
     /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
     /// `Stopped` after shutdown. After `File`, the config is in effect regardless, and each tick
     /// and the shutdown retry the write.
-    pub fn alter_topic_config<'a>(
+    pub fn alter_topic_config(
         &self,
         topic: &str,
-        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+        change: impl ConfigChange,
     ) -> Result<(), ManagerError> {
-        let config = LogConfig::from_changes(changes, &self.shared.node.topic_defaults(topic))?;
-        if config.is_empty() {
-            self.shared.check_running()
-        } else {
-            self.try_set_topic_config(topic, config)
-        }
+        let shared = &*self.shared;
+        let config =
+            change.into_config(|| Ok::<_, ManagerError>(shared.node.topic_defaults(topic)))?;
+        config.map_or_else(|| shared.check_running(), |it| shared.set_topic_config(topic, it))
     }
 
-    /// Like [`alter_topic_config`](Self::alter_topic_config), for the keys that a typed config
-    /// names. A config that names no key resets the topic to the manager's defaults.
+    /// Returns why a partition's topic config could not be determined, if that is the case.
     ///
-    /// # Errors
-    ///
-    /// See [`alter_topic_config`](Self::alter_topic_config).
-    pub fn try_set_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
-        self.shared.set_topic_config(topic, config)
+    /// Retention and compaction skip such a log until
+    /// [`alter_topic_config`](Self::alter_topic_config) sets its `cleanup.policy`. Until then, its
+    /// other keys apply but are not stored.
+    #[must_use]
+    pub fn unknown_config(&self, partition: &TopicPartition) -> Option<UnknownConfig> {
+        self.shared.unknown_configs.get(partition).map(|reason| reason.clone())
     }
+}
 
-    /// Like [`try_set_topic_config`](Self::try_set_topic_config), but applies the config only once
+impl ManagerHosting<'_> {
+    /// Like [`alter_topic_config`](LogManager::alter_topic_config), but applies the config only once
     /// it is stored.
     ///
     /// # Errors
     ///
     /// Returns `Stopped` after shutdown, or `File` if a write fails. The previous config then stays
     /// in effect, and is restored in the partitions that were already written.
-    #[doc(hidden)]
-    pub fn commit_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
-        let shared = &*self.shared;
+    pub fn commit_topic_config(self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
+        let shared = &*self.manager.shared;
         shared.check_running()?;
         shared.load_deferred_topic(topic)?;
         let _configuring = shared.configuring.lock(Scope::topic(topic));
@@ -85,16 +84,6 @@ impl LogManager {
         shared.topics.write().set_named(topic, Some(given));
         updates.iter().try_for_each(|it| shared.put_in_effect(it))
     }
-
-    /// Returns why a partition's topic config could not be determined, if that is the case.
-    ///
-    /// Retention and compaction skip such a log until
-    /// [`alter_topic_config`](Self::alter_topic_config) sets its `cleanup.policy`. Until then, its
-    /// other keys apply but are not stored.
-    #[must_use]
-    pub fn unknown_config(&self, partition: &TopicPartition) -> Option<UnknownConfig> {
-        self.shared.unknown_configs.get(partition).map(|reason| reason.clone())
-    }
 }
 
 /// The config that a log is about to get.
@@ -108,7 +97,7 @@ struct Update {
 
 impl Update {
     fn new(partition: &TopicPartition, log: &Log, config: LogConfig, is_known: bool) -> Self {
-        let config = log.unhosted().effective_config(config);
+        let config = log.hosting().unhosted().hosting().effective_config(config);
         Self { partition: partition.clone(), log: log.clone(), config, is_known }
     }
 }
@@ -208,7 +197,7 @@ impl Shared {
 
     fn put_in_effect(&self, update: &Update) -> Result<(), ManagerError> {
         let Update { partition, log, config, is_known } = update;
-        log.unhosted().try_set_config(config.clone()).map_err(|it| log_failed(log, it))?;
+        log.hosting().unhosted().alter_config(config.clone()).map_err(|it| log_failed(log, it))?;
         self.unknown_configs.remove_if(partition, |_, _| *is_known);
         self.activity.activate(partition);
         Ok(())
@@ -293,7 +282,7 @@ impl Shared {
         // A future replica follows its current log, including any suspended retention.
         let current = self.logs.get(partition).map(|it| it.log.config());
         if let Some(current) = current {
-            let followed = log.unhosted().try_set_config(current);
+            let followed = log.hosting().unhosted().alter_config(current);
             warn_unstored(followed.map_err(|it| log_failed(log, it)));
         }
         warn_unstored(self.apply_config(partition, log));

@@ -87,7 +87,7 @@ impl LogManager {
         shared.check_running()?;
         let found = shared.logs.get(partition).map(|it| it.clone());
         if let Some(hosted) = found
-            && hosted.log.check_open().is_ok()
+            && hosted.log.hosting().check_open().is_ok()
             && new.topic_id.is_none_or(|id| hosted.topic_id.get() == Some(&id))
         {
             return Ok(hosted.log);
@@ -275,16 +275,19 @@ impl Shared {
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         if is_journaled {
-            let journaled =
-                if StoredConfig::exists(path) { Ok(false) } else { log.journal_creation() };
+            let journaled = if StoredConfig::exists(path) {
+                Ok(false)
+            } else {
+                log.hosting().journal_creation()
+            };
             let journaled = journaled.map_err(|it| dir.log_failed(partition, it));
             let named =
                 journaled.and_then(|is_durable| if is_durable { Ok(()) } else { sync_name() });
-            named.inspect_err(|_| log.abandon())?;
+            named.inspect_err(|_| log.hosting().abandon())?;
         }
         drop(pending);
         // Before the log can accept records, to which a restart could apply another retention.
-        self.configure_opened(partition, &log).inspect_err(|_| log.abandon())?;
+        self.configure_opened(partition, &log).inspect_err(|_| log.hosting().abandon())?;
         Ok(log)
     }
 

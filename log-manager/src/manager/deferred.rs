@@ -1,5 +1,6 @@
 //! Loads a log on its first use instead of at startup.
 
+use crate::lifecycle::ManagerHosting;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use super::configs::warn_unstored;
 use super::data_dir::DataDir;
 use super::loading::Job;
-use super::{LogManager, ManagerError, ManagerOptions, Shared};
+use super::{ManagerError, ManagerOptions, Shared};
 
 pub(super) type Defer = dyn Fn(&TopicPartition, &Path) -> Option<DeferredLog> + Send + Sync;
 
@@ -52,20 +53,18 @@ impl ManagerOptions {
     }
 }
 
-impl LogManager {
+impl ManagerHosting<'_> {
     /// Returns whether a [deferred](ManagerOptions::defer_when) log has yet to be loaded.
-    #[doc(hidden)]
     #[must_use]
-    pub fn is_deferred(&self, partition: &TopicPartition) -> bool {
-        self.shared.deferred.contains_key(partition)
+    pub fn is_deferred(self, partition: &TopicPartition) -> bool {
+        self.manager.shared.deferred.contains_key(partition)
     }
 
-    /// Loads deferred logs in parallel. [`log`](Self::log) repeats and reports a failure.
-    #[doc(hidden)]
-    pub fn load_deferred(&self, partitions: &[TopicPartition]) {
-        let threads = self.shared.config.recovery_threads() as usize;
-        let logs = parallel_map(partitions, threads, |it| self.log(it).ok());
-        if let Some(journal) = self.shared.journal() {
+    /// Loads deferred logs in parallel. [`log`](crate::LogManager::log) repeats and reports a failure.
+    pub fn load_deferred(self, partitions: &[TopicPartition]) {
+        let threads = self.manager.shared.config.recovery_threads() as usize;
+        let logs = parallel_map(partitions, threads, |it| self.manager.log(it).ok());
+        if let Some(journal) = self.manager.shared.journal() {
             // The first commit of each log repeats a failed sync.
             drop(journal.disk().start_logs(&logs.into_iter().flatten().collect::<Vec<_>>()));
         }

@@ -21,6 +21,7 @@ use super::scope::{Scope, ScopeGuard};
 use super::tasks::after;
 use super::{Hosted, LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
+use crate::lifecycle::ManagerHosting;
 
 /// A partition directory scheduled for removal.
 #[derive(Debug)]
@@ -65,17 +66,6 @@ impl LogManager {
         self.remove_all(partitions, Shared::unregister)
     }
 
-    /// Removes the files of the deleted logs whose delay has passed, as each tick does.
-    ///
-    /// # Errors
-    ///
-    /// Returns the first failure. After a shortage, a later tick tries again.
-    #[doc(hidden)]
-    pub fn remove_deleted_logs(&self) -> Result<(), ManagerError> {
-        self.shared.check_running()?;
-        self.shared.delete_due(&self.shared.dirs)
-    }
-
     /// Runs `remove` on each log, then rewrites the checkpoints of the returned directories.
     pub(super) fn remove_all<'a>(
         &self,
@@ -110,6 +100,18 @@ impl LogManager {
             }
         }
         result
+    }
+}
+
+impl ManagerHosting<'_> {
+    /// Removes the files of the deleted logs whose delay has passed, as each tick does.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failure. After a shortage, a later tick tries again.
+    pub fn remove_deleted_logs(self) -> Result<(), ManagerError> {
+        self.manager.shared.check_running()?;
+        self.manager.shared.delete_due(&self.manager.shared.dirs)
     }
 }
 
@@ -201,8 +203,9 @@ impl Shared {
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let _pending = hosted.dir.disk.track();
         let files = hosted.dir.shared_files.lock();
-        let segments = (hosted.log.abandon_as(&name.to_delete(self.unique()).to_string()))
-            .map_err(|source| hosted.dir.log_failed(partition, source))?;
+        let segments =
+            (hosted.log.hosting().abandon_as(&name.to_delete(self.unique()).to_string()))
+                .map_err(|source| hosted.dir.log_failed(partition, source))?;
         let finished = removal::finish(self.pool.io(), hosted.dir.path());
         drop(files);
         if let Err(source) = finished {

@@ -25,12 +25,13 @@ pub(super) struct Host {
 impl LogHost for Host {
     fn set_config(&self, log: &Log, config: LogConfig) -> Result<(), LogError> {
         // The name of a deleted log may belong to a new one.
-        if let Some(manager) = self.manager.upgrade().filter(|_| log.check_open().is_ok()) {
+        if let Some(manager) = self.manager.upgrade().filter(|_| log.hosting().check_open().is_ok())
+        {
             let set = manager.set_topic_config(self.partition.topic(), config);
             return set.map_err(|error| log_error(log, error));
         }
-        log.try_set_config(config)?;
-        log.check_open()?;
+        log.alter_config(config)?;
+        log.hosting().check_open()?;
         if self.stores_configs {
             StoredConfig::write(log.dir().io(), &log.dir().path(), &log.config())?;
         }
@@ -44,7 +45,7 @@ impl LogHost for Host {
     }
 
     fn effective_config(&self, log: &Log, config: &LogConfig) -> Option<LogConfig> {
-        let manager = self.manager.upgrade().filter(|_| log.check_open().is_ok())?;
+        let manager = self.manager.upgrade().filter(|_| log.hosting().check_open().is_ok())?;
         let predicted = manager.predict_config(self.partition.topic(), log, config.clone());
         Some(predicted.unwrap_or_else(|| log.config()))
     }
@@ -75,6 +76,7 @@ fn log_error(log: &Log, error: ManagerError) -> LogError {
         ManagerError::File { source } => source.into(),
         ManagerError::Config { source } => source.into(),
         other => log
+            .hosting()
             .check_open()
             .err()
             .unwrap_or_else(|| directory_error(log.dir().path(), io::Error::other(other))),

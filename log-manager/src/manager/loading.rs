@@ -156,7 +156,8 @@ impl Shared {
         report.loaded.sort_by(|(one, _), (other, _)| one.cmp(other));
         report.not_loaded.sort_by(|(one, _), (other, _)| one.cmp(other));
         let loaded = report.loaded.iter().filter_map(|(partition, _)| self.logs.get(partition));
-        report.missing_offsets = loaded.flat_map(|it| it.log.missing_at_open().to_vec()).collect();
+        report.missing_offsets =
+            loaded.flat_map(|it| it.log.hosting().missing_at_open().to_vec()).collect();
         refused
     }
 
@@ -333,7 +334,7 @@ impl Shared {
         let cleaner_pause =
             is_future.then(|| Arc::new(OwnedCleanerPause::new(&self.gate, partition)));
         let (manager, stores_configs) = (self.this.clone(), self.stores_configs);
-        log.set_host(Box::new(super::host::Host {
+        log.hosting().set_host(Box::new(super::host::Host {
             manager,
             partition: partition.clone(),
             partitions_of: Arc::clone(&self.partitions_of),

@@ -104,14 +104,14 @@ impl LogManager {
         let caught_up =
             || old.iter().try_for_each(|old| check_caught_up(partition, &old.log, &future.log));
         // The first check keeps an early attempt from failing appends.
-        let _frozen = caught_up().map(|()| old.as_ref().map(|it| it.log.freeze()))?;
+        let _frozen = caught_up().map(|()| old.as_ref().map(|it| it.log.hosting().freeze()))?;
         caught_up()?;
         shared.settle(partition, &future, old.as_ref())?;
         let log = future.log.clone();
         if let Some(old) = &old {
-            log.inherit_hold(&old.log);
+            log.hosting().inherit_hold(&old.log);
         }
-        log.hold_for_move(shared.offline_futures.contains(partition));
+        log.hosting().hold_for_move(shared.offline_futures.contains(partition));
         let hosted = Hosted { _cleaner_pause: None, ..future.clone() };
         shared.logs.insert(partition.clone(), hosted);
         shared.futures.remove(partition);
@@ -121,7 +121,7 @@ impl LogManager {
         // Without the old log, its cleaner checkpoint does not apply.
         pause.checkpoint_moved(old.as_ref().map(|_| log.log_end_offset()));
         if let Some(old) = &old {
-            old.log.mark_replaced();
+            old.log.hosting().mark_replaced();
             match shared.retire(partition, old) {
                 // A failure takes the old disk offline.
                 Ok(()) => drop(shared.commit_removal(&old.dir, None)),
@@ -129,7 +129,7 @@ impl LogManager {
                 Err(ManagerError::Log { source, .. }) => old.dir.fail(source),
                 Err(_offline) => {}
             }
-            old.log.abandon();
+            old.log.hosting().abandon();
         }
         Ok(log)
     }
@@ -156,10 +156,13 @@ impl LogManager {
 impl Shared {
     /// Holds the tombstones of both logs, if the partition has a future replica on any disk.
     pub(super) fn hold_if_moving(&self, partition: &TopicPartition) {
-        let is_online =
-            self.futures.get(partition).inspect(|it| it.log.hold_for_move(true)).is_some();
+        let is_online = self
+            .futures
+            .get(partition)
+            .inspect(|it| it.log.hosting().hold_for_move(true))
+            .is_some();
         if is_online || self.offline_futures.contains(partition) {
-            self.logs.get(partition).inspect(|it| it.log.hold_for_move(true));
+            self.logs.get(partition).inspect(|it| it.log.hosting().hold_for_move(true));
         }
     }
 
@@ -186,17 +189,9 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let failed = |source| ManagerError::Log { partition: partition.to_string(), source };
         // Records that were durable on the old disk must be durable on the new one.
-        future.log.unhosted().flush(true).map_err(failed)?;
+        future.log.hosting().unhosted().flush(true).map_err(failed)?;
         if let Some(old) = old {
-            future.log.inherit_epochs(&old.log).map_err(failed)?;
-            future.log.update_high_watermark(old.log.high_watermark()).map_err(failed)?;
-            future
-                .log
-                .unhosted()
-                .increment_log_start_offset(
-                    old.log.log_start_offset().min(future.log.high_watermark()),
-                )
-                .map_err(failed)?;
+            future.log.hosting().inherit(&old.log).map_err(failed)?;
             copy_quarantine(self.pool.io(), &old.log.dir().path(), &future.log.dir().path())
                 .map_err(|source| ManagerError::File { source })?;
         }
@@ -210,7 +205,7 @@ impl Shared {
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let renamed = carried.and_then(|()| {
             let opened = open_for_sync(&future.dir)?;
-            let renamed = future.log.take_name(name.to_string());
+            let renamed = future.log.hosting().take_name(name.to_string());
             renamed.map(|()| opened).map_err(|source| ManagerError::Directory { source })
         });
         let opened = renamed.inspect_err(|_| {
@@ -246,7 +241,7 @@ impl Shared {
             self.offline_futures.insert(partition.clone());
         })?;
         let is_held = self.offline_futures.contains(partition);
-        self.logs.get(partition).inspect(|it| it.log.hold_for_move(is_held));
+        self.logs.get(partition).inspect(|it| it.log.hosting().hold_for_move(is_held));
         Ok(true)
     }
 }

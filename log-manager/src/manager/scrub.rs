@@ -226,7 +226,7 @@ impl Scrubber {
                 state.is_under_way = false;
                 return false;
             };
-            let view = self.logs.log(&partition).ok().and_then(|log| log.cleaning_view().ok());
+            let view = self.logs.log(&partition).ok().and_then(|log| log.cleaning().view().ok());
             let Some(view) = view else { continue };
             let sealed = view.segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
             let Some(segment) = sealed.iter().find(|it| Some(it.base_offset()) > done) else {

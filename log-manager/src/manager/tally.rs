@@ -1,5 +1,6 @@
 //! Follows the changes to the logs, so that periodic work need not visit the unchanged ones.
 
+use crate::lifecycle::ManagerCleaning;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::task::{Wake, Waker};
@@ -10,7 +11,7 @@ use alluvium_recovery::TopicPartition;
 use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
-use super::{DeferredLog, LogManager, Shared};
+use super::{DeferredLog, Shared};
 
 /// The logs' sizes as they were last counted, and the logs that have changed since.
 #[derive(Debug, Default)]
@@ -106,15 +107,15 @@ impl Counts {
     }
 }
 
-impl LogManager {
-    /// Returns the [active](Self::active_partitions) partitions whose logs are compacted, sorted.
+impl ManagerCleaning<'_> {
+    /// Returns the [active](ManagerHosting::active_partitions) partitions whose logs are compacted, sorted.
     /// Visits no other log, unless it has changed.
     #[must_use]
-    pub fn compacted_partitions(&self) -> Vec<TopicPartition> {
-        self.shared.count_changed_logs();
+    pub fn compacted_partitions(self) -> Vec<TopicPartition> {
+        self.manager.shared.count_changed_logs();
         let mut partitions: Vec<_> =
-            self.shared.tally.counts.lock().compacted.iter().cloned().collect();
-        partitions.retain(|it| !self.is_idle(it));
+            self.manager.shared.tally.counts.lock().compacted.iter().cloned().collect();
+        partitions.retain(|it| !self.manager.hosting().is_idle(it));
         partitions
     }
 }
@@ -146,14 +147,14 @@ impl Shared {
     fn count(&self, partition: &TopicPartition, log: &Log, dir: &DataDir) -> Counted {
         let watcher = || Watcher(Arc::clone(&self.tally.changed), partition.clone());
         // First, so that a concurrent change is either counted now or reported again.
-        log.watch(|| Waker::from(Arc::new(watcher())));
+        log.hosting().watch(|| Waker::from(Arc::new(watcher())));
         let usage = Usage {
             segments: log.segment_count(),
             size_bytes: log.size_bytes(),
-            recovery_bytes: log.recovery_bytes(),
+            recovery_bytes: log.hosting().recovery_bytes(),
         };
         let since = |age_ms| self.clock.monotonic_ms().saturating_sub_unsigned(age_ms);
-        let held_since_ms = log.tombstone_hold().map(|hold| since(hold.age_ms));
+        let held_since_ms = log.hosting().tombstone_hold().map(|hold| since(hold.age_ms));
         let is_compacted = log.config().cleanup_policy().compacts();
         Counted { dir: dir.index, usage, held_since_ms, is_compacted }
     }

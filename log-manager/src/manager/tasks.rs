@@ -1,5 +1,6 @@
 //! Periodic maintenance tasks.
 
+use crate::lifecycle::ManagerHosting;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -93,12 +94,6 @@ impl LogManager {
         count
     }
 
-    /// Returns whether [the caller owns cleanup](super::ManagerOptions::caller_owns_cleanup).
-    #[must_use]
-    pub fn caller_owns_cleanup(&self) -> bool {
-        self.shared.caller_owns_cleanup
-    }
-
     /// Does the work of [`tick`](Self::tick) every `every_ms` milliseconds on the background
     /// executor, until the manager is stopped or dropped. An executor without timers ticks once.
     ///
@@ -109,6 +104,14 @@ impl LogManager {
         for index in 0..self.ticks.0.running.len() {
             schedule_tick(&self.shared, &self.ticks.0, index, every_ms);
         }
+    }
+}
+
+impl ManagerHosting<'_> {
+    /// Returns whether [the caller owns cleanup](super::ManagerOptions::caller_owns_cleanup).
+    #[must_use]
+    pub fn caller_owns_cleanup(self) -> bool {
+        self.manager.shared.caller_owns_cleanup
     }
 }
 
@@ -232,7 +235,7 @@ impl Shared {
         logs.retain(|hosted| Arc::ptr_eq(&hosted.dir, dir));
         let mut is_complete = true;
         for hosted in logs.iter().filter(|hosted| hosted.dir.is_live()) {
-            if let Err(error) = hosted.log.run_periodic(work) {
+            if let Err(error) = hosted.log.hosting().run_periodic(work) {
                 is_complete &= !hosted.dir.health().tolerates(&error);
                 // The log reports a failed retention pass itself.
                 if work != PeriodicWork::Retention {

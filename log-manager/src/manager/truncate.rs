@@ -63,12 +63,12 @@ impl Shared {
         self.lower_cleaned(partition, &hosted.dir, to)?;
         // Otherwise a promotion would bring the records back. A failed disk drops the replica.
         if let Some(future) = self.future(partition)
-            && let Err(source) = future.log.unhosted().truncate_to(to)
-            && future.log.check_open().is_ok()
+            && let Err(source) = future.log.hosting().unhosted().truncate_to(to)
+            && future.log.hosting().check_open().is_ok()
         {
             return Err(ManagerError::Log { partition: partition.to_string(), source });
         }
-        let done = work(&hosted.log.unhosted());
+        let done = work(&hosted.log.hosting().unhosted());
         // The active segment receives new records, so all of it counts as dirty.
         let active = hosted.log.segments().last().map(|(active, _)| *active);
         let lowered = active.map_or(Ok(()), |to| self.lower_cleaned(partition, &hosted.dir, to));

@@ -28,7 +28,7 @@ fn fill(log: &Log) {
     append_segments(log, COUNT);
     log.flush(true).unwrap();
     log.update_high_watermark(log.log_end_offset()).unwrap();
-    log.try_set_config(keep(Some(0))).unwrap();
+    log.alter_config(keep(Some(0))).unwrap();
 }
 
 fn keep(retention_bytes: Option<u64>) -> LogConfig {
@@ -79,7 +79,7 @@ fn segments_restored_by_a_power_failure_are_deleted_again() {
     for back in [0b0000_0001, 0b0101_0101, 0b1000_0000, 0b1010_1010, 0b0111_1110, 0b1111_1111] {
         let (cluster, manager, log) = eight();
         assert_eq!(log.delete_old_segments().unwrap(), 8);
-        log.try_set_config(keep(None)).unwrap();
+        log.alter_config(keep(None)).unwrap();
         append(&log, &batch(&[(None, NOW.get())]));
         drop((log, manager));
         let dir = cluster.path("d1/t-0");
@@ -160,7 +160,7 @@ fn a_disk_failure_during_retention_does_not_deadlock() {
         let manager = &manager;
         scope.spawn(move || {
             begun.recv().unwrap();
-            drop(other.dir_failed(LogError::NotDeletable));
+            drop(other.hosting().dir_failed(LogError::NotDeletable));
             manager.tick();
             tell.send(()).unwrap();
         });
@@ -176,7 +176,7 @@ fn a_lowered_log_start_is_checkpointed_before_truncation() {
     for cut in ["fully", "to 3", "fully, beside checkpoints"] {
         let (cluster, manager, log) = eight();
         assert_eq!(log.delete_old_segments().unwrap(), 8);
-        log.try_set_config(keep(None)).unwrap();
+        log.alter_config(keep(None)).unwrap();
         assert_eq!(cluster.read("d1/log-start-offset-checkpoint"), "0\n1\nt 0 8\n", "{cut}");
         let beside = manager.clone();
         cluster.faults.watch(move |call| {
@@ -227,7 +227,7 @@ fn retention_deletes_in_chunks() {
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
     append_segments(&log, 501);
     log.update_high_watermark(log.log_end_offset()).unwrap();
-    log.try_set_config(keep(Some(0))).unwrap();
+    log.alter_config(keep(Some(0))).unwrap();
     cluster.faults.take_calls();
     assert_eq!(log.delete_old_segments().unwrap(), 501);
     let calls = cluster.faults.take_calls();

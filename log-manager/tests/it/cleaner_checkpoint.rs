@@ -48,15 +48,15 @@ fn refuse_checkpoints(cluster: &Cluster, disk: &str) {
 fn truncation_lowers_the_checkpoint_without_a_cleaner() {
     let cluster = Cluster::new(1);
     let (manager, log) = make(&cluster);
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
     drop((manager, log));
     let (manager, _) = cluster.start();
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(3)));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(3)));
     manager.truncate_to(&t(0), Offset::new(2)).unwrap();
     drop(manager); // killed
     assert_eq!(written(&cluster), [Some(2), None]);
     let (manager, _) = cluster.start();
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(2)));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(2)));
     manager.truncate_fully_and_start_at(&t(0), Offset::new(1), None).unwrap();
     assert_eq!(written(&cluster), [Some(1), None]);
 }
@@ -66,7 +66,7 @@ fn truncation_lowers_the_checkpoint_without_a_cleaner() {
 fn truncation_lowers_a_checkpoint_unreadable_at_startup() {
     let cluster = Cluster::new(1);
     let (manager, log) = make(&cluster);
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
     drop((manager, log));
     cluster.faults.fail_all(ErrorKind::Other, |call| {
         matches!(call, IoCall::Open { path, create: false, .. } | IoCall::Read { path, .. }
@@ -74,12 +74,12 @@ fn truncation_lowers_a_checkpoint_unreadable_at_startup() {
     });
     let (manager, report) = cluster.start();
     assert_eq!(report.dirs[0].bad_checkpoints.len(), 1);
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), None);
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), None);
     cluster.faults.clear();
     manager.truncate_to(&t(0), Offset::new(1)).unwrap();
     drop(manager); // killed
     let (manager, _) = cluster.start();
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), None);
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), None);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_log_that_is_new_deleted_or_set_aside_is_in_no_checkpoint() {
         }
         let (manager, _log) = make(&cluster);
         assert_eq!(written(&cluster), [None, None]);
-        manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
+        manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
         assert_eq!(written(&cluster), [Some(3), None]);
         end(&manager);
         assert_eq!(written(&cluster), [None, None]);
@@ -121,9 +121,9 @@ fn a_checkpoint_lists_only_the_logs_of_its_directory() {
     let text = "0\n3\nt 1 0\nt 2 7\ngone 0 5\n";
     fs::write(cluster.path("d2").join(CHECKPOINT), text).unwrap();
     let (manager, _) = cluster.start();
-    manager.set_cleaner_checkpoint(&t(1), Offset::new(0)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(1), Offset::new(0)).unwrap();
     assert_eq!(cluster.read(&format!("d2/{CHECKPOINT}")), text, "it says so already");
-    manager.set_cleaner_checkpoint(&t(1), Offset::new(1)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(1), Offset::new(1)).unwrap();
     let mut lines: Vec<_> =
         cluster.read(&format!("d2/{CHECKPOINT}")).lines().map(str::to_owned).collect();
     lines.sort();
@@ -135,7 +135,7 @@ fn once_the_logs_are_closed_no_checkpoint_is_written_and_no_disk_blamed() {
     let cluster = Cluster::new(1);
     let (manager, log) = make(&cluster);
     manager.stop(None).unwrap();
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap_err();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap_err();
     assert_eq!(written(&cluster), [None, None]);
     assert!(offline(&manager).is_empty());
     drop(log);
@@ -145,12 +145,12 @@ fn once_the_logs_are_closed_no_checkpoint_is_written_and_no_disk_blamed() {
 fn a_log_that_moves_takes_its_checkpoint_along_before_it_is_there() {
     let cluster = Cluster::new(2);
     let (manager, _log, _copy) = with_copy(&cluster);
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
     assert_eq!(written(&cluster), [Some(1), None]);
     cluster.faults.calls.lock().unwrap().clear();
     manager.promote_future(&t(0)).unwrap();
     assert_eq!(written(&cluster), [None, Some(1)]);
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
     let calls = cluster.faults.calls.lock().unwrap();
     let mut steps: Vec<_> = calls.iter().map(|call| call.split('.').next().unwrap()).collect();
     steps.retain(|step| step.contains(CHECKPOINT) || step.starts_with("rename t-0"));
@@ -166,7 +166,7 @@ fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
     for steps in 0_usize.. {
         let cluster = Cluster::new(2);
         let (manager, log, copy) = with_copy(&cluster);
-        manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
+        manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
         let mut left = steps;
         cluster.faults.set(move |call| {
             if matches!(call, IoCall::Read { .. } | IoCall::Open { create: false, .. }) {
@@ -185,7 +185,7 @@ fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
         assert!(written(&cluster).contains(&None), "after {steps} steps");
         match cluster.try_start() {
             Ok((manager, _)) => {
-                let said = manager.cleaner_checkpoint(&t(0)).unwrap().map(Offset::get);
+                let said = manager.cleaning().cleaner_checkpoint(&t(0)).unwrap().map(Offset::get);
                 let has_moved = manager.dir_of(&t(0)).unwrap() == cluster.path("d2");
                 let files = if has_moved { [None, Some(1)] } else { [said, None] };
                 assert_eq!(written(&cluster), files, "after {steps} steps");
@@ -218,7 +218,7 @@ fn an_orphaned_future_replica_has_no_checkpoint() {
     }
     let (manager, _) = cluster.start();
     manager.promote_future(&t(0)).unwrap();
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), None);
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), None);
     assert_eq!(written(&cluster)[1], None);
 }
 
@@ -226,19 +226,19 @@ fn an_orphaned_future_replica_has_no_checkpoint() {
 fn promotion_fails_if_the_checkpoint_cannot_be_written() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
     refuse_checkpoints(&cluster, "d2");
     let refused = manager.promote_future(&t(0)).unwrap_err();
     assert!(matches!(refused, ManagerError::Offline { .. }), "{refused:?}");
     assert_eq!(offline(&manager), [cluster.path("d2")]);
     assert_eq!(manager.dir_of(&t(0)).unwrap(), cluster.path("d1"));
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
     assert_eq!(written(&cluster), [Some(1), None]);
     // The failed promotion must not leave two directories for the partition.
     drop((manager, log, copy));
     cluster.faults.clear();
     let (manager, _) = cluster.start();
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
     manager.promote_future(&t(0)).unwrap();
     assert_eq!(written(&cluster), [None, Some(1)]);
 }
@@ -252,7 +252,7 @@ fn startup_removes_a_checkpoint_past_the_log_end() {
     fs::write(cluster.path("d1").join(CHECKPOINT), "0\n1\nt 0 9\n").unwrap();
     let (manager, _) = cluster.start();
     assert_eq!(written(&cluster)[0], None);
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), None);
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), None);
 }
 
 /// A write error in the source directory must not be attributed to the target directory.
@@ -260,7 +260,7 @@ fn startup_removes_a_checkpoint_past_the_log_end() {
 fn a_source_checkpoint_failure_affects_only_the_source() {
     let cluster = Cluster::new(2);
     let (manager, _log, _copy) = with_copy(&cluster);
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
     refuse_checkpoints(&cluster, "d1");
     let moved = manager.promote_future(&t(0)).unwrap();
     assert_eq!(offline(&manager), [cluster.path("d1")]);
@@ -278,7 +278,7 @@ fn startup_removes_stale_entries_or_fails_their_directory() {
     for is_refused in [false, true] {
         let cluster = Cluster::new(2);
         let (manager, log) = make(&cluster);
-        manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
+        manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
         drop((manager, log));
         let stale = "0\n2\nt 0 9\ngone 0 5\n";
         fs::write(cluster.path("d2").join(CHECKPOINT), stale).unwrap();
@@ -301,7 +301,7 @@ fn startup_removes_stale_entries_or_fails_their_directory() {
 fn truncation_fails_if_the_checkpoint_cannot_be_written() {
     let cluster = Cluster::new(2);
     let (manager, log) = make(&cluster);
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
     refuse_checkpoints(&cluster, "d1");
     let refused = manager.truncate_to(&t(0), Offset::new(1)).unwrap_err();
     assert!(matches!(refused, ManagerError::Offline { .. }), "{refused:?}");
@@ -317,7 +317,7 @@ fn truncation_fails_if_the_checkpoint_cannot_be_written() {
 fn a_log_whose_move_fails_is_as_clean_as_before() {
     let cluster = Cluster::new(2);
     let (manager, _log, _copy) = with_copy(&cluster);
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
     // The target name exists, so the move fails at its last step.
     fs::create_dir(cluster.path("d2/t-0")).unwrap();
     fs::write(cluster.path("d2/t-0/stale"), b"").unwrap();

@@ -121,10 +121,10 @@ fn truncation_during_a_move_applies_to_the_promoted_log() {
     for log in [&log, &copy] {
         append_segments(log, 3);
     }
-    manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
     *moves.0.lock().unwrap() = Some(manager.clone());
     assert!(manager.truncate_to(&t(0), Offset::new(2)).unwrap());
     assert_eq!(copy.log_end_offset(), Offset::new(2));
     assert_eq!(manager.dir_of(&t(0)).unwrap(), cluster.path("d2"));
-    assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
+    assert_eq!(manager.cleaning().cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
 }

@@ -80,8 +80,8 @@ fn run(dir: &Path, call: Call, argument: Argument) -> [[i64; 4]; 2] {
         Argument::OnDefaults => on(broker.log_defaults()),
     };
     if matches!(call, Call::Set | Call::SetManaged) {
-        let predicted = opened.0.effective_config(config.clone());
-        opened.0.try_set_config(config).unwrap();
+        let predicted = opened.0.hosting().effective_config(config.clone());
+        opened.0.alter_config(config).unwrap();
         assert_eq!(predicted, opened.0.config(), "{call:?} with {argument:?}");
     } else {
         drop(opened);

@@ -29,12 +29,12 @@ fn failing(checkpoint: &'static str) -> (Cluster, LogManager, Log) {
 fn a_committed_log_start_offset_moves_only_once_it_is_stored() {
     let (cluster, manager, log) = failing("log-start-offset");
     for refused in [10, 4] {
-        log.commit_log_start_offset(Offset::new(refused)).unwrap_err();
+        log.hosting().commit_log_start_offset(Offset::new(refused)).unwrap_err();
         assert_eq!(log.log_start_offset(), Offset::new(0));
     }
     for (offset, frees_segment) in [(2, false), (4, true)] {
-        assert!(log.commit_log_start_offset(Offset::new(offset)).unwrap());
-        assert_eq!(log.has_segment_below_start(), frees_segment);
+        assert!(log.hosting().commit_log_start_offset(Offset::new(offset)).unwrap());
+        assert_eq!(log.hosting().has_segment_below_start(), frees_segment);
     }
     drop((log, manager));
     assert_eq!(cluster.start().0.log(&t(0)).unwrap().log_start_offset(), Offset::new(4));
@@ -43,9 +43,9 @@ fn a_committed_log_start_offset_moves_only_once_it_is_stored() {
 #[test]
 fn a_repeated_truncation_still_lowers_the_stored_recovery_point() {
     let (cluster, _manager, log) = failing("recovery-point");
-    log.unhosted().truncate_to(Offset::new(3)).unwrap_err();
+    log.hosting().unhosted().truncate_to(Offset::new(3)).unwrap_err();
     assert_eq!([log.recovery_point(), log.log_end_offset()], [Offset::new(9); 2]);
-    log.unhosted().truncate_to(Offset::new(3)).unwrap();
+    log.hosting().unhosted().truncate_to(Offset::new(3)).unwrap();
     assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n1\nt 0 3\n");
 }
 
@@ -60,12 +60,12 @@ fn a_failed_removal_keeps_the_files_and_is_retried_only_after_a_shortage() {
         let is_left = || cluster.list("d1").iter().any(|it| it.ends_with("-delete"));
         cluster.faults.fail_once(kind, |it| matches!(it, IoCall::Remove { .. }));
         cluster.clock.advance_ms(60_000);
-        manager.remove_deleted_logs().unwrap_err();
+        manager.hosting().remove_deleted_logs().unwrap_err();
         assert!(is_left());
         assert_eq!(manager.offline_dirs().is_empty(), is_retried);
 
         cluster.clock.advance_ms(60_000);
-        manager.remove_deleted_logs().unwrap();
+        manager.hosting().remove_deleted_logs().unwrap();
         assert_eq!(is_left(), !is_retried);
         assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n0\n");
     }

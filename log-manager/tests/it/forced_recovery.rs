@@ -16,7 +16,7 @@ fn crashed(copies: Copies) -> Cluster {
     for number in 0..2 {
         let log = manager.get_or_create(&t(number), &NewLog::new()).unwrap();
         append_records(&log, 3);
-        assert!(log.advance_resume_point().unwrap());
+        assert!(log.hosting().advance_resume_point().unwrap());
     }
     cluster
 }

@@ -114,7 +114,7 @@ fn lookups_handle_extreme_offsets_and_timestamps() {
         assert_eq!(found.map(|found| found.offset.get()), (number < 0).then_some(0), "{number}");
         let epoch = LeaderEpoch::new(if number < 0 { i32::MIN } else { i32::MAX });
         assert_eq!(log.end_offset_for_epoch(epoch), None);
-        let written_by = log.epoch_for_offset(offset).map(LeaderEpoch::get);
+        let written_by = log.serving().epoch_for_offset(offset).map(LeaderEpoch::get);
         assert_eq!(written_by, (number > 0).then_some(1), "{number}");
         let set = log.update_high_watermark(offset).unwrap();
         assert_eq!(set, Offset::new(if number < 0 { 0 } else { 9 }), "{number}");
@@ -277,7 +277,7 @@ fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
     }
     log.append_as_follower(&of_epoch(next, -1), LeaderEpoch::new(1)).unwrap();
     assert_eq!(log.log_end_offset(), Offset::new(10));
-    assert_eq!(log.epoch_for_offset(Offset::new(9)), Some(LeaderEpoch::new(1)));
+    assert_eq!(log.serving().epoch_for_offset(Offset::new(9)), Some(LeaderEpoch::new(1)));
 }
 
 /// These are not I/O errors, so they must not map to `KAFKA_STORAGE_ERROR`.

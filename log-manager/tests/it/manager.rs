@@ -366,7 +366,7 @@ fn a_log_of_another_topic_of_the_same_name_is_refused() {
 fn settings_of_a_topic_change_while_its_logs_are_in_use() {
     let (_cluster, manager) = with_logs(1, 1);
     let compacted = LogConfig::builder().cleanup_policy(CleanupPolicy::COMPACT).build().unwrap();
-    manager.try_set_topic_config("t", compacted).unwrap();
+    manager.alter_topic_config("t", compacted).unwrap();
     let log = manager.log(&t(0)).unwrap();
     assert!(try_append(&log, &batch(&[(None, NOW.get())])).is_err(), "a key is needed now");
     let later = manager.get_or_create(&t(1), &NewLog::new().is_new()).unwrap();
@@ -382,7 +382,7 @@ fn a_config_change_during_log_creation_is_applied() {
     let beside = manager.clone();
     cluster.faults.watch(move |call| {
         if matches!(call, IoCall::Open { path, .. } if path.ends_with("leader-epoch-checkpoint")) {
-            beside.try_set_topic_config("t", compacted.clone()).unwrap();
+            beside.alter_topic_config("t", compacted.clone()).unwrap();
         }
     });
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
@@ -410,7 +410,7 @@ fn a_checkpoint_without_an_interval_is_written_once() {
 fn ticks_write_checkpoints_and_run_retention_when_they_are_due() {
     let (cluster, manager) = with_logs(1, 1);
     let log = manager.log(&t(0)).unwrap();
-    log.try_set_config(LogConfig::builder().retention_ms(Some(1)).build().unwrap()).unwrap();
+    log.alter_config(LogConfig::builder().retention_ms(Some(1)).build().unwrap()).unwrap();
     log.flush(false).unwrap();
     assert_eq!(manager.tick(), 0);
     assert!(!cluster.list("d1").contains(&"replication-offset-checkpoint".to_owned()));

@@ -36,7 +36,7 @@ fn raise_all(manager: &LogManager, number: i32, offset: i64) {
     log.update_high_watermark(offset).unwrap();
     log.flush(true).unwrap();
     log.delete_records(Some(offset)).unwrap();
-    manager.set_cleaner_checkpoint(&t(number), offset).unwrap();
+    manager.cleaning().set_cleaner_checkpoint(&t(number), offset).unwrap();
 }
 
 const RAISED: [CheckpointKind; 3] =
@@ -81,7 +81,7 @@ fn raised_offsets_survive_a_crash_without_a_rewrite() {
 
     let (manager, _) = cluster.start();
     let log = manager.log(&t(3)).unwrap();
-    let cleaned = manager.cleaner_checkpoint(&t(3)).unwrap().unwrap();
+    let cleaned = manager.cleaning().cleaner_checkpoint(&t(3)).unwrap().unwrap();
     assert_eq!([log.high_watermark(), log.log_start_offset(), cleaned].map(Offset::get), [4; 3]);
 }
 
@@ -137,7 +137,7 @@ fn a_failed_sync_of_a_raised_offset_takes_the_directory_offline() {
     let calls: [Call; 3] = [
         |_, log| log.flush(true).is_ok(),
         |_, log| log.delete_records(None).is_ok(),
-        |manager, _| manager.set_cleaner_checkpoint(&t(3), Offset::new(4)).is_ok(),
+        |manager, _| manager.cleaning().set_cleaner_checkpoint(&t(3), Offset::new(4)).is_ok(),
     ];
     for call in calls {
         let (cluster, manager, logs) = crowded();
@@ -198,7 +198,7 @@ fn the_gauges_follow_each_change_without_a_visit_to_the_other_logs() {
     let changes: [&dyn Fn(); 7] = [
         &|| {},
         &|| append_segments(log, 1),
-        &|| assert!(log.advance_resume_point().unwrap()),
+        &|| assert!(log.hosting().advance_resume_point().unwrap()),
         &|| assert!(log.delete_old_segments().unwrap() > 0),
         &|| assert!(log.truncate_to(Offset::new(4)).unwrap()),
         &|| manager.delete(&t(5)).unwrap(),
@@ -211,7 +211,11 @@ fn the_gauges_follow_each_change_without_a_visit_to_the_other_logs() {
         let sum = |of: fn(&Log) -> u64| logs.iter().map(of).sum::<u64>();
         assert_eq!(
             [SEGMENTS, SIZE_BYTES, RECOVERY_BYTES].map(|it| values.count(it)),
-            [sum(|it| it.segment_count() as u64), sum(Log::size_bytes), sum(Log::recovery_bytes)]
+            [
+                sum(|it| it.segment_count() as u64),
+                sum(Log::size_bytes),
+                sum(|it| it.hosting().recovery_bytes())
+            ]
         );
     }
 }

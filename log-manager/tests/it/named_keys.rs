@@ -38,7 +38,7 @@ fn limits(log: &Log) -> (Option<u64>, Option<u64>) {
 fn keys_accumulate_until_they_are_unset_or_reset() {
     let dir = tempfile::tempdir().unwrap();
     let (manager, log) = start(dir.path(), Some("-1"));
-    manager.try_set_topic_config("t", one("retention.bytes", "5")).unwrap();
+    manager.alter_topic_config("t", one("retention.bytes", "5")).unwrap();
     assert_eq!(limits(&log), (None, Some(5)));
     log.alter_config([(TIME, Some("604800000"))]).unwrap();
     log.alter_config([]).unwrap();
@@ -47,7 +47,7 @@ fn keys_accumulate_until_they_are_unset_or_reset() {
     assert_eq!(limits(&log), (None, Some(5)));
     for reset in [LogConfig::default(), manager.config().log_defaults()] {
         log.alter_config([(TIME, Some("1")), ("cleanup.policy", Some("compact"))]).unwrap();
-        manager.try_set_topic_config("t", reset).unwrap();
+        manager.alter_topic_config("t", reset).unwrap();
         assert_eq!(log.config(), one(TIME, "-1"));
     }
 }

@@ -68,7 +68,7 @@ fn the_all_offline_callback_runs_once() {
     let logs = [0, 1].map(|number| manager.get_or_create(&t(number), &NewLog::new().is_new()));
     for (log, expected) in logs.iter().zip([0, 1]) {
         assert_eq!(told.load(Ordering::Relaxed), 0);
-        drop(log.as_ref().unwrap().dir_failed(LogError::NotDeletable));
+        drop(log.as_ref().unwrap().hosting().dir_failed(LogError::NotDeletable));
         manager.tick();
         assert_eq!(told.load(Ordering::Relaxed), expected);
     }

@@ -202,7 +202,7 @@ impl World {
             (_, 2) => {
                 topic.overrides.clear();
                 topic.floors.clear();
-                manager.try_set_topic_config(name, LogConfig::default()).map(|()| "a reset")?
+                manager.alter_topic_config(name, LogConfig::default()).map(|()| "a reset")?
             }
             _ => manager
                 .alter_topic_config(name, self.alter(name, &Keys::new()))

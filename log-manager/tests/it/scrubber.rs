@@ -23,7 +23,7 @@ fn two_logs() -> (Cluster, LogManager) {
     let (cluster, manager) = Cluster::started(1);
     for number in 0..2 {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
-        log.try_set_config(log.config().to_builder().index_interval_bytes(1).build().unwrap())
+        log.alter_config(log.config().to_builder().index_interval_bytes(1).build().unwrap())
             .unwrap();
         log.roll().unwrap();
         for count in 0..3 * BATCHES {

@@ -44,9 +44,7 @@ const REPEATABLE: [(&str, Operation); 8] = [
     ("restart", |log| log.truncate_fully_and_start_at(Offset::new(2), None)),
     ("retention", |log| {
         // The config is in effect even if a shortage delays its write.
-        drop(
-            log.try_set_config(log.config().to_builder().retention_bytes(Some(0)).build().unwrap()),
-        );
+        drop(log.alter_config(log.config().to_builder().retention_bytes(Some(0)).build().unwrap()));
         log.delete_old_segments().map(drop)
     }),
 ];
@@ -281,7 +279,7 @@ fn a_checkpoint_keeper_remembers_the_log_start_offset() {
     log.advance_high_watermark().unwrap();
     log.delete_records(Some(Offset::new(3))).unwrap();
     // As after a kill, nothing more is saved.
-    log.abandon();
+    log.hosting().abandon();
     drop(log);
 
     let log = open();

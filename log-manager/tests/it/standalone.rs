@@ -101,7 +101,7 @@ fn a_crash_keeps_deleted_records_deleted_and_recovers_only_the_tail() {
     let (_cluster, dir) = closed_log(0);
     let log = open(&dir);
     log.delete_records(Some(Offset::new(2))).unwrap();
-    log.abandon();
+    log.hosting().abandon();
     drop(log);
     let log = open(&dir);
     assert_eq!(offsets(&log), [2, 9, 9]);
@@ -255,7 +255,7 @@ fn a_manager_restarts_after_shutdown_or_drop_with_an_offline_disk() {
         let log = manager.get_or_create(&t(0), &NewLog::new()).unwrap();
         assert_eq!(log.log_end_offset().get(), round * 9);
         fill(&log);
-        drop((log.dir_failed(LogError::NotDeletable), log));
+        drop((log.hosting().dir_failed(LogError::NotDeletable), log));
         if round % 2 == 0 {
             manager.log(&t(0)).unwrap_err();
         }

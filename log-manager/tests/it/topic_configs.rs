@@ -35,7 +35,7 @@ fn stopped_with(partition: &TopicPartition, config: Option<LogConfig>) -> Cluste
     let (cluster, manager) = Cluster::started(2);
     fill(&manager.get_or_create(partition, &NewLog::new()).unwrap());
     if let Some(config) = config {
-        manager.try_set_topic_config(partition.topic(), config).unwrap();
+        manager.alter_topic_config(partition.topic(), config).unwrap();
     }
     manager.stop(None).unwrap();
     cluster
@@ -91,7 +91,7 @@ fn a_failed_config_write_is_reported_and_retried() {
     let cluster = stopped_with(&t(0), Some(delete_all()));
     let (manager, _) = cluster.start();
     cluster.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "tmp"));
-    manager.try_set_topic_config("t", compacted()).unwrap_err();
+    manager.alter_topic_config("t", compacted()).unwrap_err();
     manager.tick();
     drop(manager);
     assert_eq!(retain(&cluster.start().0, &t(0)), 0);
@@ -133,7 +133,7 @@ fn an_unknown_config_suspends_retention_until_the_caller_sets_one() {
         let (manager, report) = LogManager::options(deleting(&cluster)).start().unwrap();
         assert_eq!(report.dirs[0].unknown_configs.len(), 1, "{file}");
         assert_eq!(retain(&manager, &t(0)), 0, "{file}");
-        manager.try_set_topic_config("t", delete_all()).unwrap();
+        manager.alter_topic_config("t", delete_all()).unwrap();
         assert_eq!((manager.unknown_config(&t(0)), retain(&manager, &t(0))), (None, 3));
     }
 }

@@ -15,7 +15,6 @@ static UNLOCKED: Condvar = Condvar::new();
 
 impl OffsetCheckpoint {
     /// Locks the checkpoints of one log directory, so that a stalled disk delays no other.
-    #[doc(hidden)]
     #[must_use]
     pub fn lock_updates_in(log_dir: &Path) -> impl Sized + use<> {
         UpdateLock::acquire(log_dir.metadata().ok().map(|it| (it.dev(), it.ino())))

@@ -98,7 +98,6 @@ pub trait IoHook: Send + Sync {
 
 impl Io {
     /// Returns the volumes whose writes can use the space of a file in `dir`.
-    #[doc(hidden)]
     pub fn volumes(&self, dir: &Path) -> impl Iterator<Item = Volume> {
         Volume::of_dir(dir).into_iter().chain(self.hook.as_deref().map(volume_of))
     }

@@ -14,13 +14,11 @@ impl PartitionDir {
     ///
     /// If the log ends at a lower offset, `hook` is called again afterwards. It is not called while
     /// the directory has an [`Owner`](super::Owner). A directory keeps its first hook.
-    #[doc(hidden)]
     pub fn set_truncation_hook(&self, hook: fn(&Self, Offset) -> io::Result<()>) {
         self.truncation_hook.get_or_init(|| hook);
     }
 
     /// Calls [`DirLock::serialize`](crate::DirLock::serialize), unless the directory is read-only.
-    #[doc(hidden)]
     #[must_use]
     pub fn serialize_siblings(&self) -> impl Sized + '_ {
         self.writable.as_ref().map(|(_, lock)| lock.serialize())

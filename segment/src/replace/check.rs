@@ -20,7 +20,7 @@ impl Replacement {
     pub fn check(&self) -> Result<(), SegmentError> {
         let refuse = |reason| Err(SegmentError::refused(self.dir.path(), reason));
         if self.dir.has_owner() && !self.is_authorized {
-            return refuse("an open log owns it; use `Log::replace_segments` or `clean_log`");
+            return refuse("an open log owns it; use `Cleaning::replace_segments` or `clean_log`");
         }
         for (segments, suffix) in [(&self.old, Suffix::None), (&self.new, Suffix::Cleaned)] {
             segments.iter().try_for_each(|it| self.check_segment(it, suffix))?;

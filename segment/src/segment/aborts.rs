@@ -50,7 +50,6 @@ impl Segment {
     ///
     /// A new segment has none. For an opened one, the first lookup finds that out, except in a
     /// read-only directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_known_without_aborts(&self) -> bool {
         self.has_no_aborts.load(Ordering::Acquire)

@@ -271,7 +271,6 @@ impl Segment {
     }
 
     /// Deletes and closes the files, whichever locks the caller holds. Returns whether it did.
-    #[doc(hidden)]
     #[must_use]
     pub fn try_delete_files(&self) -> bool {
         // Waits for a concurrent deletion, which frees the same space. The limit ends a deadlock.
@@ -389,7 +388,6 @@ impl PartitionDir {
 
     /// Like [`unlink_deleted`](Self::unlink_deleted), unless that would wait for a lock. Returns
     /// whether nothing is left to do.
-    #[doc(hidden)]
     #[must_use]
     pub fn try_unlink_deleted(&self, path: &Path) -> bool {
         let segments = self.segments_named_like(path);

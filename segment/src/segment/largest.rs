@@ -127,7 +127,6 @@ impl Segment {
 
     /// Takes `entry` as confirmed, because recovery has read the batches or a checksummed record of
     /// them. Does nothing once the segment has loaded its largest timestamp.
-    #[doc(hidden)]
     pub fn assume_max_timestamp(&self, entry: Option<TimeEntry>) {
         self.replace_largest(Largest::Unknown, Largest::Known(entry));
     }

@@ -61,11 +61,11 @@ impl<'a> Output<'a> {
     /// Excludes the log's other writers until the output is dropped.
     pub(super) fn lock(log: &'a Arc<OpenLog>, checks_keys: bool) -> Result<Self> {
         let raw = &log.raw;
-        raw.check_open()?;
+        raw.hosting().check_open()?;
         let gate = log.exclude_writers()?;
         log.write_markers(&gate)?;
         if log.disk.durability == Durability::Buffered {
-            raw.prepare_commit()?;
+            raw.hosting().prepare_commit()?;
         }
         let (start, producer) = (from_offset(raw.log_end_offset()), log.producers.acquire());
         let keys = checks_keys.then(|| Keys {
@@ -180,7 +180,8 @@ impl<'a> Output<'a> {
         for (index, &end) in self.batch_ends.iter().enumerate() {
             if self.batch_ends.get(index + 1).is_none_or(|next| next - done > limit) {
                 let appended = raw.append_as_follower(&self.bytes[done..end], self.epoch);
-                appended.map_err(|it| Error::from(it).needing_reopen(raw.needs_recovery()))?;
+                appended
+                    .map_err(|it| Error::from(it).needing_reopen(raw.hosting().needs_recovery()))?;
                 done = end;
             }
         }

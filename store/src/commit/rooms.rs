@@ -111,7 +111,7 @@ impl Write {
     /// Fails for what is already known to be wrong, so that the write neither waits nor deletes.
     fn check_early(&self) -> Result<()> {
         for Append { log, expected, records, .. } in &self.appends {
-            log.raw.check_open()?;
+            log.raw.hosting().check_open()?;
             log.settle()?;
             let end = log.visibility.end(&log.raw);
             // Earlier writes can still move the end to a higher offset.

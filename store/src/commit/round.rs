@@ -205,7 +205,7 @@ impl<'a> Round<'a> {
         self.advances.undo();
         if let Some(raw) = log.filter(|_| error.must_reopen()).map(|it| &it.raw) {
             let cause = io::Error::other(error.to_string());
-            drop(raw.dir_failed(directory_error(raw.dir().path(), cause)));
+            drop(raw.hosting().dir_failed(directory_error(raw.dir().path(), cause)));
         } else {
             self.outputs.iter_mut().for_each(|it| it.end(TxnOutcome::Abort));
         }

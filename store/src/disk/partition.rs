@@ -17,12 +17,12 @@ pub(crate) fn append_batch(
     request: LeaderRequest,
 ) -> Result<Appended> {
     let appended = log.append_as_leader(batch, request);
-    appended.map_err(|error| Error::from(error).needing_reopen(log.needs_recovery()))
+    appended.map_err(|error| Error::from(error).needing_reopen(log.hosting().needs_recovery()))
 }
 
 /// Returns the log start offset, or the start of the loss before it.
 pub(crate) fn start_offset(log: &RawLog) -> u64 {
-    let lost = log.missing_start().map(|missing| missing.offsets.start);
+    let lost = log.hosting().missing_start().map(|missing| missing.offsets.start);
     from_offset(lost.unwrap_or_else(|| log.log_start_offset()))
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn raise_high_watermark(log: &RawLog, visible: Offset) -> Result<()> 
     if log.high_watermark() >= visible {
         return Ok(());
     }
-    match log.raise_high_watermark(visible) {
+    match log.hosting().raise_high_watermark(visible) {
         // The records were written before a concurrent close, so the append succeeded.
         // The same holds for a concurrent truncation.
         Ok(_) | Err(LogError::Closed { .. } | LogError::IllegalOffset { .. }) => Ok(()),
@@ -82,7 +82,7 @@ pub(crate) fn marker_batch_at(
 /// Unlinks the log's deleted segments, unless its config asks for a delay.
 pub(crate) fn free_space(log: &RawLog) -> Result<()> {
     if log.config().file_delete_delay_ms() == 0 {
-        log.delete_pending_files()?;
+        log.hosting().delete_pending_files()?;
     }
     Ok(())
 }
@@ -94,12 +94,12 @@ pub(crate) fn second_base(log: &RawLog) -> Option<u64> {
 
 /// Deletes the segments that a crash left below the start offset. Recovery does not repair them.
 pub(crate) fn finish_interrupted_trim(log: &RawLog) -> Result<()> {
-    if log.has_segment_below_start() { delete_below_start(log) } else { Ok(()) }
+    if log.hosting().has_segment_below_start() { delete_below_start(log) } else { Ok(()) }
 }
 
 pub(crate) fn delete_below_start(log: &RawLog) -> Result<()> {
     // A call that fails can still have deleted some segments.
-    log.delete_segments_below_start().map_err(Error::from).and(free_space(log))
+    log.hosting().delete_segments_below_start().map_err(Error::from).and(free_space(log))
 }
 
 /// Makes `offset` a valid start offset, and returns it. Deletes no file.
@@ -107,7 +107,7 @@ pub(crate) fn prepare_start(log: &RawLog, offset: u64) -> Result<Offset> {
     let offset = to_offset(offset);
     // A power failure must not end the log before its start.
     sync(log, offset)?;
-    if let Some(lost) = log.missing_start().filter(|it| it.offsets.start < offset) {
+    if let Some(lost) = log.hosting().missing_start().filter(|it| it.offsets.start < offset) {
         log.accept_missing(lost.offsets.start..offset.min(lost.offsets.end))?;
     }
     Ok(offset)

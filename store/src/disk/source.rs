@@ -115,7 +115,7 @@ impl Source {
         let end = self.corrupt_until(position).unwrap_or(position);
         let offsets = to_offset(position)..to_offset(end.max(position + 1));
         if let Some(log) = self.raw().filter(|it| it.local_log_start_offset() <= offsets.start) {
-            log.note_corrupt(offsets);
+            log.hosting().note_corrupt(offsets);
         }
         if end > position { error.at_offsets(position..end) } else { error }
     }

@@ -82,7 +82,7 @@ impl StateLog {
                 return Ok(Self { is_foreign: AtomicBool::new(true), ..this });
             }
             // A lost directory returns with the default config.
-            let restored = this.manager.commit_topic_config(NAME, config()?);
+            let restored = this.manager.hosting().commit_topic_config(NAME, config()?);
             restored.map_err(Error::from).or_else(Error::unless_shortage)?;
         }
         // The next rewrite retries a failure.
@@ -142,7 +142,7 @@ impl StateLog {
         if !(changes.is_empty() && unwritten.is_empty()) {
             let log = self.log()?.map_or_else(|| self.create(), Ok)?;
             // A lack of descriptors must fail the change before it is written.
-            log.prepare_commit()?;
+            log.hosting().prepare_commit()?;
             append(&log, unwritten.iter().chain(&changes).map(|(key, it)| (key, it.as_ref())))?;
             unwritten.clear();
         }
@@ -245,7 +245,7 @@ fn rewrite(log: &RawLog, entries: &Entries) -> Result<()> {
     let all: Vec<_> = entries.0.iter().map(|(key, value)| (key, Some(value))).collect();
     all.chunks(ENTRIES_PER_BATCH).try_for_each(|chunk| append(log, chunk.iter().copied()))?;
     sync(log, log.log_end_offset())?;
-    log.unhosted().increment_log_start_offset(prepare_start(log, from_offset(start))?)?;
+    log.hosting().unhosted().increment_log_start_offset(prepare_start(log, from_offset(start))?)?;
     log.delete_old_segments()?;
     free_space(log)
 }

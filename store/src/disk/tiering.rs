@@ -48,7 +48,7 @@ pub(crate) fn start(
     options: &Options,
     with_permit: &Arc<WithPermit>,
 ) -> Result<Option<Tiering>> {
-    let partitions = manager.active_partitions();
+    let partitions = manager.hosting().active_partitions();
     let tiered = partitions.iter().find(|it| manager.log(it).is_ok_and(|log| is_tiered(&log)));
     #[cfg(feature = "tiered")]
     if let Some(url) = &options.bucket {

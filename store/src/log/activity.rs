@@ -60,7 +60,7 @@ impl OpenLog {
     pub(crate) fn touch(&self) {
         let is_touched = &self.activity.is_touched;
         if !is_touched.load(Ordering::SeqCst) && !is_touched.swap(true, Ordering::SeqCst) {
-            self.disk.manager.mark_active(&self.partition());
+            self.disk.manager.hosting().mark_active(&self.partition());
         }
     }
 }

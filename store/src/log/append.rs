@@ -46,7 +46,7 @@ impl OpenLog {
     }
 
     pub(crate) fn sync(&self) -> Result<()> {
-        self.raw.check_open()?;
+        self.raw.hosting().check_open()?;
         sync(&self.raw, self.raw.log_end_offset())
     }
 
@@ -87,7 +87,7 @@ impl OpenLog {
         self.publish_decided()?;
         if from_offset(self.raw.last_stable_offset()) < end {
             // This also fails for a closed log, which publishes nothing more.
-            self.disk.reserve.retry_if_full(|| Ok(self.raw.index_aborts()?))?;
+            self.disk.reserve.retry_if_full(|| Ok(self.raw.hosting().index_aborts()?))?;
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl OpenLog {
     #[inline]
     pub(crate) fn check_end(&self, expected: Option<u64>, end: u64, earlier: u64) -> Result<()> {
         let Some(expected) = expected.filter(|it| *it != end + earlier) else { return Ok(()) };
-        self.raw.check_open()?;
+        self.raw.hosting().check_open()?;
         let message = format!("log `{}` ends at offset {end}, not at {expected}", self.name);
         Err(Error::conflict(message, self.visibility.reveal(end)))
     }

@@ -80,7 +80,7 @@ impl LogCopy {
         store: &Path,
         pins: &Arc<AtomicUsize>,
     ) -> Result<Self> {
-        let (view, dir) = (log.cleaning_view()?, store.join(partition.to_string()));
+        let (view, dir) = (log.cleaning().view()?, store.join(partition.to_string()));
         let sizes = view.segments.iter().map(|segment| segment.size_bytes());
         let pieces = sizes.map(|size| Piece { size, uncopied: 0..size, pinned: None }).collect();
         let progress = Mutex::new(Progress { pieces, ..Progress::default() });
@@ -89,7 +89,7 @@ impl LogCopy {
 
     /// Copies what is left, and syncs the files.
     pub(crate) fn finish(&self) -> Result<Snapshot> {
-        self.log.check_segments(self.view.log_start_offset..self.view.log_end_offset)?;
+        self.log.hosting().check_segments(self.view.log_start_offset..self.view.log_end_offset)?;
         refuse_missing(self.log.missing_offsets()?)?;
         let (mut progress, mut buffer) = (self.progress.lock(), Vec::new());
         self.prepare(&mut progress)?;
@@ -177,7 +177,7 @@ impl LogCopy {
                 (piece.size, piece.uncopied) = (intact, 0..intact);
             }
         }
-        self.log.copy_gap_evidence(&self.view, &self.dir)?;
+        self.log.hosting().copy_gap_evidence(&self.view, &self.dir)?;
         progress.is_prepared = true;
         Ok(())
     }
@@ -217,7 +217,8 @@ impl LogCopy {
 
 /// Returns the bytes to copy of a sealed segment if the rest of its `offsets` is an accepted loss.
 fn intact_bytes(log: &Log, path: &Path, offsets: Range<Offset>) -> Result<Option<u32>> {
-    if !log.is_gap_accepted(Offset::new(offsets.end.get().saturating_sub(1))..offsets.end) {
+    if !log.hosting().is_gap_accepted(Offset::new(offsets.end.get().saturating_sub(1))..offsets.end)
+    {
         return Ok(None);
     }
     let (mut next, mut bytes) = (offsets.start, 0);
@@ -228,7 +229,7 @@ fn intact_bytes(log: &Log, path: &Path, offsets: Range<Offset>) -> Result<Option
             bytes = walker.position().get();
         }
     }
-    Ok(log.is_gap_accepted(next..offsets.end).then_some(bytes))
+    Ok(log.hosting().is_gap_accepted(next..offsets.end).then_some(bytes))
 }
 
 /// Fails if a log has lost records, so that an incomplete backup does not replace a complete one.

@@ -101,7 +101,7 @@ impl OpenLog {
         self.visibility.await_atomic_write();
         let _positions = self.lock_positions();
         self.disk.commit_state(|entries| {
-            self.raw.check_open().map_or_else(|it| Err(it.into()), |()| decide(entries))
+            self.raw.hosting().check_open().map_or_else(|it| Err(it.into()), |()| decide(entries))
         })?;
         self.acknowledged();
         Ok(())

@@ -108,7 +108,7 @@ impl OpenLog {
 /// Splits the first segment if it is larger than the config allows and part of it can stay. Returns
 /// whether it did.
 fn split_first(log: &OpenLog, next: u64) -> Result<bool> {
-    let view = log.raw.cleaning_view()?;
+    let view = log.raw.cleaning().view()?;
     let (limit, [first, _, ..]) = (view.config.roll_bytes(), &view.segments[..]) else {
         return Ok(false);
     };
@@ -127,8 +127,11 @@ fn split_first(log: &OpenLog, next: u64) -> Result<bool> {
         Err(error) if error.is_storage_full() && later >= size.min(cap / 2) => return Ok(false),
         parts => parts?,
     };
-    match log.raw.replace_segments(Replacement::new(log.raw.dir(), parts, vec![Arc::clone(first)])?)
-    {
+    match log.raw.cleaning().replace_segments(Replacement::new(
+        log.raw.dir(),
+        parts,
+        vec![Arc::clone(first)],
+    )?) {
         Ok(()) | Err(LogError::SegmentsChanged { .. }) => free_space(&log.raw).map(|()| true),
         Err(error) => Err(error.into()),
     }

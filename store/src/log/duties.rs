@@ -90,7 +90,7 @@ impl OpenLog {
     }
 
     fn roll_deadline(&self) -> i64 {
-        match self.raw.compaction_roll_deadline() {
+        match self.raw.cleaning().compaction_roll_deadline() {
             Ok(deadline) => deadline.map_or(NEVER, Timestamp::get),
             // The next pass reads the segment again.
             Err(_) => self.raw.now().get().saturating_add(1000),
@@ -101,7 +101,7 @@ impl OpenLog {
         if self.roll_deadline() < self.raw.now().get()
             && let Some(_no_truncation) = self.try_keep_segments()
         {
-            self.disk.reserve.retry_if_full(|| Ok(self.raw.roll_for_compaction()?))?;
+            self.disk.reserve.retry_if_full(|| Ok(self.raw.cleaning().roll_for_compaction()?))?;
         }
         Ok(())
     }
@@ -124,7 +124,7 @@ impl Duty {
             Self::Roll if pass.is_retention_due => log.roll_if_overdue()?,
             Self::Periodic if pass.is_retention_due => {
                 let others = PeriodicWork::ALL.iter().filter(|it| **it != PeriodicWork::Retention);
-                others.copied().try_for_each(|work| raw.run_periodic_paced(work))?;
+                others.copied().try_for_each(|work| raw.hosting().run_periodic_paced(work))?;
             }
             Self::Retention | Self::LostSegment | Self::Flush | Self::Roll | Self::Periodic => {}
             Self::Interrupted => log.finish_interrupted().inspect_err(|error| {

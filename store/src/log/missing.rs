@@ -24,19 +24,20 @@ impl OpenLog {
 
 /// Returns the lost offsets, and the corrupt ones that recovery found. Sends no request.
 pub(crate) fn unreadable(log: &RawLog, tiering: Option<&Tiering>) -> Vec<Range<u64>> {
-    let missing = log.missing_offsets().unwrap_or_else(|_| log.missing_at_open().to_vec());
+    let missing =
+        log.missing_offsets().unwrap_or_else(|_| log.hosting().missing_at_open().to_vec());
     let missing = missing.into_iter().map(|it| it.offsets);
     let remote = tiering.into_iter().flat_map(|it| it.known_missing(log));
-    let found = (missing.chain(remote).chain(log.corrupt_offsets()))
-        .filter(|it| it.end >= log.log_start_offset() && !log.is_gap_accepted(it.clone()))
-        .filter(|it| it.end > log.log_start_offset() || log.missing_start().is_some())
+    let found = (missing.chain(remote).chain(log.hosting().corrupt_offsets()))
+        .filter(|it| it.end >= log.log_start_offset() && !log.hosting().is_gap_accepted(it.clone()))
+        .filter(|it| it.end > log.log_start_offset() || log.hosting().missing_start().is_some())
         .map(|it| from_offset(it.start)..from_offset(it.end));
     merged(found.collect())
 }
 
 /// Returns the path of the active segment if the file has been deleted.
 pub(crate) fn lost_active_segment(log: &RawLog) -> Option<PathBuf> {
-    log.segment_list().1.pop()?.missing_file()
+    log.serving().segment_list().1.pop()?.missing_file()
 }
 
 /// Sorts `ranges`, and drops those that an earlier one contains.

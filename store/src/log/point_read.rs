@@ -30,7 +30,7 @@ impl OpenLog {
         if epoch % 2 == 1 || offset >= self.readable_end_offset() {
             return None;
         }
-        if self.raw.known_loss(wanted..to_offset(offset + 1)).is_some() {
+        if self.raw.hosting().known_loss(wanted..to_offset(offset + 1)).is_some() {
             return None;
         }
         let fetch = |it: Isolation| self.raw.read(wanted, 1, it.skip_missing(), true).ok();

@@ -70,7 +70,7 @@ impl Locked<'_> {
     pub(crate) fn remove(&mut self, name: &str) {
         let disk = &self.registry.disk;
         // An atomic write to this log can be waiting for room in another.
-        let active = disk.manager.active_partitions();
+        let active = disk.manager.hosting().active_partitions();
         active.iter().filter_map(|it| self.get(it.topic())).for_each(|it| it.usage.wake());
         self.logs.remove(name).flatten().inspect(|it| it.usage.wake());
         disk.idle_list.forget(name);
@@ -89,7 +89,7 @@ impl Locked<'_> {
 
     fn count_changed(&self) {
         self.registry.disk.reserve.set_log_count(self.count());
-        self.registry.disk.manager.defer_checkpoints(self.has_many());
+        self.registry.disk.manager.hosting().defer_checkpoints(self.has_many());
     }
 
     /// Returns a name that equals `name` but for case. Follows only the spellings that some name
@@ -137,7 +137,7 @@ impl Registry {
             .lock()
             .values()
             .flatten()
-            .filter(|it| it.raw.check_open().is_ok())
+            .filter(|it| it.raw.hosting().check_open().is_ok())
             .cloned()
             .collect()
     }
@@ -168,17 +168,18 @@ impl Registry {
                 log.inspect(|it| it.touch());
             }
         }
-        let active = self.disk.manager.active_partitions();
+        let active = self.disk.manager.hosting().active_partitions();
         active
             .iter()
             .filter_map(|it| logs.load(it.topic()).ok()?)
-            .filter(|it| it.raw.check_open().is_ok())
+            .filter(|it| it.raw.hosting().check_open().is_ok())
             .collect()
     }
 
     /// Registers the logs of a store that is being opened.
     pub(crate) fn register_logs(self: &Arc<Self>, was_clean: bool) -> Result<()> {
-        let is_deferred = |name: &str| self.disk.manager.is_deferred(&TopicPartition::new(name, 0));
+        let is_deferred =
+            |name: &str| self.disk.manager.hosting().is_deferred(&TopicPartition::new(name, 0));
         self.disk.idle_list.restrict(is_deferred, was_clean);
         let (logs, mut changed) = (&mut self.lock(), Vec::new());
         for partition in self.disk.manager.partitions() {
@@ -192,7 +193,7 @@ impl Registry {
                 None => changed.push(partition),
             }
         }
-        self.disk.manager.load_deferred(
+        self.disk.manager.hosting().load_deferred(
             &changed.iter().filter(|it| is_deferred(it.topic())).cloned().collect::<Vec<_>>(),
         );
         changed.iter().try_for_each(|it| logs.load(it.topic()).map(drop))?;
@@ -207,8 +208,10 @@ impl Registry {
         for names in names.chunks(1024) {
             let logs = &mut self.lock();
             let partitions = names.iter().map(|it| TopicPartition::new(it, 0));
-            self.disk.manager.load_deferred(
-                &partitions.filter(|it| self.disk.manager.is_deferred(it)).collect::<Vec<_>>(),
+            self.disk.manager.hosting().load_deferred(
+                &partitions
+                    .filter(|it| self.disk.manager.hosting().is_deferred(it))
+                    .collect::<Vec<_>>(),
             );
             failed.extend(names.iter().filter_map(|it| Some((it.clone(), logs.load(it).err()?))));
         }
@@ -239,7 +242,7 @@ impl Registry {
         let is_plain = due_ms > 0
             && name != NAME
             && raw.load_report().warnings.is_empty()
-            && raw.missing_at_open().is_empty()
+            && raw.hosting().missing_at_open().is_empty()
             && !raw.config().remote_storage()
             && self.disk.manager.unknown_config(&open.partition()).is_none();
         (log.is_closed, log.needs_recovery) = (is_closed, !is_closed);

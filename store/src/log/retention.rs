@@ -53,9 +53,9 @@ impl OpenLog {
     /// Returns when retention deletes a segment of an unchanged log.
     pub(super) fn retention_deadline(&self) -> i64 {
         let (config, size, (_, segments)) =
-            (self.raw.config(), self.raw.size_bytes(), self.raw.segment_list());
+            (self.raw.config(), self.raw.size_bytes(), self.raw.serving().segment_list());
         match config.retention_ms() {
-            _ if self.raw.has_segment_below_start() => 0,
+            _ if self.raw.hosting().has_segment_below_start() => 0,
             _ if size == 0 => NEVER,
             _ if self.bytes_until_expiry() == 0 => 0,
             Some(age) => {

@@ -131,7 +131,7 @@ impl OpenLog {
         let usage = &self.usage;
         loop {
             let (seen, was_busy) = (usage.generation(), usage.is_busy());
-            self.raw.check_open()?;
+            self.raw.hosting().check_open()?;
             let Some((cap, when_full)) = usage.limits().cap else {
                 return Ok(Some(Room::default()));
             };

@@ -55,7 +55,7 @@ impl OpenLog {
         let offset = prepare_start(&self.raw, offset)?;
         self.disk
             .reserve
-            .retry_if_full(|| Ok(self.raw.commit_log_start_offset(offset).map(drop)?))
+            .retry_if_full(|| Ok(self.raw.hosting().commit_log_start_offset(offset).map(drop)?))
     }
 
     /// Remembers the log's checkpoint entry at startup, if it has not taken effect.
@@ -94,7 +94,7 @@ impl OpenLog {
     fn trim_queue(&self, permit: Option<Permit<'_>>) -> Result<()> {
         let start = from_offset(self.raw.log_start_offset());
         let Some(permit) =
-            permit.filter(|it| it.below > start || self.raw.has_segment_below_start())
+            permit.filter(|it| it.below > start || self.raw.hosting().has_segment_below_start())
         else {
             return Ok(());
         };
@@ -115,6 +115,7 @@ impl OpenLog {
     ) -> Result<()> {
         let no_check = self.exclude_conditions();
         self.raw
+            .hosting()
             .unhosted()
             .increment_log_start_offset(prepare_start(&self.raw, offset.min(permit.below))?)?;
         drop(no_check);
@@ -135,9 +136,9 @@ impl OpenLog {
     /// Deletes the segments below the start offset, also during a backup.
     fn delete_trimmed(&self) -> Result<()> {
         self.holds.preserve(Threat::DeleteBelow(from_offset(self.raw.log_start_offset())));
-        let frees_segment = self.raw.has_segment_below_start();
+        let frees_segment = self.raw.hosting().has_segment_below_start();
         let deleted = self.disk.reserve.retry_if_full(|| delete_below_start(&self.raw));
-        if frees_segment && !self.raw.has_segment_below_start() {
+        if frees_segment && !self.raw.hosting().has_segment_below_start() {
             self.usage.freed();
         }
         deleted

@@ -147,7 +147,7 @@ impl OpenLog {
         let Some(truncation) = pending else { return Ok(()) };
         let (manager, partition) = (&self.disk.manager, &self.partition());
         // The name may belong to a new log by now.
-        self.raw.check_open()?;
+        self.raw.hosting().check_open()?;
         if let Some(cut) = truncation.cut {
             self.holds.preserve(match cut {
                 Cut::From(offset) => Threat::TruncateFrom(offset),
@@ -159,7 +159,7 @@ impl OpenLog {
                 }
                 Cut::Restart(offset) => {
                     manager.truncate_fully_and_start_at(partition, to_offset(offset), None)?;
-                    Ok(manager.checkpoint_log_start_offset(partition)?)
+                    Ok(manager.hosting().checkpoint_log_start_offset(partition)?)
                 }
             })?;
             truncation.cut = None;

@@ -171,7 +171,7 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
             return Err(Error::new(ErrorKind::Corrupt, message));
         }
         // The copy has no recovery point, so its startup accepts the gaps that it finds.
-        refuse_missing(manager.log(partition)?.missing_at_open().to_vec())?;
+        refuse_missing(manager.log(partition)?.hosting().missing_at_open().to_vec())?;
         refuse_missing(manager.log(partition)?.missing_offsets()?)?;
     }
     stop_manager(&manager)?;

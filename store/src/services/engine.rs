@@ -77,7 +77,7 @@ impl Engine {
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;
         // A short process never reaches the timer. The task board has any failure.
-        drop(manager.remove_deleted_logs());
+        drop(manager.hosting().remove_deleted_logs());
         let state = StateLog::load(&manager).inspect_err(|_| drop(stop_manager(&manager)))?;
         let disk = Arc::new(Disk {
             device,

@@ -106,7 +106,8 @@ impl Engine {
             },
             logs,
         };
-        for partition in disk.manager.partitions().iter().filter(|it| !disk.manager.is_deferred(it))
+        for partition in
+            disk.manager.partitions().iter().filter(|it| !disk.manager.hosting().is_deferred(it))
         {
             let Ok(log) = disk.manager.log(partition) else { continue };
             let Some(found) = self.inspect(partition, &log, &health.tasks) else { continue };
@@ -152,7 +153,7 @@ impl Engine {
                 .for_each(|it| it.has_lost_records = false);
         }
         let _no_deletion = self.logs.lock();
-        log.check_open().is_ok().then_some(found)
+        log.hosting().check_open().is_ok().then_some(found)
     }
 
     /// Returns the task board without the failures that a log's deletion has caused.
@@ -247,14 +248,14 @@ fn reason_to_reopen(log: &RawLog, tasks: &[TaskStatus]) -> Option<String> {
     let lost = lost_active_segment(log).or_else(|| is_failing.then(|| lost_segment(log))?);
     let lost = lost.map(|it| format!("{} is missing", it.display()));
     let lost = lost.or_else(|| {
-        let len = log.segment_list().1.pop()?.missing_tail()?.position().get();
+        let len = log.serving().segment_list().1.pop()?.missing_tail()?.position().get();
         Some(format!("its last segment was shortened to {len} bytes"))
     });
-    log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)
+    log.hosting().needs_recovery().then(|| "a write failed".to_owned()).or(lost)
 }
 
 /// Returns the first missing segment file. Background tasks fail on it until the log is reopened,
 /// even if its loss is accepted.
 fn lost_segment(log: &RawLog) -> Option<PathBuf> {
-    log.segment_list().1.iter().find_map(|it| it.missing_file())
+    log.serving().segment_list().1.iter().find_map(|it| it.missing_file())
 }

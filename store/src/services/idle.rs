@@ -19,7 +19,7 @@ impl Maintenance {
         // The name of a deleted log may belong to a new one.
         let all = logs
             .iter()
-            .filter(|it| it.raw.check_open().is_ok())
+            .filter(|it| it.raw.hosting().check_open().is_ok())
             .map(|it| (&it.raw, it, it.raw.version()));
         let (quiet, busy): (Vec<_>, Vec<_>) = all.partition(|it| {
             it.1.activity.is_quiet(
@@ -32,10 +32,10 @@ impl Maintenance {
             return;
         }
         // A checkpoint also syncs the busy logs, so a few idle ones wait for the periodic one.
-        let unsynced = quiet.iter().filter(|it| !it.0.is_synced()).count();
+        let unsynced = quiet.iter().filter(|it| !it.0.hosting().is_synced()).count();
         if unsynced > 0 && unsynced >= busy.len() {
             // The task board has any failure.
-            drop(self.disk.manager.checkpoint_journal());
+            drop(self.disk.manager.hosting().checkpoint_journal());
         }
         let failing: BTreeSet<_> =
             self.disk.manager.tasks().all().into_iter().flat_map(|it| it.failing).collect();
@@ -45,17 +45,17 @@ impl Maintenance {
             if failing.contains(log.name()) || log.last_stable_offset() < log.log_end_offset() {
                 // The pending work may need the descriptors.
             } else if due_ms <= self.disk.clock.now().get() {
-                let _ = log.close_unused_files();
-            } else if self.disk.manager.mark_idle(&partition, version) {
-                let expiry_ms = log.next_producer_expiry().map_or(NEVER, Timestamp::get);
+                let _ = log.hosting().close_unused_files();
+            } else if self.disk.manager.hosting().mark_idle(&partition, version) {
+                let expiry_ms = log.hosting().next_producer_expiry().map_or(NEVER, Timestamp::get);
                 self.logs.set_deadline(open.name(), due_ms.min(expiry_ms));
                 self.disk.tiering().inspect(|it| it.visit_once(log));
 
                 let entry = is_listed.then(|| self.logs.list_entry(open, due_ms, false)).flatten();
                 if open.activity.note_idle() {
-                    self.disk.manager.mark_active(&partition);
+                    self.disk.manager.hosting().mark_active(&partition);
                 }
-                entries.extend(entry.filter(|_| self.disk.manager.is_idle(&partition)));
+                entries.extend(entry.filter(|_| self.disk.manager.hosting().is_idle(&partition)));
             }
         }
         // Only a checkpointed log is missed after a crash. A few new ones wait for the timer.

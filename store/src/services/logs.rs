@@ -48,7 +48,7 @@ impl Engine {
         disk.state.log_deleted(name);
         self.maintenance.cleaner.clear_uncleanable(&partition);
         // The log is deleted regardless. The task board has any failure.
-        drop(disk.manager.remove_deleted_logs());
+        drop(disk.manager.hosting().remove_deleted_logs());
         // Creating a log with this name repeats it.
         drop(disk.write_state(|entries| Ok(entries.removal(key::all(name)))));
         Ok(())
@@ -129,7 +129,7 @@ impl Engine {
     fn set_config(&self, name: &str, log: &RawLog, config: &LogConfig) -> Result<()> {
         let tiering = self.disk.tiering();
         let _catalog = tiering.map(|it| it.prepare_config(log, config)).transpose()?;
-        Ok(self.disk.manager.commit_topic_config(name, config.clone())?)
+        Ok(self.disk.manager.hosting().commit_topic_config(name, config.clone())?)
     }
 
     fn check_name(&self, name: &str) -> Result<()> {

@@ -83,7 +83,7 @@ impl Maintenance {
         let (_no_backup, pass) = (disk.deletions.exclude_backup(), Pass::begin(disk, true));
         // `tick` skips a log that a background thread is compacting.
         let _paused = cleaner.pause_threads();
-        let removed = disk.manager.remove_deleted_logs().map_err(Error::from);
+        let removed = disk.manager.hosting().remove_deleted_logs().map_err(Error::from);
         let (logs, mut result) = self.run_pass(&pass);
         for waiting in cleaner.uncleanable() {
             cleaner.clear_uncleanable(&waiting.partition);

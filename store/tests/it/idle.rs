@@ -84,9 +84,9 @@ fn an_idle_log_releases_its_expired_producers() {
         clock.advance_ms(1000);
         is_idle(&log)
     });
-    assert_eq!(log.raw().producer_count(), 1);
+    assert_eq!(log.raw().hosting().producer_count(), 1);
     clock.advance_ms(2 * 86_400_000);
-    eventually(|| log.raw().producer_count() == 0);
+    eventually(|| log.raw().hosting().producer_count() == 0);
 }
 
 #[test]

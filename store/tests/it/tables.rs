@@ -295,7 +295,15 @@ fn a_seek_fails_before_a_tombstone_that_the_cleaner_is_removing() {
     let dir = tempfile::tempdir().unwrap();
     let table = Table::small(dir.path());
     table.log.append([Record::new("a", ""), Record::tombstone("a")]).unwrap();
-    assert!(table.log.raw().compaction_guard().unwrap().may_remove_tombstones(Offset::new(1), 1));
+    assert!(
+        table
+            .log
+            .raw()
+            .cleaning()
+            .compaction_guard()
+            .unwrap()
+            .may_remove_tombstones(Offset::new(1), 1)
+    );
     assert_eq!(kind(table.log.consumer("mirror").unwrap().seek(1)), ErrorKind::OutOfRange);
 }
 

@@ -51,7 +51,7 @@ fn sequential_transactions_share_one_producer() {
         assert_eq!(log.raw().durable_offset(), log.raw().log_end_offset());
     }
     assert_eq!(values(&log), ["a"; 20]);
-    assert_eq!(log.raw().producer_count(), 1);
+    assert_eq!(log.raw().hosting().producer_count(), 1);
 }
 
 #[test]
@@ -62,10 +62,10 @@ fn the_next_write_aborts_a_transaction_whose_marker_failed() {
     dropped.append([Record::unkeyed("y")]).unwrap();
     // Make every write fail, as on a full disk.
     let config = log.raw().config();
-    log.raw().try_set_config(config.to_builder().max_message_bytes(1).build().unwrap()).unwrap();
+    log.raw().alter_config(config.to_builder().max_message_bytes(1).build().unwrap()).unwrap();
     committed.commit().unwrap_err();
     drop(dropped);
-    log.raw().try_set_config(config).unwrap();
+    log.raw().alter_config(config).unwrap();
     let mut retry = log.transaction();
     retry.append([Record::unkeyed("a")]).unwrap();
     retry.commit().unwrap();
@@ -78,14 +78,12 @@ fn a_transaction_whose_first_append_failed_never_writes_a_marker() {
     let (config, mut transaction) = (log.raw().config(), log.transaction());
     // Every write fails once the record is encoded, as on a full disk.
     let fail_writes = || {
-        log.raw()
-            .try_set_config(config.to_builder().max_message_bytes(1).build().unwrap())
-            .unwrap();
+        log.raw().alter_config(config.to_builder().max_message_bytes(1).build().unwrap()).unwrap();
         Record::unkeyed("x")
     };
     transaction.append(std::iter::once_with(fail_writes)).unwrap_err();
     drop(transaction);
-    log.raw().try_set_config(config).unwrap();
+    log.raw().alter_config(config).unwrap();
     assert_eq!(log.append_at(log.end_offset(), [Record::unkeyed("a")]).unwrap(), 0);
     store.run_maintenance().unwrap();
     assert_eq!(log.end_offset(), 1);

@@ -154,7 +154,7 @@ fn opening_deletes_the_segments_of_an_interrupted_trim_and_applies_no_other_rete
         log.raw().roll().unwrap();
     }
     log.raw().flush(true).unwrap();
-    log.raw().commit_log_start_offset(2.into()).unwrap();
+    log.raw().hosting().commit_log_start_offset(2.into()).unwrap();
     let copy = killed(&store);
     assert!(first_segment(copy.path(), "log").exists());
     let store = Store::open(&copy).unwrap();

@@ -57,7 +57,7 @@ fn state(manager: &LogManager) -> Result<[i64; 3]> {
         let log = manager.log(&partition)?;
         log.advance_high_watermark()?;
         sums[0] += log.log_end_offset().get();
-        sums[1] += i64::try_from(log.producer_count())?;
+        sums[1] += i64::try_from(log.hosting().producer_count())?;
         sums[2] += log.last_stable_offset().get();
     }
     Ok(sums)
@@ -68,7 +68,7 @@ fn append(manager: &LogManager, count: i32, mib: f64, rate: f64, pause: u64) -> 
     let (mut batches, mut writers) = (batches()?, Vec::new());
     for index in 0..count {
         let log = manager.get_or_create(&TopicPartition::new("events", index), &NewLog::new())?;
-        let mut writer = Writer { first_id: log.producer_count(), log, sequences: [0; _] };
+        let mut writer = Writer { first_id: log.hosting().producer_count(), log, sequences: [0; _] };
         writer.append(&mut batches[0], 0)?;
         writer.append(&mut batches[1], PRODUCERS)?;
         writers.push(writer);

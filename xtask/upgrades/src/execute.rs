@@ -68,7 +68,7 @@ fn write(log: &Log, run: &Run, time: i64) -> Result<()> {
     match &run.change {
         Some(Change::Set(keys)) => log.alter_config(keys.iter().map(|it| (&**it.0, Some(&**it.1)))),
         Some(Change::Unset(key)) => log.alter_config([(&**key, None)]),
-        Some(Change::Reset) => log.try_set_config(LogConfig::default()),
+        Some(Change::Reset) => log.alter_config(LogConfig::default()),
         None => Ok(()),
     }?;
     let deleted_key = log.log_end_offset().to_string();

@@ -46,13 +46,17 @@ impl PendingSync {
         acks_need_sync: bool,
     ) -> Result<Option<Self>, ApiError> {
         let log = local.log();
-        let safe_end =
-            if acks_need_sync { log.durable_offset() } else { log.acknowledgeable_offset() };
+        let safe_end = if acks_need_sync {
+            log.durable_offset()
+        } else {
+            log.serving().acknowledgeable_offset()
+        };
         if let Some(last) = last.filter(|it| *it >= safe_end) {
             return Ok(Some(Self { local, last, call: None }));
         }
         // A replica's append has advanced it, unless a sync was pending then.
-        let is_advanced = matches!(local, Local::Replica(_)) && log.append_lane() == Lane::Append;
+        let is_advanced =
+            matches!(local, Local::Replica(_)) && log.serving().append_lane() == Lane::Append;
         if is_advanced { Ok(None) } else { finish(&local, Ok(())).map(|()| None) }
     }
 
@@ -88,7 +92,9 @@ fn finish(local: &Local, synced: Result<(), LogError>) -> Result<(), ApiError> {
         }
         (Local::Replica(partition), synced) => Ok(partition.finish_sync(synced)?),
         (Local::Sole(..), synced) => synced
-            .and_then(|()| log.raise_high_watermark(log.acknowledgeable_offset()).map(drop))
+            .and_then(|()| {
+                log.hosting().raise_high_watermark(log.serving().acknowledgeable_offset()).map(drop)
+            })
             .map_err(|error| Failure::of_append(&error.into(), log).api_error),
     }
 }

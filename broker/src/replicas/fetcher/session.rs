@@ -165,7 +165,7 @@ impl Session {
         for key in take(&mut self.changed) {
             let Some(partition) = self.position_to_send(key) else { continue };
             let local = Some(&self.entries[&key].partition);
-            unsynced.extend(local.filter(|it| it.log.owes_sync()).cloned());
+            unsynced.extend(local.filter(|it| it.log.serving().owes_sync()).cloned());
             match topics.last_mut() {
                 Some(topic) if topic.topic_id == wire_id(key.0) => topic.partitions.push(partition),
                 _ => topics.push(

@@ -140,7 +140,7 @@ fn load_topic(
             let written = PartitionMetadata::new(id).write(&io, &log.dir().path());
             written.map_err(|source| TopicError::File { source })?;
         }
-        log.lead_alone().map_err(|source| TopicError::Log { source })?;
+        log.serving().lead_alone().map_err(|source| TopicError::Log { source })?;
         logs.resize(logs.len().max(index.saturating_add(1)), None);
         if let Some(slot) = logs.get_mut(index) {
             *slot = Some(log);

@@ -80,10 +80,10 @@ fn a_log_without_epochs_is_truncated_to_its_high_watermark() {
 fn a_response_larger_than_a_segment_is_appended() {
     let replica = Replica::following();
     let log = replica.partition.storage();
-    log.try_set_config(LogConfig::builder().segment_bytes(1 << 20).build().unwrap()).unwrap();
+    log.alter_config(LogConfig::builder().segment_bytes(1 << 20).build().unwrap()).unwrap();
     let batches =
         [(0, 3), (1, 4), (2, 6)].map(|(at, epoch)| batch(at, epoch, 1, &vec![0; 600_000]));
     replica.receive(records(&batches.concat(), 0, 3)).unwrap();
     assert_eq!(replica.offsets(), [0, 2, 2], "the last batch is from a future epoch");
-    assert_eq!(log.epoch_for_offset(Offset::new(0)), Some(LeaderEpoch::new(3)));
+    assert_eq!(log.serving().epoch_for_offset(Offset::new(0)), Some(LeaderEpoch::new(3)));
 }

@@ -72,7 +72,7 @@ fn invalid_requests_get_kafkas_error_codes() {
 fn a_follower_below_the_local_log_start_is_sent_to_tiered_storage() {
     let replica = Replica::new(&state(1, 0, &[0, 1]));
     let log = replica.partition.storage();
-    log.try_set_config(LogConfig::builder().remote_storage(true).build().unwrap()).unwrap();
+    log.alter_config(LogConfig::builder().remote_storage(true).build().unwrap()).unwrap();
     log.truncate_fully_and_start_at(Offset::new(9), Some(Offset::new(3))).unwrap();
     replica.apply(&state(0, 1, &[0, 1]));
     assert_eq!(

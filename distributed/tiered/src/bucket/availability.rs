@@ -215,7 +215,7 @@ impl Bucket {
         }
     }
 
-    fn partition_dir(&self, key: &SegmentKey) -> String {
+    pub(super) fn partition_dir(&self, key: &SegmentKey) -> String {
         let object = self.location(key, ObjectKind::Log);
         object.as_ref().rsplit_once('/').map_or("", |(dir, _)| dir).into()
     }

@@ -89,7 +89,7 @@ impl TieredLog {
         let is_sealed =
             |pair: &[Arc<Segment>]| Arc::ptr_eq(&pair[0], local) && pair[1].base_offset() == next;
         if current != segment
-            || !self.log.cleaning_view()?.segments.windows(2).any(is_sealed)
+            || !self.log.cleaning().view()?.segments.windows(2).any(is_sealed)
             || !is_leader()
         {
             return Ok(false);
@@ -119,7 +119,7 @@ impl TieredLog {
 
     /// Returns the next segment to upload and its successor's base offset.
     fn candidate(&self) -> Result<Option<(Arc<Segment>, Offset)>> {
-        let view = self.log.cleaning_view()?;
+        let view = self.log.cleaning().view()?;
         let config = &view.config;
         if !config.remote_storage()
             || config.tiering().copy_disable

@@ -24,13 +24,13 @@ impl TieredLog {
     pub fn apply_local_retention(&self) -> Result<usize> {
         let uploaded = self.uploaded_until()?;
         self.check_bucket()?;
-        let due = self.log.local_retention_end(uploaded)?;
+        let due = self.log.tiering().local_retention_end(uploaded)?;
         let lost = self.first_lost(due)?;
         let end = lost.as_ref().map_or(due, |key| key.start_offset);
-        let deleted = self.guarded(|| Ok(self.log.delete_uploaded_segments(end)?))?;
+        let deleted = self.guarded(|| Ok(self.log.tiering().delete_uploaded_segments(end)?))?;
         if deleted > 0 && self.log.config().file_delete_delay_ms() == 0 {
             // On a full disk, the next upload may need this space.
-            self.log.delete_pending_files()?;
+            self.log.hosting().delete_pending_files()?;
         }
         let Some(key) = lost else { return Ok(deleted) };
         let reason = format!(
@@ -122,7 +122,7 @@ impl TieredLog {
     ///
     /// Returns an error of the log or the catalog.
     pub fn next_deadline(&self, since: Timestamp) -> Result<Option<Timestamp>> {
-        let (view, remote) = (self.log.cleaning_view()?, self.catalog.segments()?);
+        let (view, remote) = (self.log.cleaning().view()?, self.catalog.segments()?);
         let [total, local] = [view.config.retention_ms(), view.config.local_retention_ms()]
             .map(|limit| limit?.checked_add(1));
         let mut ages: Vec<_> = remote.iter().map(|it| (it.max_timestamp, total)).collect();
@@ -140,7 +140,7 @@ impl TieredLog {
     fn skip_deleted(&self) -> Result<()> {
         let (start, first) = (self.log.log_start_offset(), self.first_stored()?);
         // Accepting a loss deletes nothing, and a higher log start offset would.
-        if first <= start || self.log.is_gap_accepted(start..first) {
+        if first <= start || self.log.hosting().is_gap_accepted(start..first) {
             return Ok(());
         }
         self.bucket.check_available()?;
@@ -183,7 +183,9 @@ impl TieredLog {
     pub(super) fn raise_log_start(&self, offset: Offset) -> Result<()> {
         if offset > self.log.log_start_offset() {
             // Uploaded records were committed, whatever a stale checkpoint says.
-            self.log.raise_high_watermark(offset.min(self.log.local_log_start_offset()))?;
+            self.log
+                .hosting()
+                .raise_high_watermark(offset.min(self.log.local_log_start_offset()))?;
             self.log.increment_log_start_offset(offset.min(self.log.high_watermark()))?;
         }
         Ok(())
@@ -192,7 +194,7 @@ impl TieredLog {
     /// Returns the first offset that `retention.ms` and `retention.bytes` keep. Only with
     /// `skips_upload` can it pass a segment that is not in the bucket.
     fn retained_from(&self, lineage: &Lineage, skips_upload: bool) -> Result<Offset> {
-        let view = self.log.cleaning_view()?;
+        let view = self.log.cleaning().view()?;
         let (config, mut start) = (&view.config, view.log_start_offset);
         if !config.cleanup_policy().deletes() {
             return Ok(start);

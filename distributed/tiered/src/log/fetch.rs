@@ -109,7 +109,7 @@ impl TieredLog {
             let Some(next) = next else { return Ok(found) };
             from = next;
         }
-        let segments = self.log.cleaning_view()?.segments;
+        let segments = self.log.cleaning().view()?.segments;
         let confirmed = self.aborts_across_tiers(segments.iter().map(|it| &**it), offsets.end)?;
         for segment in &segments {
             let collected = segment.collect_aborted(from, offsets.end)?;
@@ -162,7 +162,7 @@ impl TieredLog {
             return Ok(None);
         }
         let lost = self.lost_at(lineage, rest.start, &error);
-        lost.filter(|it| self.log.is_gap_accepted(rest.start..it.end))
+        lost.filter(|it| self.log.hosting().is_gap_accepted(rest.start..it.end))
             .map(|it| Some(it.end))
             .ok_or(error)
     }

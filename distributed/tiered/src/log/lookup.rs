@@ -125,7 +125,7 @@ impl TieredLog {
     }
 
     fn with_epoch(&self, offset: Offset) -> FoundOffset {
-        FoundOffset::new(offset, None, self.log.epoch_for_offset(offset))
+        FoundOffset::new(offset, None, self.log.serving().epoch_for_offset(offset))
     }
 
     /// Finds the first record at or after `time` in the segments that are not local.

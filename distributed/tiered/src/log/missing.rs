@@ -27,7 +27,7 @@ impl TieredLog {
                 (span.end, self.missing_in_span(span, offset..span.end.min(local))?)
             } else {
                 let end = self.hole_at(&lineage, offset).end;
-                let first = Some(self.log.accepted_until(offset)).filter(|it| *it < end);
+                let first = Some(self.log.tiering().accepted_until(offset)).filter(|it| *it < end);
                 (end, first.map(|first| MissingOffsets::new(self.log.name(), first..end)))
             };
             offset = missing.iter().fold(end, |end, it| end.max(it.offsets.end));
@@ -55,10 +55,11 @@ impl TieredLog {
     pub fn skip_accepted(&self, offset: Offset, error: TieredError) -> Result<Offset, ReadError> {
         let lineage = self.lineage()?;
         let Some(lost) = self.lost_at(&lineage, offset, &error) else {
-            let lost = self.log.missing_start().filter(|lost| lost.offsets.contains(&offset));
+            let lost =
+                self.log.hosting().missing_start().filter(|lost| lost.offsets.contains(&offset));
             return Err(lost.map_or_else(|| error.into(), ReadError::Missing));
         };
-        let next = self.log.accepted_until(offset).min(lost.end);
+        let next = self.log.tiering().accepted_until(offset).min(lost.end);
         if next > offset {
             return Ok(next);
         }
@@ -125,7 +126,7 @@ impl TieredLog {
         span: &Span,
         offsets: Range<Offset>,
     ) -> Result<Option<MissingOffsets>, ReadError> {
-        if self.log.is_gap_accepted(offsets.clone()) {
+        if self.log.hosting().is_gap_accepted(offsets.clone()) {
             return Ok(None);
         }
         let last = Offset::new(offsets.end.get().saturating_sub(1));
@@ -173,7 +174,7 @@ impl TieredLog {
         let empty = later.iter().take_while(|span| span.segment.size_bytes == 0);
         let gap = Offset::new(low)..empty.last().unwrap_or(span).end;
         let sample = self.bucket.read(&span.segment, base, SAMPLE_BYTES)?.bytes;
-        Ok(self.log.missing_in_remote_gap(gap, offset, (base, &sample))?)
+        Ok(self.log.tiering().missing_in_remote_gap(gap, offset, (base, &sample))?)
     }
 
     fn has_batch_from(&self, segment: &RemoteSegment, offset: Offset) -> Result<bool> {

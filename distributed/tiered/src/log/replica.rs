@@ -48,7 +48,7 @@ impl TieredLog {
                 self.log.truncate_fully_and_start_at(leader_log_start, None)?;
                 return Ok(leader_log_start);
             };
-            self.log.restart_from_remote(next, leader_log_start, &epochs, &snapshot)?;
+            self.log.tiering().restart_from_remote(next, leader_log_start, &epochs, &snapshot)?;
             Ok(next)
         })
     }

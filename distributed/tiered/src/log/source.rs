@@ -29,7 +29,7 @@ struct TieredSource {
 
 impl RecordSource for TieredSource {
     fn start_offset(&mut self) -> Result<Offset, ReadError> {
-        let lost = self.tiered.log.missing_start().map(|missing| missing.offsets.start);
+        let lost = self.tiered.log.hosting().missing_start().map(|missing| missing.offsets.start);
         Ok(lost.unwrap_or_else(|| self.tiered.log.log_start_offset()))
     }
 
@@ -85,7 +85,7 @@ impl RecordSource for TieredSource {
         let remote = log.log_start_offset()..log.local_log_start_offset();
         if remote.contains(&offset) {
             // The objects of an accepted range may be unreadable.
-            offset = log.accepted_until(offset).min(remote.end);
+            offset = log.tiering().accepted_until(offset).min(remote.end);
         }
         if remote.contains(&offset) {
             return self.tiered.missing_in_bucket(offset);

@@ -72,7 +72,7 @@ impl Fixture {
 
     pub(crate) fn set(&self, key: &str, value: impl std::fmt::Display) {
         let config = self.log.config().to_builder().properties([(key, &*format!("{value}"))]);
-        self.log.try_set_config(config.unwrap().build().unwrap()).unwrap();
+        self.log.alter_config(config.unwrap().build().unwrap()).unwrap();
     }
 
     pub(crate) fn run(&self) {

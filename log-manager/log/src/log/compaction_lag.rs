@@ -7,7 +7,8 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::LoadedLog;
 use alluvium_segment::{FileKind, Segment, SegmentError};
 
-use super::{Log, LogError};
+use super::LogError;
+use crate::hosting::Cleaning;
 use crate::sync::Mutex;
 
 /// What a log knows of the times of its appends.
@@ -32,19 +33,19 @@ impl LagStart {
     }
 }
 
-impl Log {
+impl Cleaning<'_> {
     /// Rolls if the active segment has exceeded `max.compaction.lag.ms`, and returns whether it
     /// did. The cleaner calls this, because it compacts only sealed segments.
     ///
     /// # Errors
     ///
-    /// Fails like [`roll`](Self::roll), or if the segment cannot be read.
-    pub fn roll_for_compaction(&self) -> Result<bool, LogError> {
-        let now = self.now();
+    /// Fails like [`roll`](crate::Log::roll), or if the segment cannot be read.
+    pub fn roll_for_compaction(self) -> Result<bool, LogError> {
+        let now = self.log.now();
         let is_due = self.is_compaction_roll_due(now)?;
         if is_due {
-            let base = self.roll()?;
-            *self.shared.lag_start.since.lock() = (base, now);
+            let base = self.log.roll()?;
+            *self.log.shared.lag_start.since.lock() = (base, now);
         }
         Ok(is_due)
     }
@@ -54,7 +55,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails if the active segment's first batch cannot be read.
-    pub fn is_compaction_roll_due(&self, now: Timestamp) -> Result<bool, SegmentError> {
+    pub fn is_compaction_roll_due(self, now: Timestamp) -> Result<bool, SegmentError> {
         Ok(self.compaction_roll_deadline()?.is_some_and(|it| it < now))
     }
 
@@ -63,12 +64,12 @@ impl Log {
     /// # Errors
     ///
     /// Fails if the active segment's first batch cannot be read.
-    pub fn compaction_roll_deadline(&self) -> Result<Option<Timestamp>, SegmentError> {
-        let (config, segments) = (self.config(), self.shared.owned_segments());
+    pub fn compaction_roll_deadline(self) -> Result<Option<Timestamp>, SegmentError> {
+        let (config, segments) = (self.log.config(), self.log.shared.owned_segments());
         let lag_ms = i64::try_from(config.max_compaction_lag_ms()).unwrap_or(i64::MAX);
         // Reading an empty segment would keep an idle log's file open.
-        let is_empty =
-            segments.active().base_offset().max(self.log_start_offset()) >= self.log_end_offset();
+        let is_empty = segments.active().base_offset().max(self.log.log_start_offset())
+            >= self.log.log_end_offset();
         if is_empty || lag_ms == i64::MAX || !config.cleanup_policy().compacts() {
             return Ok(None);
         }
@@ -86,17 +87,17 @@ impl Log {
     ///
     /// Fails if the segment's first batch cannot be read.
     pub fn compaction_lag_start(
-        &self,
+        self,
         segment: &Segment,
     ) -> Result<Option<Timestamp>, SegmentError> {
         let Some(batch) = segment.first_batch()? else { return Ok(None) };
-        let now = self.now();
+        let now = self.log.now();
         let is_usable = |time: &Timestamp| time.get() > 0 && *time <= now;
         let earliest_known = || {
             let of_file = [created(segment), segment.modified().ok()];
             let of_file = of_file.into_iter().flatten().filter(is_usable).min();
             // Each open renews the birth of an older segment, so that alone is no bound.
-            let is_new = segment.base_offset() >= self.shared.lag_start.end_at_open;
+            let is_new = segment.base_offset() >= self.log.shared.lag_start.end_at_open;
             let birth = segment.birth().filter(|_| is_new || of_file.is_some());
             birth.map(|it| it.now).filter(is_usable).into_iter().chain(of_file).min()
         };
@@ -106,9 +107,9 @@ impl Log {
 
     /// Returns a past time before which no record from `offset` on was appended, if one is known.
     #[must_use]
-    pub fn appended_since(&self, offset: Offset) -> Option<Timestamp> {
-        let (end, time) = *self.shared.lag_start.since.lock();
-        (offset >= end && time <= self.now()).then_some(time)
+    pub fn appended_since(self, offset: Offset) -> Option<Timestamp> {
+        let (end, time) = *self.log.shared.lag_start.since.lock();
+        (offset >= end && time <= self.log.now()).then_some(time)
     }
 }
 

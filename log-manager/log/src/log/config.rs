@@ -5,12 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig, UnknownConfig};
+use alluvium_node::{
+    ConfigChange, DirKind, LogConfig, Node, PartitionPath, StoredConfig, UnknownConfig,
+};
 use alluvium_segment::files::{META_PROPERTIES, is_managed};
 use alluvium_segment::{FileKind, Io, SegmentFileName};
 use arc_swap::Guard;
 
 use super::{Log, LogError, LogHost, LogOptions, Shared, reschedule_flush};
+use crate::hosting::Hosting;
 use crate::sync::{ArcSwap, AtomicBool, Mutex};
 use crate::tasks::TaskKind;
 use crate::trace;
@@ -53,17 +56,6 @@ impl Log {
         LogConfig::clone(&self.shared.config.load())
     }
 
-    /// Returns the config that [`try_set_config`](Self::try_set_config) would put in effect. That
-    /// is the current config if it would refuse `config`.
-    #[must_use]
-    pub fn effective_config(&self, config: LogConfig) -> LogConfig {
-        let hosted = self.host().and_then(|it| it.effective_config(&self.unhosted(), &config));
-        hosted.unwrap_or_else(|| {
-            let pending = self.shared.config.pending_keys.lock().clone();
-            self.plan_config(config, pending.as_ref()).map_or_else(|_| self.config(), |it| it.0)
-        })
-    }
-
     /// Sets and unsets single keys, like Kafka's `IncrementalAlterConfigs`, and stores the result.
     ///
     /// `None` returns a key to its default: the manager's, or else Kafka's. Every other key keeps
@@ -94,31 +86,21 @@ impl Log {
     /// assert_eq!((log.config().retention_ms(), log.config().retention_bytes()), (None, None));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn alter_config<'a>(
-        &self,
-        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
-    ) -> Result<(), LogError> {
-        let defaults = if let Some(defaults) = self.host().and_then(LogHost::defaults) {
-            defaults
-        } else {
+    pub fn alter_config(&self, change: impl ConfigChange) -> Result<(), LogError> {
+        let defaults = || {
             let partition = PartitionPath::listed(self.shared.dir.path());
-            node_of(&partition)?.topic_defaults(partition.name().map_or("", |it| &it.topic))
+            let topic = partition.name().map_or("", |it| &it.topic);
+            let hosted = self.host().and_then(LogHost::defaults);
+            hosted.map_or_else(|| node_of(&partition).map(|it| it.topic_defaults(topic)), Ok)
         };
-        let config = LogConfig::from_changes(changes, &defaults)?;
-        if config.is_empty() { self.check_open() } else { self.try_set_config(config) }
+        change
+            .into_config(defaults)?
+            .map_or_else(|| self.shared.check_open(), |it| self.set_config(it))
     }
 
-    /// Like [`alter_config`](Self::alter_config), for the keys that a typed config names.
-    ///
-    /// A config that names no key resets the log to its manager's defaults. A standalone log
-    /// returns to Kafka's, except where they would delete more.
-    ///
-    /// # Errors
-    ///
-    /// See [`alter_config`](Self::alter_config).
-    pub fn try_set_config(&self, config: LogConfig) -> Result<(), LogError> {
+    fn set_config(&self, config: LogConfig) -> Result<(), LogError> {
         if let Some(host) = self.host() {
-            return host.set_config(&self.unhosted(), config);
+            return host.set_config(&self.hosting().unhosted(), config);
         }
         if self.is_unhosted {
             // A host orders its own calls.
@@ -172,6 +154,21 @@ impl Log {
         if flushes_sooner {
             reschedule_flush(shared);
         }
+    }
+}
+
+impl Hosting<'_> {
+    /// Returns the config that [`alter_config`](Log::alter_config) would put in effect. That
+    /// is the current config if it would refuse `config`.
+    #[must_use]
+    pub fn effective_config(self, config: LogConfig) -> LogConfig {
+        let hosted = self.log.host().and_then(|it| it.effective_config(&self.unhosted(), &config));
+        hosted.unwrap_or_else(|| {
+            let pending = self.log.shared.config.pending_keys.lock().clone();
+            self.log
+                .plan_config(config, pending.as_ref())
+                .map_or_else(|_| self.log.config(), |it| it.0)
+        })
     }
 }
 

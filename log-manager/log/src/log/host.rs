@@ -1,5 +1,6 @@
 //! Passes the calls that also concern a log's manager to that manager.
 
+use crate::hosting::Hosting;
 use std::fmt;
 use std::task::Waker;
 
@@ -10,7 +11,7 @@ use super::{Log, LogError, Shared};
 
 /// The manager of a log, which stores its config and its cleaner checkpoint.
 ///
-/// Each method gets an [`unhosted`](Log::unhosted) handle, and is called without a lock of the log.
+/// Each method gets an [`unhosted`](Hosting::unhosted) handle, and is called without a lock of the log.
 pub trait LogHost: fmt::Debug + Send + Sync {
     /// Puts the keys that `config` names in effect, and stores the result.
     ///
@@ -50,10 +51,10 @@ impl Shared {
     }
 }
 
-impl Log {
+impl Hosting<'_> {
     /// Passes later config changes and truncations to `host`. A log keeps its first host.
-    pub fn set_host(&self, host: Box<dyn LogHost>) {
-        self.shared.host.get_or_init(|| host);
+    pub fn set_host(self, host: Box<dyn LogHost>) {
+        self.log.shared.host.get_or_init(|| host);
     }
 
     /// Wakes the host once, at the next change to the log's offsets, segments, recovery point,
@@ -61,16 +62,18 @@ impl Log {
     ///
     /// The log keeps the first waker, and calls it under its own locks. The waker must not use the
     /// log, or wait for a thread that does.
-    pub fn watch(&self, waker: impl FnOnce() -> Waker) {
-        self.shared.notifier.watch(waker);
+    pub fn watch(self, waker: impl FnOnce() -> Waker) {
+        self.log.shared.notifier.watch(waker);
     }
 
     /// Returns a handle whose calls bypass the [`LogHost`], for the host's own use.
     #[must_use]
-    pub fn unhosted(&self) -> Self {
-        Self { is_unhosted: true, ..self.clone() }
+    pub fn unhosted(self) -> Log {
+        Log { is_unhosted: true, ..self.log.clone() }
     }
+}
 
+impl Log {
     pub(super) fn host(&self) -> Option<&dyn LogHost> {
         self.shared.host.get().filter(|_| !self.is_unhosted).map(Box::as_ref)
     }

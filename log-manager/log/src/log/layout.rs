@@ -1,5 +1,6 @@
 //! Changes to the sealed segments: retention, compaction swaps and truncation.
 
+pub(super) mod cleaning_pass;
 pub(super) mod compaction_guard;
 pub(super) mod hold;
 pub(super) mod replace;
@@ -46,6 +47,10 @@ impl Layout {
 
     pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, Changes>> {
         self.changes.try_lock()
+    }
+
+    pub(super) fn lock_cleaning(&self) -> MutexGuard<'_, ()> {
+        self.cleaning.lock()
     }
 
     pub(super) fn try_lock_cleaning(&self) -> Option<MutexGuard<'_, ()>> {

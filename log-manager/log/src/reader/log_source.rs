@@ -159,7 +159,7 @@ impl Local<'_> {
             let len = chunk.bytes.len();
             chunk.end_before(next).map_err(ReadError::corrupt(&chunk.path))?;
             if chunk.bytes.len() < len {
-                self.0.check_segments(request.offset..next)?;
+                self.0.hosting().check_segments(request.offset..next)?;
             }
         }
         for txn in fetched.aborted.into_iter().flatten() {
@@ -229,12 +229,12 @@ impl Batches for Local<'_> {
 
 impl RecordSource for LogSource {
     fn start_offset(&mut self) -> Result<Offset, ReadError> {
-        let lost = self.log.missing_start().map(|missing| missing.offsets.start);
+        let lost = self.log.hosting().missing_start().map(|missing| missing.offsets.start);
         Ok(lost.unwrap_or_else(|| self.log.local_log_start_offset()))
     }
 
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
-        let visible = self.log.visible_end_offset(request.isolation);
+        let visible = self.log.serving().visible_end_offset(request.isolation);
         let is_continued = !chunk.bytes.is_empty();
         Local(&self.log).fetch_visible(request, chunk)?;
         chunk.gapless_from = self.log.gapless_from();
@@ -247,14 +247,14 @@ impl RecordSource for LogSource {
                 && chunk.position.get() > 0
                 && skipped.end <= gapless_from;
             if !(skipped.is_empty() || chunk.follows_in_file) {
-                self.log.check_segments(skipped)?;
+                self.log.hosting().check_segments(skipped)?;
             } else if request.offset < gapless_from
                 && self.log.shortened_in(touched.clone()).is_some()
             {
                 // The reader would take a batch that is missing inside the chunk for compacted.
-                self.log.check_segments(touched.clone())?;
+                self.log.hosting().check_segments(touched.clone())?;
             }
-            chunk.loss = self.log.known_loss(touched);
+            chunk.loss = self.log.hosting().known_loss(touched);
         }
         if request.isolation == Isolation::TxnCommitted {
             self.confirm_aborts(request.offset, chunk)?;
@@ -318,7 +318,7 @@ impl RecordSource for LogSource {
         };
         let marker = batch.producer_id.and_then(|producer| markers.get(&producer));
         if marker.is_some_and(|marker| *marker > offset)
-            || self.log.is_gap_accepted(missing.offsets.clone())
+            || self.log.hosting().is_gap_accepted(missing.offsets.clone())
         {
             return Ok(());
         }

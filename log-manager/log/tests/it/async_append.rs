@@ -96,7 +96,7 @@ fn a_failed_sync_fails_every_append_that_waited_for_it() {
     for appended in [(); 20].map(|()| append(&log)) {
         block_on(appended).unwrap_err();
     }
-    assert_eq!(log.acknowledgeable_offset().get(), 0);
+    assert_eq!(log.serving().acknowledgeable_offset().get(), 0);
 }
 
 #[test]
@@ -107,10 +107,16 @@ fn a_retry_waits_for_the_sync_of_its_original() {
         let mut batch = sequenced(7, 0, &[NOW.get()]);
         log.append_as_leader(&mut batch, LeaderRequest::new(0.into())).unwrap()
     };
-    send(&log.deferring_syncs());
-    assert_eq!((log.owes_sync(), log.acknowledgeable_offset().get()), (true, 0));
+    send(&log.serving().deferring_syncs());
+    assert_eq!(
+        (log.serving().owes_sync(), log.serving().acknowledgeable_offset().get()),
+        (true, 0)
+    );
     let retry = send(&log);
-    assert_eq!((retry.is_duplicate, retry.durable_offset.get(), log.owes_sync()), (true, 1, false));
+    assert_eq!(
+        (retry.is_duplicate, retry.durable_offset.get(), log.serving().owes_sync()),
+        (true, 1, false)
+    );
 }
 
 #[test]

@@ -134,7 +134,7 @@ fn an_append_is_not_acknowledged_once_a_move_has_copied_the_high_watermark() {
     let (release, blocked) = stall(&disk, is_log_sync);
     let append = log.append_records_async(&[RECORD]);
     blocked.recv().unwrap();
-    let _frozen = log.freeze();
+    let _frozen = log.hosting().freeze();
     drop(release);
     block_on(append).unwrap_err();
     assert_eq!(log.high_watermark().get(), 1);

@@ -59,9 +59,9 @@ fn the_first_append_after_a_restart_does_not_scan() {
         let log = if is_clean {
             disk.reopen(log)
         } else {
-            log.advance_resume_point().unwrap();
+            log.hosting().advance_resume_point().unwrap();
             add(&log, &[&[5]]);
-            log.abandon();
+            log.hosting().abandon();
             drop(log);
             disk.options()
                 .state(LogState { recovery_point: 1.into(), ..LogState::default() })

@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex};
 use alluvium_log::hosting::LogState;
 use alluvium_log::tasks::{ManualClock, TaskQueue};
 use alluvium_log::{
-    AppendError, Appended, Closed, Copies, Durability, Isolation, LeaderRequest, Log, LogError,
-    LogOptions,
+    AppendError, Appended, Closed, Copies, Isolation, LeaderRequest, Log, LogError, LogOptions,
 };
 use alluvium_node::{LogConfig, LogConfigBuilder};
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};

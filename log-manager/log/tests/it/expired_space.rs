@@ -120,7 +120,7 @@ fn an_open_on_a_full_disk_takes_the_files_that_a_crash_left() {
     let log = open_with_segments(&disk, 2);
     log.advance_high_watermark().unwrap();
     log.flush(true).unwrap();
-    log.abandon();
+    log.hosting().abandon();
     drop(log);
     // A deletion by offset was interrupted. Without a start file, only the suffix tells it from a
     // lost segment.

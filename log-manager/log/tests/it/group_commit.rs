@@ -46,7 +46,7 @@ fn writers_that_wait_together_share_a_sync() {
     let log = log.open(disk.dir()).unwrap();
     disk.faults.calls.lock().unwrap().clear();
     // Until this has run, an append can wait for another's sync before it writes.
-    log.prepare_commit().unwrap();
+    log.hosting().prepare_commit().unwrap();
     let (all, wanted) = (log.clone(), Arc::new(AtomicI64::new(0)));
     let (end, given_up) = (Arc::clone(&wanted), Instant::now() + Duration::from_secs(60));
     disk.faults.watch(move |call| {
@@ -109,16 +109,16 @@ fn flush_messages_and_flush_ms_flush() {
     assert_eq!(log.recovery_point(), Offset::new(3));
     append(&log, &batch(&[(None, NOW.get())]));
     disk.clock.advance_ms(999);
-    assert!(!log.flush_if_due().unwrap());
+    assert!(!log.hosting().flush_if_due().unwrap());
     disk.clock.advance_ms(1);
-    assert!(log.flush_if_due().unwrap());
+    assert!(log.hosting().flush_if_due().unwrap());
     assert_eq!(log.recovery_point(), Offset::new(4));
     // Setting the clock back by a day must not delay the flush.
     append(&log, &batch(&[(None, NOW.get())]));
     disk.clock.advance_ms(-86_400_000);
-    assert!(log.flush_if_due().unwrap());
+    assert!(log.hosting().flush_if_due().unwrap());
     assert_eq!(log.recovery_point(), Offset::new(5));
-    assert!(!log.flush_if_due().unwrap());
+    assert!(!log.hosting().flush_if_due().unwrap());
 }
 
 #[test]
@@ -139,6 +139,6 @@ fn flush_ms_flushes_without_polling() {
         assert!(disk.tasks.is_empty(), "an idle log has no timer");
     }
     append(&log, &batch(&[(None, NOW.get())]));
-    log.try_set_config(log.config().to_builder().flush_ms(1).build().unwrap()).unwrap();
+    log.alter_config(log.config().to_builder().flush_ms(1).build().unwrap()).unwrap();
     assert_eq!(durable_after(1), 5, "a shorter interval applies to pending records");
 }

@@ -76,7 +76,7 @@ fn logs_in_many_directories_get_their_resume_points_from_a_few_threads() {
         append(log, &batch);
         assert!(threads() < before + 16);
     }
-    testkit::eventually(|| logs.iter().all(|it| it.recovery_bytes() == 0));
+    testkit::eventually(|| logs.iter().all(|it| it.hosting().recovery_bytes() == 0));
     testkit::eventually(|| threads() <= before);
 }
 
@@ -90,7 +90,7 @@ fn a_view_keeps_its_entries_when_another_process_truncates_the_closed_log() {
     } else if !delegate(TEST) {
         let root = tempfile::tempdir().unwrap();
         let log = with_large_index(&root.path().join("t-0"));
-        let view = log.cleaning_view().unwrap().segments[0].offset_index().unwrap();
+        let view = log.cleaning().view().unwrap().segments[0].offset_index().unwrap();
         drop(log);
         in_other_process(TEST, &root.path().join("t-0"));
         assert_eq!(view.lookup_pair(Offset::MAX).0.unwrap().offset.get(), 1199);

@@ -82,7 +82,7 @@ fn an_abandoned_log_is_left_as_it_is() {
         }
         _ => IoVerdict::Proceed,
     });
-    log.abandon();
+    log.hosting().abandon();
     drop(log);
     disk.faults.clear();
     assert_eq!(room().0, len);
@@ -313,14 +313,14 @@ fn an_interrupted_deletion_resumes_after_its_predecessor_is_unlinked() {
             if truncates {
                 log.truncate_to(Offset::new(6)).map(drop)
             } else {
-                log.delete_segments_below_start().map(drop)
+                log.hosting().delete_segments_below_start().map(drop)
             }
         };
         disk.faults.fail_once(ErrorKind::StorageFull, |call| {
             matches!(call, IoCall::Rename { from, .. } if from.extension().unwrap() == "index")
         });
         delete().unwrap_err();
-        log.delete_pending_files().unwrap();
+        log.hosting().delete_pending_files().unwrap();
         let marked = format!("{:020}.log.deleted", if truncates { 9 } else { 0 });
         assert!(log.dir().path().join(marked).exists());
         delete().unwrap();

@@ -41,7 +41,7 @@ fn assert_complete(log: &Log) {
         let slice = log.read(offset, 1, Isolation::LogEnd, true).unwrap().slice.unwrap();
         assert_eq!(slice.base_offset(), offset);
     }
-    let scan = log.cleaning_view().unwrap().segments[0].scan(&mut |_| ControlFlow::Continue(()));
+    let scan = log.cleaning().view().unwrap().segments[0].scan(&mut |_| ControlFlow::Continue(()));
     assert_eq!(scan.unwrap().batch_count, 8);
 }
 
@@ -87,7 +87,7 @@ fn a_message_clears_the_leader_epochs_of_a_follower() {
         bytes[12..16].copy_from_slice(&epoch.get().to_be_bytes());
         bytes
     };
-    let epochs = |log: &Log| [0, 1, 2].map(|it| log.epoch_for_offset(Offset::new(it)));
+    let epochs = |log: &Log| [0, 1, 2].map(|it| log.serving().epoch_for_offset(Offset::new(it)));
     for (magic, count, per_append) in [(0, 1, 1), (1, 1, 1), (1, 2, 1), (0, 2, 2)] {
         let (disk, log) = Disk::with_log();
         log.append_as_follower(&in_epoch(0), epoch).unwrap();

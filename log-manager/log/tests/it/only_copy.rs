@@ -35,7 +35,7 @@ fn the_gaps_of_an_unsynced_follower_append_are_no_loss() {
         for batches in [&[2, 3, 7][..], &[9, 12]] {
             log.append_as_follower(&sparse(batches), LeaderEpoch::new(0)).unwrap();
         }
-        log.abandon();
+        log.hosting().abandon();
         drop(log);
         let unopened =
             RecordReader::open(disk.dir(), ReadOptions::new().isolation(Isolation::LogEnd))
@@ -174,7 +174,7 @@ fn a_copy_with_many_gaps_reports_only_a_lost_segment() {
             log.commit_all().unwrap();
         }
         let second = log.segments()[1].0.get();
-        log.abandon();
+        log.hosting().abandon();
         drop(log);
         if is_lost {
             fs::remove_file(log_file(&disk, second)).unwrap();
@@ -240,7 +240,7 @@ fn a_log_start_offset_inside_an_unsynced_gap_is_no_loss() {
     let log = open(&disk);
     log.append_as_follower(&sparse(&[0, 4]), LeaderEpoch::new(0)).unwrap();
     log.advance_high_watermark().and_then(|_| log.delete_records(Some(2.into()))).unwrap();
-    log.abandon();
+    log.hosting().abandon();
     drop(log);
     assert_eq!(
         offsets(open(&disk).reader(ReadOptions::new().isolation(Isolation::LogEnd))).unwrap(),

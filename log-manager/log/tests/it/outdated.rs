@@ -31,7 +31,7 @@ fn only_slices_and_walkers_past_a_truncation_fail_also_after_a_reopen() {
         let (disk, log) = Disk::with_log();
         append_records(&log, 3);
         let (first, mut all) = (slice(&log, 1), slice(&log, 1 << 20));
-        let mut walker = log.cleaning_view().unwrap().segments[0].walk(Position::new(0)).unwrap();
+        let mut walker = log.cleaning().view().unwrap().segments[0].walk(Position::new(0)).unwrap();
         let before = bytes_of(&first);
         let log = if reopens { disk.reopen(log) } else { log };
         for offset in [1, 4] {
@@ -52,15 +52,16 @@ fn a_replacement_is_refused_after_the_superseding_records_are_truncated() {
     let (_disk, log) = with_three_sealed();
     let replacement = first_two(&log);
     log.truncate_to(Offset::new(6)).unwrap();
-    log.replace_segments(replacement).unwrap_err();
+    log.cleaning().replace_segments(replacement).unwrap_err();
     assert_eq!(bases(&log), [0, 3, 6]);
-    log.replace_segments(first_two(&log)).unwrap();
+    log.cleaning().replace_segments(first_two(&log)).unwrap();
 }
 
 #[test]
 fn a_segment_in_use_is_neither_split_nor_removed_by_a_leftover_plan() {
     let (_disk, log) = Disk::with_three_batches();
-    split_by_size(&log.cleaning_view().unwrap().segments[0], SegmentConfig::new(), 1).unwrap_err();
+    split_by_size(&log.cleaning().view().unwrap().segments[0], SegmentConfig::new(), 1)
+        .unwrap_err();
     FileStep::Remove(SegmentFileName::new(BASE, FileKind::Log)).run(log.dir()).unwrap_err();
 }
 

@@ -114,7 +114,7 @@ fn a_synced_append_is_visible_only_after_its_sync() {
         let disk = Disk::with(|it| if uses_flush_messages { it.flush_messages(1) } else { it });
         let log = if uses_flush_messages { open(&disk) } else { open_synced(&disk) };
         // The handle's mode is for a broker's appends.
-        let appended = log.deferring_syncs().append_records(&[RECORD]).unwrap();
+        let appended = log.serving().deferring_syncs().append_records(&[RECORD]).unwrap();
         assert_eq!((appended.durable_offset.get(), log.high_watermark().get()), (1, 1));
 
         disk.faults.fail_all(ErrorKind::Other, is_log_sync);
@@ -153,7 +153,7 @@ fn an_append_is_not_acknowledged_once_a_move_has_copied_the_high_watermark() {
     thread::scope(|scope| {
         let append = scope.spawn(|| log.append_records(&[RECORD]));
         barrier.wait();
-        let _frozen = log.freeze();
+        let _frozen = log.hosting().freeze();
         barrier.wait();
         append.join().unwrap().unwrap_err();
     });
@@ -169,7 +169,7 @@ fn a_close_waits_for_an_append_that_has_written() {
         barrier.wait();
         let (close, tail) =
             (scope.spawn(|| log.close()), scope.spawn(|| log.tail(0.into()).count()));
-        testkit::eventually(|| log.check_open().is_err());
+        testkit::eventually(|| log.hosting().check_open().is_err());
         barrier.wait();
         assert_eq!(append.join().unwrap().unwrap().last_offset, Some(1.into()));
         assert_eq!(

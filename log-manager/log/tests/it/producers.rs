@@ -212,7 +212,7 @@ fn an_index_entry_that_failed_makes_neither_each_append_nor_each_tick_sync() {
     };
     let tick = || {
         disk.clock.advance_ms(1000);
-        log.flush_if_due().unwrap();
+        log.hosting().flush_if_due().unwrap();
     };
     assert_eq!([(); 3].map(|()| syncs(&one)), [0; 3]);
     assert_ne!(syncs(&one), 0, "the fourth since the flush");
@@ -373,16 +373,22 @@ fn the_first_flush_after_a_kill_syncs_the_earlier_writes() {
 fn a_refused_append_leaves_file_and_state_as_they_were() {
     let (disk, log) = Disk::with_log();
     append(&log, &sequenced(9, 0, &[NOW.get()]));
-    let before =
-        (disk.file("00000000000000000000.log"), log.log_end_offset(), log.producer_count());
+    let before = (
+        disk.file("00000000000000000000.log"),
+        log.log_end_offset(),
+        log.hosting().producer_count(),
+    );
     let mut corrupt = sequenced(9, 1, &[NOW.get()]);
     *corrupt.last_mut().unwrap() ^= 1;
     let future = sequenced(9, 1, &[NOW.get() + 7_200_000]);
     let unknown_producer_of_no_sequence = sequenced(10, 0, &[NOW.get() + 7_200_000]);
     for bad in [corrupt, future, unknown_producer_of_no_sequence, sequenced(9, 2, &[NOW.get()])] {
         try_append(&log, &bad).unwrap_err();
-        let after =
-            (disk.file("00000000000000000000.log"), log.log_end_offset(), log.producer_count());
+        let after = (
+            disk.file("00000000000000000000.log"),
+            log.log_end_offset(),
+            log.hosting().producer_count(),
+        );
         assert_eq!(before, after);
     }
     append(&log, &sequenced(9, 1, &[NOW.get()]));
@@ -406,7 +412,7 @@ fn recovery_at_a_segment_boundary_restores_the_duplicate_window() {
     }
     log.roll().unwrap();
     append(&log, &sequenced(9, 3, &[NOW.get()]));
-    log.abandon();
+    log.hosting().abandon();
     drop(log);
     let mut first = disk.file("00000000000000000000.log");
     first.extend([0; 20]);
@@ -436,7 +442,7 @@ fn a_truncation_finds_the_transactions_of_expired_producers() {
             log.advance_high_watermark().unwrap();
             disk.clock.advance_ms(7 * 86_400_000);
             log.remove_expired_producers().unwrap();
-            assert_eq!(log.producer_count(), 0);
+            assert_eq!(log.hosting().producer_count(), 0);
             log.truncate_to(Offset::new(end)).unwrap();
             assert_eq!(log.last_stable_offset().get(), stable, "end {end}, rolls: {rolls}");
         }

@@ -25,7 +25,7 @@ fn batch(offset: i64, values: &[u8]) -> Vec<u8> {
 
 fn make_wrong_call(log: &Log, which: u8) {
     let (end, request) = (log.log_end_offset(), LeaderRequest::new(EPOCH));
-    let first = || log.cleaning_view().unwrap().segments[..1].to_vec();
+    let first = || log.cleaning().view().unwrap().segments[..1].to_vec();
     let replacement = |new, old| Replacement::new(log.dir(), new, old).unwrap();
     let torn = |offset| [batch(offset, b"a"), b"hello".to_vec()].concat();
     let overlap = [batch(end.get(), b"ab"), batch(end.get() + 1, b"cd")].concat();
@@ -34,10 +34,10 @@ fn make_wrong_call(log: &Log, which: u8) {
         1 => log.append_as_leader(&mut torn(0), request).is_err(),
         2 => log.append_as_raft_leader(&torn(end.get()), EPOCH).is_err(),
         3 => log.append_as_follower(&overlap, EPOCH).is_err(),
-        4 => log.replace_segments(replacement(first(), vec![])).is_err(),
-        5 => log.replace_segments(replacement(first(), first())).is_err(),
+        4 => log.cleaning().replace_segments(replacement(first(), vec![])).is_err(),
+        5 => log.cleaning().replace_segments(replacement(first(), first())).is_err(),
         6 => replacement(vec![], first()).retire().is_err(),
-        7 => log.restart_from_remote(end, end, &[], b"hello").is_err(),
+        7 => log.tiering().restart_from_remote(end, end, &[], b"hello").is_err(),
         8 => log.commit_through(end).is_err(),
         10 => ActiveSegment::create(log.dir(), 1.into(), log.config().segment(), Birth::default())
             .is_err(),
@@ -56,7 +56,7 @@ fn check(calls: Vec<(u8, i64, u8)>) {
     let config =
         |expires: bool| LogConfig::builder().retention_ms(expires.then_some(1)).build().unwrap();
     let (mut log, mut records, mut expires) = (open(), Vec::<(i64, u8)>::new(), false);
-    log.try_set_config(config(false)).unwrap();
+    log.alter_config(config(false)).unwrap();
     for (call, step, value) in calls {
         let (end, visible) = (log.log_end_offset().get(), log.high_watermark().get());
         let offset = end + step;
@@ -82,7 +82,7 @@ fn check(calls: Vec<(u8, i64, u8)>) {
             9 => drop(log.roll()),
             10 => {
                 expires = !expires;
-                log.try_set_config(config(expires)).unwrap();
+                log.alter_config(config(expires)).unwrap();
             }
             11 => {
                 log.delete_old_segments().unwrap();

@@ -41,19 +41,19 @@ const LOG_CALLS: &[Call] = &[
         let log = it.log()?;
         log.truncate_to(it.offset())?;
         // The checks compute positions from offsets, so no segment may continue after a gap.
-        if log.segment_list().1.last().unwrap().next_offset()? < log.log_end_offset() {
+        if log.serving().segment_list().1.last().unwrap().next_offset()? < log.log_end_offset() {
             log.roll()?;
         }
         Ok(())
     }),
-    ("log resume point", |it| Ok(it.log()?.advance_resume_point().map(drop)?)),
-    ("log idle", |it| it.log().map(|log| _ = [(); 2].map(|()| log.close_unused_files()))),
+    ("log resume point", |it| Ok(it.log()?.hosting().advance_resume_point().map(drop)?)),
+    ("log idle", |it| it.log().map(|log| _ = [(); 2].map(|()| log.hosting().close_unused_files()))),
     ("log close", |it| Ok(it.log.take().ok_or("no log")?.close().map(drop)?)),
     ("log trim", |it| {
         let log = it.log()?;
         log.advance_high_watermark()?;
         log.delete_records(Some(it.offset()))?;
-        Ok(log.delete_segments_below_start().map(drop)?)
+        Ok(log.hosting().delete_segments_below_start().map(drop)?)
     }),
     ("log reset", |it| Ok(it.log()?.truncate_fully_and_start_at(it.offset(), None)?)),
 ];
@@ -158,7 +158,7 @@ impl Program {
     }
 
     fn keep_views(&mut self) {
-        let of_log = self.log.iter().flat_map(Log::cleaning_view).flat_map(|it| it.segments);
+        let of_log = self.log.iter().flat_map(|it| it.cleaning().view()).flat_map(|it| it.segments);
         let active = self.active.iter().map(|it| Arc::clone(it.segment()));
         for segment in of_log.chain(self.segments.clone()).chain(active) {
             self.end = segment.next_offset().map_or(self.end, Offset::get);
@@ -236,7 +236,7 @@ impl Program {
     }
 
     fn log(&mut self) -> Outcome<Log> {
-        if let Some(log) = self.log.clone().filter(|it| it.check_open().is_ok()) {
+        if let Some(log) = self.log.clone().filter(|it| it.hosting().check_open().is_ok()) {
             return Ok(log);
         }
         self.drop_handles();

@@ -63,7 +63,7 @@ fn a_range_outside_the_visible_log_is_refused() {
     let earlier = log.read_range(..).unwrap();
     append(&log, &l3()[0]);
     log.delete_records(Some(3.into())).and_then(|_| log.delete_old_segments()).unwrap();
-    log.delete_pending_files().unwrap();
+    log.hosting().delete_pending_files().unwrap();
     assert_eq!(read(&log, ..).unwrap(), [3, 4, 5]);
     for (start, end) in [(2, 5), (3, 7), (7, 7), (-1, 4), (3, i64::MAX)] {
         let refused = read(&log, start..end);

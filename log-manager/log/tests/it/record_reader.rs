@@ -168,7 +168,7 @@ fn compaction_hides_no_surviving_record_at_any_step() {
         let mut reader = RecordReader::open(&dir, options.clone()).unwrap().into_iter();
         assert!(matches!(drain(&mut reader)[..], [4, 5, 6, 7, 8] | [4, 6, 7, 8]));
     });
-    log.replace_segments(replacement).unwrap();
+    log.cleaning().replace_segments(replacement).unwrap();
     disk.faults.clear();
     expect(&mut readers, &[4, 6, 7, 8]);
 }

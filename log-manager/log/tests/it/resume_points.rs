@@ -65,7 +65,7 @@ fn with_point() -> (Disk, Log, u64) {
     let disk = Disk::with(|it| it.index_interval_bytes(4096).internal_segment_bytes(None));
     let log = disk.open_clean();
     fill(&log, 0);
-    assert!(log.advance_resume_point().unwrap());
+    assert!(log.hosting().advance_resume_point().unwrap());
     let position = log.size_bytes();
     fill(&log, 1);
     (disk, log, position)
@@ -74,7 +74,7 @@ fn with_point() -> (Disk, Log, u64) {
 #[test]
 fn a_resumed_recovery_leaves_the_files_of_a_full_scan() {
     let (_disk, log, position) = with_point();
-    assert_eq!(log.recovery_bytes(), log.size_bytes() - position);
+    assert_eq!(log.hosting().recovery_bytes(), log.size_bytes() - position);
     for copies in [Copies::Sole, Copies::Replicated] {
         let [resumed, scanned] = [(false, position), (true, 0)].map(|(is_full, expected)| {
             let killed = Killed::of(&log);
@@ -135,11 +135,11 @@ fn a_truncation_deletes_the_point_and_a_refill_does_not_match_it() {
     log.truncate_to(190.into()).unwrap();
     assert!(!disk.dir().join(ResumePoint::FILE_NAME).exists());
     append_records(&log, 300);
-    assert_eq!(log.recovery_bytes(), log.size_bytes());
+    assert_eq!(log.hosting().recovery_bytes(), log.size_bytes());
     let name = format!("{SEGMENT}.log");
     fs::write(before.path(&name), disk.file(&name)).unwrap();
     let recovered = before.open(Log::options());
-    assert_eq!((skipped(&recovered), recovered.producer_count()), (0, 0));
+    assert_eq!((skipped(&recovered), recovered.hosting().producer_count()), (0, 0));
 }
 
 #[test]
@@ -161,9 +161,9 @@ fn a_read_reports_corruption_below_the_point() {
 fn a_full_disk_keeps_the_previous_point_and_the_log_online() {
     let (disk, log, position) = with_point();
     disk.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "tmp"));
-    assert!(log.advance_resume_point().unwrap_err().is_storage_full());
+    assert!(log.hosting().advance_resume_point().unwrap_err().is_storage_full());
     assert_eq!(skipped_after_kill(&log), position);
-    assert!(log.advance_resume_point().unwrap());
+    assert!(log.hosting().advance_resume_point().unwrap());
     assert_eq!((skipped_after_kill(&log), snapshots(&disk.dir()).len()), (log.size_bytes(), 1));
 }
 
@@ -174,7 +174,7 @@ fn the_budget_and_a_clean_shutdown_advance_the_point() {
         |budget| Log::options().recovery_budget_bytes(budget).open(dir.path().join("t-0")).unwrap();
     let log = open(Some(0));
     append(&log, &large);
-    eventually(|| log.recovery_bytes() == 0);
+    eventually(|| log.hosting().recovery_bytes() == 0);
     assert_eq!(skipped_after_kill(&log), log.size_bytes());
     append(&log, &batch(&[(None, 1)]));
     let closed_at = log.size_bytes();
@@ -182,7 +182,10 @@ fn the_budget_and_a_clean_shutdown_advance_the_point() {
     drop(log);
     let log = open(None);
     append(&log, &large);
-    assert_eq!((skipped_after_kill(&log), log.recovery_bytes()), (closed_at, large.len() as u64));
+    assert_eq!(
+        (skipped_after_kill(&log), log.hosting().recovery_bytes()),
+        (closed_at, large.len() as u64)
+    );
 }
 
 #[test]
@@ -194,7 +197,7 @@ fn a_later_point_syncs_each_file_once_and_leaves_no_sync_to_the_next_commit() {
         let time = NOW.get() + ms;
         append(&log, &batch(&[(None, time), (None, time)]));
         append(&log, &batch(&[(None, time)]));
-        assert!(log.advance_resume_point().unwrap());
+        assert!(log.hosting().advance_resume_point().unwrap());
         syncs()
     });
     // The log file, two indexes, the snapshot, the directory and the point.
@@ -212,7 +215,7 @@ fn a_point_waits_until_the_backlog_outweighs_its_snapshot() {
     for id in 0..10_000 {
         append(&log, &sequenced(id, 0, &[NOW.get()]));
     }
-    assert!(log.advance_resume_point().unwrap());
+    assert!(log.hosting().advance_resume_point().unwrap());
     drop(log);
     let open = |dir| disk.options().recovery_budget_bytes(Some(0)).open(dir).unwrap();
     let log = open(disk.dir());
@@ -223,15 +226,15 @@ fn a_point_waits_until_the_backlog_outweighs_its_snapshot() {
         // A queued log would get its point no later than the first of these.
         for _ in 0..2 {
             append(&other, &burst);
-            eventually(|| other.recovery_bytes() == 0);
+            eventually(|| other.hosting().recovery_bytes() == 0);
         }
-        log.recovery_bytes()
+        log.hosting().recovery_bytes()
     };
     let size = burst.len() as u64;
     assert_eq!([append_burst(), append_burst(), append_burst()], [size, 0, size]);
     disk.clock.advance_ms(86_400_000);
     log.remove_expired_producers().unwrap();
-    eventually(|| log.recovery_bytes() == 0);
+    eventually(|| log.hosting().recovery_bytes() == 0);
 }
 
 #[test]
@@ -242,7 +245,7 @@ fn an_idle_log_gets_its_point_after_a_full_disk() {
     log.flush(true).unwrap();
     disk.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "tmp"));
     append(&log, &batch(&[(Some(&vec![7; 300_000]), 1)]));
-    eventually(|| log.recovery_bytes() == 0);
+    eventually(|| log.hosting().recovery_bytes() == 0);
     assert_eq!(skipped_after_kill(&log), log.size_bytes());
 }
 

@@ -227,7 +227,7 @@ fn a_retention_plan_explains_each_deleted_and_kept_segment() {
     log.update_high_watermark(Offset::new(3)).unwrap();
     let config = LogConfig::builder().retention_ms(Some(1000));
     let keep = log.size_bytes() * 3 / 4;
-    log.try_set_config(config.retention_bytes(Some(keep)).build().unwrap()).unwrap();
+    log.alter_config(config.retention_bytes(Some(keep)).build().unwrap()).unwrap();
     let plan = log.retention_plan().unwrap();
     let by: Vec<_> = plan.segments.iter().map(SegmentFate::dropped_by).collect();
     assert_eq!(
@@ -263,7 +263,7 @@ fn records_are_deleted_up_to_the_high_watermark_and_not_on_compacted_topics() {
     }
     assert_eq!(log.delete_records(None).unwrap(), Offset::new(6));
     let compacted = LogConfig::builder().cleanup_policy(CleanupPolicy::COMPACT).build().unwrap();
-    log.try_set_config(compacted).unwrap();
+    log.alter_config(compacted).unwrap();
     assert_eq!(log.delete_records(None).unwrap_err().code(), ErrorCode::PolicyViolation);
 }
 
@@ -365,7 +365,7 @@ struct FreesSpace(Mutex<Option<Log>>);
 impl Background for FreesSpace {
     fn after(&self, _delay_ms: u64, _task: Task) {
         let log = self.0.lock().unwrap().take();
-        log.map(|log| log.delete_pending_files()).transpose().unwrap();
+        log.map(|log| log.hosting().delete_pending_files()).transpose().unwrap();
     }
 }
 

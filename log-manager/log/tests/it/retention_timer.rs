@@ -51,7 +51,7 @@ fn the_timer_does_not_keep_a_log_open() {
 fn a_pass_follows_a_compaction_and_a_shortage() {
     let (disk, log) = expiring();
     log.retain_in_background(100);
-    let compaction = log.lock_for_cleaning();
+    let compaction = log.cleaning().begin();
     assert_eq!(start_after(&disk, &log, 100), 0);
     drop(compaction);
 
@@ -87,7 +87,7 @@ fn the_timer_expires_producers() {
     append(&log, batch.finish().unwrap());
     let producers_after = |ms| {
         start_after(&disk, &log, ms);
-        log.producer_count()
+        log.hosting().producer_count()
     };
     // A check follows the last one by at least ten minutes.
     assert_eq!([86_399_999, 599_900, 100].map(producers_after), [1, 1, 0]);

@@ -53,7 +53,7 @@ fn cleaned(log: &Log, base: i64, offsets: &[i64]) -> Arc<Segment> {
 
 /// Builds a replacement of segments 0 and 3 by one segment with offsets 2 and 4.
 pub(crate) fn first_two(log: &Log) -> Replacement {
-    let old = log.cleaning_view().unwrap().segments[..2].to_vec();
+    let old = log.cleaning().view().unwrap().segments[..2].to_vec();
     Replacement::new(log.dir(), vec![cleaned(log, 0, &[2, 4])], old).unwrap()
 }
 
@@ -72,7 +72,7 @@ fn all(log: &Log) -> Vec<(i64, i64)> {
 fn new_reads_see_replacement_segments_and_earlier_reads_continue() {
     let (disk, log) = with_three_sealed();
     let before = log.read(Offset::new(0), 1 << 20, Isolation::LogEnd, true).unwrap();
-    log.replace_segments(first_two(&log)).unwrap();
+    log.cleaning().replace_segments(first_two(&log)).unwrap();
 
     assert_eq!(all(&log), [(2, 2), (4, 4), (6, 8)]);
     assert_eq!(bases(&log), [0, 6, 9]);
@@ -109,7 +109,7 @@ fn a_replacement_overtaken_by_retention_is_discarded() {
     log.delete_old_segments().unwrap();
     let names = disk.names();
     assert!(names.contains(&"00000000000000000000.log.cleaned".to_owned()), "{names:?}");
-    let refused = log.replace_segments(replacement).unwrap_err();
+    let refused = log.cleaning().replace_segments(replacement).unwrap_err();
     assert!(matches!(refused, LogError::SegmentsChanged { .. }), "{refused:?}");
     assert_eq!(bases(&log), [3, 6, 9]);
     assert_eq!(all(&log), [(3, 5), (6, 8)]);
@@ -119,13 +119,14 @@ fn a_replacement_overtaken_by_retention_is_discarded() {
 #[test]
 fn neither_the_active_segment_nor_offsets_outside_the_old_ones_are_replaced() {
     let (_disk, log) = with_three_sealed();
-    let segments = log.cleaning_view().unwrap().segments;
+    let segments = log.cleaning().view().unwrap().segments;
     let cases: [(i64, &[usize]); 5] =
         [(6, &[2, 3]), (6, &[0, 1]), (0, &[1]), (0, &[0, 2]), (0, &[])];
     for (base, old) in cases {
         let old = old.iter().map(|index| Arc::clone(&segments[*index])).collect();
         let new = vec![cleaned(&log, base, &[base])];
-        let refused = log.replace_segments(Replacement::new(log.dir(), new, old).unwrap());
+        let refused =
+            log.cleaning().replace_segments(Replacement::new(log.dir(), new, old).unwrap());
         assert!(matches!(refused, Err(LogError::SegmentsChanged { .. })), "{refused:?}");
     }
     assert_eq!(all(&log), [(0, 2), (3, 5), (6, 8)]);
@@ -148,7 +149,7 @@ fn a_replacement_that_fails_at_any_call_leaves_the_old_or_the_new_segments() {
             }
             _ => IoVerdict::Proceed,
         });
-        let replaced = log.replace_segments(replacement);
+        let replaced = log.cleaning().replace_segments(replacement);
         disk.faults.clear();
         if replaced.is_ok() {
             assert!(failing > 12, "{failing}");
@@ -184,9 +185,11 @@ fn readers_never_miss_a_record_that_stays() {
         }
         for _ in 0..50 {
             let sealed = log.segment_count() - 2;
-            let old = log.cleaning_view().unwrap().segments[..sealed].to_vec();
+            let old = log.cleaning().view().unwrap().segments[..sealed].to_vec();
             let new = vec![cleaned(&log, 0, &[2, 4])];
-            log.replace_segments(Replacement::new(log.dir(), new, old).unwrap()).unwrap();
+            log.cleaning()
+                .replace_segments(Replacement::new(log.dir(), new, old).unwrap())
+                .unwrap();
             disk.tasks.run_due();
             append(&log, &batch(&[(None, NOW.get())]));
         }
@@ -210,7 +213,7 @@ fn cleaning_prerequisites_are_durable_before_old_segments_are_deleted() {
     let end = log.log_end_offset();
     let replacement = first_two(&log);
     disk.faults.calls.lock().unwrap().clear();
-    log.replace_segments(replacement).unwrap();
+    log.cleaning().replace_segments(replacement).unwrap();
     assert_eq!(log.recovery_point(), end);
     let calls = disk.faults.calls.lock().unwrap();
     let renamed = calls.iter().position(|call| call.starts_with("rename")).unwrap();
@@ -231,7 +234,7 @@ fn the_name_of_a_snapshot_is_durable_before_a_cleaning_relies_on_it() {
     disk.faults.calls.lock().unwrap().clear();
     let active = log.roll().unwrap();
     disk.tasks.run_due();
-    log.replace_segments(replacement).unwrap();
+    log.cleaning().replace_segments(replacement).unwrap();
     let calls = disk.faults.calls.lock().unwrap();
     let renamed = calls.iter().position(|call| call.contains(".swap")).unwrap();
     let (kept, named) =
@@ -243,7 +246,7 @@ fn the_name_of_a_snapshot_is_durable_before_a_cleaning_relies_on_it() {
 fn a_cleaner_sees_bounds_and_producers() {
     let (_disk, log) = with_three_sealed();
     append(&log, &sequenced(7, 0, &[NOW.get(), NOW.get()]));
-    let view = log.cleaning_view().unwrap();
+    let view = log.cleaning().view().unwrap();
     assert_eq!(view.active().unwrap().base_offset(), Offset::new(9));
     assert_eq!(view.segments.len(), 4);
     assert_eq!((view.log_start_offset, view.log_end_offset), (Offset::new(0), Offset::new(11)));
@@ -252,21 +255,21 @@ fn a_cleaner_sees_bounds_and_producers() {
     let last: Vec<_> = producers.iter().filter_map(|producer| producer.last_batch()).collect();
     assert_eq!(last.iter().map(|batch| batch.last_offset.get()).collect::<Vec<_>>(), [10]);
     log.close().unwrap();
-    assert!(matches!(log.cleaning_view(), Err(LogError::Closed { .. })));
+    assert!(matches!(log.cleaning().view(), Err(LogError::Closed { .. })));
 }
 
 #[test]
 fn a_truncation_does_not_reopen_a_compacted_transaction_that_spanned_a_resume_point() {
     let (_disk, log) = Disk::with_log();
     append(&log, &transactional(1, 0));
-    assert!(log.advance_resume_point().unwrap());
+    assert!(log.hosting().advance_resume_point().unwrap());
     append_marker(&log, &marker(1, TxnOutcome::Commit)).unwrap();
     append_records(&log, 3);
     log.roll().unwrap();
-    let mut old = log.cleaning_view().unwrap().segments;
+    let mut old = log.cleaning().view().unwrap().segments;
     old.pop();
     let new = vec![cleaned(&log, 0, &[2, 3, 4])];
-    log.replace_segments(Replacement::new(log.dir(), new, old).unwrap()).unwrap();
+    log.cleaning().replace_segments(Replacement::new(log.dir(), new, old).unwrap()).unwrap();
 
     log.truncate_to(Offset::new(4)).unwrap();
     assert_eq!(log.advance_high_watermark().unwrap(), log.last_stable_offset());
@@ -275,9 +278,12 @@ fn a_truncation_does_not_reopen_a_compacted_transaction_that_spanned_a_resume_po
 #[test]
 fn a_replacement_that_reaches_into_the_next_segment_changes_nothing() {
     let (_disk, log) = with_three_sealed();
-    let (before, old) = (all(&log), log.cleaning_view().unwrap().segments[..1].to_vec());
+    let (before, old) = (all(&log), log.cleaning().view().unwrap().segments[..1].to_vec());
     let replacement = Replacement::new(log.dir(), vec![cleaned(&log, 0, &[2, 4])], old).unwrap();
-    assert!(matches!(log.replace_segments(replacement), Err(LogError::SegmentsChanged { .. })));
+    assert!(matches!(
+        log.cleaning().replace_segments(replacement),
+        Err(LogError::SegmentsChanged { .. })
+    ));
     assert_eq!(all(&log), before);
 }
 
@@ -285,8 +291,9 @@ fn a_replacement_that_reaches_into_the_next_segment_changes_nothing() {
 fn a_high_watermark_in_a_replaced_segment_still_bounds_reads() {
     let (_disk, log) = with_three_sealed();
     log.update_high_watermark(Offset::new(3)).unwrap();
-    let visible = || log.readable_bytes(Offset::new(0), Isolation::HighWatermark).unwrap();
+    let visible =
+        || log.serving().readable_bytes(Offset::new(0), Isolation::HighWatermark).unwrap();
     assert_eq!(visible(), u64::from(log.segments()[0].1));
-    log.replace_segments(first_two(&log)).unwrap();
+    log.cleaning().replace_segments(first_two(&log)).unwrap();
     assert_eq!(visible(), u64::from(log.segments()[0].1 / 2));
 }

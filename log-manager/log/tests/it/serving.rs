@@ -126,8 +126,11 @@ fn a_truncated_commit_fails_although_its_offset_is_durable_again() {
 
 #[test]
 fn a_close_a_deletion_and_a_drop_fail_a_pending_commit() {
-    let ends: [fn(Log); 3] =
-        [|log| _ = log.close().unwrap(), |log| drop(log.abandon_as("gone").unwrap()), drop];
+    let ends: [fn(Log); 3] = [
+        |log| _ = log.close().unwrap(),
+        |log| drop(log.hosting().abandon_as("gone").unwrap()),
+        drop,
+    ];
     for end in ends {
         let (disk, log) = Disk::with_log();
         let commit = between_syncs(&disk, log, move |log| {
@@ -163,7 +166,8 @@ fn a_panic_in_a_sync_leaves_no_commit_pending() {
 fn an_append_leaves_shared_bytes_unchanged() {
     let ((_disk, log), sent) = (Disk::with_log(), Bytes::from(batch(&[(None, 1)])));
     for (offset, sent) in (0..).zip(vec![sent; 3]) {
-        let appended = log.append_bytes_as_leader(sent, LeaderRequest::new(LeaderEpoch::new(1)));
+        let appended =
+            log.serving().append_bytes_as_leader(sent, LeaderRequest::new(LeaderEpoch::new(1)));
         assert_eq!(appended.unwrap().last_offset, Some(Offset::new(offset)));
     }
 }
@@ -177,7 +181,10 @@ fn reads_and_counts_cover_whole_batches_in_one_segment_or_several() {
         log.update_high_watermark(Offset::new(end.into())).unwrap();
         let batches = &l3()[usize::from(start / 3)..usize::from(start.max(end) / 3)];
         let at = Offset::new(start.into());
-        assert_eq!(log.readable_bytes(at, HighWatermark).unwrap(), 118 * batches.len() as u64);
+        assert_eq!(
+            log.serving().readable_bytes(at, HighWatermark).unwrap(),
+            118 * batches.len() as u64
+        );
         for (max, one) in [(0, true), (117, false), (236, false), (353, true), (u32::MAX, false)] {
             let count = (max as usize / 118).max(one.into()).min(batches.len());
             let read = log.read_bytes(at, max, HighWatermark, one).unwrap();
@@ -188,7 +195,7 @@ fn reads_and_counts_cover_whole_batches_in_one_segment_or_several() {
     }
     for outside in [i64::MIN, -1, 10, i64::MAX].map(Offset::new) {
         rolled.read_bytes(outside, 1, LogEnd, true).unwrap_err();
-        rolled.wait_for_bytes(outside, 1, LogEnd, None).unwrap_err();
+        rolled.serving().wait_for_bytes(outside, 1, LogEnd, None).unwrap_err();
     }
 }
 
@@ -196,14 +203,14 @@ fn reads_and_counts_cover_whole_batches_in_one_segment_or_several() {
 fn a_wait_ends_when_its_isolation_level_shows_enough_bytes() {
     let (_disk, log) = Disk::with_log();
     let mut waits = [LogEnd, HighWatermark, TxnCommitted]
-        .map(|isolation| Box::pin(log.wait_for_bytes_async(ZERO, 100, isolation)));
+        .map(|isolation| Box::pin(log.serving().wait_for_bytes_async(ZERO, 100, isolation)));
     let mut pending = |from| {
         waits.iter_mut().skip(from).map(|it| is_pending(it, Waker::noop())).collect::<Vec<_>>()
     };
     append(&log, &transactional(7, 0));
     log.roll().unwrap();
     assert_eq!(pending(0), [true; 3]);
-    let late = log.wait_for_bytes(ZERO, 100, LogEnd, Some(Instant::now()));
+    let late = log.serving().wait_for_bytes(ZERO, 100, LogEnd, Some(Instant::now()));
     assert_eq!(late.unwrap(), log.size_bytes());
     append(&log, &transactional(7, 1));
     assert_eq!(pending(0), [false, true, true]);
@@ -221,7 +228,7 @@ fn a_truncation_and_a_close_end_a_wait() {
     let ends: [fn(&Log); 2] = [|log| _ = log.truncate_to(ZERO).unwrap(), |log| drop(log.close())];
     for end in ends {
         let (_disk, log) = Disk::with_three_batches();
-        let mut wait = pin!(log.wait_for_bytes_async(Offset::new(9), 1, LogEnd));
+        let mut wait = pin!(log.serving().wait_for_bytes_async(Offset::new(9), 1, LogEnd));
         assert!(is_pending(&mut wait, Waker::noop()));
         thread::scope(|scope| {
             scope.spawn(|| block_on(wait).unwrap_err());

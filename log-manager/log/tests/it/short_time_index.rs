@@ -175,12 +175,12 @@ fn a_resume_point_does_not_make_retention_delete_a_current_record() {
         [(one_current(), false), (one_current(), true), (vec![EXPIRED; 100], true)]
     {
         let (disk, log) = shortened(&times, false);
-        log.advance_resume_point().unwrap();
+        log.hosting().advance_resume_point().unwrap();
         let point = unconfirmed_point(&disk);
         let files = is_old_format.then_some((ResumePoint::FILE_NAME, point.as_bytes()));
         let log = disk.reopen_with(log, files.as_slice());
         append(&log, &batch(&[(None, EXPIRED + 1)]));
-        log.abandon();
+        log.hosting().abandon();
         drop(log);
         let log = disk
             .options()

@@ -79,7 +79,8 @@ fn count(calls: &[String], wanted: &str) -> usize {
 fn replacement_does_not_block_appends() {
     let (disk, log) = with_three_sealed();
     let replacement = first_two(&log);
-    let calls = appends_beside(&disk, &log, || log.replace_segments(replacement).unwrap());
+    let calls =
+        appends_beside(&disk, &log, || log.cleaning().replace_segments(replacement).unwrap());
     assert_eq!(count(&calls, "sync-dir"), 3, "{calls:?}");
     assert!(count(&calls, "rename") >= 12, "{calls:?}");
     assert_eq!(bases(&log), [0, 6, 9]);
@@ -99,7 +100,7 @@ fn segments_rolled_during_a_replacement_are_kept() {
             rolling.roll().unwrap();
         }
     });
-    log.replace_segments(replacement).unwrap();
+    log.cleaning().replace_segments(replacement).unwrap();
     disk.faults.clear();
     assert_eq!(bases(&log), [0, 6, 9, 10, 11, 12]);
 }
@@ -164,7 +165,7 @@ fn closing_stops_retention_at_the_next_segment() {
         {
             begin.send(()).unwrap();
             // Fail instead of hanging if the close never starts.
-            testkit::eventually(|| watched.cleaning_view().is_err());
+            testkit::eventually(|| watched.cleaning().view().is_err());
         }
     });
     let deleted = log.delete_old_segments();

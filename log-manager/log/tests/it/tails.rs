@@ -88,7 +88,7 @@ fn a_deletion_fails_only_a_tail_with_unread_records() {
     let log = open_with_segments(&disk, 1);
     let (behind, current) = (log.tail(0.into()), log.tail(2.into()));
     let current = thread::spawn(move || offsets(current));
-    log.abandon();
+    log.hosting().abandon();
     assert_eq!(current.join().unwrap(), [0; 0]);
     assert!(matches!(last_error(behind), ReadError::Log(LogError::Closed { .. })));
 }

@@ -67,7 +67,7 @@ fn disk_failure_and_abandonment_wake_waiters() {
     assert!(wakes(&log, || log.flush(false).unwrap_err()));
     let other = Disk::new();
     let log = other.open_clean();
-    assert!(wakes(&log, || log.abandon()));
+    assert!(wakes(&log, || log.hosting().abandon()));
 }
 
 #[test]

@@ -10,7 +10,6 @@ pub(crate) const DELETION_KEYS: [&str; 5] =
 
 impl LogConfig {
     /// Returns the keys that a floor keeps from following their defaults, with their values.
-    #[doc(hidden)]
     pub fn held_keys(&self) -> impl Iterator<Item = (&'static str, String)> {
         DELETION_KEYS.into_iter().filter(|key| self.floor(key).is_some()).filter_map(|key| {
             let value = self.value(key)?;
@@ -30,7 +29,6 @@ impl LogConfig {
     }
 
     /// Returns a copy that deletes only the records that `other` deletes too.
-    #[doc(hidden)]
     #[must_use]
     pub fn raised_to(&self, other: &Self) -> Self {
         let longer = |limit: fn(&Self) -> Option<u64>| Some(limit(self)?.max(limit(other)?));

@@ -74,7 +74,6 @@ impl LogConfig {
     }
 
     /// Returns a copy for an open log. Its limits are not [`limits_of_open`](Self::limits_of_open).
-    #[doc(hidden)]
     #[must_use]
     pub fn as_change_of(&self, current: &Self) -> Self {
         // A config that is built on the current one names the unchanged keys too.
@@ -84,7 +83,6 @@ impl LogConfig {
 
     /// Returns the limits that an open with an empty config resets: those that delete more than
     /// Kafka's defaults, unless they were set while the log was open.
-    #[doc(hidden)]
     pub fn limits_of_open(&self) -> impl Iterator<Item = &'static str> {
         let reset = Self::default().keeping(self);
         LIMITS.into_iter().filter(move |key| {
@@ -117,7 +115,6 @@ impl LogConfig {
 
     /// Returns whether the config asks for nothing but `defaults`: it names no key, or is built on
     /// them and overrides none.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_reset(&self, defaults: &Self) -> bool {
         self.is_empty()
@@ -139,7 +136,6 @@ impl LogConfig {
     /// Returns a copy whose unnamed keys reset those of a log, unless that would delete more.
     ///
     /// [`BrokerConfig::log_defaults`](super::BrokerConfig::log_defaults) returns such a config.
-    #[doc(hidden)]
     #[must_use]
     pub fn as_defaults(&self) -> Self {
         self.inheriting(|key| self.names(key)).edited(|it| it.named.resets_others = true)
@@ -149,7 +145,6 @@ impl LogConfig {
     ///
     /// The policy has `delete` only if both have it. Otherwise a retention limit that is named
     /// later would take effect.
-    #[doc(hidden)]
     #[must_use]
     pub fn keeping(&self, other: &Self) -> Self {
         let longer = |limit: fn(&Self) -> Option<u64>| {
@@ -174,7 +169,6 @@ impl LogConfig {
 
     /// Returns the config of a partition that has stored none, although `sibling` of the same topic
     /// has. A standalone log can have stored that for itself only, so existing records are kept.
-    #[doc(hidden)]
     #[must_use]
     pub fn following(&self, sibling: &Self, has_records: bool) -> Self {
         if has_records && !sibling.deletes_like(self) {
@@ -185,14 +179,12 @@ impl LogConfig {
     }
 
     /// Returns whether the caller set the cleanup policy or a retention limit.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_explicit_retention(&self) -> bool {
         self.names(POLICY) || LIMITS.iter().any(|key| self.names(key))
     }
 
     /// Returns the keys of the retention limits that are copies of a default.
-    #[doc(hidden)]
     pub fn inherited_limits(&self) -> impl Iterator<Item = &'static str> {
         LIMITS.into_iter().filter(|key| self.inherits(key))
     }

@@ -34,7 +34,6 @@ impl LogConfig {
     }
 
     /// Returns the config of a log that has these values as its defaults, and overrides none.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_overrides(&self) -> Self {
         self.inheriting(|_| true).with_defaults(&self.edited(|it| it.named.record_all()))
@@ -42,7 +41,6 @@ impl LogConfig {
 
     /// Returns a config that unsets every key, like [`from_changes`](Self::from_changes) with these
     /// values as the defaults.
-    #[doc(hidden)]
     #[must_use]
     pub fn as_reset(&self) -> Self {
         self.edited(|it| {

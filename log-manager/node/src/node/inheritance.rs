@@ -223,7 +223,6 @@ impl Node {
 
     /// Returns the keys of a topic, with Kafka's `min.compaction.lag.ms` if only a kept default
     /// contradicts their maximum.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_lag_conflict(&self, keys: LogConfig) -> LogConfig {
         let max = keys.max_compaction_lag_ms();

@@ -45,7 +45,7 @@ impl Shared {
         if !self.stores_configs && !StoredConfig::exists(&dir) {
             return Ok(());
         }
-        let stored = match log.prepare_config_change(config) {
+        let stored = match log.hosting().prepare_config_change(config) {
             Ok(false) => Ok(()),
             Ok(true) => StoredConfig::write(self.pool.io(), &dir, config)
                 .map_err(|source| ManagerError::File { source }),

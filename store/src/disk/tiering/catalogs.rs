@@ -148,7 +148,8 @@ impl Worker {
         if config.is_none() && !log.config().remote_storage() {
             return Ok(());
         }
-        let store = |config| Ok(self.manager.commit_topic_config(partition.topic(), config)?);
+        let store =
+            |config| Ok(self.manager.hosting().commit_topic_config(partition.topic(), config)?);
         let enabled = self.attach(log).and_then(|()| config.map_or(Ok(()), store));
         self.detach_if_unused(log);
         enabled

@@ -76,7 +76,7 @@ impl Download<'_> {
             Err(error) => self.log.skip_accepted(offset, error)?,
         };
         let gap = self.written.max(span.segment.key.start_offset)..next;
-        if !gap.is_empty() && self.log.log().is_gap_accepted(gap.clone()) {
+        if !gap.is_empty() && self.log.log().hosting().is_gap_accepted(gap.clone()) {
             write(&self.end_transactions(span, gap)?)?;
         }
         Ok(next)

@@ -160,7 +160,7 @@ impl Worker {
         if self.bucket.check_available().is_err() {
             return self.entries();
         }
-        let active = self.manager.active_partitions();
+        let active = self.manager.hosting().active_partitions();
         let (logs, mut deadlines) = (self.logs.lock(), self.deadlines.lock());
         let (due, deleted): (Vec<_>, _) =
             deadlines.due(self.clock.now()).into_iter().partition(|name| logs.contains_key(name));
@@ -207,7 +207,7 @@ impl Worker {
         }
         let passed = self.bucket.check_available().and(self.explain(passed));
         let passed = match log.config().file_delete_delay_ms() {
-            0 => passed.and(log.delete_pending_files().map_err(TieredError::from)),
+            0 => passed.and(log.hosting().delete_pending_files().map_err(TieredError::from)),
             _ => passed,
         };
         let passed = passed.and(self.return_catalog(log, catalog));

@@ -96,7 +96,7 @@ impl Ack {
 
     /// Fails if no earlier write can still make the acknowledgement valid.
     pub(crate) fn check_early(&self, entries: &Entries, log: &OpenLog) -> Result<()> {
-        log.raw.check_open()?;
+        log.raw.hosting().check_open()?;
         if entries.number(&self.key).is_some_and(|position| position <= self.offset) {
             return Ok(());
         }
@@ -139,7 +139,7 @@ impl Ack {
     fn change(&self, entries: &Entries, log: &OpenLog) -> Result<Option<Change>> {
         let (key, offset) = (&self.key, self.offset);
         // The name and keys of a deleted log may belong to a new one.
-        log.raw.check_open()?;
+        log.raw.hosting().check_open()?;
         entries.get(key).ok_or_else(|| unknown(key, ErrorKind::Closed))?;
         if entries.number(key).is_some_and(|position| offset < position) {
             return Ok(None);

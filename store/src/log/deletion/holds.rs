@@ -157,7 +157,7 @@ impl OpenLog {
 
     /// Returns the offset from which no expired tombstone is removed, or about to be.
     pub(crate) fn tombstones_kept_from(&self) -> u64 {
-        self.holds.removed_below().max(from_offset(self.raw.tombstones_kept_from()))
+        self.holds.removed_below().max(from_offset(self.raw.hosting().tombstones_kept_from()))
     }
 
     /// Returns whether each offset from `offset` to [`Self::tombstones_kept_from`] has a record,
@@ -261,6 +261,6 @@ impl CompactionGuard for OpenLog {
     }
 
     fn appended_since(&self, offset: Offset) -> Option<Timestamp> {
-        self.raw.appended_since(offset)
+        self.raw.cleaning().appended_since(offset)
     }
 }

@@ -121,7 +121,7 @@ impl OpenLog {
 
     /// Copies the indexes of newly uploaded segments, and deletes those of expired ones.
     pub(crate) fn follow_uploads(&self) {
-        if !self.keys.is_used.load(Ordering::Relaxed) || self.raw.check_open().is_err() {
+        if !self.keys.is_used.load(Ordering::Relaxed) || self.raw.hosting().check_open().is_err() {
             return;
         }
         let start = from_offset(self.raw.log_start_offset());
@@ -192,7 +192,7 @@ impl OpenLog {
         if std::mem::replace(&mut *is_evicted, true) || !self.keys.is_used.load(Ordering::Relaxed) {
             return false;
         }
-        self.raw.segment_list().1.iter().for_each(|it| it.remove_key_index());
+        self.raw.serving().segment_list().1.iter().for_each(|it| it.remove_key_index());
         self.usage.freed();
         true
     }
@@ -245,7 +245,7 @@ impl OpenLog {
 
     #[inline]
     pub(super) fn is_current(&self, view: &View) -> bool {
-        view.list_id == self.raw.segment_list_id() && view.epoch == self.history.epoch()
+        view.list_id == self.raw.serving().segment_list_id() && view.epoch == self.history.epoch()
     }
 
     #[cold]
@@ -258,7 +258,8 @@ impl OpenLog {
         }
         let mut view = self.keys.view.write();
         // A running truncation counts as a later one.
-        let (epoch, (list_id, segments)) = (self.history.epoch() & !1, self.raw.segment_list());
+        let (epoch, (list_id, segments)) =
+            (self.history.epoch() & !1, self.raw.serving().segment_list());
         let old = view.as_ref().map_or(&[][..], |old| match self.history.lowest_since(old.epoch) {
             Some(offset) => {
                 &old.parts[..old.parts.partition_point(|it| it.base < offset).saturating_sub(1)]

@@ -97,7 +97,7 @@ impl Origin {
     /// Writes the index file, unless that would fill the disk or exceed the log's size cap.
     pub(super) fn write_index(&self, log: &OpenLog, bytes: &[u8]) -> Option<()> {
         let _permit = log.keys.permit_file()?;
-        log.raw.check_open().ok()?;
+        log.raw.hosting().check_open().ok()?;
         let (len, space) = (bytes.len() as u64, disk_space(&log.raw.dir().path()).ok()?);
         if !space.has_room(2 * len + MIN_FREE_BYTES) {
             return None;

@@ -289,7 +289,7 @@ impl Part {
             Extent::Active(_) => from_offset(log.raw.log_end_offset()),
         };
         // An index would call the keys of lost records absent, whereas a scan reports the loss.
-        if log.raw.known_loss(to_offset(self.base)..to_offset(end)).is_some() {
+        if log.raw.hosting().known_loss(to_offset(self.base)..to_offset(end)).is_some() {
             return None;
         }
         let size = self.origin.size_bytes()?;
@@ -357,7 +357,10 @@ impl Part {
         let seals = is_sealed && !effort.is_quick();
         let stamp = if seals { Some(self.origin.stamp()?) } else { None };
         let extended = self.origin.extend(builder, position, end);
-        if builder.take_gaps().is_some_and(|it| !matches!(log.raw.check_segments(it), Ok(None))) {
+        if builder
+            .take_gaps()
+            .is_some_and(|it| !matches!(log.raw.hosting().check_segments(it), Ok(None)))
+        {
             index.clear();
             return None;
         }

@@ -95,7 +95,7 @@ impl<'a> Search<'a> {
     ) -> Result<Found<T>> {
         let (requested, mut last_epoch) = (from, None);
         for _ in 0..MAX_ATTEMPTS {
-            self.log.raw.check_open()?;
+            self.log.raw.hosting().check_open()?;
             self.log.settle()?;
             let (view, start, end) = (self.log.view(), start_offset(&self.log.raw), end()?);
             // The segments and both bounds must be those of one instant.
@@ -282,7 +282,7 @@ impl<'a> Search<'a> {
             self.log.publish(self.log.visibility.end(&self.log.raw))?;
         }
         if stable() < range.end {
-            self.log.raw.index_aborts()?;
+            self.log.raw.hosting().index_aborts()?;
         }
         let hidden = stable()..range.end;
         let mut reader = self.log.raw.reader(committed(&hidden).isolation(Isolation::LogEnd));

@@ -50,7 +50,7 @@ struct Counts {
 
 impl Counts {
     fn measure(&mut self, log: &RawLog) -> Result<()> {
-        log.delete_pending_files()?;
+        log.hosting().delete_pending_files()?;
         let dir = log.dir().path();
         let used = used_bytes(&dir, 0).map_err(Error::io("measure", &dir))?;
         // After the measurement, XFS can preallocate up to twice the size of a segment.

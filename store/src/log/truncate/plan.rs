@@ -68,7 +68,7 @@ pub(super) fn plan(log: &OpenLog, offset: u64) -> Result<Truncation> {
     let compacted = if raw.config().cleanup_policy().compacts() {
         raw.segments().last().map(|(active, _)| *active)
     } else {
-        log.disk.manager.cleaner_checkpoint(&log.partition())?
+        log.disk.manager.cleaning().cleaner_checkpoint(&log.partition())?
     };
     let log = &Target {
         name: log.name(),

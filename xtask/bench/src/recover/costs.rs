@@ -66,7 +66,7 @@ fn resumed(bench: &Bench, name: &'static str) -> Result<Outcome> {
     // With this budget, no background thread moves the point during the appends.
     let log = create(&dir, "ours-0", Some(4 * LOG_BYTES))?;
     grow(&log, bench.size(LOG_BYTES) - backlog)?;
-    ensure!(log.advance_resume_point()?, "the log stored no resume point");
+    ensure!(log.hosting().advance_resume_point()?, "the log stored no resume point");
     grow(&log, log.size_bytes() + backlog)?;
     let (bytes, end) = (log.size_bytes(), log.log_end_offset());
     drop(log);

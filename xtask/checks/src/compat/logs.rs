@@ -132,8 +132,8 @@ fn describe_all(manager: &LogManager) -> Result<String> {
         let partition = TopicPartition::new(topic, 0);
         let log = manager.log(&partition)?;
         text.push_str(&describe(&log)?);
-        writeln!(text, "producers {}", log.producer_count())?;
-        let cleaned = manager.cleaner_checkpoint(&partition)?.map(Offset::get);
+        writeln!(text, "producers {}", log.hosting().producer_count())?;
+        let cleaned = manager.cleaning().cleaner_checkpoint(&partition)?.map(Offset::get);
         writeln!(text, "cleaner checkpoint {cleaned:?}")?;
     }
     Ok(text)

@@ -66,7 +66,7 @@ fn check_listed_aborts(
 fn check_epochs(log: &Log, batches: &[FoundBatch], start: i64) -> Result<()> {
     for batch in batches.iter().filter(|batch| batch.last >= start) {
         let at = batch.first.max(start);
-        let epoch = log.epoch_for_offset(Offset::new(at)).map(LeaderEpoch::get);
+        let epoch = log.serving().epoch_for_offset(Offset::new(at)).map(LeaderEpoch::get);
         ensure!(
             epoch == Some(batch.leader_epoch),
             "offset {at} has leader epoch {}, but the epoch cache returns {epoch:?}",
@@ -76,7 +76,7 @@ fn check_epochs(log: &Log, batches: &[FoundBatch], start: i64) -> Result<()> {
     let Some(last) = log.log_end_offset().get().checked_sub(1).filter(|last| *last >= start) else {
         return Ok(());
     };
-    let (latest, of_last) = (log.latest_epoch(), log.epoch_for_offset(Offset::new(last)));
+    let (latest, of_last) = (log.latest_epoch(), log.serving().epoch_for_offset(Offset::new(last)));
     ensure!(
         latest == of_last,
         "epoch {latest:?} starts at the log end; the last record has {of_last:?}"

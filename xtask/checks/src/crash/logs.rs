@@ -70,7 +70,7 @@ impl Logs {
     pub(super) fn start_crowded(root: &Path, clock: &Arc<ManualClock>) -> Result<Self> {
         let pool = FilePool::with_bounds(1, 2, Io::new());
         let logs = Self::start_in(root, clock, &TOPICS, false, pool)?;
-        logs.manager.as_ref().inspect(|it| it.defer_checkpoints(true));
+        logs.manager.as_ref().inspect(|it| it.hosting().defer_checkpoints(true));
         Ok(logs)
     }
 
@@ -169,7 +169,7 @@ impl Logs {
 impl Drop for Logs {
     fn drop(&mut self) {
         // A standalone log saves its offsets on drop, which a killed process would not do.
-        self.standalone.values().for_each(Log::abandon);
+        self.standalone.values().for_each(|it| it.hosting().abandon());
     }
 }
 

@@ -77,7 +77,7 @@ pub(super) fn recover(root: &Path) -> Result<()> {
     for name in TOPICS {
         if let Some(log) = logs.get(name) {
             log.flush(true)?;
-            log.advance_resume_point()?;
+            log.hosting().advance_resume_point()?;
         }
     }
     logs.checkpoint()?;

@@ -70,7 +70,7 @@ fn facts(log: &Log) -> Result<Vec<String>> {
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let mut facts = vec![format!("offsets {start}..{end}")];
     let (producers, mut aborts) = (log.active_producers()?, Vec::new());
-    for segment in log.segment_list().1 {
+    for segment in log.serving().segment_list().1 {
         aborts.extend(segment.aborted()?.iter().copied());
     }
     let (mut times, mut present) = (BTreeSet::from([0]), 0);
@@ -88,7 +88,7 @@ fn facts(log: &Log) -> Result<Vec<String>> {
         let (last, id) = (header.last_offset(), header.producer_id());
         present += i64::from(header.base_offset() <= offset);
         times.extend(header.max_timestamp().iter().flat_map(|it| [it.get(), it.get() + 1]));
-        facts.push(format!("batch {last} has epoch {:?}", log.epoch_for_offset(last)));
+        facts.push(format!("batch {last} has epoch {:?}", log.serving().epoch_for_offset(last)));
         if header.attributes().is_control() {
             continue;
         }

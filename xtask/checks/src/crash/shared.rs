@@ -21,7 +21,7 @@ impl Workload {
         let idle = (0..).map(|it| TopicPartition::new("idle", it));
         let all = TOPICS.iter().map(|it| TopicPartition::new(*it, 0)).chain(idle);
         manager.get_or_create_all(all.take(SHARED_SYNC_LOGS).map(|it| (it, new.clone())))?;
-        let written: Vec<_> = logs.all().iter().map(Log::deferring_syncs).collect();
+        let written: Vec<_> = logs.all().iter().map(|it| it.serving().deferring_syncs()).collect();
         for log in &written {
             log.alter_config([("flush.messages", Some("1"))])?;
             self.mark(&format!("synced {}", log.name()))?;
@@ -31,7 +31,9 @@ impl Workload {
             self.acknowledge(&written)?;
             logs.tasks.run_due();
             self.append_to_each(&written)?;
-            for advanced in parallel_map(&written, written.len(), Log::advance_resume_point) {
+            for advanced in
+                parallel_map(&written, written.len(), |it| it.hosting().advance_resume_point())
+            {
                 advanced?;
             }
         }
@@ -52,7 +54,7 @@ impl Workload {
     fn acknowledge(&mut self, logs: &[Log]) -> Result<()> {
         let commit = |log: &Log| {
             let last = (log.log_end_offset().get() - 1).into();
-            (last >= log.acknowledgeable_offset()).then(|| log.commit_through_async(last))
+            (last >= log.serving().acknowledgeable_offset()).then(|| log.commit_through_async(last))
         };
         for (log, commit) in logs.iter().zip(logs.iter().map(commit).collect::<Vec<_>>()) {
             commit.map(block_on).transpose()?;

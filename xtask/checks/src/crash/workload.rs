@@ -291,7 +291,7 @@ impl Workload {
     }
 
     fn advance_resume_point(&mut self, log: &Log) -> Result<()> {
-        if log.advance_resume_point()? {
+        if log.hosting().advance_resume_point()? {
             self.mark(&format!("flushed {} {}", log.name(), log.log_end_offset()))?;
         }
         Ok(())
@@ -334,7 +334,7 @@ impl Workload {
         self.truncating = Some((log.name().to_owned(), to));
         // A manager repeats the checkpoint afterwards, which is too late for a concurrent append.
         // Bypassing it checks that the log lowers the recovery point itself.
-        let handle = if self.epoch % 3 == 2 { log.clone() } else { log.unhosted() };
+        let handle = if self.epoch % 3 == 2 { log.clone() } else { log.hosting().unhosted() };
         handle.truncate_to(Offset::new(to))?;
         self.truncating = None;
         self.epoch += 1;
@@ -376,11 +376,11 @@ impl Workload {
         log.update_high_watermark(log.log_end_offset())?;
         self.mark(&format!("limit {} {keep}", log.name()))?;
         // The config is in effect even if an injected fault prevents storing it.
-        drop(log.try_set_config(topic_config(Some(keep))?));
+        drop(log.alter_config(topic_config(Some(keep))?));
         let start = log.log_start_offset();
         log.delete_old_segments()?;
         // After an injected fault, the limit may still be stored.
-        if log.try_set_config(topic_config(None)?).is_ok() {
+        if log.alter_config(topic_config(None)?).is_ok() {
             self.mark(&format!("unlimited {}", log.name()))?;
         }
         self.mark(&format!("deleted {} {}", log.name(), log.log_start_offset()))?;
@@ -399,7 +399,7 @@ impl Workload {
             self.roll(log)?;
         }
         log.update_high_watermark(log.log_end_offset())?;
-        let view = log.cleaning_view()?;
+        let view = log.cleaning().view()?;
         let bases = view.segments.iter().map(|segment| segment.base_offset());
         let mut stable = bases.filter(|base| *base <= view.last_stable_offset);
         let Some(upto) = stable.next_back().filter(|upto| *upto > view.log_start_offset) else {
@@ -477,12 +477,12 @@ impl CleanHost for Host<'_> {
     }
 
     fn keep(&mut self, segments: &[Arc<alluvium_segment::Segment>]) -> Result<(), CleanError> {
-        self.refused = self.log.keep_segments(segments).err();
+        self.refused = self.log.cleaning().keep_segments(segments).err();
         if self.refused.is_some() { Err(CleanError::Stopped) } else { Ok(()) }
     }
 
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
-        self.log.replace_segments(replacement).map_err(|error| {
+        self.log.cleaning().replace_segments(replacement).map_err(|error| {
             self.refused = Some(error);
             CleanError::Stopped
         })

@@ -142,7 +142,7 @@ fn crash_after_roll(fixture: &Fixture<'_>) -> Result<()> {
     let crashed = Fixture::open(fixture.device, "crashed")?;
     crashed.fill(SEGMENT_BYTES - (1 << 20))?;
     crashed.append(400)?;
-    crashed.log.abandon();
+    crashed.log.hosting().abandon();
     drop(crashed);
     let recovered = Fixture::open(fixture.device, "crashed")?;
     recovered.log.close()?;

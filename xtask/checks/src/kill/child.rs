@@ -38,7 +38,7 @@ pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
     fs::create_dir_all(&acks)?;
     let mut logs = Vec::new();
     for partition in partitions() {
-        manager.try_set_topic_config(partition.topic(), topic(partition.topic())?)?;
+        manager.alter_topic_config(partition.topic(), topic(partition.topic())?)?;
         logs.push(manager.get_or_create(&partition, &NewLog::new())?);
     }
     println!("{READY}");

@@ -55,7 +55,7 @@ fn hand_over(work: &Path, mut follower: Command) -> Result<()> {
         fill(&theirs.get_or_create(&partition, &NewLog::new())?, 0..TRUNCATION, 0, PADDING)?;
         let log = ours.get_or_create(&partition, &NewLog::new())?;
         fill(&log, 0..POINT, 0, PADDING)?;
-        log.advance_resume_point()?;
+        log.hosting().advance_resume_point()?;
         fill(&log, POINT..POINT + 5, 0, PADDING)?;
     }
     drop(ours);

@@ -115,7 +115,7 @@ impl<'a> Writer<'a> {
         }
         if self.rng.one_in(40) {
             let end = self.log.end_offset();
-            if self.log.raw().advance_resume_point()? {
+            if self.log.raw().hosting().advance_resume_point()? {
                 durable_end = durable_end.max(end);
             }
         }

@@ -23,7 +23,7 @@ pub(super) fn explain(
         return Ok(None);
     }
     let (start, mut stored) = (log.log_start_offset().get(), Vec::new());
-    for segment in log.cleaning_view()?.segments {
+    for segment in log.cleaning().view()?.segments {
         let mut walker = segment.walk(Position::new(0))?;
         while let Some(entry) = walker.next_entry()? {
             stored.extend(files::times(entry.bytes())?.0.iter().map(|it| (it.0.get(), it.1.get())));

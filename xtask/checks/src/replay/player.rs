@@ -167,7 +167,7 @@ impl Player {
                 let settings = config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
                 let config = trace_config(settings)?;
                 self.config = config.clone();
-                self.log()?.try_set_config(config)?;
+                self.log()?.alter_config(config)?;
                 Ok(json!(true))
             }
             other => perform_simple(log, other),
@@ -183,7 +183,7 @@ impl Player {
                 Err(error) => return Ok(Err(Failure::Log(error))),
             }
         } else {
-            log.abandon();
+            log.hosting().abandon();
         }
         drop(log);
         if let Some(folder) = &stop.left {

@@ -80,7 +80,7 @@ impl<'a> Workload<'a> {
         let name = LOGS[self.rng.usize(..LOGS.len())];
         let (log, choice) = (self.store.log(name)?, self.rng.u64(..32));
         if self.rng.one_in(6) {
-            log.raw().advance_resume_point()?;
+            log.raw().hosting().advance_resume_point()?;
         }
         if name == QUEUE && choice < 10 {
             // Otherwise the maintenance thread could move the start offset during the call.

@@ -76,7 +76,7 @@ impl Worker<'_> {
                 self.seek(log)
             }
             8 => self.call(Call::Sync, || log.sync()),
-            9 => Ok(log.raw().advance_resume_point().map(drop)?),
+            9 => Ok(log.raw().hosting().advance_resume_point().map(drop)?),
             _ => self.change(log),
         }
     }

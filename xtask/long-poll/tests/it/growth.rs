@@ -95,8 +95,10 @@ fn every_public_method_is_measured() {
     let measured = include_str!("growth/operations.rs");
     let crates = ["log-manager/log/src", "log-manager/src", "cleaner/src"];
     let files = crates.iter().flat_map(|it| testkit::files_below(&root().join(it)));
+    let types =
+        ["Log", "Cleaning<'_>", "Serving<'_>", "LogManager", "ManagerCleaning<'_>", "LogCleaner"];
     let methods: Vec<_> =
-        files.flat_map(|it| public_methods(&fs::read_to_string(it).unwrap())).collect();
+        files.flat_map(|it| public_methods(&fs::read_to_string(it).unwrap(), &types)).collect();
     assert!(methods.len() > 100, "{methods:?}");
     let is_called =
         |name: &&String| ['.', ':'].iter().any(|it| measured.contains(&format!("{it}{name}(")));
@@ -104,13 +106,12 @@ fn every_public_method_is_measured() {
     assert!(missing.is_empty(), "add these to `operations.rs`: {missing:?}");
 }
 
-/// Returns the methods of the three types that are not hidden.
-fn public_methods(source: &str) -> Vec<String> {
-    let starts = ["impl Log {", "impl LogManager {", "impl LogCleaner {"];
+/// Returns the public methods that `source` gives the types.
+pub(crate) fn public_methods(source: &str, types: &[&str]) -> Vec<String> {
+    let starts: Vec<_> = types.iter().map(|it| format!("impl {it} {{")).collect();
     let blocks = starts.iter().flat_map(|it| source.split(it).skip(1));
     let items = blocks.flat_map(|it| it.split("\n}\n").next().unwrap().split("\n    }\n"));
-    let shown = items.filter(|it| !it.contains("#[doc(hidden)]"));
-    let signatures = shown.filter_map(|it| it.split_once("\n    pub ")?.1.split_once("fn "));
+    let signatures = items.filter_map(|it| it.split_once("\n    pub ")?.1.split_once("fn "));
     signatures.map(|it| it.1.split(['(', '<']).next().unwrap().to_owned()).collect()
 }
 
@@ -129,7 +130,7 @@ fn documented() -> BTreeSet<(String, String)> {
     allowed
 }
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 

@@ -32,7 +32,7 @@ fn check_log(log: &Log) {
     check(log);
     assert!(format!("{log:?}").contains("orders-0"));
     check(log.dir());
-    check(&log.segment_list().1[0]);
+    check(&log.serving().segment_list().1[0]);
     check(&log.changed(log.version()));
     check(&log.read_bytes(0.into(), 1000, Isolation::LogEnd, true).unwrap());
     check(&log.read(0.into(), 1000, Isolation::LogEnd, true).unwrap());

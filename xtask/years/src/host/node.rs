@@ -116,7 +116,7 @@ impl Node {
     pub fn stop(&mut self, how: Shutdown) -> Result<()> {
         let process = self.process.take().context("the node is already stopped")?;
         match (&process.managed, how) {
-            (_, Shutdown::Crash) => process.logs.iter().for_each(Log::abandon),
+            (_, Shutdown::Crash) => process.logs.iter().for_each(|it| it.hosting().abandon()),
             (None, _) => process.logs.iter().try_for_each(|log| log.close().map(drop))?,
             (Some((cleaner, manager)), _) => {
                 cleaner.stop();
@@ -145,7 +145,7 @@ impl Node {
 
     /// Returns whether a log directory has failed.
     pub fn is_offline(&self) -> bool {
-        self.process.iter().flat_map(|it| &it.logs).any(|log| log.check_open().is_err())
+        self.process.iter().flat_map(|it| &it.logs).any(|log| log.hosting().check_open().is_err())
             || self.manager().is_ok_and(|it| !it.offline_dirs().is_empty())
     }
 

@@ -9,6 +9,7 @@ use alluvium_record_format::Offset;
 use super::async_commit::Waiters;
 use super::group_commit::GroupCommit;
 use super::journaled::Member;
+use crate::hosting::Hosting;
 use crate::log::{Log, LogError, Shared, offset_after};
 use crate::sync::{AtomicBool, AtomicI64, Mutex};
 use crate::trace;
@@ -35,7 +36,7 @@ pub(crate) struct Commits {
     synced: AtomicI64,
     pub(super) group: GroupCommit,
     pub(super) waiters: Arc<Mutex<Waiters>>,
-    /// Whether [`Log::prepare_commit`] has succeeded.
+    /// Whether [`Hosting::prepare_commit`] has succeeded.
     is_prepared: AtomicBool,
 }
 
@@ -132,7 +133,9 @@ impl Log {
     pub fn commit_all(&self) -> Result<Offset, LogError> {
         self.shared.commit(self.log_end_offset())
     }
+}
 
+impl Hosting<'_> {
     /// Ensures that no later commit needs a free file descriptor.
     ///
     /// Call this before an append that will be committed, so that a shortage fails the append
@@ -144,10 +147,9 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// See [`flush`](Self::flush).
-    #[doc(hidden)]
-    pub fn prepare_commit(&self) -> Result<(), LogError> {
-        let shared = &*self.shared;
+    /// See [`flush`](Log::flush).
+    pub fn prepare_commit(self) -> Result<(), LogError> {
+        let shared = &*self.log.shared;
         if shared.flusher.commits.is_prepared() {
             return Ok(());
         }

@@ -6,9 +6,10 @@ use alluvium_node::LogConfig;
 use alluvium_record_format::Offset;
 
 use super::Flusher;
+use crate::hosting::Serving;
 use crate::log::Log;
 
-impl Log {
+impl Serving<'_> {
     /// Returns a handle whose appends leave the sync for `flush.messages` or group commit to the
     /// caller. One thread can then append many batches, to many logs, and wait for the disk once.
     ///
@@ -20,33 +21,34 @@ impl Log {
     /// ```
     /// # use alluvium_log::{AppendError, LeaderRequest, Log};
     /// fn produce(log: &Log, batches: Vec<Vec<u8>>, by: LeaderRequest) -> Result<(), AppendError> {
-    ///     let deferring = log.deferring_syncs();
+    ///     let deferring = log.serving().deferring_syncs();
     ///     for mut batch in batches {
     ///         deferring.append_as_leader(&mut batch, by)?;
     ///     }
-    ///     if log.owes_sync() {
+    ///     if log.serving().owes_sync() {
     ///         log.commit_all()?;
     ///     }
     ///     Ok(())
     /// }
     /// ```
     #[must_use]
-    pub fn deferring_syncs(&self) -> Self {
-        Self { defers_syncs: true, ..self.clone() }
+    pub fn deferring_syncs(self) -> Log {
+        Log { defers_syncs: true, ..self.log.clone() }
     }
 
     /// Returns whether an append waits for a commit, or has [deferred](Self::deferring_syncs) one.
     #[must_use]
-    pub fn owes_sync(&self) -> bool {
-        Offset::new(self.shared.flusher.owed.load(Ordering::Acquire)) > self.durable_offset()
+    pub fn owes_sync(self) -> bool {
+        Offset::new(self.log.shared.flusher.owed.load(Ordering::Acquire))
+            > self.log.durable_offset()
     }
 
     /// Returns the offset below which the records are as durable as the config requires: the
     /// durable offset while the log [owes a sync](Self::owes_sync), and otherwise the log end.
     #[must_use]
-    pub fn acknowledgeable_offset(&self) -> Offset {
-        let end = self.log_end_offset();
-        if self.owes_sync() { self.durable_offset().min(end) } else { end }
+    pub fn acknowledgeable_offset(self) -> Offset {
+        let end = self.log.log_end_offset();
+        if self.owes_sync() { self.log.durable_offset().min(end) } else { end }
     }
 }
 

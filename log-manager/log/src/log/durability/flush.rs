@@ -13,6 +13,7 @@ use alluvium_segment::SegmentError;
 use tracing::Span;
 use tracing::field::Empty;
 
+use crate::hosting::Hosting;
 use crate::log::{Log, LogError, Shared, Writer, bytes_of, offset_after, task_of};
 use crate::tasks::{Background, TaskKind};
 use crate::trace;
@@ -44,7 +45,9 @@ impl Log {
         }
         self.shared.defer(TaskKind::Checkpoint, saved)
     }
+}
 
+impl Hosting<'_> {
     /// Flushes if `flush.ms` has elapsed since the last flush, and returns whether it had.
     ///
     /// Calling this is optional: an append also schedules a flush on the background executor.
@@ -53,10 +56,9 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// See [`flush`](Self::flush).
-    #[doc(hidden)]
-    pub fn flush_if_due(&self) -> Result<bool, LogError> {
-        let shared = &self.shared;
+    /// See [`flush`](Log::flush).
+    pub fn flush_if_due(self) -> Result<bool, LogError> {
+        let shared = &self.log.shared;
         let now = shared.clock.monotonic_ms();
         let waited = now.saturating_sub(shared.flusher.last_flush_ms.load(Ordering::Acquire));
         // Use the absolute value, because a custom clock may step backwards.
@@ -65,7 +67,7 @@ impl Log {
             // Checkpoints sync the segments of all logs together.
             shared.commit(shared.log_end())?;
         } else if due {
-            self.flush(false)?;
+            self.log.flush(false)?;
         }
         Ok(due)
     }

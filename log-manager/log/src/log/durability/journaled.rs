@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 
 use super::journal_hook::{CommitJournal, JournalMember};
 use super::shared_sync::{SharedSync, WeakLog};
-use crate::log::{Effect, Effects, Log, LogError, Shared};
+use crate::hosting::Hosting;
+use crate::log::{Effect, Effects, LogError, Shared};
 
 /// A log's link to its journal.
 #[derive(Debug)]
@@ -140,15 +141,15 @@ impl Shared {
     }
 }
 
-impl Log {
+impl Hosting<'_> {
     /// Makes a new log and its config durable through the journal, and writes the config file.
     /// Returns `false` if the caller must sync the log directory and store the config.
     ///
     /// # Errors
     ///
     /// Returns `File` if the config file exists or cannot be written, or `Offline`.
-    pub fn journal_creation(&self) -> Result<bool, LogError> {
-        let (shared, config) = (&self.shared, self.config());
+    pub fn journal_creation(self) -> Result<bool, LogError> {
+        let (shared, config) = (&self.log.shared, self.log.config());
         let Some(member) = &shared.flusher.journal else { return Ok(false) };
         let text = StoredConfig::text(&config);
         let entry = Entry::new_log(shared.name(), text.as_bytes());
@@ -180,14 +181,14 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like a [`flush`](Self::flush).
-    pub fn prepare_config_change(&self, config: &LogConfig) -> Result<bool, LogError> {
-        let Some(member) = &self.shared.flusher.journal else { return Ok(true) };
+    /// Fails like a [`flush`](crate::Log::flush).
+    pub fn prepare_config_change(self, config: &LogConfig) -> Result<bool, LogError> {
+        let Some(member) = &self.log.shared.flusher.journal else { return Ok(true) };
         let is_equal = |it: &LogConfig| it == config && it.overrides() == config.overrides();
         let is_same = member.created_with.lock().as_ref().map(is_equal);
         if is_same == Some(false) {
             // A replay would recreate a lost directory with the first config.
-            self.shared.sync_creation()?;
+            self.log.shared.sync_creation()?;
         }
         Ok(is_same != Some(true))
     }

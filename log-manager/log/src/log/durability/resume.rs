@@ -15,8 +15,9 @@ use alluvium_recovery::{ResumePoint, SnapshotDir, SnapshotEntry, replace_file};
 use alluvium_segment::FileKind;
 
 use self::pacer::Work;
+use crate::hosting::Hosting;
 use crate::log::{
-    Log, LogError, SegmentList, Shared, Writer, bytes_of, offset_after, sync_threads, task_of,
+    LogError, SegmentList, Shared, Writer, bytes_of, offset_after, sync_threads, task_of,
 };
 use crate::trace;
 
@@ -85,13 +86,13 @@ pub(super) fn bytes_past(
 }
 
 /// # Restart time
-impl Log {
+impl Hosting<'_> {
     /// Returns an estimate of the bytes that recovery would scan after a crash now.
     #[must_use]
-    pub fn recovery_bytes(&self) -> u64 {
-        let (backlog, segments) = (&self.shared.flusher.backlog, self.shared.segments());
+    pub fn recovery_bytes(self) -> u64 {
+        let (backlog, segments) = (&self.log.shared.flusher.backlog, self.log.shared.segments());
         // With a budget, the count does not rely on a checkpoint of the recovery point.
-        let from = backlog.budget_bytes.map_or(self.recovery_point(), |_| Offset::new(0));
+        let from = backlog.budget_bytes.map_or(self.log.recovery_point(), |_| Offset::new(0));
         backlog.bytes().min(bytes_past(&segments, from, None))
     }
 
@@ -105,11 +106,10 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like [`flush`](Self::flush). Returns `File` if the point cannot be stored, which
+    /// Fails like [`flush`](crate::Log::flush). Returns `File` if the point cannot be stored, which
     /// leaves the log online.
-    #[doc(hidden)]
-    pub fn advance_resume_point(&self) -> Result<bool, LogError> {
-        self.shared.advance_resume_point()
+    pub fn advance_resume_point(self) -> Result<bool, LogError> {
+        self.log.shared.advance_resume_point()
     }
 }
 

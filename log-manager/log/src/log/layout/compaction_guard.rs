@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 
 use alluvium_record_format::{Offset, Timestamp};
 
-use crate::log::{Log, Shared};
+use crate::hosting::{Cleaning, Hosting};
+use crate::log::Shared;
 
 /// Limits the compaction of one open log. The cleaner calls it without the log's writer lock.
 ///
@@ -23,13 +24,13 @@ pub trait CompactionGuard: fmt::Debug + Send + Sync {
     /// Returns the offset from which another copy of the log may lack records.
     ///
     /// From there on, the cleaner removes no tombstone or transaction marker, and starts the expiry
-    /// of none. [`Log::hold_tombstones`] has the same effect without a guard.
+    /// of none. [`Log::hold_tombstones`](crate::Log::hold_tombstones) has the same effect without a guard.
     fn held_from(&self) -> Option<Offset> {
         None
     }
 
     /// Returns the offset after the last batch whose tombstones this guard has let the cleaner
-    /// remove, if it tracks that. Each swap stores it for `Log::tombstones_kept_from`.
+    /// remove, if it tracks that. Each swap stores it for `Hosting::tombstones_kept_from`.
     fn tombstones_removed_below(&self) -> Option<Offset> {
         None
     }
@@ -41,24 +42,25 @@ pub trait CompactionGuard: fmt::Debug + Send + Sync {
     }
 }
 
-impl Log {
+impl Hosting<'_> {
     /// Makes every later compaction ask `guard`. A log keeps its first guard.
-    pub fn set_compaction_guard(&self, guard: Weak<dyn CompactionGuard>) {
-        self.shared.layout.compaction_guard.get_or_init(|| guard);
-    }
-
-    /// Returns the guard, unless there is none or it has been dropped.
-    #[must_use]
-    pub fn compaction_guard(&self) -> Option<Arc<dyn CompactionGuard>> {
-        self.shared.compaction_guard()
+    pub fn set_compaction_guard(self, guard: Weak<dyn CompactionGuard>) {
+        self.log.shared.layout.compaction_guard.get_or_init(|| guard);
     }
 
     /// Returns the offset from which compaction has removed no expired tombstone. After a run
     /// without a guard that tracks them, that is the end of the compacted range.
-    #[doc(hidden)]
     #[must_use]
-    pub fn tombstones_kept_from(&self) -> Offset {
-        self.shared.tombstones_kept_from()
+    pub fn tombstones_kept_from(self) -> Offset {
+        self.log.shared.tombstones_kept_from()
+    }
+}
+
+impl Cleaning<'_> {
+    /// Returns the guard, unless there is none or it has been dropped.
+    #[must_use]
+    pub fn compaction_guard(self) -> Option<Arc<dyn CompactionGuard>> {
+        self.log.shared.compaction_guard()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use alluvium_record_format::Offset;
 
+use crate::hosting::{Cleaning, Hosting};
 use crate::log::{Log, Shared};
 use crate::sync::Mutex;
 use crate::trace;
@@ -73,31 +74,42 @@ impl Log {
         self.shared.change_hold(|state| state.replicas_from = from);
     }
 
+    fn hold_of(&self, state: &State) -> Option<TombstoneHold> {
+        let from = state.from().filter(|from| *from < self.high_watermark())?;
+        let age_ms = self.shared.clock.monotonic_ms().saturating_sub(state.since_ms);
+        let hold = TombstoneHold { from, age_ms: age_ms.try_into().unwrap_or(0) };
+        self.config().cleanup_policy().compacts().then_some(hold)
+    }
+}
+
+impl Hosting<'_> {
     /// Returns the hold of a replica or a move, if the log is compacted and the hold covers a
     /// committed offset.
     #[must_use]
-    pub fn tombstone_hold(&self) -> Option<TombstoneHold> {
-        self.hold_of(&self.shared.layout.holds.0.lock())
+    pub fn tombstone_hold(self) -> Option<TombstoneHold> {
+        self.log.hold_of(&self.log.shared.layout.holds.0.lock())
     }
 
     /// Holds all tombstones and markers while the log has, or is, a future replica. This is
-    /// independent of [`hold_tombstones`](Self::hold_tombstones).
-    pub fn hold_for_move(&self, is_moving: bool) {
-        self.shared.change_hold(|state| state.is_moving = is_moving);
+    /// independent of [`hold_tombstones`](Log::hold_tombstones).
+    pub fn hold_for_move(self, is_moving: bool) {
+        self.log.shared.change_hold(|state| state.is_moving = is_moving);
     }
 
     /// Takes over the replicas' hold from the log that this future replica replaces.
-    pub fn inherit_hold(&self, old: &Self) {
+    pub fn inherit_hold(self, old: &Log) {
         let from = old.shared.layout.holds.0.lock().replicas_from;
-        self.hold_tombstones(from);
+        self.log.hold_tombstones(from);
     }
+}
 
+impl Cleaning<'_> {
     /// Warns once a hold has lasted for `delete.retention.ms`, and then once a day.
-    pub fn warn_of_long_hold(&self) {
-        let mut state = self.shared.layout.holds.0.lock();
-        let Some(TombstoneHold { from, age_ms }) = self.hold_of(&state) else { return };
+    pub fn warn_of_long_hold(self) {
+        let mut state = self.log.shared.layout.holds.0.lock();
+        let Some(TombstoneHold { from, age_ms }) = self.log.hold_of(&state) else { return };
         let repeat_at_ms = state.warned_at_ms.map(|it| it.saturating_add(WARNING_INTERVAL_MS));
-        if age_ms <= repeat_at_ms.unwrap_or_else(|| self.config().delete_retention_ms()) {
+        if age_ms <= repeat_at_ms.unwrap_or_else(|| self.log.config().delete_retention_ms()) {
             return;
         }
         state.warned_at_ms = Some(age_ms);
@@ -108,18 +120,11 @@ impl Log {
         };
         drop(state);
         trace::warn!(
-            log = self.name(),
+            log = self.log.name(),
             from = from.get(),
             age_ms,
             "compaction holds tombstones and markers past delete.retention.ms; {remedy}"
         );
-    }
-
-    fn hold_of(&self, state: &State) -> Option<TombstoneHold> {
-        let from = state.from().filter(|from| *from < self.high_watermark())?;
-        let age_ms = self.shared.clock.monotonic_ms().saturating_sub(state.since_ms);
-        let hold = TombstoneHold { from, age_ms: age_ms.try_into().unwrap_or(0) };
-        self.config().cleanup_policy().compacts().then_some(hold)
     }
 }
 

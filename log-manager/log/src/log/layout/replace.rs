@@ -11,13 +11,14 @@ use alluvium_segment::Segment;
 use alluvium_segment::replace::Replacement;
 
 use super::Change;
-use crate::log::{Effects, Log, LogError, SegmentList, Shared};
+use crate::hosting::Cleaning;
+use crate::log::{Effects, LogError, SegmentList, Shared};
 use crate::trace;
 
 /// A point-in-time view of a log for the cleaner.
 ///
-/// The view does not lock the log. The cleaner excludes truncation through its
-/// `CleaningGate`, and appends only change the active segment.
+/// The view does not lock the log. A [pass](Cleaning::begin) excludes truncation, which could delete
+/// the record that supersedes an older one. Appends only change the active segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CleaningView {
@@ -52,7 +53,7 @@ impl CleaningView {
     }
 }
 
-impl Log {
+impl Cleaning<'_> {
     /// Returns the current segments, offsets and config.
     ///
     /// Blocks only to complete a swap or truncation that a shortage interrupted.
@@ -60,13 +61,13 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service, or the shortage if it persists.
-    pub fn cleaning_view(&self) -> Result<CleaningView, LogError> {
-        let shared = &*self.shared;
+    pub fn view(self) -> Result<CleaningView, LogError> {
+        let shared = &*self.log.shared;
         shared.check_open()?;
-        self.shared.finish_interrupted()?;
+        self.log.shared.finish_interrupted()?;
         // Load the bounds first, so that the segment list covers them.
         let (high_watermark, last_stable_offset) =
-            (self.high_watermark(), shared.last_stable_offset());
+            (self.log.high_watermark(), shared.last_stable_offset());
         let segments = shared.segments();
         Ok(CleaningView {
             segments: segments.to_vec(),
@@ -78,20 +79,11 @@ impl Log {
         })
     }
 
-    /// Keeps truncations and other compactions waiting until the guard is dropped.
-    ///
-    /// Take it before the [`cleaning_view`](Self::cleaning_view): a truncation can delete the
-    /// record that supersedes an older one. The lock is not reentrant.
-    #[must_use]
-    pub fn lock_for_cleaning(&self) -> impl Sized + '_ {
-        self.shared.layout.cleaning.lock()
-    }
-
     /// Flushes the log, then replaces old segments with cleaned ones.
     ///
     /// The old segments must be sealed and consecutive. The new ones must be durable, have the
     /// `.cleaned` suffix and stay within the old offset range. The caller is responsible for their
-    /// records and transaction indexes; see [`hosting`](crate::hosting#a-cleaner).
+    /// records, and for the entries of their transaction indexes.
     ///
     /// Reads in progress continue on the old files, which are unlinked with their obsolete
     /// snapshots after `file.delete.delay.ms`. Appends block only while the list is swapped.
@@ -107,8 +99,8 @@ impl Log {
     ///
     /// After a [`Shortage`](alluvium_platform::Shortage), the log owns the new segments. It deletes
     /// them if the swap had not started, and otherwise completes the swap once it can.
-    pub fn replace_segments(&self, replacement: Replacement) -> Result<(), LogError> {
-        let shared = &self.shared;
+    pub fn replace_segments(self, replacement: Replacement) -> Result<(), LogError> {
+        let shared = &self.log.shared;
         let (old, new) = (replacement.old_segments().len(), replacement.new_segments().len());
         let mut effects = Effects::default();
         let replaced = shared.replace(replacement, &mut effects);
@@ -123,8 +115,8 @@ impl Log {
     ///
     /// Returns `Missing` if the log has lost records, which would then pass for compacted ones.
     /// Otherwise fails like a flush.
-    pub fn keep_segments(&self, kept: &[Arc<Segment>]) -> Result<(), LogError> {
-        let (shared, mut effects) = (&self.shared, Effects::default());
+    pub fn keep_segments(self, kept: &[Arc<Segment>]) -> Result<(), LogError> {
+        let (shared, mut effects) = (&self.log.shared, Effects::default());
         let noted = shared.lock_layout(&mut effects).and_then(|_layout| {
             shared.check_open()?;
             shared.flush_all()?;

@@ -10,6 +10,7 @@ use alluvium_recovery::SnapshotDir;
 use alluvium_segment::{Segment, SegmentError, Suffix};
 use tracing::field::Empty;
 
+use crate::hosting::Hosting;
 use crate::log::{Effects, Expired, Log, LogError, SegmentList, Shared, bytes_of};
 use crate::retention::{
     RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RuleEvaluator, end_of,
@@ -48,24 +49,6 @@ impl Log {
         self.apply_retention(RetentionRule::of(&config), &config, None)
     }
 
-    /// Deletes only the segments that are entirely below the log start offset, and returns their
-    /// number. This completes a deletion that a crash interrupted.
-    ///
-    /// # Errors
-    ///
-    /// See [`delete_old_segments`](Self::delete_old_segments).
-    #[doc(hidden)]
-    pub fn delete_segments_below_start(&self) -> Result<usize, LogError> {
-        self.apply_retention(&[RetentionRule::LogStart], &self.config(), None)
-    }
-
-    /// Returns whether [`delete_segments_below_start`](Self::delete_segments_below_start) has work.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_segment_below_start(&self) -> bool {
-        self.shared.has_segment_below_start()
-    }
-
     /// Applies `rules`. With `uploaded`, deletes only below it and keeps the log start offset.
     pub(super) fn apply_retention(
         &self,
@@ -99,6 +82,24 @@ impl Log {
         let segments = shared.owned_segments();
         let state = shared.retention_state(None);
         Ok(RetentionPlan::new(&segments.to_vec(), &shared.config.load(), state)?)
+    }
+}
+
+impl Hosting<'_> {
+    /// Deletes only the segments that are entirely below the log start offset, and returns their
+    /// number. This completes a deletion that a crash interrupted.
+    ///
+    /// # Errors
+    ///
+    /// See [`delete_old_segments`](Log::delete_old_segments).
+    pub fn delete_segments_below_start(self) -> Result<usize, LogError> {
+        self.log.apply_retention(&[RetentionRule::LogStart], &self.log.config(), None)
+    }
+
+    /// Returns whether [`delete_segments_below_start`](Self::delete_segments_below_start) has work.
+    #[must_use]
+    pub fn has_segment_below_start(self) -> bool {
+        self.log.shared.has_segment_below_start()
     }
 }
 

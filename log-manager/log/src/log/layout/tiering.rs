@@ -4,13 +4,14 @@ use alluvium_node::LogConfig;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{EpochEntry, ProducerSnapshot};
 
+use crate::hosting::Tiering;
 use crate::log::{Goal, Log, LogError};
 use crate::retention::RetentionRule;
 use crate::tasks::TaskKind;
 
 const LOCAL_RULES: &[RetentionRule] = &[RetentionRule::Size, RetentionRule::Time];
 
-impl Log {
+impl Tiering<'_> {
     /// Applies `local.retention.*` to the segments below `uploaded`, and returns the number
     /// deleted. The log start offset does not move. Does nothing unless the log is tiered.
     ///
@@ -19,15 +20,16 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like [`delete_old_segments`](Self::delete_old_segments).
-    #[doc(hidden)]
-    pub fn delete_uploaded_segments(&self, uploaded: Offset) -> Result<usize, LogError> {
-        let (shared, Some(local)) = (&self.shared, self.local_retention()) else { return Ok(0) };
-        let deleted = self.apply_retention(LOCAL_RULES, &local, Some(uploaded))?;
+    /// Fails like [`delete_old_segments`](Log::delete_old_segments).
+    pub fn delete_uploaded_segments(self, uploaded: Offset) -> Result<usize, LogError> {
+        let (shared, Some(local)) = (&self.log.shared, self.log.local_retention()) else {
+            return Ok(0);
+        };
+        let deleted = self.log.apply_retention(LOCAL_RULES, &local, Some(uploaded))?;
         for &rule in LOCAL_RULES {
             let (segments, state) = (shared.owned_segments(), shared.retention_state(None));
             if segments.len() == 1 && shared.count_for(rule, &local, &segments, state)? == 1 {
-                self.roll()?;
+                self.log.roll()?;
             }
         }
         Ok(deleted)
@@ -39,11 +41,10 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Segment` if timestamps cannot be read.
-    #[doc(hidden)]
-    pub fn local_retention_end(&self, uploaded: Offset) -> Result<Offset, LogError> {
-        let (shared, mut kept) = (&self.shared, self.shared.owned_segments());
+    pub fn local_retention_end(self, uploaded: Offset) -> Result<Offset, LogError> {
+        let (shared, mut kept) = (&self.log.shared, self.log.shared.owned_segments());
         let state = shared.retention_state(Some(uploaded));
-        let Some(local) = self.local_retention() else { return Ok(kept.first().base_offset()) };
+        let Some(local) = self.log.local_retention() else { return Ok(kept.first().base_offset()) };
         for &rule in LOCAL_RULES {
             while let count @ 1.. = shared.count_for(rule, &local, &kept, state)? {
                 if count == kept.len() {
@@ -55,26 +56,19 @@ impl Log {
         Ok(kept.first().base_offset())
     }
 
-    /// Returns the config whose retention is the local one, if that applies.
-    fn local_retention(&self) -> Option<LogConfig> {
-        let config = self.config();
-        (config.remote_storage() && !config.tiering().copy_disable)
-            .then(|| config.with_local_retention())
-    }
-
     /// Makes a tiered log local again. The log start offset advances past the remote-only records.
     ///
     /// The log reopens as tiered while its directory has an `alluvium-remote-segments` catalog.
     ///
     /// # Errors
     ///
-    /// Fails like [`increment_log_start_offset`](Self::increment_log_start_offset).
-    pub fn disable_tiering(&self) -> Result<(), LogError> {
-        self.shared.config.make_local();
-        drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
-        let start = self.local_log_start_offset();
-        self.raise_high_watermark(start)?;
-        self.increment_log_start_offset(start).map(drop)
+    /// Fails like [`increment_log_start_offset`](Log::increment_log_start_offset).
+    pub fn disable_tiering(self) -> Result<(), LogError> {
+        self.log.shared.config.make_local();
+        drop(self.log.shared.defer(TaskKind::Checkpoint, self.log.shared.store_config()));
+        let start = self.log.local_log_start_offset();
+        self.log.hosting().raise_high_watermark(start)?;
+        self.log.increment_log_start_offset(start).map(drop)
     }
 
     /// Deletes all local records and restarts the log at `offset`, with the leader epochs and the
@@ -87,19 +81,27 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like [`truncate_fully_and_start_at`](Self::truncate_fully_and_start_at).
+    /// Fails like [`truncate_fully_and_start_at`](Log::truncate_fully_and_start_at).
     /// Returns `Directory` and changes nothing if the snapshot is invalid.
-    #[doc(hidden)]
     pub fn restart_from_remote(
-        &self,
+        self,
         offset: Offset,
         log_start_offset: Offset,
         epochs: &[EpochEntry],
         producer_snapshot: &[u8],
     ) -> Result<(), LogError> {
         ProducerSnapshot::parse(producer_snapshot)
-            .map_err(|it| LogError::directory(&self.dir().path(), it))?;
+            .map_err(|it| LogError::directory(&self.log.dir().path(), it))?;
         let goal = Goal::AfterRemote(epochs.to_vec(), producer_snapshot.to_vec());
-        self.truncate(log_start_offset..offset, goal).map(drop)
+        self.log.truncate(log_start_offset..offset, goal).map(drop)
+    }
+}
+
+impl Log {
+    /// Returns the config whose retention is the local one, if that applies.
+    fn local_retention(&self) -> Option<LogConfig> {
+        let config = self.config();
+        (config.remote_storage() && !config.tiering().copy_disable)
+            .then(|| config.with_local_retention())
     }
 }

@@ -66,12 +66,12 @@ impl Log {
         if let Some(host) = self.host() {
             let end = offsets.end;
             return host.truncate(
-                &self.unhosted(),
+                &self.hosting().unhosted(),
                 end,
-                Box::new(|| self.unhosted().truncate(offsets, goal)),
+                Box::new(|| self.hosting().unhosted().truncate(offsets, goal)),
             );
         }
-        let _no_compaction = self.lock_for_cleaning();
+        let _no_compaction = self.shared.layout.lock_cleaning();
         let mut effects = Effects::default();
         let truncated = shared.lock_layout(&mut effects).and_then(|mut layout| {
             let truncation = Truncation::new(offsets, goal);

@@ -8,6 +8,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::removal;
 use alluvium_segment::{Segment, SegmentError, ownership};
 
+use crate::hosting::Hosting;
 use crate::log::tasks::offer_untracked;
 use crate::log::{InFlight, Log, LogError, Shared, offset_after};
 use crate::trace;
@@ -110,20 +111,22 @@ impl Log {
             clean,
         })
     }
+}
 
+impl Hosting<'_> {
     /// Closes the log without writing, trimming or syncing, in preparation for deleting it.
     ///
     /// Preallocated space stays allocated. Waits for segment renames in progress.
-    pub fn abandon(&self) {
+    pub fn abandon(self) {
         self.abandon_at_once();
-        self.shared.settle_layout();
-        self.shared.health.tasks().forget(self.name());
+        self.log.shared.settle_layout();
+        self.log.shared.health.tasks().forget(self.log.name());
     }
 
-    /// Records that the partition continues in another log, so that a [`tail`](Self::tail) does not
+    /// Records that the partition continues in another log, so that a [`tail`](Log::tail) does not
     /// take the abandonment of this one for the end of the records.
-    pub fn mark_replaced(&self) {
-        self.shared.lifecycle.is_replaced.store(true, Ordering::Release);
+    pub fn mark_replaced(self) {
+        self.log.shared.lifecycle.is_replaced.store(true, Ordering::Release);
     }
 
     /// Renames the directory and abandons the log. If the rename fails, the log is unchanged.
@@ -134,33 +137,33 @@ impl Log {
     /// # Errors
     ///
     /// Returns the failure of the rename, or of the journal checkpoint before it.
-    pub fn abandon_as(&self, name: &str) -> Result<Vec<Weak<Segment>>, LogError> {
-        let unjournaled = self.shared.leave_journal()?;
-        let writer = self.shared.writer.lock();
-        let is_renamed = self.shared.rename_or_record(name)?;
-        self.shared.lifecycle.is_closed.store(true, Ordering::Release);
+    pub fn abandon_as(self, name: &str) -> Result<Vec<Weak<Segment>>, LogError> {
+        let unjournaled = self.log.shared.leave_journal()?;
+        let writer = self.log.shared.writer.lock();
+        let is_renamed = self.log.shared.rename_or_record(name)?;
+        self.log.shared.lifecycle.is_closed.store(true, Ordering::Release);
         drop(writer);
         unjournaled.forever();
         self.abandon();
         if !is_renamed {
-            self.shared.tasks.in_flight().refuse_and_wait();
-            self.shared.dir.leave_for(name)?;
+            self.log.shared.tasks.in_flight().refuse_and_wait();
+            self.log.shared.dir.leave_for(name)?;
         }
-        Ok(self.shared.segments().all().map(Arc::downgrade).collect())
+        Ok(self.log.shared.segments().all().map(Arc::downgrade).collect())
     }
 
     /// Makes the caller responsible for waiting for background tasks, so that dropping the log
     /// does not block on a failed disk.
     #[must_use]
-    pub fn detach_tasks(&self) -> Arc<InFlight> {
-        self.shared.lifecycle.is_detached.store(true, Ordering::Release);
-        Arc::clone(self.shared.tasks.in_flight())
+    pub fn detach_tasks(self) -> Arc<InFlight> {
+        self.log.shared.lifecycle.is_detached.store(true, Ordering::Release);
+        Arc::clone(self.log.shared.tasks.in_flight())
     }
 
     /// Abandons a log on a failed disk without taking the layout lock. Its holder may be waiting
     /// for a checkpoint, which in turn waits for locks that the caller holds.
-    pub fn abandon_at_once(&self) {
-        let shared = &*self.shared;
+    pub fn abandon_at_once(self) {
+        let shared = &*self.log.shared;
         shared.lifecycle.is_closed.store(true, Ordering::Release);
         shared.lifecycle.is_abandoned.store(true, Ordering::Release);
         shared.lifecycle.require_recovery();

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use alluvium_platform::Shortage;
 use parking_lot::Mutex;
 
+use crate::hosting::Hosting;
 use crate::log::{Log, LogError, Shared};
 use crate::tasks::{Task, TaskBoard};
 use crate::trace;
@@ -150,11 +151,13 @@ impl Log {
     pub fn tasks(&self) -> &TaskBoard {
         self.shared.health.tasks()
     }
+}
 
+impl Hosting<'_> {
     /// Returns whether a failure has left state that only reopening the log can repair.
     #[must_use]
-    pub fn needs_recovery(&self) -> bool {
-        self.shared.lifecycle.needs_recovery()
+    pub fn needs_recovery(self) -> bool {
+        self.log.shared.lifecycle.needs_recovery()
     }
 
     /// Takes the log directory offline after an I/O failure outside the log, such as in the
@@ -162,8 +165,8 @@ impl Log {
     ///
     /// Source: `LogDirFailureChannel.maybeAddOfflineLogDir` in Kafka.
     #[must_use]
-    pub fn dir_failed(&self, source: impl Into<LogError>) -> LogError {
-        self.shared.disk_failed(source.into())
+    pub fn dir_failed(self, source: impl Into<LogError>) -> LogError {
+        self.log.shared.disk_failed(source.into())
     }
 
     /// Applies the [`ShortagePolicy`] to an I/O failure outside the log, such as in the cleaner.
@@ -171,8 +174,8 @@ impl Log {
     /// Returns the error unchanged if the operation can be retried. Otherwise acts like
     /// [`dir_failed`](Self::dir_failed).
     #[must_use]
-    pub fn handle_failure(&self, error: impl Into<LogError>) -> LogError {
-        self.shared.failed(error)
+    pub fn handle_failure(self, error: impl Into<LogError>) -> LogError {
+        self.log.shared.failed(error)
     }
 }
 

@@ -198,7 +198,7 @@ impl LogOptions {
         let log = self.start(opening, loaded)?;
         log.shared.find_missing_at_open(state, evidence, synced)?;
         if starts_tracking {
-            log.track_start();
+            log.hosting().track_start();
         }
         log.finish_open(state.clean)?;
         let report = log.load_report().clone();

@@ -7,6 +7,7 @@ use alluvium_recovery::{FileError, Warning};
 use alluvium_segment::FileKind;
 
 use crate::gaps::{ALL, GapCheck, Scan, read_cleaner_checkpoint, sorted};
+use crate::hosting::Hosting;
 use crate::log::{Log, LogError, Shared};
 use crate::read::MissingOffsets;
 use crate::trace;
@@ -14,10 +15,10 @@ use crate::trace;
 /// The most corrupt ranges that a log remembers.
 const MAX_CORRUPT: usize = 256;
 
-impl Log {
+impl Hosting<'_> {
     /// Searches the segments of `offsets` for missing batches, overlaps and differences from the
     /// manifest. Returns the first such range; readers and
-    /// [`missing_offsets`](Self::missing_offsets) then report all of them.
+    /// [`missing_offsets`](Log::missing_offsets) then report all of them.
     ///
     /// Reads each batch header that compaction has not reached. Finds nothing unless the log is the
     /// only copy.
@@ -25,39 +26,37 @@ impl Log {
     /// # Errors
     ///
     /// Returns the failure to read a file.
-    #[doc(hidden)]
     pub fn check_segments(
-        &self,
+        self,
         offsets: Range<Offset>,
     ) -> Result<Option<MissingOffsets>, LogError> {
-        self.shared.find_overlaps(offsets.clone())?;
-        self.shared.find_losses(offsets)
+        self.log.shared.find_overlaps(offsets.clone())?;
+        self.log.shared.find_losses(offsets)
     }
 
     /// Returns the first range in `offsets` that has failed a
     /// [segment check](Self::check_segments). Performs no I/O.
-    #[doc(hidden)]
     #[must_use]
-    pub fn known_loss(&self, offsets: Range<Offset>) -> Option<MissingOffsets> {
-        self.shared.known_losses(offsets).into_iter().next()
+    pub fn known_loss(self, offsets: Range<Offset>) -> Option<MissingOffsets> {
+        self.log.shared.known_losses(offsets).into_iter().next()
     }
 
     /// Remembers that a read has found `offsets` corrupt, until they are truncated.
-    #[doc(hidden)]
-    pub fn note_corrupt(&self, offsets: Range<Offset>) {
-        let corrupt = &mut self.shared.gaps.current.lock().corrupt;
+    pub fn note_corrupt(self, offsets: Range<Offset>) {
+        let corrupt = &mut self.log.shared.gaps.current.lock().corrupt;
         if corrupt.len() < MAX_CORRUPT && !corrupt.contains(&offsets) {
             corrupt.push(offsets);
         }
     }
 
     /// Returns the ranges that recovery or [a read](Self::note_corrupt) has found corrupt.
-    #[doc(hidden)]
     #[must_use]
-    pub fn corrupt_offsets(&self) -> Vec<Range<Offset>> {
-        self.shared.gaps.current.lock().corrupt.clone()
+    pub fn corrupt_offsets(self) -> Vec<Range<Offset>> {
+        self.log.shared.gaps.current.lock().corrupt.clone()
     }
+}
 
+impl Log {
     /// Returns the offset from which a gap inside a segment can be a loss.
     pub(crate) fn gapless_from(&self) -> Option<Offset> {
         let current = self.shared.gaps.current.lock();

@@ -70,7 +70,7 @@ impl Log {
                 return Gap::Corrupt(range);
             }
             // A caller that reads no batch must skip the range too.
-            self.note_corrupt(range.clone());
+            self.hosting().note_corrupt(range.clone());
             Gap::Accepted(range)
         });
         Ok(lost.into_iter().map(Gap::Lost).chain(judged).collect())
@@ -87,7 +87,7 @@ impl Log {
         let current = self.shared.gaps.current.lock();
         let unread = (!current.has_read_accepted).then(|| current.ledger.clone());
         drop(current);
-        let Some(ledger) = unread else { return self.corrupt_offsets() };
+        let Some(ledger) = unread else { return self.hosting().corrupt_offsets() };
         let mut is_complete = true;
         for range in ledger.accepted().iter().filter(|&it| ledger.accepts_corruption(it.clone())) {
             let offsets = range.start.max(self.local_log_start_offset())..range.end;

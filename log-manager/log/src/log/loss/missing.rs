@@ -14,6 +14,7 @@ use crate::gaps::{
     ALL, GapCheck, Ledger, Scan, StartFile, has_had_broker, has_sparse_batch,
     read_cleaner_checkpoint, sorted,
 };
+use crate::hosting::{Hosting, Tiering};
 use crate::log::{CleaningView, Log, LogError, Shared};
 use crate::read::MissingOffsets;
 use crate::reader::{after, overlap};
@@ -25,7 +26,7 @@ impl Log {
     /// [accepted](Self::accept_missing).
     ///
     /// In a replicated log whose `cleanup.policy` includes `compact`, a lost segment passes for
-    /// compacted records, unless the log [tracks its start](Self::track_start).
+    /// compacted records, unless the log [tracks its start](Hosting::track_start).
     ///
     /// # Errors
     ///
@@ -46,26 +47,8 @@ impl Log {
         let between = if shared.may_be_compacted() { Vec::new() } else { confirmed(search)? };
         shared.find_mismatches(ALL)?;
         shared.find_overlaps(ALL)?;
-        let found = self.missing_start().into_iter().chain(between);
+        let found = self.hosting().missing_start().into_iter().chain(between);
         Ok(sorted(found.chain(shared.known_losses(ALL)).collect()))
-    }
-
-    /// Returns the losses that were evident when the log was opened, including unflushed records.
-    ///
-    /// Opening does not read every segment. [`missing_offsets`](Self::missing_offsets) does.
-    #[must_use]
-    pub fn missing_at_open(&self) -> &[MissingOffsets] {
-        self.shared.gaps.found_at_open.get().map_or(&[], Vec::as_slice)
-    }
-
-    /// Returns the loss that ends at the log start offset, if the first segments were lost.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn missing_start(&self) -> Option<MissingOffsets> {
-        let current = self.shared.gaps.current.lock();
-        let lost = current.ledger.lost_start.clone()?;
-        let lost = Some(lost).filter(|lost| lost.end == self.log_start_offset())?;
-        Some(MissingOffsets::new(self.name(), current.ledger.unaccepted(lost.clone(), lost.start)?))
     }
 
     /// Durably accepts the loss of any records in `offsets`, so that readers and tools skip them.
@@ -94,113 +77,22 @@ impl Log {
         Ok(())
     }
 
-    /// Returns whether all of `offsets` has been [accepted](Self::accept_missing) as a gap.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_gap_accepted(&self, offsets: Range<Offset>) -> bool {
-        let start = offsets.start;
-        self.shared.gaps.current.lock().ledger.unaccepted(offsets, start).is_none()
-    }
-
-    /// Returns the first offset at or after `offset` that has not been accepted as a gap.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn accepted_until(&self, offset: Offset) -> Offset {
-        let rest = self.shared.gaps.current.lock().ledger.unaccepted(offset..Offset::MAX, offset);
-        rest.map_or(Offset::MAX, |rest| rest.start)
-    }
-
     /// Returns whether the log is replicated or the only copy.
     #[must_use]
     pub fn copies(&self) -> Copies {
         self.shared.copies
     }
 
-    /// Starts recording the base offset of the first segment in the partition directory. The log
-    /// continues to do so whenever it is reopened. An [only copy](Copies::Sole) needs no call.
-    ///
-    /// This reveals a lost first segment under any retention config, and lost segments that the
-    /// cleaner has not reached. It costs one `fdatasync` per retention pass that deletes segments.
-    pub fn track_start(&self) {
-        let shared = &*self.shared;
-        let layout = shared.layout.lock();
-        // A log with a start file has a ledger that covers all of its compaction.
-        if shared.may_be_compacted() {
-            shared.note_earlier_compaction();
-            if shared.try_save_gaps().is_err() {
-                return;
-            }
-        }
-        let is_new = shared.gaps.current.lock().start.is_none();
-        shared.track(None);
-        if is_new {
-            // The next startup repeats this.
-            drop(shared.take_inventory(self.recovery_point()));
-        }
-        drop(layout);
-        shared.save_gaps();
-    }
-
-    /// Writes the evidence about this log's gaps into `dir`, which holds a copy of `view`.
-    ///
-    /// The copy then reports the same losses, although it has none of this log's checkpoints.
-    ///
-    /// # Errors
-    ///
-    /// Returns `File` if a file cannot be read or written.
-    #[doc(hidden)]
-    pub fn copy_gap_evidence(&self, view: &CleaningView, dir: &Path) -> Result<(), LogError> {
-        let (shared, io) = (&*self.shared, self.shared.dir.io());
-        let current = shared.gaps.current.lock();
-        let (mut ledger, gapless_from) = (current.ledger.clone(), current.gapless_from);
-        drop(current);
-        let gapless_from = gapless_from.filter(|_| !has_had_broker(&shared.dir.path()));
-        let active = view
-            .active()
-            .filter(|_| gapless_from.is_none() && view.config.cleanup_policy().compacts());
-        ledger.compacted_below = (ledger.compacted_below)
-            .max(read_cleaner_checkpoint(io, &shared.partition_path())?)
-            .max(active.map(|active| active.base_offset()).unwrap_or_default());
-        ledger.lost_start.take_if(|lost| lost.end != view.log_start_offset);
-        ledger.truncate(view.log_end_offset);
-        // The manifest can be newer than the view. The copy lists its own segments.
-        ledger.manifest.remove(ALL);
-        if ledger != Ledger::default() {
-            ledger.write(io, dir)?;
-        }
-        if let Some(first) = view.segments.first().filter(|_| gapless_from.is_some()) {
-            let mut file = StartFile::at(first.base_offset());
-            file.gapless_from = gapless_from;
-            file.store(io, dir, false)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the loss in `gap`, which follows the last batch of a remote segment, if it ends
-    /// after `offset`. `batches` are the first batches of that segment, which starts at `base`.
-    ///
-    /// # Errors
-    ///
-    /// Returns the failure to read a file.
-    #[doc(hidden)]
-    pub fn missing_in_remote_gap(
-        &self,
-        gap: Range<Offset>,
-        offset: Offset,
-        (base, batches): (Offset, &[u8]),
-    ) -> Result<Option<MissingOffsets>, LogError> {
-        self.shared.with_evidence(Offset::MAX, |evidence, _| {
-            evidence.decide(gap, offset, |ledger| Ok(has_sparse_batch(batches, base, ledger)))
-        })
-    }
-
     /// Returns the loss in the gap that contains `offset`.
     pub(super) fn loss_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, LogError> {
         let shared = &*self.shared;
         if offset < shared.local_log_start() {
-            return Ok(self.missing_start().filter(|lost| lost.offsets.contains(&offset)));
+            return Ok(self
+                .hosting()
+                .missing_start()
+                .filter(|lost| lost.offsets.contains(&offset)));
         }
-        if let Some(known) = self.known_loss(offset..after(offset)) {
+        if let Some(known) = self.hosting().known_loss(offset..after(offset)) {
             return Ok(Some(known));
         }
         if offset >= shared.active_base() || shared.may_be_compacted() {
@@ -243,8 +135,9 @@ impl Log {
         &self,
         offsets: &Range<Offset>,
     ) -> Result<Vec<MissingOffsets>, LogError> {
-        let (between, inside) = (self.known_between()?, self.known_loss(offsets.clone()));
-        let all = self.missing_start().into_iter().chain(between.iter().cloned()).chain(inside);
+        let (between, inside) = (self.known_between()?, self.hosting().known_loss(offsets.clone()));
+        let all =
+            self.hosting().missing_start().into_iter().chain(between.iter().cloned()).chain(inside);
         Ok(all.filter(|it| overlap(&it.offsets, offsets)).collect())
     }
 
@@ -259,6 +152,121 @@ impl Log {
         offsets: Range<Offset>,
     ) -> Result<HashMap<ProducerId, Offset>, LogError> {
         self.shared.with_evidence(Offset::MAX, |_, scan| scan.last_markers(offsets))
+    }
+}
+
+impl<'a> Hosting<'a> {
+    /// Returns the losses that were evident when the log was opened, including unflushed records.
+    ///
+    /// Opening does not read every segment. [`missing_offsets`](Log::missing_offsets) does.
+    #[must_use]
+    pub fn missing_at_open(self) -> &'a [MissingOffsets] {
+        self.log.shared.gaps.found_at_open.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the loss that ends at the log start offset, if the first segments were lost.
+    #[must_use]
+    pub fn missing_start(self) -> Option<MissingOffsets> {
+        let current = self.log.shared.gaps.current.lock();
+        let lost = current.ledger.lost_start.clone()?;
+        let lost = Some(lost).filter(|lost| lost.end == self.log.log_start_offset())?;
+        Some(MissingOffsets::new(
+            self.log.name(),
+            current.ledger.unaccepted(lost.clone(), lost.start)?,
+        ))
+    }
+
+    /// Returns whether all of `offsets` has been [accepted](Log::accept_missing) as a gap.
+    #[must_use]
+    pub fn is_gap_accepted(self, offsets: Range<Offset>) -> bool {
+        let start = offsets.start;
+        self.log.shared.gaps.current.lock().ledger.unaccepted(offsets, start).is_none()
+    }
+
+    /// Starts recording the base offset of the first segment in the partition directory. The log
+    /// continues to do so whenever it is reopened. An [only copy](Copies::Sole) needs no call.
+    ///
+    /// This reveals a lost first segment under any retention config, and lost segments that the
+    /// cleaner has not reached. It costs one `fdatasync` per retention pass that deletes segments.
+    pub fn track_start(self) {
+        let shared = &*self.log.shared;
+        let layout = shared.layout.lock();
+        // A log with a start file has a ledger that covers all of its compaction.
+        if shared.may_be_compacted() {
+            shared.note_earlier_compaction();
+            if shared.try_save_gaps().is_err() {
+                return;
+            }
+        }
+        let is_new = shared.gaps.current.lock().start.is_none();
+        shared.track(None);
+        if is_new {
+            // The next startup repeats this.
+            drop(shared.take_inventory(self.log.recovery_point()));
+        }
+        drop(layout);
+        shared.save_gaps();
+    }
+
+    /// Writes the evidence about this log's gaps into `dir`, which holds a copy of `view`.
+    ///
+    /// The copy then reports the same losses, although it has none of this log's checkpoints.
+    ///
+    /// # Errors
+    ///
+    /// Returns `File` if a file cannot be read or written.
+    pub fn copy_gap_evidence(self, view: &CleaningView, dir: &Path) -> Result<(), LogError> {
+        let (shared, io) = (&*self.log.shared, self.log.shared.dir.io());
+        let current = shared.gaps.current.lock();
+        let (mut ledger, gapless_from) = (current.ledger.clone(), current.gapless_from);
+        drop(current);
+        let gapless_from = gapless_from.filter(|_| !has_had_broker(&shared.dir.path()));
+        let active = view
+            .active()
+            .filter(|_| gapless_from.is_none() && view.config.cleanup_policy().compacts());
+        ledger.compacted_below = (ledger.compacted_below)
+            .max(read_cleaner_checkpoint(io, &shared.partition_path())?)
+            .max(active.map(|active| active.base_offset()).unwrap_or_default());
+        ledger.lost_start.take_if(|lost| lost.end != view.log_start_offset);
+        ledger.truncate(view.log_end_offset);
+        // The manifest can be newer than the view. The copy lists its own segments.
+        ledger.manifest.remove(ALL);
+        if ledger != Ledger::default() {
+            ledger.write(io, dir)?;
+        }
+        if let Some(first) = view.segments.first().filter(|_| gapless_from.is_some()) {
+            let mut file = StartFile::at(first.base_offset());
+            file.gapless_from = gapless_from;
+            file.store(io, dir, false)?;
+        }
+        Ok(())
+    }
+}
+
+impl Tiering<'_> {
+    /// Returns the first offset at or after `offset` that has not been accepted as a gap.
+    #[must_use]
+    pub fn accepted_until(self, offset: Offset) -> Offset {
+        let rest =
+            self.log.shared.gaps.current.lock().ledger.unaccepted(offset..Offset::MAX, offset);
+        rest.map_or(Offset::MAX, |rest| rest.start)
+    }
+
+    /// Returns the loss in `gap`, which follows the last batch of a remote segment, if it ends
+    /// after `offset`. `batches` are the first batches of that segment, which starts at `base`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the failure to read a file.
+    pub fn missing_in_remote_gap(
+        self,
+        gap: Range<Offset>,
+        offset: Offset,
+        (base, batches): (Offset, &[u8]),
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        self.log.shared.with_evidence(Offset::MAX, |evidence, _| {
+            evidence.decide(gap, offset, |ledger| Ok(has_sparse_batch(batches, base, ledger)))
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
 
+use crate::hosting::Hosting;
 use crate::log::{Effects, Log, LogError, Shared};
 use crate::tasks::TaskKind;
 
@@ -18,7 +19,7 @@ impl Log {
     /// it. The new offset is durable on return. If a shortage prevents storing it, that is retried
     /// in the background.
     ///
-    /// A managed log syncs its directory's checkpoint for this. An [`unhosted`](Self::unhosted)
+    /// A managed log syncs its directory's checkpoint for this. An [`unhosted`](Hosting::unhosted)
     /// handle leaves that to the manager's next checkpoint, which suits a follower.
     ///
     /// Source: `UnifiedLog.maybeIncrementLogStartOffset` in Kafka.
@@ -48,32 +49,6 @@ impl Log {
         moved.and_then(|moved| self.save_hosted_start().map(|()| moved))
     }
 
-    /// Like [`increment_log_start_offset`](Self::increment_log_start_offset), but a managed log
-    /// first stores the offset. Neither readers nor retention see an offset that a crash can undo.
-    ///
-    /// The records below `offset` must be durable.
-    ///
-    /// # Errors
-    ///
-    /// Also returns the shortage that prevents storing the offset. The log start offset is then
-    /// unchanged, but can still move if the process crashes.
-    #[doc(hidden)]
-    pub fn commit_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
-        let shared = &self.shared;
-        if !shared.is_hosted() {
-            return self.increment_log_start_offset(offset);
-        }
-        let mut effects = Effects::default();
-        let moved = shared.lock_layout(&mut effects).and_then(|_no_truncation| {
-            let moved = shared.store_and_raise(offset, &mut effects);
-            shared.offsets.pending_log_start.store(0, Ordering::Release);
-            moved
-        });
-        effects.run(shared);
-        shared.notifier.notify();
-        moved
-    }
-
     /// Deletes the records below `offset`, or below the high watermark if it is `None`. Returns the
     /// new log start offset.
     ///
@@ -99,22 +74,50 @@ impl Log {
         Ok(self.log_start_offset())
     }
 
-    /// Returns the log start offset to checkpoint, allowing for a change in progress.
-    #[must_use]
-    pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
-        // Load the bounds first: the log start offset moves before either is lifted.
-        let limit = self.shared.offsets.log_start_limit.load(Ordering::Acquire);
-        let pending = Offset::new(self.shared.offsets.pending_log_start.load(Ordering::Acquire));
-        let start = self.shared.log_start().min(Offset::new(limit)).max(pending);
-        self.shared.needs_log_start_entry(start).then_some(start)
-    }
-
     /// Stores the log start offset or schedules a retry, unless the caller is the host.
     pub(super) fn save_hosted_start(&self) -> Result<(), LogError> {
         if self.is_unhosted {
             return Ok(());
         }
         self.shared.defer(TaskKind::Checkpoint, self.shared.keep_hosted_start())
+    }
+}
+
+impl Hosting<'_> {
+    /// Like [`increment_log_start_offset`](Log::increment_log_start_offset), but a managed log
+    /// first stores the offset. Neither readers nor retention see an offset that a crash can undo.
+    ///
+    /// The records below `offset` must be durable.
+    ///
+    /// # Errors
+    ///
+    /// Also returns the shortage that prevents storing the offset. The log start offset is then
+    /// unchanged, but can still move if the process crashes.
+    pub fn commit_log_start_offset(self, offset: Offset) -> Result<bool, LogError> {
+        let shared = &self.log.shared;
+        if !shared.is_hosted() {
+            return self.log.increment_log_start_offset(offset);
+        }
+        let mut effects = Effects::default();
+        let moved = shared.lock_layout(&mut effects).and_then(|_no_truncation| {
+            let moved = shared.store_and_raise(offset, &mut effects);
+            shared.offsets.pending_log_start.store(0, Ordering::Release);
+            moved
+        });
+        effects.run(shared);
+        shared.notifier.notify();
+        moved
+    }
+
+    /// Returns the log start offset to checkpoint, allowing for a change in progress.
+    #[must_use]
+    pub fn log_start_to_checkpoint(self) -> Option<Offset> {
+        // Load the bounds first: the log start offset moves before either is lifted.
+        let limit = self.log.shared.offsets.log_start_limit.load(Ordering::Acquire);
+        let pending =
+            Offset::new(self.log.shared.offsets.pending_log_start.load(Ordering::Acquire));
+        let start = self.log.shared.log_start().min(Offset::new(limit)).max(pending);
+        self.log.shared.needs_log_start_entry(start).then_some(start)
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::fetch::{AbortedTransaction, Isolation};
 use super::loss_check::LossCheck;
+use crate::hosting::Serving;
 use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, offset_after};
 
 /// The result of [`Log::read_bytes`].
@@ -33,8 +34,8 @@ impl std::fmt::Debug for FetchedBytes {
     }
 }
 
-impl Log {
-    /// Appends like [`append_as_leader`](Self::append_as_leader), from an immutable buffer.
+impl Serving<'_> {
+    /// Appends like [`append_as_leader`](Log::append_as_leader), from an immutable buffer.
     ///
     /// Reuses the allocation if `batches` is its only handle, and copies the batches otherwise.
     /// Other handles never change, so the caller can keep a clone for a retry.
@@ -43,13 +44,15 @@ impl Log {
     ///
     /// Fails like `append_as_leader`.
     pub fn append_bytes_as_leader(
-        &self,
+        self,
         batches: Bytes,
         request: LeaderRequest,
     ) -> Result<Appended, AppendError> {
-        self.append_as_leader(&mut Vec::from(batches), request)
+        self.log.append_as_leader(&mut Vec::from(batches), request)
     }
+}
 
+impl Log {
     /// Reads up to `max_bytes` into memory, beginning with the batch that contains `start`.
     ///
     /// Unlike [`read`](Self::read), this continues into later segments, returns only complete

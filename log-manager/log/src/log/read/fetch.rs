@@ -9,6 +9,7 @@ use alluvium_sparse_index::AbortedTxn;
 use super::loss_check::{LossCheck, refuse};
 use super::position::LogPosition;
 use super::segments::{SegmentList, Segments};
+use crate::hosting::Serving;
 use crate::log::{Log, LogError, Shared};
 
 /// The upper bound of a read.
@@ -134,7 +135,9 @@ impl Log {
         if self.reads_after_close { shared.check_not_abandoned() } else { shared.check_open() }?;
         let fetch = |segments: &SegmentList| {
             if !skip_missing && start < shared.log_start() {
-                refuse(self.missing_start().filter(|lost| lost.offsets.contains(&start)))?;
+                refuse(
+                    self.hosting().missing_start().filter(|lost| lost.offsets.contains(&start)),
+                )?;
             }
             shared.check_log_start(start)?;
             let bound = shared.bound(segments, limits.isolation)?;
@@ -151,25 +154,27 @@ impl Log {
             fetched => fetched,
         }
     }
+}
 
+impl Serving<'_> {
     /// Returns the offset below which a read with `isolation` sees records.
     #[must_use]
-    pub fn visible_end_offset(&self, isolation: Isolation) -> Offset {
+    pub fn visible_end_offset(self, isolation: Isolation) -> Offset {
         match isolation {
-            Isolation::LogEnd => self.log_end_offset(),
-            Isolation::HighWatermark => self.high_watermark(),
-            Isolation::TxnCommitted => self.last_stable_offset(),
+            Isolation::LogEnd => self.log.log_end_offset(),
+            Isolation::HighWatermark => self.log.high_watermark(),
+            Isolation::TxnCommitted => self.log.last_stable_offset(),
         }
     }
 
     /// Returns the number of bytes from the batch that contains `start` to the `isolation` bound,
-    /// in all segments. Costs the same lookup as a [`read`](Self::read).
+    /// in all segments. Costs the same lookup as a [`read`](Log::read).
     ///
     /// # Errors
     ///
     /// Fails like `read`.
-    pub fn readable_bytes(&self, start: Offset, isolation: Isolation) -> Result<u64, LogError> {
-        let shared = &*self.shared;
+    pub fn readable_bytes(self, start: Offset, isolation: Isolation) -> Result<u64, LogError> {
+        let shared = &*self.log.shared;
         shared.check_open()?;
         shared.with_segments(|segments| {
             shared.check_log_start(start)?;

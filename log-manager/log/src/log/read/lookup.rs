@@ -104,7 +104,7 @@ impl Log {
         match query {
             OffsetQuery::EarliestLocal if self.shared.is_tiered() => {
                 let offset = self.local_log_start_offset();
-                let leader_epoch = self.epoch_for_offset(offset);
+                let leader_epoch = self.serving().epoch_for_offset(offset);
                 Ok(Some(FoundOffset { offset, timestamp: None, leader_epoch }))
             }
             OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {

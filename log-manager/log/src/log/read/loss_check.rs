@@ -55,9 +55,9 @@ impl Log {
         // such a gap, so it must cost no I/O.
         let is_inside = found.is_some_and(|it| it.segment_base() <= skipped.start);
         if self.gapless_from().is_some_and(|from| !is_inside || from < skipped.end) {
-            self.check_segments(skipped.clone())?;
+            self.hosting().check_segments(skipped.clone())?;
         }
-        refuse(self.known_loss(skipped.clone()))?;
+        refuse(self.hosting().known_loss(skipped.clone()))?;
         if is_inside {
             return Ok(());
         }
@@ -82,7 +82,7 @@ impl Log {
             refuse(gaps.into_iter().find_map(Gap::lost))?;
         }
         // Compaction can have removed the first records after a loss.
-        let known = self.missing_start().into_iter().chain(self.shared.known_losses(ALL));
+        let known = self.hosting().missing_start().into_iter().chain(self.shared.known_losses(ALL));
         for lost in known.filter(|it| it.offsets.start < found) {
             let end = lost.offsets.end;
             if end >= found || self.shared.locate(end)?.offset >= found {

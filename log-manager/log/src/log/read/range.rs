@@ -80,7 +80,7 @@ impl Log {
             let min = self.log_start_offset();
             // A log start offset inside a batch is above the aligned high watermark.
             let max = visible_end.max(min);
-            let first = self.missing_start().map_or(min, |lost| lost.offsets.start);
+            let first = self.hosting().missing_start().map_or(min, |lost| lost.offsets.start);
             let result = read(start.unwrap_or(first)..end.unwrap_or(max), min..max);
             let is_outdated = visible_end > self.log_end_offset()
                 || truncations != shared.flusher.commits().lower_count()

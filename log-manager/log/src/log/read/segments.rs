@@ -10,7 +10,7 @@ use alluvium_segment::{Segment, SegmentError};
 use alluvium_sparse_index::AbortedTxn;
 
 use crate::gaps::BaseOffsets;
-use crate::log::Log;
+use crate::hosting::Serving;
 use crate::sync::AtomicU32;
 
 /// A non-empty list of segments, ordered by base offset. Writers publish a new list while readers
@@ -48,17 +48,17 @@ const WORD: usize = u64::BITS as usize;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-impl Log {
+impl Serving<'_> {
     /// Returns a number that changes whenever a segment is added, deleted or replaced.
     #[must_use]
-    pub fn segment_list_id(&self) -> u64 {
-        self.shared.segments().id
+    pub fn segment_list_id(self) -> u64 {
+        self.log.shared.segments().id
     }
 
     /// Returns the [id](Self::segment_list_id) and the segments, oldest first. Never blocks.
     #[must_use]
-    pub fn segment_list(&self) -> (u64, Vec<Arc<Segment>>) {
-        let list = self.shared.segments();
+    pub fn segment_list(self) -> (u64, Vec<Arc<Segment>>) {
+        let list = self.log.shared.segments();
         (list.id, list.to_vec())
     }
 }

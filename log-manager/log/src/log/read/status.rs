@@ -3,6 +3,7 @@
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::{EpochEntry, LoadReport};
 
+use crate::hosting::Hosting;
 use crate::log::{Log, LogError};
 
 impl Log {
@@ -54,15 +55,6 @@ impl Log {
         self.shared.flusher.recovery_point()
     }
 
-    /// Checks that the log is in service.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Closed` or `Offline`.
-    pub fn check_open(&self) -> Result<(), LogError> {
-        self.shared.check_open()
-    }
-
     /// Returns the base offset and size in bytes of each segment, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<(Offset, u32)> {
@@ -98,5 +90,16 @@ impl Log {
     #[must_use]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.shared.epochs().latest().map(|entry| entry.epoch)
+    }
+}
+
+impl Hosting<'_> {
+    /// Checks that the log is in service.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline`.
+    pub fn check_open(self) -> Result<(), LogError> {
+        self.log.shared.check_open()
     }
 }

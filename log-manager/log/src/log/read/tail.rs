@@ -89,7 +89,7 @@ impl Tail {
     pub(super) fn new(log: &Log, from: Option<Offset>) -> Self {
         let mut options = ReadOptions::new();
         if let Some(from) = from {
-            let lost = log.missing_start().filter(|_| from == log.log_start_offset());
+            let lost = log.hosting().missing_start().filter(|_| from == log.log_start_offset());
             options = options.offsets(lost.map_or(from, |it| it.offsets.start)..);
         }
         // `append_records` applies this limit before compression.

@@ -12,7 +12,8 @@ use alluvium_platform::reclaim::{Expired, Offer};
 use alluvium_recovery::{FileAction, FileError, offer_deleted_files};
 use alluvium_segment::{Io, PartitionDir, Segment};
 
-use crate::log::{DirHealth, Log, LogError, Shared, bytes_of};
+use crate::hosting::Hosting;
+use crate::log::{DirHealth, LogError, Shared, bytes_of};
 use crate::sync::Mutex;
 use crate::tasks::TaskKind;
 use crate::trace;
@@ -122,7 +123,7 @@ pub(crate) fn offer_untracked(io: &Io, partition: &Path) -> Offer {
     offer_deleted_files(io, partition, move || vec![path.clone()])
 }
 
-impl Log {
+impl Hosting<'_> {
     /// Unlinks the files of deleted segments now, without waiting for `file.delete.delay.ms`.
     ///
     /// Reads in progress continue, and keep their file's space until they finish.
@@ -130,9 +131,8 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline`, or the shortage that kept a file from being unlinked.
-    #[doc(hidden)]
-    pub fn delete_pending_files(&self) -> Result<(), LogError> {
-        let shared = &self.shared;
+    pub fn delete_pending_files(self) -> Result<(), LogError> {
+        let shared = &self.log.shared;
         let _running = shared.tasks.in_flight().begin();
         shared.check_open()?;
         let pending = shared.tasks.pending_deletions.all();

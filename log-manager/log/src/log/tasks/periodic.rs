@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::hosting::{Cleaning, Hosting};
 use crate::log::{Log, LogError};
 use crate::sync::{AtomicBool, Mutex};
 
@@ -38,7 +39,7 @@ pub(super) struct Periodic {
     producers_due_ms: Mutex<Option<i64>>,
 }
 
-impl Log {
+impl Hosting<'_> {
     /// Runs one item of the log's periodic work. A host runs each of [`PeriodicWork::ALL`] on a
     /// timer.
     ///
@@ -46,16 +47,16 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails like [`delete_old_segments`](Self::delete_old_segments), [`flush`](Self::flush) or
-    /// [`remove_expired_producers`](Self::remove_expired_producers).
-    pub fn run_periodic(&self, work: PeriodicWork) -> Result<(), LogError> {
+    /// Fails like [`delete_old_segments`](Log::delete_old_segments), [`flush`](Log::flush) or
+    /// [`remove_expired_producers`](Log::remove_expired_producers).
+    pub fn run_periodic(self, work: PeriodicWork) -> Result<(), LogError> {
         match work {
-            PeriodicWork::Retention => self.retain_unless_compacting().map(drop),
+            PeriodicWork::Retention => self.log.cleaning().retain_unless_compacting().map(drop),
             PeriodicWork::Flush => self.flush_if_due().map(drop),
             PeriodicWork::Producers => {
                 // Not with retention, which a host may replace by its own.
-                self.warn_of_long_hold();
-                self.remove_expired_producers()
+                self.log.cleaning().warn_of_long_hold();
+                self.log.remove_expired_producers()
             }
         }
     }
@@ -66,39 +67,41 @@ impl Log {
     /// # Errors
     ///
     /// See [`run_periodic`](Self::run_periodic).
-    #[doc(hidden)]
-    pub fn run_periodic_paced(&self, work: PeriodicWork) -> Result<(), LogError> {
+    pub fn run_periodic_paced(self, work: PeriodicWork) -> Result<(), LogError> {
         if work == PeriodicWork::Producers {
-            let now_ms = self.shared.clock.monotonic_ms();
-            let due_ms = &self.shared.tasks.periodic.producers_due_ms;
+            let now_ms = self.log.shared.clock.monotonic_ms();
+            let due_ms = &self.log.shared.tasks.periodic.producers_due_ms;
             if Some(now_ms) < *due_ms.lock() {
                 return Ok(());
             }
             let interval_ms =
-                MAX_PRODUCER_INTERVAL_MS.min(self.shared.producer_expiration_ms() / 10);
+                MAX_PRODUCER_INTERVAL_MS.min(self.log.shared.producer_expiration_ms() / 10);
             *due_ms.lock() = Some(now_ms.saturating_add(interval_ms));
         }
         self.run_periodic(work)
     }
+}
 
+impl Cleaning<'_> {
     /// Applies retention and returns the number of deleted segments, or leaves the pass to the
     /// log's running compaction.
     ///
     /// # Errors
     ///
-    /// Fails like [`delete_old_segments`](Self::delete_old_segments).
-    pub fn retain_unless_compacting(&self) -> Result<usize, LogError> {
-        self.shared.tasks.periodic.is_retention_due.store(true, Ordering::Release);
+    /// Fails like [`delete_old_segments`](Log::delete_old_segments).
+    pub fn retain_unless_compacting(self) -> Result<usize, LogError> {
+        self.log.shared.tasks.periodic.is_retention_due.store(true, Ordering::Release);
         // Deleting the segments of a compaction would cancel it, and a long one would never finish.
-        let Some(no_compaction) = self.shared.layout.try_lock_cleaning() else { return Ok(0) };
+        let Some(no_compaction) = self.log.shared.layout.try_lock_cleaning() else { return Ok(0) };
         // The lock also makes a truncation wait, so only a log that can be compacted keeps it.
-        let _no_compaction = self.config().cleanup_policy().compacts().then_some(no_compaction);
-        self.run_due_retention()
+        let _no_compaction = self.log.config().cleanup_policy().compacts().then_some(no_compaction);
+        self.log.run_due_retention()
     }
+}
 
-    /// Runs the retention pass that a compaction has delayed, if there is one. The caller holds the
-    /// [cleaning lock](Self::lock_for_cleaning).
-    pub fn retain_if_due(&self) {
+impl Log {
+    /// Runs any retention pass that a compaction has delayed. The caller holds the cleaning lock.
+    pub(in crate::log) fn retain_if_due(&self) {
         // The log records a failure.
         drop(self.run_due_retention());
     }

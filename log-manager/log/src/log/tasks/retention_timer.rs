@@ -71,7 +71,7 @@ fn schedule(shared: &Arc<Shared>, timer: u64, every_ms: u64) {
         let log = Log::borrowing(shared);
         for &work in PeriodicWork::ALL {
             // The next pass repeats work that has failed.
-            drop(log.run_periodic_paced(work));
+            drop(log.hosting().run_periodic_paced(work));
         }
         if !shared.tasks.background.has_timers() {
             shared.tasks.retention.paused_ms.store(every_ms, Ordering::Release);

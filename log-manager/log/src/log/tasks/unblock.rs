@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use alluvium_tasks::{Disk, DiskCall, Lane};
 
+use crate::hosting::Serving;
 use crate::log::{AppendError, Appended, Committed, LeaderRequest, Log, LogError, offset_after};
 
 /// # Async calls
@@ -55,8 +56,10 @@ impl Log {
                 let (appended, unshown) = log.write_and_show(&mut batches, request)?;
                 return Ok((appended, unshown.map(|it| log.commit_and_show_async(it))));
             }
-            let appended = log.deferring_syncs().append_as_leader(&mut batches, request)?;
-            let unsynced = appended.last_offset.filter(|it| *it >= log.acknowledgeable_offset());
+            let appended =
+                log.serving().deferring_syncs().append_as_leader(&mut batches, request)?;
+            let unsynced =
+                appended.last_offset.filter(|it| *it >= log.serving().acknowledgeable_offset());
             let appended = Appended { durable_offset: log.durable_offset(), ..appended };
             Ok((appended, unsynced.map(|it| log.commit_append_async(it))))
         })
@@ -115,11 +118,17 @@ impl Log {
     pub fn disk(&self) -> &Disk {
         self.shared.tasks.disk()
     }
+}
 
+impl Serving<'_> {
     /// Returns the lane for a blocking append: [`Lane::Commit`] if the log's appends can sync.
     #[must_use]
-    pub fn append_lane(&self) -> Lane {
-        let flushes = self.shared.config.load().flush_messages() < i64::MAX.unsigned_abs();
-        if flushes || self.shared.flusher.commits_appends() { Lane::Commit } else { Lane::Append }
+    pub fn append_lane(self) -> Lane {
+        let flushes = self.log.shared.config.load().flush_messages() < i64::MAX.unsigned_abs();
+        if flushes || self.log.shared.flusher.commits_appends() {
+            Lane::Commit
+        } else {
+            Lane::Append
+        }
     }
 }

@@ -7,18 +7,18 @@ use alluvium_recovery::{CompletedTxn, PreparedAppend};
 use alluvium_sparse_index::AbortedTxn;
 
 use super::Writer;
-use crate::log::{Effect, Effects, Log, LogError, Shared};
+use crate::hosting::Hosting;
+use crate::log::{Effect, Effects, LogError, Shared};
 
-impl Log {
+impl Hosting<'_> {
     /// Writes the transaction index entries that a shortage has deferred. They hold back the last
     /// stable offset. The next flush also writes them.
     ///
     /// # Errors
     ///
     /// Returns `Closed`, `Offline`, or the failure to write the index.
-    #[doc(hidden)]
-    pub fn index_aborts(&self) -> Result<(), LogError> {
-        let shared = &*self.shared;
+    pub fn index_aborts(self) -> Result<(), LogError> {
+        let shared = &*self.log.shared;
         let mut writer = shared.writer.lock();
         shared.check_open()?;
         writer.index_deferred_aborts(shared).map_err(|error| shared.failed(error))

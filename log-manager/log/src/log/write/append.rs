@@ -124,7 +124,7 @@ impl Log {
     /// Takes the writer lock, after any step whose failure must precede the write.
     pub(super) fn lock_for_append(&self, bytes: usize) -> Result<MutexGuard<'_, Writer>, LogError> {
         if self.shared.make_commit_room(bytes) {
-            self.prepare_commit()?;
+            self.hosting().prepare_commit()?;
         }
         Some(self.shared.lock_untruncated()?)
             .filter(|writer| !writer.is_frozen)

@@ -7,6 +7,7 @@ use alluvium_recovery::{FileError, LeaderEpochCache, PendingEpochs};
 
 use super::Writer;
 use super::append::{Incoming, batches_of};
+use crate::hosting::{Hosting, Serving};
 use crate::log::{Effects, Log, LogError, Shared, check_offset};
 
 impl Log {
@@ -21,19 +22,6 @@ impl Log {
     pub fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<(), LogError> {
         self.shared.check_replica()?;
         self.start_epoch(epoch, start_offset)
-    }
-
-    /// Makes a log without followers ready to serve: starts epoch 0 if it has no epoch, and commits
-    /// all of its records.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Closed` or `Offline` if the log is out of service.
-    pub fn lead_alone(&self) -> Result<(), LogError> {
-        if self.latest_epoch().is_none() {
-            self.start_epoch(LeaderEpoch::new(0), self.log_end_offset())?;
-        }
-        self.advance_high_watermark().map(drop)
     }
 
     fn start_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<(), LogError> {
@@ -60,8 +48,32 @@ impl Log {
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.shared.epochs().end_offset_for(epoch, self.log_end_offset())
     }
+}
 
-    /// Takes over the epochs of the log that this caught-up future replica replaces.
+impl Serving<'_> {
+    /// Makes a log without followers ready to serve: starts epoch 0 if it has no epoch, and commits
+    /// all of its records.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service.
+    pub fn lead_alone(self) -> Result<(), LogError> {
+        if self.log.latest_epoch().is_none() {
+            self.log.start_epoch(LeaderEpoch::new(0), self.log.log_end_offset())?;
+        }
+        self.log.advance_high_watermark().map(drop)
+    }
+
+    /// Returns the leader epoch in which `offset` was written.
+    #[must_use]
+    pub fn epoch_for_offset(self, offset: Offset) -> Option<LeaderEpoch> {
+        self.log.shared.epochs().epoch_for_offset(offset)
+    }
+}
+
+impl Hosting<'_> {
+    /// Takes over the epochs, high watermark and log start offset of the log that this caught-up
+    /// future replica replaces.
     ///
     /// The copied batches show a later start for an epoch whose first batches were compacted away.
     /// A follower that diverged before that start would then keep its records.
@@ -69,11 +81,11 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service, or the checkpoint's error.
-    pub fn inherit_epochs(&self, old: &Self) -> Result<(), LogError> {
-        self.shared.check_open()?;
+    pub fn inherit(self, old: &Log) -> Result<(), LogError> {
+        self.log.shared.check_open()?;
         let inherited = old.shared.epochs();
         let latest = |cache: &LeaderEpochCache| cache.latest().map(|it| it.epoch);
-        let mut writer = self.shared.lock_untruncated()?;
+        let mut writer = self.log.shared.lock_untruncated()?;
         // A newer epoch did not come from the old log, which therefore cannot correct it.
         let is_copy = latest(&writer.epochs) <= latest(&inherited);
         if is_copy && writer.epochs.entries() != inherited.entries() {
@@ -81,16 +93,13 @@ impl Log {
             for entry in inherited.entries() {
                 writer.epochs.assign(entry.epoch, entry.start_offset);
             }
-            writer.publish_epochs(&self.shared);
+            writer.publish_epochs(&self.log.shared);
         }
+        let committed = writer.set_high_watermark(&self.log.shared, old.high_watermark());
         drop(writer);
-        self.shared.write_epochs()
-    }
-
-    /// Returns the leader epoch in which `offset` was written.
-    #[must_use]
-    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.shared.epochs().epoch_for_offset(offset)
+        self.log.shared.notifier.notify();
+        self.log.shared.write_epochs()?;
+        self.unhosted().increment_log_start_offset(old.log_start_offset().min(committed)).map(drop)
     }
 }
 

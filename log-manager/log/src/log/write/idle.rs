@@ -3,20 +3,20 @@
 use alluvium_segment::{ActiveSegment, SegmentError};
 
 use super::Writer;
-use crate::log::Log;
+use crate::hosting::Hosting;
 
-impl Log {
+impl Hosting<'_> {
     /// Returns whether every batch is durable in its segment, and needs no commit journal.
     #[must_use]
-    pub fn is_synced(&self) -> bool {
-        !self.shared.has_unsynced_batches()
+    pub fn is_synced(self) -> bool {
+        !self.log.shared.has_unsynced_batches()
     }
 
     /// Closes the files of a [synced](Self::is_synced) log, if none was used since the previous
     /// call. Returns whether all are closed. Reads and appends reopen them on demand.
     #[must_use]
-    pub fn close_unused_files(&self) -> bool {
-        let (shared, segments) = (&*self.shared, self.shared.owned_segments());
+    pub fn close_unused_files(self) -> bool {
+        let (shared, segments) = (&*self.log.shared, self.log.shared.owned_segments());
         if segments.all().filter(|it| it.take_used()).count() > 0
             || !self.is_synced()
             || (shared.dir.has_reserved_sync() && shared.sync_names().is_err())

@@ -9,6 +9,7 @@ use alluvium_recovery::{
 };
 
 use super::Writer;
+use crate::hosting::Hosting;
 use crate::log::{AppendError, Log, LogError, LogPosition, Shared};
 
 impl Log {
@@ -57,21 +58,6 @@ impl Log {
         Ok(())
     }
 
-    /// Returns when the next producer expires, unless the log changes.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn next_producer_expiry(&self) -> Option<Timestamp> {
-        self.shared.writer.lock().producers.next_expiry()
-    }
-
-    /// Returns whether the oldest open transaction is well past the maximum transaction timeout.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_late_transaction(&self) -> bool {
-        let now = self.shared.clock.now();
-        self.shared.writer.lock().producers.has_late_transaction(now)
-    }
-
     /// Returns the active producers in arbitrary order.
     ///
     /// Compaction must retain each one's last batch, even if empty, so that recovery can restore
@@ -87,12 +73,19 @@ impl Log {
         self.shared.check_open()?;
         Ok(writer.producers.producers().cloned().collect())
     }
+}
+
+impl Hosting<'_> {
+    /// Returns when the next producer expires, unless the log changes.
+    #[must_use]
+    pub fn next_producer_expiry(self) -> Option<Timestamp> {
+        self.log.shared.writer.lock().producers.next_expiry()
+    }
 
     /// Returns the number of tracked producers.
-    #[doc(hidden)]
     #[must_use]
-    pub fn producer_count(&self) -> usize {
-        self.shared.writer.lock().producers.producers().len()
+    pub fn producer_count(self) -> usize {
+        self.log.shared.writer.lock().producers.producers().len()
     }
 }
 

@@ -129,10 +129,10 @@ impl Log {
     ) -> Result<(Appended, Option<Unshown>), AppendError> {
         let shared = &*self.shared;
         let running = shared.tasks.in_flight().begin().ok_or_else(|| shared.closed())?;
-        let appended = self.deferring_syncs().append_as_leader(batch, request)?;
+        let appended = self.serving().deferring_syncs().append_as_leader(batch, request)?;
         let Some(last) = appended.last_offset else { return Ok((appended, None)) };
         let unshown = Unshown { last, _running: running };
-        if last >= self.acknowledgeable_offset() {
+        if last >= self.serving().acknowledgeable_offset() {
             return Ok((appended, Some(unshown)));
         }
         unshown.show(shared)?;

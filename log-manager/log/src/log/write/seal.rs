@@ -7,16 +7,17 @@ use alluvium_recovery::LeaderEpochCache;
 use alluvium_segment::{ActiveSegment, Suffix};
 
 use super::Writer;
+use crate::hosting::Hosting;
 use crate::log::{Log, LogError, Shared};
 
-impl Log {
+impl<'a> Hosting<'a> {
     /// Keeps the log end offset from moving until the guard is dropped. Appends return `Closed`,
     /// and truncations wait.
     #[must_use]
-    pub fn freeze(&self) -> impl Sized + '_ {
-        let no_truncation = self.lock_for_cleaning();
-        self.shared.writer.lock().is_frozen = true;
-        (Frozen(self), no_truncation)
+    pub fn freeze(self) -> impl Sized + 'a {
+        let no_truncation = self.log.shared.layout.lock_cleaning();
+        self.log.shared.writer.lock().is_frozen = true;
+        (Frozen(self.log), no_truncation)
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use alluvium_record_format::Offset;
 
 use super::Writer;
+use crate::hosting::{Hosting, Serving};
 use crate::log::{Log, LogError, LogPosition, Shared};
 
 impl Log {
@@ -13,15 +14,6 @@ impl Log {
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.shared.high_watermark()
-    }
-
-    /// Checks that a replication protocol may drive the log.
-    ///
-    /// # Errors
-    ///
-    /// Returns `NotReplica` unless the log is declared as a replica.
-    pub fn check_replica(&self) -> Result<(), LogError> {
-        self.shared.check_replica()
     }
 
     /// Returns the offset below which every transaction is complete and replicated.
@@ -64,7 +56,7 @@ impl Log {
         let shared = &*self.shared;
         let mut writer = shared.lock_writer();
         shared.check_open()?;
-        let end = self.acknowledgeable_offset().max(shared.high_watermark());
+        let end = self.serving().acknowledgeable_offset().max(shared.high_watermark());
         let set = writer.set_high_watermark(shared, end);
         drop(writer);
         shared.notifier.notify();
@@ -82,17 +74,30 @@ impl Log {
     /// `Offline` if the log is out of service, and `NotReplica` unless it is declared as a replica.
     pub fn increment_high_watermark(&self, offset: Offset) -> Result<Option<Offset>, LogError> {
         self.shared.check_replica()?;
-        self.raise_high_watermark(offset)
+        self.hosting().raise_high_watermark(offset)
     }
+}
 
+impl Serving<'_> {
+    /// Checks that a replication protocol may drive the log.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotReplica` unless the log is declared as a replica.
+    pub fn check_replica(self) -> Result<(), LogError> {
+        self.log.shared.check_replica()
+    }
+}
+
+impl Hosting<'_> {
     /// Like [`Log::increment_high_watermark`], but also for an only copy, whose host decides when
     /// its records are committed.
     ///
     /// # Errors
     ///
     /// Returns `IllegalOffset`, `Closed` or `Offline`.
-    pub fn raise_high_watermark(&self, offset: Offset) -> Result<Option<Offset>, LogError> {
-        let shared = &*self.shared;
+    pub fn raise_high_watermark(self, offset: Offset) -> Result<Option<Offset>, LogError> {
+        let shared = &*self.log.shared;
         shared.check_open()?;
         let check = || {
             let (min, max) = (shared.log_start(), shared.log_end());

@@ -78,7 +78,7 @@ fn write_managed(live: &Path, killed: &Path) -> Result<()> {
     let (manager, _) = recover(live, false)?;
     let log = manager.get_or_create(&TopicPartition::new("events", 0), &NewLog::new())?;
     workload::fill(&log)?;
-    ensure!(log.advance_resume_point()?, "{} has no resume point", log.name());
+    ensure!(log.hosting().advance_resume_point()?, "{} has no resume point", log.name());
     workload::check_append(&log)?;
     // The flush stores the new leader epoch.
     log.flush(true)?;
@@ -104,7 +104,7 @@ fn write_store(live: &Path, killed: &Path) -> Result<()> {
     committed.append([record_at("committed", 12)])?;
     aborted.append([record_at("aborted", 13)])?;
     undecided.append([record_at("open", 14)])?;
-    ensure!(log.raw().advance_resume_point()?, "{SPANNED} has no resume point");
+    ensure!(log.raw().hosting().advance_resume_point()?, "{SPANNED} has no resume point");
     committed.commit()?;
     aborted.abort()?;
     append(&log, 17..23)?;

@@ -98,7 +98,7 @@ pub(super) fn write(work: &Path) -> Result<()> {
         let mut batch = stamped_batch(stamp, 1, 60, Codec::None, time)?;
         log.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
     }
-    ensure!(log.advance_resume_point()?, "{} has no resume point", log.name());
+    ensure!(log.hosting().advance_resume_point()?, "{} has no resume point", log.name());
     check_append(&log)?;
     log.update_high_watermark(log.log_end_offset())?;
     // The flush stores the new leader epoch.

@@ -38,7 +38,7 @@ const SIDE_FILES: [(&str, IsRaised); 3] = [
     // With a recovery point of 0, recovery ignores the resume point.
     (RAISED_RECOVERY_POINTS, |manager, partition| Ok(has_resumed(&manager.log(partition)?))),
     (RAISED_CLEANER_OFFSETS, |manager, partition| {
-        Ok(manager.cleaner_checkpoint(partition)? == Some(CLEANER_OFFSET))
+        Ok(manager.cleaning().cleaner_checkpoint(partition)? == Some(CLEANER_OFFSET))
     }),
 ];
 
@@ -75,16 +75,16 @@ pub(super) fn write(work: &Path) -> Result<()> {
             let mut batch = stamped_batch(stamp, 1, 60, Codec::None, NOW)?;
             log.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
         }
-        manager.set_cleaner_checkpoint(&partition, Offset::new(1))?;
+        manager.cleaning().set_cleaner_checkpoint(&partition, Offset::new(1))?;
     }
     manager.write_checkpoints();
     // The first raise of each kind rewrites its checkpoint, and the later ones append a line.
     for partition in (0..PARTITIONS).map(partition) {
         let log = manager.log(&partition)?;
-        ensure!(log.advance_resume_point()?, "{partition} has no resume point");
+        ensure!(log.hosting().advance_resume_point()?, "{partition} has no resume point");
         log.update_high_watermark(HIGH_WATERMARK)?;
         log.flush(true)?;
-        manager.set_cleaner_checkpoint(&partition, CLEANER_OFFSET)?;
+        manager.cleaning().set_cleaner_checkpoint(&partition, CLEANER_OFFSET)?;
     }
     copy_tree(live.path(), &work.join(MANAGED))?;
     record(&work.join(MANAGED), &describe_all(&manager)?)

@@ -55,7 +55,7 @@ impl Workload {
         let (start, end) = (log.start_offset(), log.end_offset());
         let within = start + self.rng.u64(..=end - start);
         if self.rng.one_in(6) {
-            log.raw().advance_resume_point()?;
+            log.raw().hosting().advance_resume_point()?;
         }
         match self.rng.u64(..20) {
             0 => self.configure(name).map(drop),

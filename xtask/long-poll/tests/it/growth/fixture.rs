@@ -105,7 +105,10 @@ impl Fixture {
             let log = create(&topic, "compact,delete");
             append(&log, &mut batch(settings()));
             log.delete_records(Some(one)).unwrap();
-            this.manager.set_cleaner_checkpoint(&TopicPartition::new(topic, 0), one).unwrap();
+            this.manager
+                .cleaning()
+                .set_cleaner_checkpoint(&TopicPartition::new(topic, 0), one)
+                .unwrap();
         }
         this.tasks.run_due();
         this.manager.stop(None).unwrap();

@@ -52,16 +52,21 @@ fn inspect(log: &Log, meter: &mut Meter) {
         let _ = (log.name(), log.dir(), log.config(), log.load_report(), log.tasks(), log.now());
         let _ = (log.log_start_offset(), log.local_log_start_offset(), log.log_end_offset());
         let _ = (log.high_watermark(), log.last_stable_offset(), log.durable_offset());
-        let _ = (log.recovery_point(), log.log_start_to_checkpoint(), log.latest_epoch());
-        let _ = (log.copies(), log.size_bytes(), log.tombstone_hold(), log.unhosted());
+        let _ = (log.recovery_point(), log.hosting().log_start_to_checkpoint(), log.latest_epoch());
+        let _ = (
+            log.copies(),
+            log.size_bytes(),
+            log.hosting().tombstone_hold(),
+            log.hosting().unhosted(),
+        );
         (log.changed(log.version()), log.wait_for_change(log.version(), Some(Instant::now())))
     });
     meter.repeat("Log::setters", |_| {
         log.hold_tombstones(None);
-        log.set_host(Box::new(Unused));
-        log.set_compaction_guard(Weak::<Unused>::new());
-        log.track_start();
-        drop(log.freeze());
+        log.hosting().set_host(Box::new(Unused));
+        log.hosting().set_compaction_guard(Weak::<Unused>::new());
+        log.hosting().track_start();
+        drop(log.hosting().freeze());
     });
     meter.repeat("Log::segments", |_| log.segments());
     meter.repeat("Log::leader_epochs", |_| log.leader_epochs());
@@ -75,49 +80,82 @@ fn inspect(log: &Log, meter: &mut Meter) {
 /// Measures the calls of `hosting` that leave the log as it is.
 fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
     meter.repeat("Log::getters(hosting)", |_| {
-        let _ = (log.has_clones(), log.check_open(), log.needs_recovery(), log.missing_at_open());
-        let _ = (log.segment_count(), log.segment_list_id(), log.recovery_bytes(), log.is_synced());
-        let _ = (log.disk(), log.append_lane(), log.deferring_syncs(), log.owes_sync());
-        let _ = (log.acknowledgeable_offset(), log.visible_end_offset(COMMITTED));
-        (log.epoch_for_offset(1.into()), log.appended_since(1.into()), log.compaction_guard())
+        let _ = (
+            log.hosting().has_clones(),
+            log.hosting().check_open(),
+            log.hosting().needs_recovery(),
+            log.hosting().missing_at_open(),
+        );
+        let _ = (
+            log.segment_count(),
+            log.serving().segment_list_id(),
+            log.hosting().recovery_bytes(),
+            log.hosting().is_synced(),
+        );
+        let _ = (
+            log.disk(),
+            log.serving().append_lane(),
+            log.serving().deferring_syncs(),
+            log.serving().owes_sync(),
+        );
+        let _ =
+            (log.serving().acknowledgeable_offset(), log.serving().visible_end_offset(COMMITTED));
+        (
+            log.serving().epoch_for_offset(1.into()),
+            log.cleaning().appended_since(1.into()),
+            log.cleaning().compaction_guard(),
+        )
     });
     meter.repeat("Log::setters(hosting)", |_| {
-        log.hold_for_move(false);
-        log.warn_of_long_hold();
-        let _cleaning = log.lock_for_cleaning();
-        log.retain_if_due();
+        log.hosting().hold_for_move(false);
+        log.cleaning().warn_of_long_hold();
+        let _cleaning = log.cleaning().begin();
     });
-    meter.repeat("Log::journal_creation", |_| log.journal_creation().unwrap());
-    meter.repeat("Log::segment_list", |_| log.segment_list());
-    meter.repeat("Log::cleaning_view", |_| log.cleaning_view().unwrap());
-    let first = log.segment_list().1.remove(0);
-    meter.repeat("Log::compaction_lag_start", |_| log.compaction_lag_start(&first).unwrap());
-    meter.repeat("Log::roll_for_compaction", |_| {
-        let _ = (log.compaction_roll_deadline().unwrap(), log.is_compaction_roll_due(NOW).unwrap());
-        log.roll_for_compaction().unwrap()
+    meter.repeat("Hosting::journal_creation", |_| log.hosting().journal_creation().unwrap());
+    meter.repeat("Serving::segment_list", |_| log.serving().segment_list());
+    meter.repeat("Cleaning::view", |_| log.cleaning().view().unwrap());
+    let first = log.serving().segment_list().1.remove(0);
+    meter.repeat("Cleaning::compaction_lag_start", |_| {
+        log.cleaning().compaction_lag_start(&first).unwrap()
     });
-    meter.repeat("Log::retain_unless_compacting", |_| log.retain_unless_compacting().unwrap());
-    meter.repeat("Log::disable_tiering", |_| log.disable_tiering().unwrap());
+    meter.repeat("Cleaning::roll_for_compaction", |_| {
+        let _ = (
+            log.cleaning().compaction_roll_deadline().unwrap(),
+            log.cleaning().is_compaction_roll_due(NOW).unwrap(),
+        );
+        log.cleaning().roll_for_compaction().unwrap()
+    });
+    meter.repeat("Cleaning::retain_unless_compacting", |_| {
+        log.cleaning().retain_unless_compacting().unwrap()
+    });
+    meter.repeat("Tiering::disable_tiering", |_| log.tiering().disable_tiering().unwrap());
 
     let (manager, measured) = (&fixture.manager, TopicPartition::new("measured", 0));
     meter.repeat("LogManager::getters(hosting)", |_| {
         let _ = (manager.disks(), manager.clock(), manager.is_running());
-        let _ = (manager.caller_owns_cleanup(), manager.is_idle(&measured));
-        manager.cleaner_checkpoint(&measured).unwrap()
+        let _ = (manager.hosting().caller_owns_cleanup(), manager.hosting().is_idle(&measured));
+        manager.cleaning().cleaner_checkpoint(&measured).unwrap()
     });
-    meter.repeat("LogManager::active_partitions", |_| manager.active_partitions());
-    meter.repeat("LogManager::compacted_partitions", |_| manager.compacted_partitions());
+    meter.repeat("ManagerHosting::active_partitions", |_| manager.hosting().active_partitions());
+    meter.repeat("ManagerCleaning::compacted_partitions", |_| {
+        manager.cleaning().compacted_partitions()
+    });
     let gate: Arc<dyn CleaningGate> = Arc::new(NoCleaner::default());
-    meter.repeat("LogManager::add_cleaning_gate", |_| manager.add_cleaning_gate(&gate));
+    meter.repeat("ManagerCleaning::add_cleaning_gate", |_| {
+        manager.cleaning().add_cleaning_gate(&gate)
+    });
     let other = TopicPartition::new("other1", 0);
-    meter.repeat("LogManager::set_cleaner_checkpoint", |call| {
-        manager.set_cleaner_checkpoint(&other, i64::from(call % 2 == 0).into()).unwrap();
+    meter.repeat("ManagerCleaning::set_cleaner_checkpoint", |call| {
+        manager.cleaning().set_cleaner_checkpoint(&other, i64::from(call % 2 == 0).into()).unwrap();
     });
     let idle = fixture.log("spare", 1);
-    meter.repeat("Log::close_unused_files", |_| idle.close_unused_files());
-    meter.repeat("LogManager::mark_idle", |_| {
+    meter.repeat("Hosting::close_unused_files", |_| idle.hosting().close_unused_files());
+    meter.repeat("ManagerHosting::mark_idle", |_| {
         let partition = TopicPartition::new("spare", 1);
-        (manager.mark_idle(&partition, idle.version()), manager.mark_active(&partition))
+        (
+            manager.hosting().mark_idle(&partition, idle.version()),
+            manager.hosting().mark_active(&partition),
+        )
     });
 }
 
@@ -132,9 +170,9 @@ fn read(log: &Log, meter: &mut Meter) {
         meter.repeat(&name("read_piece"), |_| log.read_piece(offset.., 100).unwrap().unwrap());
         meter.repeat(&name("tail"), |_| log.tail(offset).next().unwrap().unwrap());
         meter.repeat(&name("wait_for_bytes"), |_| {
-            log.readable_bytes(offset, COMMITTED).unwrap();
-            log.wait_for_bytes(offset, 1, COMMITTED, None).unwrap();
-            block_on(log.wait_for_bytes_async(offset, 1, COMMITTED)).unwrap()
+            log.serving().readable_bytes(offset, COMMITTED).unwrap();
+            log.serving().wait_for_bytes(offset, 1, COMMITTED, None).unwrap();
+            block_on(log.serving().wait_for_bytes_async(offset, 1, COMMITTED)).unwrap()
         });
     }
     meter.repeat("Log::tail_from_start", |_| log.tail_from_start().next().unwrap().unwrap());
@@ -171,8 +209,8 @@ fn write(fixture: &Fixture, log: &Log, meter: &mut Meter) {
     meter.prepared("Log::append_as_leader(abort)", open, |mut marker| {
         log.append_as_leader(&mut marker, request.coordinator(1)).unwrap()
     });
-    meter.prepared("Log::append_bytes_as_leader", plain, |bytes| {
-        log.append_bytes_as_leader(bytes.into(), request).unwrap()
+    meter.prepared("Serving::append_bytes_as_leader", plain, |bytes| {
+        log.serving().append_bytes_as_leader(bytes.into(), request).unwrap()
     });
     meter.prepared("Log::append_as_leader_async", plain, |bytes| {
         block_on(log.append_as_leader_async(bytes, request)).unwrap()
@@ -235,8 +273,8 @@ fn maintain(fixture: &Fixture, log: &Log, meter: &mut Meter) {
         assert!(log.increment_log_start_offset(offset(4, call)).unwrap());
     });
     meter.repeat("Log::remove_expired_producers", |_| log.remove_expired_producers().unwrap());
-    meter.repeat("Log::run_periodic", |_| {
-        PeriodicWork::ALL.iter().try_for_each(|it| log.run_periodic(*it)).unwrap();
+    meter.repeat("Hosting::run_periodic", |_| {
+        PeriodicWork::ALL.iter().try_for_each(|it| log.hosting().run_periodic(*it)).unwrap();
     });
     let trim = |_| log.delete_records(Some(log.segments()[1].0)).unwrap();
     meter.prepared("Log::delete_old_segments", trim, |_| {
@@ -249,13 +287,13 @@ fn maintain(fixture: &Fixture, log: &Log, meter: &mut Meter) {
         fixture.manager.alter_topic_config("measured", change(call)).unwrap();
     });
     let config = |call| LogConfig::from_properties(change(call).map(|it| (it.0, it.1.unwrap())));
-    meter.repeat("Log::try_set_config", |call| {
-        let config = log.effective_config(config(call).unwrap());
-        log.prepare_config_change(&config).unwrap();
-        log.try_set_config(config).unwrap();
+    meter.repeat("Log::alter_config", |call| {
+        let config = log.hosting().effective_config(config(call).unwrap());
+        log.hosting().prepare_config_change(&config).unwrap();
+        log.alter_config(config).unwrap();
     });
-    meter.repeat("LogManager::try_set_topic_config", |call| {
-        fixture.manager.try_set_topic_config("measured", config(call).unwrap()).unwrap();
+    meter.repeat("LogManager::alter_topic_config", |call| {
+        fixture.manager.alter_topic_config("measured", config(call).unwrap()).unwrap();
     });
 }
 
@@ -299,10 +337,12 @@ fn compact(fixture: &Fixture, meter: &mut Meter) {
     manager.alter_topic_config("spare", [("cleanup.policy", Some("compact"))]).unwrap();
     let log = fixture.log("spare", 0);
     meter.measure("clean_log", || clean_log(&log).unwrap());
-    let first = log.segment_list().1.remove(0);
-    meter.repeat("Log::keep_segments", |_| log.keep_segments(&[Arc::clone(&first)]).unwrap());
+    let first = log.serving().segment_list().1.remove(0);
+    meter.repeat("Cleaning::keep_segments", |_| {
+        log.cleaning().keep_segments(&[Arc::clone(&first)]).unwrap()
+    });
     let empty_copy = |_| {
-        let old = log.segment_list().1.remove(0);
+        let old = log.serving().segment_list().1.remove(0);
         let (base, config) = (old.base_offset(), SegmentConfig::new());
         let new = ActiveSegment::create_suffixed(
             log.dir(),
@@ -315,7 +355,9 @@ fn compact(fixture: &Fixture, meter: &mut Meter) {
         new.flush().unwrap();
         Replacement::new(log.dir(), vec![new], vec![old]).unwrap()
     };
-    meter.prepared("Log::replace_segments", empty_copy, |it| log.replace_segments(it).unwrap());
+    meter.prepared("Cleaning::replace_segments", empty_copy, |it| {
+        log.cleaning().replace_segments(it).unwrap()
+    });
 }
 
 fn manage(fixture: &Fixture, meter: &mut Meter) {
@@ -390,19 +432,26 @@ fn end_logs(fixture: &Fixture, meter: &mut Meter) {
         block_on(log.append_records_async(&[SimpleRecord::new().value(b"value")])).unwrap()
     });
     meter.measure("Log::retain_in_background", || log.retain_in_background(3_600_000));
-    meter.measure("Log::watch", || log.watch(|| Waker::noop().clone()));
-    meter.measure("Log::take_name", || log.take_name("alone-1".into()).unwrap());
+    meter.measure("Hosting::watch", || log.hosting().watch(|| Waker::noop().clone()));
+    meter.measure("Hosting::take_name", || log.hosting().take_name("alone-1".into()).unwrap());
     meter.measure("Log::close", || log.close().unwrap());
-    meter.measure("Log::dir_failed", || {
-        (log.handle_failure(LogError::NotDeletable), log.dir_failed(LogError::NotDeletable))
+    meter.measure("Hosting::dir_failed", || {
+        (
+            log.hosting().handle_failure(LogError::NotDeletable),
+            log.hosting().dir_failed(LogError::NotDeletable),
+        )
     });
     let [first, second, third] = [0, 1, 2].map(|it| fixture.log("ended", it));
-    meter.repeat("Log::inherit_hold", |_| second.inherit_hold(&first));
-    meter.repeat("Log::inherit_epochs", |_| second.inherit_epochs(&first).unwrap());
-    meter.measure("Log::abandon", || (third.mark_replaced(), third.abandon()));
+    meter.repeat("Hosting::inherit_hold", |_| second.hosting().inherit_hold(&first));
+    meter.repeat("Hosting::inherit", |_| second.hosting().inherit(&first).unwrap());
+    meter.measure("Hosting::abandon", || {
+        (third.hosting().mark_replaced(), third.hosting().abandon())
+    });
     let name = format!("ended-0.{:032x}-delete", 1);
-    meter.measure("Log::abandon_as", || first.abandon_as(&name).unwrap());
-    meter.measure("Log::abandon_at_once", || (second.detach_tasks(), second.abandon_at_once()));
+    meter.measure("Hosting::abandon_as", || first.hosting().abandon_as(&name).unwrap());
+    meter.measure("Hosting::abandon_at_once", || {
+        (second.hosting().detach_tasks(), second.hosting().abandon_at_once())
+    });
 }
 
 fn restart(fixture: Fixture, meter: &mut Meter) {
