@@ -360,6 +360,10 @@ xflags::xflags! {
             optional --mutants
             /// Explores a store and its commit journal instead of Kafka's log directories.
             optional --store
+            /// Explores each entry point with no options. Needs Java.
+            optional --defaults
+            /// Internal: makes the workload use this entry point.
+            optional --entry json: String
             /// Explores many logs that share their syncs. With `--mutants`: only their mutants.
             optional --shared
             /// With `--store`: explores only the table workload, whose configs are generated.
@@ -422,6 +426,8 @@ xflags::xflags! {
             optional --write-in dir: PathBuf
             /// Internal: makes the writer use `Durability::Buffered`.
             optional --buffered
+            /// Internal: makes the writer use this entry point.
+            optional --entry json: String
             /// Internal: makes the writer create the logs.
             optional --create
         }

@@ -4,6 +4,7 @@
 mod checker;
 mod clients;
 mod crash_points;
+mod defaults;
 mod disk;
 mod failed_sync;
 mod history;
@@ -62,6 +63,9 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     let seed = flags.seed.unwrap_or(1) | if flags.shared { shared::FIRST_SEED } else { 0 };
     ensure!(flags.store || !flags.tables, "`--tables` requires `--store`");
     if let Some(dir) = &flags.workload {
+        if let Some(entry) = &flags.entry {
+            return defaults::workload(&serde_json::from_str(entry)?, dir);
+        }
         let run = match (flags.store, flags.goes_on) {
             _ if flags.tables => store::tables::run,
             (true, _) => store::workload,
@@ -88,6 +92,9 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
             "`--traces` excludes `--store`, `--mutants`, `--budget` and `--kafka`"
         );
         return sample::run(seed, traces, flags.twice);
+    }
+    if flags.defaults {
+        return defaults::run(seed);
     }
     if flags.mutants {
         return mutants::explore(seed);

@@ -8,6 +8,7 @@ mod compat;
 mod conformance;
 mod crash;
 mod drills;
+mod entry_points;
 mod file_systems;
 mod frozen;
 mod fuzz;

@@ -1,5 +1,5 @@
-//! `power-cut`: shuts down real ext4 and XFS file systems under a busy `Store`, and checks each
-//! recovery against a model.
+//! `power-cut`: shuts down real ext4 and XFS file systems under each entry point and under a busy
+//! `Store`, and checks each recovery against a model.
 //!
 //! The `crash` task explores every disk state that the crash model allows. This task checks the
 //! store, its background threads and the kernel together.
@@ -7,6 +7,7 @@
 mod calls;
 mod child;
 mod counts;
+mod defaults;
 mod disk;
 mod event;
 mod model;
@@ -28,6 +29,7 @@ use xtask::{flags, workspace};
 use self::counts::Counts;
 use self::disk::Disk;
 use self::round::Subject;
+use crate::entry_points::EntryPoint;
 
 /// The default time budget in seconds.
 const BUDGET: u64 = 45;
@@ -45,6 +47,9 @@ const MAX_CUTS_WITHOUT_COVERAGE: u64 = 30;
 pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
     let (seed, budget) = (flags.seed.unwrap_or(1), flags.budget.unwrap_or(BUDGET));
     if let Some(mount_point) = &flags.write_in {
+        if let Some(entry) = &flags.entry {
+            return defaults::run_child(&serde_json::from_str(entry)?, mount_point, seed);
+        }
         let durability = if flags.buffered { Durability::Buffered } else { Durability::Synced };
         if mount_point.ends_with(transfers::STORE) {
             return transfers::run_child(mount_point, durability, seed);
@@ -59,6 +64,13 @@ pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
     let share = Duration::from_secs(budget) / u32::try_from(FILE_SYSTEMS.len() * modes.len())?;
     let mut rng = Rng::with_seed(seed);
     for file_system in FILE_SYSTEMS {
+        let disk = Disk::format(&workspace::scratch().join("power-cut"), file_system)?;
+        EntryPoint::for_each(|entry| {
+            let count = defaults::cut_repeatedly(&disk, entry, &mut rng)?;
+            println!("{file_system}: a default {} keeps all {count} records", entry.name());
+            Ok(())
+        })
+        .with_context(|| format!("{file_system}, seed {seed}"))?;
         for durability in modes {
             let name = format!("{file_system}, {durability:?}");
             let disk = Disk::format(&workspace::scratch().join("power-cut"), file_system)?;

@@ -29,6 +29,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
                 "crash --shared --budget 40 --kafka 20 --seed {n}",
                 &[Strace, Java, Maven],
             ),
+            stage("crash", "crash --defaults --seed {n}", &[Strace, Java, Maven]),
             // This seed evicts files and raises checkpoint entries, as many logs do.
             stage("crash", "crash --budget 20 --seed 9", &[Strace]),
             stage("crash", "crash --store --budget 25 --seed {n}", &[Strace]),
@@ -40,7 +41,7 @@ pub(crate) const CAMPAIGNS: &[Campaign] = &[
             stage("inject", "inject --budget 30 --seed {3n+2}", &[Strace, Root]),
             stage("inject", "inject --budget 15 --seed 9", &[Strace, Root]),
             stage("kill", "kill --budget 15 --seed {n}", &[]),
-            stage("power-cut", "power-cut --seed {n}", &[LoopDisks]),
+            stage("power-cut", "power-cut --seed {n}", &[LoopDisks, Java, Maven]),
             stage("file-systems", "file-systems", &[FileSystems]),
             stage("schedules", "schedules --seed {n}", &[]),
             stage("raft-example", "raft-example --seed {n}", &[]),

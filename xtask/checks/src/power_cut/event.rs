@@ -24,6 +24,8 @@ pub(super) enum Event {
     Quarantined(String),
     /// A thread has committed the transfer for the request at this offset.
     Transferred(usize, u64),
+    /// An entry point has acknowledged the record with this number, at this offset.
+    Appended(usize, u64),
     /// An error or a panic.
     Failed(String),
 }

@@ -79,7 +79,8 @@ impl Subject {
 
     fn apply(&mut self, event: Event, counts: &mut Counts) -> Result<()> {
         match event {
-            Event::Opening | Event::Marked(_) | Event::Quarantined(_) | Event::Transferred(..) => {}
+            Event::Opening | Event::Marked(_) | Event::Quarantined(_) => {}
+            Event::Transferred(..) | Event::Appended(..) => {}
             Event::Recovered(found) => self.check(&found, counts)?,
             Event::Wrote(kind, write) => {
                 let model = &mut self.models[kind as usize];
