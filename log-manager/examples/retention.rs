@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use alluvium_log_manager::{Copies, Log, LogConfig, SimpleRecord, Timestamp};
+use alluvium_log_manager::{Log, LogConfig, SimpleRecord, Timestamp};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let disk = tempfile::tempdir()?;
     // Retention deletes whole segments, and by default a segment spans up to seven days.
     let keys = [("retention.ms", "3600000"), ("segment.ms", "600000")];
-    let options = Log::options().config(LogConfig::from_properties(keys)?).copies(Copies::Sole);
-    let log = options.open(disk.path().join("readings-0"))?;
+    let log = Log::open(disk.path().join("readings-0"), LogConfig::from_properties(keys)?)?;
     for age_minutes in [120, 90, 30] {
         let time = Timestamp::new(log.now().get() - age_minutes * 60_000);
         log.append_records(&[SimpleRecord::new().timestamp(time).value(b"21.5")])?;

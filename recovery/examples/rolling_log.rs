@@ -5,7 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord, Timestamp};
-use alluvium_recovery::{Copies, LoadConfig, load};
+use alluvium_recovery::{LoadConfig, load};
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FileKind, FilePool, PartitionDir};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,7 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let path = disk.path().join("orders-0");
     fs::create_dir(&path)?;
     let now = Timestamp::new(1_700_000_000_000);
-    let config = LoadConfig::new(now).copies(Copies::Sole);
+    let config = LoadConfig::new(now);
 
     for run in 0..4 {
         let dir = PartitionDir::open(&path, &DirLock::acquire(disk.path())?, &FilePool::new(16))?;

@@ -84,12 +84,13 @@ use write::view::View;
 /// | [Leader](#a-brokers-calls) | [`Log::append_as_leader`] | [`Log::read`], [`Log::read_bytes`] |
 /// | Follower or copy | [`Log::append_as_follower`] | [`Log::read_piece`] on the source |
 ///
-/// A program without replicas opens the log as [`Copies::Sole`], and also needs these calls:
+/// A log is an [only copy](Copies::Sole) and syncs each append, unless its program
+/// [declares](LogOptions::copies) a replica. Most programs also need these calls:
 ///
 /// | Task | Call |
 /// |---|---|
 /// | Open or create a log | [`Log::options`] |
-/// | Make records survive a power failure | [`Durability::GroupCommit`], or [`Log::commit_all`] |
+/// | Sync only on request | [`Durability::PageCache`], then [`Log::commit_all`] |
 /// | Follow it from its oldest record | [`Log::tail_from_start`], [`Log::tail_from_start_async`] |
 /// | Get file slices for `sendfile` | [`Log::read_range`], [`Log::read_piece`] |
 /// | Find the start, the end or a time | [`Log::offset_for`] |
@@ -112,15 +113,14 @@ use write::view::View;
 /// # Examples
 ///
 /// ```
-/// use alluvium_log::{Copies, Durability, Log, Offset, SimpleRecord};
+/// use alluvium_log::{Log, Offset, SimpleRecord};
 ///
 /// let disk = tempfile::tempdir()?;
-/// let options = Log::options().copies(Copies::Sole).durability(Durability::GroupCommit);
-/// let log = options.clone().open(disk.path().join("orders-0"))?;
+/// let log = Log::options().open(disk.path().join("orders-0"))?;
 /// log.append_records(&[SimpleRecord::new().key(b"order-1").value(b"placed")])?;
 /// drop(log); // The record is on disk, so it needs no `close`.
 ///
-/// let log = options.open(disk.path().join("orders-0"))?;
+/// let log = Log::options().open(disk.path().join("orders-0"))?;
 /// let record = log.tail(Offset::new(0)).next().expect("the log is open")?;
 /// assert_eq!(record.value.unwrap(), b"placed");
 /// log.close()?;
@@ -129,17 +129,26 @@ use write::view::View;
 ///
 /// # A broker's calls
 ///
-/// A broker receives whole batches, and decides the leader epoch and the high watermark itself.
-/// Consumers, retention and compaction see no record until it raises the high watermark.
+/// A broker receives whole batches. In a [replica](Copies::Replicated), it also decides the leader
+/// epoch and the high watermark. Consumers, retention and compaction then see no record until it
+/// raises the high watermark. Any other log refuses those calls with [`LogError::NotReplica`].
 ///
 /// | Task | Call | Async or `Bytes` form |
 /// |---|---|---|
 /// | Append a producer's batch | [`Log::append_as_leader`] | [`Log::append_as_leader_async`] |
 /// | Wait until it is durable | [`Log::commit_through`] | [`Log::commit_through_async`] |
-/// | Show it to consumers | [`Log::increment_high_watermark`] | In [`Log::unblock`] |
-/// | Wait for `min_bytes` | [`Serving::wait_for_bytes`] | [`Serving::wait_for_bytes_async`] |
+/// | Show a replica's records | [`Log::increment_high_watermark`] | In [`Log::unblock`] |
 /// | Wait for any change | [`Log::wait_for_change`] | [`Log::changed`] |
 /// | Fetch batches | [`Log::read`] | [`Log::read_bytes`] |
+///
+/// # Handles
+///
+/// | Component | Handle | Calls for |
+/// |---|---|---|
+/// | A manager | [`Log::hosting`] | Checkpoints, timers, moves and deletion |
+/// | A cleaner | [`Log::cleaning`] | A [`CleaningPass`], and the replacement of segments |
+/// | A tiering service | [`Log::tiering`] | The deletion of uploaded segments |
+/// | A broker | [`Log::serving`] | Deferred syncs, and the wait for `min_bytes` |
 ///
 /// # Other calls by task
 ///
@@ -151,14 +160,12 @@ use write::view::View;
 ///   [`Log::delete_records`], [`Log::truncate_to`].
 /// - **Replicate:** [`Log::append_as_follower`], [`Log::append_as_raft_leader`],
 ///   [`Log::update_high_watermark`], [`Log::increment_log_start_offset`],
-///   [`Log::truncate_fully_and_start_at`], [`Log::hold_tombstones`], [`Hosting::tombstone_hold`].
+///   [`Log::truncate_fully_and_start_at`], [`Log::hold_tombstones`].
 /// - **Track leader epochs:** [`Log::assign_epoch`], [`Log::latest_epoch`], [`Log::leader_epochs`],
 ///   [`Log::end_offset_for_epoch`].
 /// - **Track producers:** [`Log::start_verification`], [`Log::active_producers`],
 ///   [`Log::remove_expired_producers`].
-/// - **Handle lost records:** [`Log::missing_offsets`], [`Log::accept_missing`],
-///   [`Hosting::track_start`].
-/// - **Write a manager, a cleaner or a broker:** the calls listed in [`hosting`](crate::hosting).
+/// - **Handle lost records:** [`Log::missing_offsets`], [`Log::accept_missing`].
 #[doc(alias = "UnifiedLog", alias = "LocalLog")]
 #[derive(Clone)]
 pub struct Log {
@@ -167,7 +174,7 @@ pub struct Log {
     guard: Option<Arc<DropGuard>>,
     /// Whether calls bypass the [`LogHost`].
     is_unhosted: bool,
-    /// Whether this handle came from [`Self::deferring_syncs`].
+    /// Whether this handle came from [`deferring_syncs`](crate::hosting::Serving::deferring_syncs).
     defers_syncs: bool,
     /// Whether this handle belongs to a [tail](Self::tail).
     reads_after_close: bool,

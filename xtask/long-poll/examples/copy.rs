@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use alluvium_log::tasks::Lane;
-use alluvium_log::{Copies, Durability, LeaderEpoch, Log, Offset, SimpleRecord};
+use alluvium_log::{LeaderEpoch, Log, Offset, SimpleRecord};
 use alluvium_zerocopy_net::{Response, SocketSender};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -13,9 +13,8 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 #[tokio::main]
 async fn main() -> Result<()> {
     let disk = tempfile::tempdir()?;
-    let options = Log::options().copies(Copies::Sole).durability(Durability::GroupCommit);
-    let log = options.clone().open(disk.path().join("orders-0"))?;
-    let copy = options.open(disk.path().join("backup-0"))?;
+    let log = Log::options().open(disk.path().join("orders-0"))?;
+    let copy = Log::options().open(disk.path().join("backup-0"))?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let socket = TcpStream::connect(listener.local_addr()?).await?;
 
@@ -64,7 +63,7 @@ async fn follow(mut socket: TcpStream, copy: &Log) -> Result<()> {
         socket.read_exact(&mut batches).await?;
         let append = move |copy: &Log| -> Result<Offset> {
             copy.append_as_follower(&batches, LeaderEpoch::MAX)?;
-            Ok(copy.advance_high_watermark()?)
+            Ok(copy.log_end_offset())
         };
         end = copy.unblock(Lane::Commit, append).await?;
     }

@@ -6,7 +6,7 @@
 //! | `T`, an `i64` offset | Each record from there on: its offset, length and value |
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "an example")]
 
-use alluvium_log::{Copies, Durability, Log, LogConfig, Offset, SimpleRecord};
+use alluvium_log::{Log, LogConfig, Offset, SimpleRecord};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -16,8 +16,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 async fn main() -> Result<()> {
     let dir = std::env::args_os().nth(1).ok_or("usage: long-poll DIR")?;
     let config = LogConfig::from_properties([("retention.ms", "-1")])?;
-    let options = Log::options().config(config).copies(Copies::Sole);
-    let log = options.durability(Durability::GroupCommit).open(dir)?;
+    let log = Log::open(dir, config)?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     println!("{}", listener.local_addr()?);
     loop {

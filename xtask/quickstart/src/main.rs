@@ -10,7 +10,7 @@ use std::thread;
 use alluvium_cleaner::clean_log;
 use alluvium_log_manager::{Log, LogConfig, OffsetQuery, ReadOptions};
 use alluvium_record_format::{Entries, Offset, Position, SimpleRecord, Timestamp};
-use alluvium_recovery::Copies;
+use alluvium_recovery::LoadReport;
 use alluvium_segment::{FileKind, Listing, SegmentFileName};
 use alluvium_sparse_index::OffsetIndex;
 use alluvium_zerocopy_net::{Response, SendPath, SocketSender};
@@ -43,8 +43,7 @@ fn open(dir: &Path) -> Result<Log> {
         ("retention.bytes", "1048576"),
         ("retention.ms", "-1"),
     ])?;
-    // `Copies::Sole` declares that the log has no replica.
-    Ok(Log::options().config(config).copies(Copies::Sole).open(dir)?)
+    Ok(Log::open(dir, config)?)
 }
 
 /// Appends 2,000 orders, each of which is placed and then shipped.
@@ -55,7 +54,6 @@ fn append(log: &Log) -> Result {
         let record = SimpleRecord::new().key(key.as_bytes()).value(value.as_bytes());
         log.append_records(&[record.timestamp(Timestamp::new(START_MS + number * 1000))])?;
     }
-    log.commit_all()?; // The records now survive a power failure.
     let (records, segments) = (log.high_watermark().get(), log.segments().len());
     assert!(records == 4000 && segments > 1);
     println!("append     {records} records in {segments} segments");
@@ -106,7 +104,8 @@ fn crash_and_recover(log: Log, dir: &Path) -> Result<Log> {
     File::options().append(true).open(&path)?.write_all(torn)?;
 
     let log = open(dir)?;
-    let (removed, records) = (log.load_report().cut_bytes(), log.high_watermark().get());
+    let report: &LoadReport = log.load_report();
+    let (removed, records) = (report.cut_bytes(), log.high_watermark().get());
     assert_eq!((removed, records), (500, 4000));
     println!("recover    truncated {removed} bytes of a torn batch, kept {records} records");
     Ok(log)
