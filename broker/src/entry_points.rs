@@ -184,7 +184,7 @@ fn cluster(disk: &Disk) -> Option<Answer> {
 }
 
 fn retain(log: &Log) -> Answer {
-    log.update_high_watermark(log.log_end_offset()).unwrap();
+    log.advance_high_watermark().unwrap();
     match log.delete_old_segments().unwrap() {
         0 if log.config().remote_storage() => Answer::Tiered,
         0 => Answer::Keeps,

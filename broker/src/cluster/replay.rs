@@ -153,7 +153,7 @@ mod tests {
 
         let mut replay = Replay::default();
         let error = replay.append(corrupt.into()).unwrap_err().to_string();
-        assert!(error.contains("CRC"), "{error}");
+        assert!(error.contains("checksum"), "{error}");
         assert_eq!(replay.end().offset, 0);
         replay.append(valid.into()).unwrap();
         assert_eq!(replay.end().offset, 1);

@@ -31,15 +31,15 @@ type EntryPoint = fn(&Path);
 
 const ENTRY_POINTS: [(&str, EntryPoint); 4] = [
     ("Log", |dir| check(&Log::options().open(dir.join("t-0")).unwrap())),
-    ("LogManager, as the standalone broker starts it", manager),
+    ("LogManager, as the standalone broker starts it", |dir| check(&managed(dir).1)),
     ("store", |dir| check(Store::open(dir).unwrap().log("t").unwrap().raw())),
     ("CLI", |dir| assert_eq!(cli("recover", &[dir]), ExitCode::from(1))),
 ];
 
 #[test]
 fn every_entry_point_keeps_the_records_after_corruption_in_a_store() {
-    use Origin::{Backup, Format2, Format3, New, Restored};
-    for origin in [New, Format3, Format2, Backup, Restored] {
+    use Origin::{Backup, Format3, New, Restored};
+    for origin in [New, Format3, Backup, Restored] {
         for (name, open) in ENTRY_POINTS {
             let root = corrupt_store(origin, Config::new());
             let dir = root.path().join("data");
@@ -47,6 +47,18 @@ fn every_entry_point_keeps_the_records_after_corruption_in_a_store() {
             open(&dir);
             assert_eq!(readable(&dir), usize::from(RECORDS - 1), "{origin:?}, {name}");
         }
+    }
+}
+
+#[test]
+fn a_store_without_a_marker_keeps_its_records_while_it_is_undeclared() {
+    let alone: fn(&Path) -> Log = |dir| Log::options().open(dir.join("t-0")).unwrap();
+    for open in [alone, |dir| managed(dir).1] {
+        let root = corrupt_store(Origin::Format2, Config::new());
+        let dir = root.path().join("data");
+        assert_eq!((copies(&dir), open(&dir).copies()), (None, Copies::Undeclared));
+        check(Store::open(&dir).unwrap().log("t").unwrap().raw());
+        assert_eq!(readable(&dir), usize::from(RECORDS - 1));
     }
 }
 
@@ -76,12 +88,13 @@ fn a_store_that_has_joined_a_cluster_is_replicated() {
     assert_eq!(copies(&dir), Some(Copies::Replicated));
 }
 
-fn manager(dir: &Path) {
+fn managed(dir: &Path) -> (LogManager, Log) {
     let server = dir.with_file_name("server.properties");
     fs::write(&server, format!("log.dirs={}", dir.display())).unwrap();
     let settings = Settings::read(&Args { config: Some(server), ..Args::default() }).unwrap();
     let (manager, _) = LogManager::options(settings.logs).store_configs(false).start().unwrap();
-    check(&manager.log(&TopicPartition::new("t", 0)).unwrap());
+    let log = manager.log(&TopicPartition::new("t", 0)).unwrap();
+    (manager, log)
 }
 
 fn check(log: &Log) {

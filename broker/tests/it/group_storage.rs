@@ -16,6 +16,7 @@ use testkit::eventually;
 use crate::client::{TIME, encode_batch, name, record};
 use crate::disk::{Disk, id};
 use crate::groups::{commit, commit_request, committed, group, join, start};
+use crate::kafka_disk::ALLOW;
 
 const SEGMENT: &str = "d/__consumer_offsets-0/00000000000000000000.log";
 const EXPIRE_AT_ONCE: &str = "offsets.retention.check.interval.ms=1";
@@ -106,12 +107,13 @@ fn only_committed_transactions_count_and_unresolved_groups_never_expire() {
     disk.metadata_log("d", &[Message::new(&schemas::REGISTER_BROKER_RECORD).with("BrokerId", 1)]);
 
     // Kafka's retention time is unknown, so nothing expires.
-    let (broker, mut client) = start(&disk, &[EXPIRE_AT_ONCE]);
+    let (broker, mut client) = start(&disk, &[ALLOW, EXPIRE_AT_ONCE]);
     assert_eq!(ids.map(|id| committed(&mut client, 9, id)), [2, 1, 1, 1, 1]);
     assert!(broker.stop());
     assert_eq!(std::fs::read(disk.path(SEGMENT)).unwrap(), segment.0.concat());
 
-    let (_broker, mut client) = start(&disk, &[EXPIRE_AT_ONCE, "offsets.retention.minutes=1"]);
+    let (_broker, mut client) =
+        start(&disk, &[ALLOW, EXPIRE_AT_ONCE, "offsets.retention.minutes=1"]);
     eventually(|| committed(&mut client, 9, "committed") == -1);
     assert_eq!(ids.map(|id| committed(&mut client, 9, id)), [-1, -1, 1, 1, 1]);
 }
@@ -230,7 +232,9 @@ fn the_partition_count_of_a_kafka_disk_comes_from_its_metadata() {
         Message::partition(topic, 1, &[2]),
     ];
     disk.metadata_log("d", &records);
-    let (_broker, mut client) = start(&disk, &[]);
+    let broker = disk.start("d", &[]);
+    let mut client = broker.client();
+    client.call(0, &FindCoordinatorRequest::default());
     assert_eq!(committed(&mut client, 9, "d"), 7);
     assert_eq!(client.call(7, &all_offsets("c")).error_code, 16);
 }

@@ -5,7 +5,7 @@ use alluvium_metadata::{Message, schemas};
 use crate::client::{batch, delete_records};
 use crate::disk::{Disk, assert_intact, await_retention, id};
 
-const ALLOW: &str = "--allow-unsupported-metadata";
+pub(crate) const ALLOW: &str = "--allow-unsupported-metadata";
 const ONE_HOUR: &str = "log.retention.hours=1";
 const TOPICS: [&str; 5] = ["forever", "compacted", "__consumer_offsets", "plain", "expiring"];
 
@@ -102,10 +102,19 @@ fn dynamic_broker_configs_override_static_ones() {
 }
 
 #[test]
+fn a_topic_that_kafka_would_discard_is_refused() {
+    let disk = kafka_disk(&[]);
+    let broker = disk.start("d1,d2", &[ONE_HOUR]);
+    assert_eq!(broker.client().metadata("new").error_code, 44);
+    assert!(["d1/new-0", "d2/new-0"].iter().all(|it| std::fs::metadata(disk.path(it)).is_err()));
+    assert_intact(&mut broker.client(), &["forever"]);
+}
+
+#[test]
 fn own_topics_expire_after_a_restart_but_conflicting_configs_delete_nothing() {
     let disk = kafka_disk(&[]);
     disk.write("d1/alluvium-topics.properties", "forever/retention.ms=1\nplain/retention.ms=-1\n");
-    let broker = disk.start("d1,d2", &[ONE_HOUR]);
+    let broker = disk.start("d1,d2", &[ALLOW, ONE_HOUR]);
     broker.client().create("new", 1);
     assert!(broker.stop());
     let broker = disk.start("d1,d2", &[ONE_HOUR]);

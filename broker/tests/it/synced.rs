@@ -1,13 +1,18 @@
-//! Under `flush.messages=1`, appends share their syncs, and no response or fetch precedes one.
+//! Under `flush.messages=1` or `acks=all`, appends share their syncs, and no response precedes one.
 
 use std::fs::{self, File};
 use std::io::Write;
 
+use alluvium_record_format::Offset;
+use alluvium_recovery::DurableOffset;
+use alluvium_segment::Io;
 use kafka_protocol::messages::ProduceRequest;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use testkit::child::delegate;
 
 use crate::client::{Client, TestBroker, batch, produce};
+use crate::disk::Disk;
+use crate::groups::{commit, commit_request, committed, start};
 use crate::slow_disk::Traced;
 
 /// Sends five and a half requests at once to a broker whose syncs of the segment get `injection`.
@@ -112,5 +117,26 @@ fn a_wide_request_is_synced_with_few_free_descriptors() {
     taken.truncate(taken.len() - 4);
     for response in &client.call(9, &request).responses[0].partition_responses {
         assert_eq!((response.error_code, response.base_offset), (0, 1));
+    }
+}
+
+#[test]
+fn only_acks_all_waits_for_the_disk_unless_the_page_cache_is_named() {
+    for (setting, expected) in [("synced", [0, 2]), ("page-cache", [0, 0])] {
+        let disk = Disk::new();
+        let (_broker, mut client) = start(&disk, &[&format!("alluvium.acks.durability={setting}")]);
+        let durable = |name: &str| {
+            let stored = DurableOffset::read(&Io::new(), disk.path(name).as_ref());
+            stored.unwrap().map_or(0, Offset::get)
+        };
+        let after = [1, -1].map(|acks| {
+            assert_eq!(client.produce_one(9, &produce("t", acks, batch(&["a"]))).error_code, 0);
+            durable("d/t-0")
+        });
+        assert_eq!(after, expected, "{setting}");
+        assert_eq!(committed(&mut client, 9, "g"), -1);
+        assert_eq!(commit(&mut client, 9, &commit_request("g", 1, "")), 0);
+        let commits: i64 = (0..3).map(|it| durable(&format!("d/__consumer_offsets-{it}"))).sum();
+        assert_eq!(commits, expected[1] / 2, "{setting}");
     }
 }

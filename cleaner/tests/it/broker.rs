@@ -217,7 +217,7 @@ pub(crate) fn append(log: &Log, pairs: &[Pair<'_>]) -> i64 {
     let mut bytes = batch(0, pairs);
     let request = LeaderRequest::new(LeaderEpoch::new(0));
     let appended = log.append_as_leader(&mut bytes, request).unwrap();
-    log.update_high_watermark(log.log_end_offset()).unwrap();
+    log.advance_high_watermark().unwrap();
     appended.first_offset.unwrap().get()
 }
 

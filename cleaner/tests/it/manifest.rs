@@ -57,7 +57,6 @@ fn completes(calls: usize, is_full: bool) -> bool {
         log.append_as_follower(&batch(offset, &[(key, Some("1"))]), LeaderEpoch::new(0)).unwrap();
         log.roll().unwrap();
         log.flush(true).unwrap();
-        log.update_high_watermark(log.log_end_offset()).unwrap();
         if offset == 2 {
             clean_log(&log).unwrap();
         }

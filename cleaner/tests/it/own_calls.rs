@@ -243,7 +243,7 @@ fn during_every_change() {
 }
 
 #[test]
-fn a_compaction_first_runs_the_retention_pass_that_the_previous_one_delayed() {
+fn a_compaction_runs_the_retention_pass_that_it_or_a_move_has_delayed() {
     let (disk, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::new(1_000.into())));
     let tasks = Arc::new(TaskQueue::new(Arc::clone(&clock) as _));
     let config = [("cleanup.policy", "compact,delete"), ("retention.ms", "10")];
@@ -256,12 +256,20 @@ fn a_compaction_first_runs_the_retention_pass_that_the_previous_one_delayed() {
     clean_log(&log).unwrap();
     assert_eq!(log.log_start_offset().get(), 0);
 
-    let previous = log.cleaning().begin();
+    let frozen = log.hosting().freeze();
     tasks.run_due();
-    drop(previous);
+    drop(frozen);
     assert_eq!(log.log_start_offset().get(), 0);
     clean_log(&log).unwrap();
     assert_eq!(log.log_start_offset().get(), 1);
+
+    log.append_records(&[SimpleRecord::new().key(b"k").value(b"v")]).unwrap();
+    let pass = log.cleaning().begin();
+    clock.advance_ms(100);
+    tasks.run_due();
+    assert_eq!(log.log_start_offset().get(), 1);
+    drop(pass);
+    assert_eq!(log.log_start_offset().get(), 2);
 }
 
 #[test]

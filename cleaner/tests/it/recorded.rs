@@ -130,7 +130,7 @@ fn only_named_options_let_a_load_truncate_synced_records() {
         flip(root.path(), 0, 66, 1);
         assert_eq!(end(DEFAULTS), 9, "{host:?}");
         let full_scan = DEFAULTS.recovery_point(0.into());
-        assert_eq!(end(full_scan), if host.1.is_sole() { 9 } else { 0 }, "{host:?}");
+        assert_eq!(end(full_scan), 9, "{host:?}");
         assert_eq!([end(full_scan.copies(Copies::Replicated)), end(DEFAULTS)], [0, 0]);
     }
 }

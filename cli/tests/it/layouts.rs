@@ -161,7 +161,7 @@ fn a_standalone_log_keeps_its_log_start_offset() {
     host.rename("d/t-0", "app/events");
     let open = || Log::open(host.path("app/events"), LogConfig::default()).unwrap();
     let log = open();
-    log.update_high_watermark(Offset::new(9)).unwrap();
+    log.advance_high_watermark().unwrap();
     log.delete_records(Some(Offset::new(4))).unwrap();
     log.close().unwrap();
     drop(log);
@@ -198,7 +198,8 @@ fn repairs_keep_the_mode_of_the_files_that_they_replace() {
         let host = Host::new();
         let names = [POINTS, EPOCHS, crate::fixture::MARKER, &file(0, "log"), &file(0, "index")];
         let paths = names.map(|name| host.path(name));
-        for path in &paths {
+        // Compaction merges the segments, and keeps only what all of them allow.
+        for path in paths.iter().chain(&[3, 6].map(|base| host.path(&file(base, "log")))) {
             fs::set_permissions(path, Permissions::from_mode(0o660)).unwrap();
         }
         host.exits(0, line);

@@ -41,6 +41,7 @@ mod old_indexes;
 mod omissions;
 mod operations;
 mod pages;
+mod private_copies;
 mod process;
 mod prop_backup;
 mod prop_salvage;

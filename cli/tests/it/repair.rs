@@ -129,6 +129,9 @@ fn truncate_removes_whole_batches_and_lowers_checkpoints() {
     assert!(same.text().ends_with("nothing to truncate\n"), "{}", same.text());
 }
 
+/// Marks a log directory whose logs have replicas.
+const REPLICAS: (&str, &[u8]) = ("meta.properties", b"version=1\nnode.id=1\ncluster.id=c");
+
 /// A compacted segment may start far above its base offset, or have no record below the target.
 #[test]
 fn truncate_leaves_the_end_that_the_next_startup_finds() {
@@ -143,7 +146,8 @@ fn truncate_leaves_the_end_that_the_next_startup_finds() {
         (&batches[..], "0", 0, 0),
     ] {
         let checkpoint = b"0\n1\nt 0 9\n";
-        let dir = scratch(&[(LOG, log), ("recovery-point-offset-checkpoint", checkpoint)]);
+        let dir =
+            scratch(&[(LOG, log), ("recovery-point-offset-checkpoint", checkpoint), REPLICAS]);
         assert_truncates(&dir, to, end);
         assert!(dir.path().join(format!("t-0/{base:020}.log")).exists(), "{to}");
         let listed = Run::objects(&run(dir.path(), &["checkpoints", "--json", "."]));
@@ -379,7 +383,8 @@ fn recover_exits_with_1_if_it_deletes_records_that_are_not_corrupt() {
     for files in [&starts_late[..], &doubled] {
         let dir = scratch(files);
         // As in Kafka, only indexed batches are compared: here all but the first.
-        let recover = ["recover", "--set", "index.interval.bytes=100", "t-0"];
+        let recover =
+            ["recover", "--copies", "replicated", "--set", "index.interval.bytes=100", "t-0"];
         for args in [[&recover[..], &["--dry-run"]].concat(), recover.to_vec()] {
             run(dir.path(), &args).exits(1);
         }

@@ -71,6 +71,14 @@ fn copies_of_a_topic_config_must_agree() {
     host.refuses("retain --config broker d/t-0", "disagree");
 }
 
+/// Lets other users read every file except `closed`. Recovery has closed its own files to them.
+fn share_all_but(host: &Host, closed: &str) {
+    for path in testkit::files_below(&host.path("d")) {
+        let mode = if path == host.path(closed) { 0o000 } else { 0o644 };
+        set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+    }
+}
+
 #[test]
 fn verify_checks_the_other_files_of_a_partition_with_an_unreadable_segment() {
     for base in [6, 9] {
@@ -82,7 +90,7 @@ fn verify_checks_the_other_files_of_a_partition_with_an_unreadable_segment() {
         host.write("d/t-0/partition.metadata", "corrupt");
         host.write(EPOCHS, "0\n3\n1 0\n3 10\n2 10\n");
         host.write("d/t-0/copy.log", "");
-        set_permissions(host.path(&file(base, "log")), PermissionsExt::from_mode(0o000)).unwrap();
+        share_all_but(&host, &file(base, "log"));
         for line in ["verify --json d", "verify --json d/t-0"] {
             let run = run_unprivileged(host.0.path(), line).exits(2);
             let objects = run.objects();
@@ -100,6 +108,6 @@ fn verify_reports_a_lost_segment_before_an_unreadable_last_one() {
     host.exits(0, "recover --all d/t-0");
     host.remove(&file(3, "log"));
     host.exits(1, "verify d/t-0").assert_stdout("offsets-missing");
-    set_permissions(host.path(&file(9, "log")), PermissionsExt::from_mode(0o000)).unwrap();
+    share_all_but(&host, &file(9, "log"));
     run_unprivileged(host.0.path(), "verify d/t-0").exits(2).assert_stdout("offsets-missing");
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_node::{Copies, LogConfig};
+use alluvium_node::LogConfig;
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Entries, Entry, LeaderEpoch, Offset, Position, SimpleRecord,
     Timestamp,
@@ -12,6 +12,7 @@ use alluvium_record_format::{
 use alluvium_segment::{DirLock, FilePool};
 use tempfile::TempDir;
 
+use crate::Copies;
 use crate::hosting::LogState;
 use crate::tasks::{ManualClock, TaskQueue};
 use crate::{Appended, Durability, Isolation, LeaderRequest, Log, LogError};

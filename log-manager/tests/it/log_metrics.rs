@@ -212,6 +212,7 @@ fn start(cluster: &Cluster, values: &Values) -> (Vec<i64>, Result<LogManager, Ma
     let seen = Arc::new(Mutex::new(Vec::new()));
     let (note, values) = (Arc::clone(&seen), values.clone());
     let started = LogManager::options(config)
+        .copies(alluvium_log_manager::Copies::Replicated)
         .clock(Arc::<ManualClock>::clone(&cluster.clock))
         .background(Arc::<TaskQueue>::clone(&cluster.tasks))
         .pool(FilePool::with_io(64, Io::with_hook(Arc::<Faults>::clone(&cluster.faults))))

@@ -9,6 +9,7 @@ mod cleaning_gate;
 mod cluster;
 mod config_calls;
 mod config_faults;
+mod defaults;
 mod deletion_shortages;
 mod dir_identity;
 #[path = "../../log/tests/it/disk.rs"]

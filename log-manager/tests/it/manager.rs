@@ -20,7 +20,7 @@ use crate::log_moves::copy_all;
 pub(crate) fn make(manager: &LogManager, partition: &TopicPartition) {
     let log = manager.get_or_create(partition, &NewLog::new().is_new()).unwrap();
     append(&log, &batch(&[(None, NOW.get())]));
-    log.update_high_watermark(Offset::new(1)).unwrap();
+    log.advance_high_watermark().unwrap();
 }
 
 /// Starts on `dirs` log directories and makes partitions `0..logs` with one record each.

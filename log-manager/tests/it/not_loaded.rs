@@ -148,7 +148,9 @@ fn a_future_replica_disk_failure_leaves_the_partition_online() {
         assert_eq!(manager.live_dirs(), [cluster.path("d1")]);
         assert_eq!(manager.log(&t(0)).unwrap().log_end_offset(), Offset::new(3));
         manager.delete(&t(0)).unwrap();
-        manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
+        let new =
+            NewLog::new().is_new().topic_id(alluvium_record_format::Uuid::from_bytes([7; 16]));
+        manager.get_or_create(&t(0), &new).unwrap();
         let metadata = alluvium_recovery::TopicPartition::new("__cluster_metadata", 0);
         let unknown = manager.log(&metadata);
         assert!(matches!(unknown, Err(ManagerError::Unknown { .. })), "{unknown:?}");

@@ -31,7 +31,7 @@ pub(crate) fn fill(log: &Log) {
         }
         append(log, &batch(&[(Some(b"key"), NOW.get())]));
     }
-    log.update_high_watermark(log.log_end_offset()).unwrap();
+    log.advance_high_watermark().unwrap();
 }
 
 /// Returns the log start offset, high watermark and log end offset.

@@ -145,7 +145,8 @@ impl Config {
     }
 
     pub(crate) fn build(self) -> Result<LogConfig> {
-        let mut unused = LogConfig::OTHER_KEYS.iter().filter(|key| !key.starts_with("local."));
+        let unused = LogConfig::OTHER_KEYS.iter().filter(|key| !key.starts_with("local."));
+        let mut unused = unused.chain(&["min.insync.replicas"]);
         if let Some(key) = unused.find(|key| self.values.contains_key(**key)) {
             return Err(Error::invalid(format!("`{key}` has no effect in an embedded store")));
         }

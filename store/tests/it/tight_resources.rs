@@ -188,7 +188,10 @@ fn local_retention_frees_a_full_disk_whose_leader_epochs_are_unwritten() {
     }
     settle(&log);
     fill_disk(0);
-    log.raw().assign_epoch(LeaderEpoch::new(1), log.raw().log_end_offset()).unwrap();
+    log.raw()
+        .append_as_leader(&mut [], alluvium_log_manager::LeaderRequest::new(LeaderEpoch::new(1)))
+        .unwrap();
+    assert_eq!(log.raw().latest_epoch(), Some(LeaderEpoch::new(1)));
     store.run_maintenance().unwrap();
     assert!(log.raw().segment_count() <= 3);
     assert_eq!(log.records(..).map(Result::unwrap).count(), 20);

@@ -71,7 +71,7 @@ fn append<const RECORDS: u32, const BATCHES: u32>(
             }
             builder.finish()?.clone_into(&mut batch);
             raw.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
-            raw.increment_high_watermark(raw.log_end_offset())?;
+            raw.hosting().raise_high_watermark(raw.log_end_offset())?;
         }
         Ok(other.end_offset())
     };

@@ -120,7 +120,7 @@ impl Opened {
             Self::Log { log, .. } => read(log, ReadOptions::new()),
             Self::Store(log) => {
                 let records = log.records(..).collect::<Result<Vec<_>, _>>()?.into_iter();
-                Ok(records.map(|it| (it.offset(), it.value().unwrap_or_default().into())).collect())
+                Ok(records.map(|it| (it.offset, it.value.unwrap_or_default().to_vec())).collect())
             }
             Self::Broker(client) => client.fetch_all(),
         }

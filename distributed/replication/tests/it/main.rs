@@ -1,5 +1,6 @@
 //! Tests of the public API: single scenarios on real logs, and a seeded simulation.
 
+mod acks;
 mod fixture;
 mod follower;
 mod leader;

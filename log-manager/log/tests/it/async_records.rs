@@ -20,7 +20,7 @@ fn consumers_see_the_records_in_the_order_of_the_calls() {
     for open in [open, open_synced] {
         let disk = Disk::new();
         let log = open(&disk);
-        log.assign_epoch(7.into(), 0.into()).unwrap();
+        log.append_as_leader(&mut [], alluvium_log::LeaderRequest::new(7.into())).unwrap();
         let appends: Vec<_> =
             (0..50_u8).map(|it| log.append_records_async(&[RECORD.value(&[it])])).collect();
         for append in appends.into_iter().rev() {

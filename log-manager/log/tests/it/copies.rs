@@ -32,11 +32,11 @@ fn an_only_copy_shows_its_durable_records_until_it_is_declared_replicated() {
                 .open(disk.dir())
                 .unwrap(),
         );
-        let log = disk.open_unclean();
+        let log = disk.undeclared().open(disk.dir()).unwrap();
         assert_eq!((shown(&log), log.durable_offset().get()), ((Copies::Sole, 3), 3));
         drop(log);
         crash(&disk, disk.options().copies(Copies::Replicated).open(disk.dir()).unwrap());
-        assert_eq!(shown(&disk.open_unclean()), (Copies::Replicated, 3));
+        assert_eq!(shown(&disk.undeclared().open(disk.dir()).unwrap()), (Copies::Undeclared, 3));
     }
 }
 

@@ -42,7 +42,7 @@ fn a_truncation_inside_a_batch_leaves_a_gap_only_in_a_replica() {
         append(&log, &batch(&[(None, NOW.get()); 10]));
         log.roll().unwrap();
         log.flush(true).unwrap();
-        log.update_high_watermark(Offset::new(12)).unwrap();
+        log.advance_high_watermark().unwrap();
         log.increment_log_start_offset(Offset::new(start)).unwrap();
         assert!(log.truncate_to(Offset::new(7)).unwrap());
         assert_eq!((log.log_start_offset().get(), log.log_end_offset().get()), (start, end));

@@ -10,6 +10,7 @@ mod batches;
 mod copies;
 mod copying;
 mod corrupt_batches;
+mod defaults;
 mod deleted_records;
 mod disk;
 mod edges;

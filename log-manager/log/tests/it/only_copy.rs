@@ -106,7 +106,7 @@ fn only_a_log_without_replicas_gets_a_start_file() {
     assert!(!has_file(disk.options().assuming(Copies::Sole).open(disk.dir()).unwrap()));
     // An earlier release has declared the log, and has kept no start file.
     Copies::Sole.record(&alluvium_segment::Io::new(), &disk.dir()).unwrap();
-    assert!(has_file(disk.open_unclean()));
+    assert!(has_file(disk.undeclared().open(disk.dir()).unwrap()));
 }
 
 #[test]

@@ -75,7 +75,11 @@ fn an_append_continues_the_latest_epoch_while_epochs_are_assigned() {
     thread::scope(|scope| {
         scope.spawn(|| (0..2000).for_each(|_| _ = log.append_records(&[RECORD]).unwrap()));
         for epoch in 1..=2000 {
-            log.assign_epoch(epoch.into(), log.log_end_offset()).unwrap();
+            log.append_as_leader(
+                &mut crate::batches::batch(&[(None, NOW.get())]),
+                alluvium_log::LeaderRequest::new(epoch.into()),
+            )
+            .unwrap();
             assert_eq!(log.latest_epoch(), Some(epoch.into()));
         }
     });

@@ -61,7 +61,8 @@ fn a_range_outside_the_visible_log_is_refused() {
     let disk = Disk::new();
     let log = open_with_segments(&disk, 3);
     let earlier = log.read_range(..).unwrap();
-    append(&log, &l3()[0]);
+    // The host has not committed this batch yet.
+    append(&log.serving().deferring_syncs(), &l3()[0]);
     log.delete_records(Some(3.into())).and_then(|_| log.delete_old_segments()).unwrap();
     log.hosting().delete_pending_files().unwrap();
     assert_eq!(read(&log, ..).unwrap(), [3, 4, 5]);

@@ -53,9 +53,9 @@ fn a_pass_follows_a_compaction_and_a_shortage() {
     log.retain_in_background(100);
     let compaction = log.cleaning().begin();
     assert_eq!(start_after(&disk, &log, 100), 0);
-    drop(compaction);
 
     disk.faults.fail_all(ErrorKind::StorageFull, |call| matches!(call, IoCall::Rename { .. }));
+    drop(compaction);
     start_after(&disk, &log, 100);
     assert_eq!(log.segments().len(), 3);
     disk.faults.clear();

@@ -206,11 +206,11 @@ impl LogConfig {
 impl LogConfigBuilder {
     /// Names `key` as `from` does, with its value.
     pub(super) fn copy(self, key: &str, from: &LogConfig) -> Result<Self, ConfigError> {
-        // Its absence has no text form.
-        let mut copied = if key == "internal.segment.bytes" {
-            self.internal_segment_bytes(from.internal_segment_bytes())
-        } else {
-            self.properties([(key, &*from.text_of(key).unwrap_or_default())])?
+        // The absence of these values has no text form.
+        let mut copied = match key {
+            "internal.segment.bytes" => self.internal_segment_bytes(from.internal_segment_bytes()),
+            "min.insync.replicas" => self.min_in_sync_replicas(from.min_in_sync_replicas()),
+            _ => self.properties([(key, &*from.text_of(key).unwrap_or_default())])?,
         };
         copied.0.named.copy(key, &from.0.named);
         Ok(copied)

@@ -230,7 +230,8 @@ fn a_metadata_log_truncated_by_recovery_is_not_trusted_until_it_grows() {
     node.write(SEGMENT, corrupt);
     let (lock, pool) = (DirLock::acquire(&node.path("d1")).unwrap(), FilePool::new(8));
     let dir = PartitionDir::open(&node.path("d1/__cluster_metadata-0"), &lock, &pool).unwrap();
-    load(&dir, &LoadConfig::new(Timestamp::new(0)), &mut |_| ControlFlow::Continue(())).unwrap();
+    let config = LoadConfig::new(Timestamp::new(0)).copies(alluvium_recovery::Copies::Replicated);
+    load(&dir, &config, &mut |_| ControlFlow::Continue(())).unwrap();
     drop((dir, lock));
     assert!(fs::read(node.path(SEGMENT)).unwrap().len() < intact.len());
     let unknown = node.unknown(node.with_server());

@@ -79,7 +79,9 @@ fn each_default_matches_kafka() {
 fn each_setting_of_a_log_and_of_a_broker_is_in_the_table() {
     let rows = rows();
     let is_there = |key: &&str| rows.iter().any(|row| row.key == *key);
-    assert_eq!(LogConfig::KEYS.iter().find(|key| !is_there(key)), None);
+    // Kafka's log ignores this key, so its table has no row.
+    let unlisted: Vec<_> = LogConfig::KEYS.iter().filter(|key| !is_there(key)).collect();
+    assert_eq!(unlisted, [&"min.insync.replicas"]);
     let own: Vec<_> = BrokerConfig::KEYS.iter().copied().filter(|key| !is_there(key)).collect();
     assert_eq!(own, ["alluvium.recovery.budget.bytes", "alluvium.recovery.full.scan"]);
     assert_eq!(rows.len(), 75);

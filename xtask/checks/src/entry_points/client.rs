@@ -68,7 +68,8 @@ impl Client {
         // No transactional ID, and `acks` of -1.
         let head = [0xff; 4];
         let timeout = 30_000_u32.to_be_bytes();
-        let body = self.call(PRODUCE, 3, &[&head, &timeout, ONE_TOPIC, ONE_PARTITION, &size, batch])?;
+        let body =
+            self.call(PRODUCE, 3, &[&head, &timeout, ONE_TOPIC, ONE_PARTITION, &size, batch])?;
         let error = i16::from_be_bytes(field(&body, BEFORE_ERROR)?);
         ensure!(error == 0, "the produce request fails with error {error}");
         Ok(u64::from_be_bytes(field(&body, BEFORE_ERROR + 2)?))
@@ -92,7 +93,8 @@ impl Client {
         // A consumer that does not wait.
         let head: [&[u8]; 4] = [&[0xff; 4], &[0; 8], &max, &[0]];
         let offset = [0; 8];
-        let body = self.call(FETCH, 4, &[&head.concat(), ONE_TOPIC, ONE_PARTITION, &offset, &max])?;
+        let body =
+            self.call(FETCH, 4, &[&head.concat(), ONE_TOPIC, ONE_PARTITION, &offset, &max])?;
         // The throttle time comes first.
         let error = i16::from_be_bytes(field(&body, 4 + BEFORE_ERROR)?);
         ensure!(error == 0, "the fetch fails with error {error}");

@@ -91,7 +91,11 @@ fn run_appends(dir: &Path) {
     let (tasks, pool) = (Arc::new(TaskQueue::new(clock.clone())), FilePool::new(1));
     let logs = [(0, Copies::Sole), (1, Copies::Replicated)].map(|(number, copies)| {
         let config = LogConfig::builder().segment_bytes(SEGMENT_BYTES).build().unwrap();
-        let options = Log::options().config(config).copies(copies).pool(Arc::clone(&pool));
+        let options = Log::options()
+            .config(config)
+            .copies(copies)
+            .durability(alluvium_log::Durability::PageCache)
+            .pool(Arc::clone(&pool));
         let options = options.clock(clock.clone()).background(tasks.clone());
         options.recovery_budget_bytes(None).open(dir.join(format!("calls-{number}"))).unwrap()
     });

@@ -36,10 +36,10 @@ impl Log {
     /// # Examples
     ///
     /// ```
-    /// use alluvium_log::{Copies, LeaderEpoch, Log, SimpleRecord};
+    /// use alluvium_log::{LeaderEpoch, Log, SimpleRecord};
     ///
     /// let disk = tempfile::tempdir()?;
-    /// let open = |name| Log::options().copies(Copies::Sole).open(disk.path().join(name));
+    /// let open = |name| Log::options().open(disk.path().join(name));
     /// let (log, copy) = (open("orders-0")?, open("backup-0")?);
     /// log.append_records(&[SimpleRecord::new().value(b"placed")])?;
     ///

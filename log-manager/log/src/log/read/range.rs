@@ -38,10 +38,10 @@ impl Log {
     /// # Examples
     ///
     /// ```
-    /// use alluvium_log::{Copies, Log, Offset, SimpleRecord};
+    /// use alluvium_log::{Log, Offset, SimpleRecord};
     ///
     /// let disk = tempfile::tempdir()?;
-    /// let log = Log::options().copies(Copies::Sole).open(disk.path().join("orders-0"))?;
+    /// let log = Log::options().open(disk.path().join("orders-0"))?;
     /// for _ in 0..5 {
     ///     log.append_records(&[SimpleRecord::new().value(b"placed")])?;
     ///     log.roll()?;

@@ -37,10 +37,10 @@ impl Log {
     /// # Examples
     ///
     /// ```
-    /// use alluvium_log::{Copies, Log, Offset, SimpleRecord};
+    /// use alluvium_log::{Log, Offset, SimpleRecord};
     ///
     /// let disk = tempfile::tempdir()?;
-    /// let log = Log::options().copies(Copies::Sole).open(disk.path().join("orders-0"))?;
+    /// let log = Log::options().open(disk.path().join("orders-0"))?;
     /// let tail = log.tail(Offset::new(0));
     /// let consumer = std::thread::spawn(move || tail.collect::<Result<Vec<_>, _>>());
     ///

@@ -35,13 +35,13 @@ impl Log {
     /// # Examples
     ///
     /// ```
-    /// use alluvium_log::{Copies, Log, LogConfig};
+    /// use alluvium_log::{Log, LogConfig};
     ///
     /// let disk = tempfile::tempdir()?;
     /// // Retention deletes whole segments, and by default a segment spans up to seven days.
     /// let keys = [("retention.ms", "3600000"), ("segment.ms", "600000")];
     /// let config = LogConfig::from_properties(keys)?;
-    /// let log = Log::options().config(config).copies(Copies::Sole).open(disk.path().join("a-0"))?;
+    /// let log = Log::options().config(config).open(disk.path().join("a-0"))?;
     /// log.retain_in_background(60_000);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

@@ -97,6 +97,8 @@ fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
             log.serving().append_lane(),
             log.serving().deferring_syncs(),
             log.serving().owes_sync(),
+            log.serving().check_replica(),
+            log.serving().lead_alone(),
         );
         let _ =
             (log.serving().acknowledgeable_offset(), log.serving().visible_end_offset(COMMITTED));
