@@ -20,7 +20,7 @@ use alluvium_platform::file::{
 };
 use alluvium_platform::reclaim::retry_at;
 use alluvium_platform::sync::sync_all;
-use alluvium_record_format::{CorruptKind, Corruption, Position};
+use alluvium_record_format::{CorruptKind, Position};
 use rustix::fs::OFlags;
 use zerocopy::IntoBytes;
 
@@ -28,7 +28,6 @@ use self::growth::Growth;
 pub(crate) use self::locked::LockedFile;
 use crate::map::{Map, View};
 use crate::mapped_files::Inode;
-use crate::offset_index::check_length;
 use crate::{IndexError, Refusal};
 
 /// A mapped index file. A mutex serializes writers; readers take no lock.
@@ -222,14 +221,6 @@ impl IndexFile {
             .publish(u32::try_from(at.saturating_add(self.entry_len.into())).unwrap_or(u32::MAX));
     }
 
-    /// Removes all entries and sets the file length. A length out of range changes nothing.
-    pub(crate) fn reset(&self, writer: &mut Writer, bytes: u32) -> Result<(), IndexError> {
-        let valid_bytes = u32::try_from(self.map.view().valid_bytes()).unwrap_or(u32::MAX);
-        self.checked_capacity(writer, bytes.max(valid_bytes))?;
-        self.truncate(writer, 0);
-        self.resize(writer, bytes).map(drop)
-    }
-
     /// Sets the file length to `bytes`, rounded down to whole entries, and returns whether it
     /// changed. Fails if entries would be lost.
     pub(crate) fn resize(&self, writer: &mut Writer, bytes: u32) -> Result<bool, IndexError> {
@@ -289,18 +280,6 @@ impl IndexFile {
     /// Checks that the file has not been replaced or resized externally.
     pub(crate) fn check_backing(&self, writer: &Writer) -> Result<(), IndexError> {
         self.reopen(writer).map(drop)
-    }
-
-    /// Checks that the file length is a multiple of the entry size.
-    pub(crate) fn check_whole(&self) -> Result<(), Corruption> {
-        let bytes = self.map.file_bytes();
-        let spare = bytes.checked_rem(self.entry_len.into()).unwrap_or(0);
-        check_length(bytes.saturating_sub(spare), spare, self.entry_len.into())
-    }
-
-    /// Adds the file's path to a corruption error.
-    pub(crate) fn corrupt_if_err(&self, found: Result<(), Corruption>) -> Result<(), IndexError> {
-        found.map_err(|source| IndexError::corrupt(&self.lock().path, source))
     }
 
     /// Extends the file and allocates blocks for at least `from..until`. The step grows with the

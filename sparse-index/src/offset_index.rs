@@ -45,8 +45,9 @@ impl<'a> OffsetIndex<'a> {
 
     /// Iterates over the entries, padding included.
     #[must_use]
-    pub fn iter(&self) -> OffsetEntries<'a> {
-        OffsetEntries { base: self.base, entries: self.entries.iter() }
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = OffsetEntry> + Clone + use<'a> {
+        let index = *self;
+        self.entries.iter().map(move |bytes| index.unpack(*bytes))
     }
 
     /// Returns the slot at which the zero padding of an untrimmed index starts, in O(n) time.
@@ -151,37 +152,6 @@ impl<'a> OffsetIndex<'a> {
         OffsetEntry::unpack(self.base, u64::from_be_bytes(bytes))
     }
 }
-
-impl<'a> IntoIterator for &OffsetIndex<'a> {
-    type Item = OffsetEntry;
-    type IntoIter = OffsetEntries<'a>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.iter()
-    }
-}
-
-/// Iterates over the entries of an [`OffsetIndex`].
-#[derive(Clone, Debug)]
-pub struct OffsetEntries<'a> {
-    base: Offset,
-    entries: core::slice::Iter<'a, [u8; OFFSET_ENTRY_LEN]>,
-}
-
-impl Iterator for OffsetEntries<'_> {
-    type Item = OffsetEntry;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let bytes = self.entries.next()?;
-        Some(OffsetEntry::unpack(self.base, u64::from_be_bytes(*bytes)))
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        self.entries.size_hint()
-    }
-}
-
-impl ExactSizeIterator for OffsetEntries<'_> {}
 
 /// Reinterprets a stored position as signed, as Kafka reads it.
 pub(crate) const fn signed(position: Position) -> i32 {

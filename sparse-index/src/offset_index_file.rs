@@ -1,6 +1,5 @@
 //! The file-backed offset index. Format: `docs/format/offset-index.md`.
 
-use core::convert::Infallible;
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::ops::Range;
 use std::path::Path;
@@ -8,16 +7,15 @@ use std::path::Path;
 use alluvium_platform::blocking;
 use alluvium_platform::cache::is_memory_resident;
 use alluvium_platform::seccomp::OptionalCall;
-use alluvium_record_format::{CorruptKind, Corruption, Offset, Position};
+use alluvium_record_format::{Offset, Position};
 
 use crate::block_keys::{BlockKeys, count_in_block};
 use crate::builder::check_offset;
 use crate::entry::OFFSET_ENTRY_LEN;
 use crate::index_file::IndexFile;
 use crate::map::View;
-use crate::offset_index::{position_of, signed};
+use crate::offset_index::signed;
 use crate::shared_methods::shared_methods;
-use crate::slot_reader::SlotReader;
 use crate::{IndexError, MapPermit, OffsetEntry, OffsetNeighbours, Refusal};
 
 /// A segment's memory-mapped `.index` file: a sparse map from offsets to `.log` positions.
@@ -26,8 +24,8 @@ use crate::{IndexError, MapPermit, OffsetEntry, OffsetNeighbours, Refusal};
 /// serializes writers. Under a [`blocking`] handler, a lookup checks that its pages are cached.
 ///
 /// Entries are hints: the file has no checksum, and a crash can corrupt it. Check the batch header
-/// at [`OffsetEntry::position`]. If it does not match, [`reset`](Self::reset) the index and rebuild
-/// it from the log.
+/// at [`OffsetEntry::position`]. If it does not match, [`truncate`](Self::truncate) the index and
+/// rebuild it from the log.
 ///
 /// The index normally holds no file descriptor and reopens its path when necessary. Call
 /// [`set_path`](Self::set_path) after a rename.
@@ -139,22 +137,6 @@ impl OffsetIndexFile {
     /// See [`open`](Self::open).
     pub fn open_sealed(path: &Path, base: Offset, permit: &MapPermit) -> Result<Self, IndexError> {
         Ok(Self::opened(base, IndexFile::open_sealed(path, OFFSET_ENTRY_LEN, permit)?))
-    }
-
-    /// Reads the last entry without mapping the file, or returns `None` if the index is empty.
-    ///
-    /// Takes two small reads, or about twenty for a padded file. This keeps startup fast when many
-    /// segments need only their last entry.
-    ///
-    /// # Errors
-    ///
-    /// See [`open`](Self::open).
-    pub fn peek_last_entry(path: &Path, base: Offset) -> Result<Option<OffsetEntry>, IndexError> {
-        let file = SlotReader::open(path, OFFSET_ENTRY_LEN)?;
-        let word = |slot| file.read(slot).map(|bytes| u64::from_be_bytes(bytes).cast_signed());
-        let entries = count_entries_by(file.slots(), word)?;
-        let Some(last) = entries.checked_sub(1) else { return Ok(None) };
-        Ok(Some(OffsetEntry::unpack(base, word(last)?.cast_unsigned())))
     }
 
     /// Appends an entry atomically.
@@ -333,15 +315,6 @@ impl OffsetIndexFile {
         Some(entry.pack(self.base)?).filter(|word| *word != 0).ok_or(Refusal::Padding)
     }
 
-    fn check_last(&self) -> Result<(), Corruption> {
-        let last = self.last_offset();
-        if last >= self.base {
-            return Ok(());
-        }
-        let at = position_of(self.len().saturating_sub(1).saturating_mul(OFFSET_ENTRY_LEN));
-        Err(CorruptKind::index_order(last.get(), self.base.get()).at(at))
-    }
-
     const fn unpack(&self, word: i64) -> OffsetEntry {
         OffsetEntry::unpack(self.base, word.cast_unsigned())
     }
@@ -385,35 +358,30 @@ fn load_pages(words: &[AtomicU64]) {
     }
 }
 
-/// Counts the entries before the zero padding.
+/// Counts the entries before the zero padding: O(1) for a trimmed file, O(log n) for a padded one.
 fn count_entries(slots: &[AtomicU64]) -> usize {
-    let word = |slot| Ok::<_, Infallible>(slots.get(slot).map_or(0, load));
-    count_entries_by(slots.len(), word).unwrap_or_else(|never| match never {})
-}
-
-/// Counts entries using `word` to read slots: O(1) for a trimmed file, O(log n) for a padded one.
-fn count_entries_by<E>(slots: usize, word: impl Fn(usize) -> Result<i64, E>) -> Result<usize, E> {
     // Offsets increase, so relative offset 0 after slot 0 is padding. An all-zero slot 0 is also
     // padding, unless an entry follows: earlier releases accepted it as an entry.
-    let is_padding = |word: i64| u32::try_from(word).is_ok();
-    let Some(last) = slots.checked_sub(1) else { return Ok(0) };
-    if !is_padding(word(last)?) {
-        return Ok(slots);
+    let word = |slot| slots.get(slot).map_or(0, load);
+    let is_padding = |slot| u32::try_from(word(slot)).is_ok();
+    let Some(last) = slots.len().checked_sub(1) else { return 0 };
+    if !is_padding(last) {
+        return slots.len();
     }
-    if word(0)? == 0 && is_padding(word(last.min(1))?) {
-        return Ok(0);
+    if word(0) == 0 && is_padding(last.min(1)) {
+        return 0;
     }
     // Slot `entries - 1` holds an entry, slot `padding` does not.
     let (mut entries, mut padding) = (1, last.max(1));
     while entries < padding {
         let middle = entries.midpoint(padding);
-        if is_padding(word(middle)?) {
+        if is_padding(middle) {
             padding = middle;
         } else {
             entries = middle.saturating_add(1);
         }
     }
-    Ok(entries)
+    entries
 }
 
 /// The size of the warm section that is searched first: the last 8 KiB, as in Kafka.

@@ -14,15 +14,6 @@ macro_rules! shared_methods {
                 Ok(())
             }
 
-            /// Removes all entries and resizes the file to `max_bytes`.
-            ///
-            /// # Errors
-            ///
-            /// See [`resize`](Self::resize).
-            pub fn reset(&self, max_bytes: u32) -> Result<(), IndexError> {
-                self.file.reset(&mut *self.file.writer()?, max_bytes)
-            }
-
             /// Sets the file length to `bytes`, rounded down to whole entries, and returns whether
             /// it changed.
             ///
@@ -116,26 +107,10 @@ macro_rules! shared_methods {
                 self.file.check_backing(&self.file.lock())
             }
 
-            /// Runs Kafka's sanity check, which validates only the length and the last entry.
-            ///
-            /// # Errors
-            ///
-            /// Returns [`IndexError::Corrupt`] if the last entry is partial or out of range.
-            pub fn sanity_check(&self) -> Result<(), IndexError> {
-                self.file.corrupt_if_err(self.check_last())?;
-                self.file.corrupt_if_err(self.file.check_whole())
-            }
-
             /// Returns the segment's base offset.
             #[must_use]
             pub const fn base_offset(&self) -> Offset {
                 self.base
-            }
-
-            /// Returns whether `offset` is within `base..=base + i32::MAX`.
-            #[must_use]
-            pub fn can_append_offset(&self, offset: Offset) -> bool {
-                offset.relative_to(self.base).is_some()
             }
 
             /// Returns the number of entries.
@@ -179,12 +154,6 @@ macro_rules! view_methods {
             pub const fn new(base: Offset, bytes: &'a [u8]) -> Self {
                 let (entries, spare) = bytes.as_chunks();
                 Self { base, entries, spare_bytes: spare.len() }
-            }
-
-            /// Returns the segment's base offset.
-            #[must_use]
-            pub const fn base_offset(&self) -> Offset {
-                self.base
             }
 
             /// Returns the number of entries, including any padding.

@@ -40,8 +40,9 @@ impl<'a> TimeIndex<'a> {
 
     /// Iterates over the entries, padding included.
     #[must_use]
-    pub fn iter(&self) -> TimeEntries<'a> {
-        TimeEntries { base: self.base, entries: self.entries.iter() }
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = TimeEntry> + Clone + use<'a> {
+        let index = *self;
+        self.entries.iter().map(move |bytes| unpack(index.base, bytes))
     }
 
     /// Returns the slot at which the zero padding of an untrimmed index starts, in O(n) time.
@@ -116,17 +117,8 @@ impl<'a> TimeIndex<'a> {
     }
 }
 
-impl<'a> IntoIterator for &TimeIndex<'a> {
-    type Item = TimeEntry;
-    type IntoIter = TimeEntries<'a>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.iter()
-    }
-}
-
 /// Checks that `last` is neither earlier than `first` nor below `base`.
-pub(crate) fn check_ends(
+fn check_ends(
     base: Offset,
     first: TimeEntry,
     last: TimeEntry,
@@ -139,27 +131,6 @@ pub(crate) fn check_ends(
     order(last.timestamp.get(), first.timestamp.get())?;
     order(last.offset.get(), base.get())
 }
-
-/// Iterates over the entries of a [`TimeIndex`].
-#[derive(Clone, Debug)]
-pub struct TimeEntries<'a> {
-    base: Offset,
-    entries: core::slice::Iter<'a, [u8; TIME_ENTRY_LEN]>,
-}
-
-impl Iterator for TimeEntries<'_> {
-    type Item = TimeEntry;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.entries.next().map(|bytes| unpack(self.base, bytes))
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        self.entries.size_hint()
-    }
-}
-
-impl ExactSizeIterator for TimeEntries<'_> {}
 
 fn unpack(base: Offset, bytes: &[u8; TIME_ENTRY_LEN]) -> TimeEntry {
     let [h0, h1, h2, h3, l0, l1, l2, l3, r0, r1, r2, r3] = *bytes;

@@ -4,13 +4,12 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicU32, Ordering};
 use std::path::Path;
 
-use alluvium_record_format::{Corruption, Offset, Timestamp};
+use alluvium_record_format::{Offset, Timestamp};
 
 use crate::builder::check_time;
 use crate::entry::{TIME_ENTRY_LEN, timestamp_of};
 use crate::index_file::IndexFile;
 use crate::shared_methods::shared_methods;
-use crate::time_index::check_ends;
 use crate::{IndexError, MapPermit, Refusal, TimeEntry};
 
 /// A segment's memory-mapped `.timeindex` file: a sparse map from timestamps to offsets.
@@ -250,11 +249,6 @@ impl TimeIndexFile {
                 return found;
             }
         }
-    }
-
-    fn check_last(&self) -> Result<(), Corruption> {
-        let (Some(first), Some(last)) = (self.entry(0), self.last_entry()) else { return Ok(()) };
-        check_ends(self.base, first, last, self.len().saturating_mul(TIME_ENTRY_LEN))
     }
 
     fn load(&self, words: Option<&Stored>) -> Option<TimeEntry> {

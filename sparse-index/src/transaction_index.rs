@@ -43,9 +43,13 @@ impl<'a> TransactionIndex<'a> {
     }
 
     /// Iterates over the entries. Ends after the first error.
-    #[must_use]
-    pub const fn iter(&self) -> AbortedTxns<'a> {
-        AbortedTxns { entries: self.entries, position: Position::new(0) }
+    pub fn iter(&self) -> impl Iterator<Item = Result<AbortedTxn, Corruption>> + Clone + use<'a> {
+        let index = *self;
+        (0..).scan(true, move |is_valid, slot| {
+            let txn = index.entry(slot).transpose().filter(|_| *is_valid)?;
+            *is_valid = txn.is_ok();
+            Some(txn)
+        })
     }
 
     /// Collects the aborted transactions that overlap `fetch_offset..upper_bound`, in O(n) time.
@@ -66,7 +70,7 @@ impl<'a> TransactionIndex<'a> {
         upper_bound: Offset,
     ) -> Result<CollectedTxns, Corruption> {
         let mut collected = CollectedTxns { txns: Vec::new(), is_complete: false };
-        for txn in self {
+        for txn in self.iter() {
             if collected.add(txn?, fetch_offset, upper_bound) {
                 break;
             }
@@ -89,34 +93,6 @@ impl<'a> TransactionIndex<'a> {
             }
         }
         Ok(())
-    }
-}
-
-impl<'a> IntoIterator for &TransactionIndex<'a> {
-    type Item = Result<AbortedTxn, Corruption>;
-    type IntoIter = AbortedTxns<'a>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.iter()
-    }
-}
-
-/// Iterates over the entries of a [`TransactionIndex`]. Ends after the first error.
-#[derive(Clone, Debug)]
-pub struct AbortedTxns<'a> {
-    entries: &'a [[u8; TXN_ENTRY_LEN]],
-    position: Position,
-}
-
-impl Iterator for AbortedTxns<'_> {
-    type Item = Result<AbortedTxn, Corruption>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (first, rest) = self.entries.split_first()?;
-        let txn = parse(first, self.position);
-        self.entries = if txn.is_ok() { rest } else { &[] };
-        self.position = self.position.saturating_add_len(TXN_ENTRY_LEN);
-        Some(txn)
     }
 }
 

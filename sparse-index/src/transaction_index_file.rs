@@ -66,7 +66,8 @@ impl TransactionIndexFile {
     /// # Errors
     ///
     /// Returns [`IndexError::Corrupt`] if an entry has an unknown version or ends below `base`. Use
-    /// [`open_reset`](Self::open_reset) and rebuild from the log. Also fails on an I/O error.
+    /// [`reset`](Self::reset) on an [`unwritten`](Self::unwritten) index, and rebuild it from the
+    /// log. Also fails on an I/O error.
     pub fn open(path: &Path, base: Offset) -> Result<Self, IndexError> {
         let bytes = read_if_exists(path)?;
         let index = TransactionIndex::new(base, &bytes);
@@ -74,16 +75,6 @@ impl TransactionIndexFile {
         let txns = index.iter().collect::<Result<_, _>>();
         let txns = txns.map_err(|source| IndexError::corrupt(path, source))?;
         Ok(Self { is_written: true.into(), ..Self::unwritten(path, base, txns) })
-    }
-
-    /// Opens the index at `path` and discards its contents, so that recovery can rebuild it.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file cannot be truncated.
-    pub fn open_reset(path: &Path, base: Offset) -> Result<Self, IndexError> {
-        let index = Self::unwritten(path, base, Vec::new());
-        index.reset().map(|()| index)
     }
 
     /// Creates an index that holds `txns` without touching `path`, for use on a full disk.
@@ -230,12 +221,6 @@ impl TransactionIndexFile {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.read().as_slice().is_empty()
-    }
-
-    /// Returns the segment's base offset.
-    #[must_use]
-    pub const fn base_offset(&self) -> Offset {
-        self.base
     }
 
     fn stored(&self) -> Vec<StoredTxn> {

@@ -83,8 +83,10 @@ fn a_reader_never_mixes_generations_or_faults() {
                 offsets.trim_to_valid_size().unwrap();
                 times.trim_to_valid_size().unwrap();
                 // The remaining entries belong to the wrong round.
-                offsets.reset(1 << 18).unwrap();
-                times.reset(1 << 18).unwrap();
+                offsets.truncate().unwrap();
+                offsets.resize(1 << 18).unwrap();
+                times.truncate().unwrap();
+                times.resize(1 << 18).unwrap();
             }
         });
         for reader in 0..3 {

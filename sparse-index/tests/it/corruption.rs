@@ -26,13 +26,10 @@ fn zeros_and_torn_entries_do_not_count_and_the_index_accepts_appends() {
         assert_eq!(index.len(), entries);
         assert_eq!(index.lookup(Offset::new(3)), at(0, 0));
         let path = dir.path("0.index");
-        let peeked = OffsetIndexFile::peek_last_entry(&path, Offset::new(0)).unwrap();
-        assert_eq!(peeked, index.last_entry());
 
         index.resize(1024).unwrap();
         index.append(at(8, 0xec)).unwrap();
         index.trim_to_valid_size().unwrap();
-        index.sanity_check().unwrap();
         let stored = fs::read(&path).unwrap();
         assert_eq!(stored.len(), 8 * (entries + 1));
         assert!(stored.ends_with(&hex("00000008 000000ec")));
@@ -52,9 +49,6 @@ fn the_end_of_the_entries_is_found_for_any_padding_length() {
             bytes.resize(usize::try_from(8 * (entries + zeros)).unwrap(), 0);
             let index = open(&dir, &bytes);
             assert_eq!(index.len(), usize::try_from(entries).unwrap());
-            let path = dir.path("0.index");
-            let peeked = OffsetIndexFile::peek_last_entry(&path, Offset::new(0)).unwrap();
-            assert_eq!(peeked, index.last_entry(), "{entries} entries, {zeros} zeros");
         }
     }
 }
@@ -66,9 +60,6 @@ fn a_hole_of_zeros_does_not_hide_the_entries_after_it() {
     let holed = [hex("00000005 00000076"), vec![0; 80], hex("00000008 000000ec")].concat();
     let index = open(&dir, &holed);
     assert_eq!((index.len(), index.last_entry()), (12, Some(at(8, 0xec))));
-    let path = dir.path("0.index");
-    let peeked = OffsetIndexFile::peek_last_entry(&path, Offset::new(0)).unwrap();
-    assert_eq!(peeked, index.last_entry());
 
     let first = hex("0000000000000009 00000002");
     let holed = [first, vec![0; 120], hex("000000000000000a 00000005")].concat();
@@ -78,40 +69,11 @@ fn a_hole_of_zeros_does_not_hide_the_entries_after_it() {
 }
 
 #[test]
-fn a_misaligned_file_fails_the_check_until_it_is_trimmed() {
-    let dir = Dir::new();
-    let index = open(&dir, &hex("00000005 00000076 00000000"));
-    let error = index.sanity_check().unwrap_err();
-    assert!(matches!(error, IndexError::Corrupt { .. }), "{error}");
-    index.trim_to_valid_size().unwrap();
-    index.sanity_check().unwrap();
-}
-
-#[test]
-fn a_last_entry_out_of_range_fails_the_check_of_the_file_at_its_byte() {
-    let dir = Dir::new();
-    let at_byte = |result: Result<(), IndexError>| {
-        let Err(IndexError::Corrupt { source, .. }) = result else { panic!("{result:?}") };
-        source.position()
-    };
-    let below_base = hex("00000005 00000076 | fffffffe 000000ec");
-    assert_eq!(at_byte(open(&dir, &below_base).sanity_check()), Position::new(8));
-    for goes_back in ["0000000000000008 00000003", "000000000000000a ffffffff"] {
-        let path = dir.file("0.timeindex", &hex(&format!("0000000000000009 00000002{goes_back}")));
-        let times = TimeIndexFile::open(&path, Offset::new(0), 0, &dir.permit).unwrap();
-        assert_eq!(at_byte(times.sanity_check()), Position::new(12), "{goes_back}");
-    }
-}
-
-#[test]
 fn the_largest_relative_offset_fits_and_the_next_does_not() {
     let dir = Dir::new();
     for base in [0, (1 << 32) + 5, i64::MAX - (1 << 31)] {
         let index = dir.offset_index(base, 1024);
         let last = base + 0x7fff_ffff;
-        assert!(index.can_append_offset(Offset::new(last)));
-        assert!(!index.can_append_offset(Offset::new(last + 1)));
-        assert!(!index.can_append_offset(Offset::new(base - 1)));
         let overflow = refusal(index.append(at(last + 1, 70)));
         assert!(matches!(overflow, Refusal::OffsetOverflow { .. }), "{overflow}");
         index.append(at(last, 70)).unwrap();
@@ -182,7 +144,6 @@ fn a_file_of_a_byte_less_than_2_gib_opens() {
     fs::File::create(&path).unwrap().set_len((1 << 31) - 1).unwrap();
     let index = OffsetIndexFile::open(&path, Offset::new(0), 0, &dir.permit).unwrap();
     assert_eq!((index.len(), index.max_entries()), (0, (1 << 28) - 1));
-    assert_eq!(OffsetIndexFile::peek_last_entry(&path, Offset::new(0)).unwrap(), None);
 }
 
 #[test]
@@ -197,7 +158,6 @@ fn a_missing_file_and_one_of_2_gib_are_errors_that_name_it() {
     for error in [
         open().unwrap_err(),
         OffsetIndexFile::open_sealed(&path, Offset::new(0), &dir.permit).unwrap_err(),
-        OffsetIndexFile::peek_last_entry(&path, Offset::new(0)).unwrap_err(),
     ] {
         assert!(matches!(error, IndexError::Corrupt { .. }), "{error}");
     }

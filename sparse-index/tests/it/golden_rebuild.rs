@@ -97,8 +97,6 @@ fn sealed_files_of_kafka_hold_the_entries_that_the_views_show() {
         assert!(offsets.iter().eq(view.iter()));
         let view = alluvium_sparse_index::TimeIndex::new(base, case.time_index);
         assert!(times.iter().eq(view.iter()));
-        offsets.sanity_check().unwrap();
-        times.sanity_check().unwrap();
     }
 }
 

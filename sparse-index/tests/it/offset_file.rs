@@ -191,7 +191,7 @@ fn a_large_index_that_was_truncated_and_refilled_answers_from_the_new_entries() 
     fill(10_000..30_000, 13);
     check(1..9_999, 10);
     check(10_000..30_000, 13);
-    index.reset(1 << 20).unwrap();
+    index.truncate().unwrap();
     fill(1..30_000, 7);
     check(1..30_000, 7);
     assert_eq!(index.lookup(Offset::new(6)), at(0, 0));

@@ -61,9 +61,6 @@ proptest! {
         black_box(index.lookup(target_offset));
         black_box(index.lookup_pair(target_offset));
         black_box(index.upper_bound_offset(Position::new(0), 70));
-        index.sanity_check().ok();
-        let peeked = OffsetIndexFile::peek_last_entry(&path, base).unwrap();
-        prop_assert_eq!(peeked, index.last_entry());
         if !is_sealed {
             index.truncate_to(target_offset).unwrap();
             index.trim_to_valid_size().unwrap();
@@ -73,7 +70,6 @@ proptest! {
         let path = dir.file("1", &bytes);
         let index = TimeIndexFile::open(&path, base, 4096, &dir.permit).unwrap();
         black_box(index.lookup(Timestamp::new(target)));
-        index.sanity_check().ok();
         index.truncate_to(target_offset).unwrap();
         index.trim_to_valid_size().unwrap();
         prop_assert_eq!(index.size_bytes() % 12, 0);

@@ -38,7 +38,7 @@ macro_rules! model {
                         index.truncate_to(offset).unwrap();
                         model.retain(|it: &(Offset, _)| it.0 < offset);
                     }
-                    7 => drop(index.reset(number).map(|()| model.clear())),
+                    7 => drop(index.truncate().map(|()| model.clear())),
                     8 => drop(index.resize(number)),
                     9 => drop(index.set_capacity(number)),
                     10 => drop(index.trim_to_valid_size()),
@@ -64,7 +64,7 @@ fn append_offset(
     at: u32,
 ) -> Option<(Offset, OffsetEntry)> {
     let entry = OffsetEntry::new(offset, at.into());
-    let is_next = index.can_append_offset(offset) && index.iter().all(|it| it.offset < offset);
+    let is_next = offset.relative_to(BASE).is_some() && index.iter().all(|it| it.offset < offset);
     let is_valid = is_next && at < 1 << 31 && (offset, at) != (BASE, 0) && !index.is_full();
     assert_eq!(index.append(entry).is_ok(), is_valid);
     is_valid.then(|| (offset, index.lookup(offset))).inspect(|it| assert_eq!(it.1, entry))

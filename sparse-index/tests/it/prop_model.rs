@@ -89,7 +89,8 @@ macro_rules! shared_methods {
         }
 
         fn reset(&self) {
-            self.reset(MAX_BYTES).unwrap();
+            self.truncate().unwrap();
+            self.resize(MAX_BYTES).unwrap();
         }
 
         fn room(&self) -> (usize, usize, u64) {

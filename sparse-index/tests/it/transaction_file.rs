@@ -44,8 +44,6 @@ fn an_index_that_cannot_be_opened_is_an_error_and_not_an_empty_one() {
     let path = dir.file("no-directory", &[]).join("0.txnindex");
     let error = TransactionIndexFile::open(&path, Offset::new(0)).unwrap_err();
     assert!(matches!(error, IndexError::Io { .. }), "{error}");
-    let error = TransactionIndexFile::open_reset(&path, Offset::new(0)).unwrap_err();
-    assert!(matches!(error, IndexError::Io { .. }), "{error}");
 }
 
 #[test]
@@ -99,7 +97,8 @@ fn an_unknown_version_is_corrupt_and_a_reset_makes_the_index_usable() {
         (Position::new(34), CorruptKind::index_version(1))
     );
 
-    let index = TransactionIndexFile::open_reset(&path, Offset::new(0)).unwrap();
+    let index = TransactionIndexFile::unwritten(&path, Offset::new(0), Vec::new());
+    index.reset().unwrap();
     index.append(txn(7, 100, 200, 201)).unwrap();
     assert_eq!(open(&dir).entries(), [txn(7, 100, 200, 201)]);
 }

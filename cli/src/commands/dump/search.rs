@@ -361,7 +361,7 @@ fn aborted(partition: &Partition, console: &mut Console) -> Result<AbortFilter, 
     for segment in &partition.segments {
         let Some(index) = &segment.txn_index else { continue };
         let bytes = LogFile::open(&index.path)?.read_index()?;
-        for txn in &TransactionIndex::new(segment.base, &bytes) {
+        for txn in TransactionIndex::new(segment.base, &bytes).iter() {
             match txn {
                 Ok(txn) => filter.extend([txn]),
                 Err(corruption) => console.corruption(&index.path, corruption)?,

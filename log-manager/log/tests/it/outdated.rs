@@ -71,7 +71,7 @@ fn refusals(dir: &Path) -> [Option<Refusal>; 4] {
         OffsetIndexFile::open_or_create(path("index"), BASE, 4096).err(),
         TimeIndexFile::open_or_create(path("timeindex"), BASE, 4096).err(),
         TransactionIndexFile::open(&path("txnindex"), BASE).unwrap().append(txn(1)).err(),
-        TransactionIndexFile::open_reset(&path("txnindex"), BASE).err(),
+        TransactionIndexFile::unwritten(&path("txnindex"), BASE, Vec::new()).reset().err(),
     ]
     .map(|error| error.map(|it| it.refusal().unwrap()))
 }

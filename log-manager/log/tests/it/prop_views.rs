@@ -81,7 +81,7 @@ const FILE_CALLS: &[Call] = &[
     ("wrong index type", |it| {
         it.drop_handles();
         let (path, base) = it.file("index")?;
-        Ok(TransactionIndexFile::open_reset(&path, base).map(drop)?)
+        Ok(TransactionIndexFile::unwritten(&path, base, Vec::new()).reset()?)
     }),
     ("io truncate", |it| {
         let (path, _) = it.file("timeindex")?;
@@ -246,8 +246,7 @@ impl Program {
             .pool(Arc::clone(&self.pool))
             .background(Arc::new(Inline::default()))
             .recovery_budget_bytes(None)
-            .copies(self.copies())
-            .rebuild_indexes(self.rng.u8(..4) == 0);
+            .copies(self.copies());
         let log = options.open(self.path())?;
         Ok(self.log.insert(log).clone())
     }

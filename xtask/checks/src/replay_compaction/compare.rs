@@ -118,7 +118,7 @@ fn inflate(batch: &Batch<'_>) -> Result<Vec<u8>> {
 /// Checks that every offset index entry has the last offset and position of a batch.
 fn fits(base: Offset, index: &[u8], log: &[u8]) -> Result<()> {
     let batches = batches(log)?;
-    for entry in &OffsetIndex::new(base, index) {
+    for entry in OffsetIndex::new(base, index).iter() {
         let found = batches.iter().any(|batch| {
             batch.position() == entry.position && batch.header().last_offset() == entry.offset
         });

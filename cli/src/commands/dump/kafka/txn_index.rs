@@ -12,7 +12,7 @@ impl IndexDump<'_, '_> {
         let base = self.base_offset()?.unwrap_or(Offset::new(0));
         let bytes = self.file.read_index()?;
         let index = TransactionIndex::new(base, &bytes);
-        for txn in &index {
+        for txn in index.iter() {
             match txn {
                 Ok(txn) => self.console.print(format_args!(
                     "version: 0 producerId: {} firstOffset: {} lastOffset: {} \

@@ -17,7 +17,7 @@ pub(super) fn offsets(file: &LogFile, console: &mut Console) -> Result<(), CliEr
     let real = index.without_padding();
     title(file, real.len(), index.len() - real.len(), console);
     console.print(format_args!("{:>20}  {:>12}\n", "last offset", "position"));
-    for entry in &real {
+    for entry in real.iter() {
         console.print(format_args!("{:>20}  {:>12}\n", entry.offset, entry.position));
         console.spill()?;
     }
@@ -31,7 +31,7 @@ pub(super) fn times(file: &LogFile, console: &mut Console) -> Result<(), CliErro
     let real = index.without_padding();
     title(file, real.len(), index.len() - real.len(), console);
     console.print(format_args!("{:<24}  {:>20}\n", "max timestamp", "last offset of batch"));
-    for entry in &real {
+    for entry in real.iter() {
         console.print(format_args!("{}  {:>20}\n", Time(entry.timestamp.get()), entry.offset));
         console.spill()?;
     }
@@ -46,7 +46,7 @@ pub(super) fn transactions(file: &LogFile, console: &mut Console) -> Result<(), 
     let columns = ["producer", "first offset", "abort marker", "last stable offset"];
     let [producer, first, last, stable] = columns;
     console.print(format_args!("{producer:>12}  {first:>20}  {last:>20}  {stable:>20}\n"));
-    for txn in &index {
+    for txn in index.iter() {
         match txn {
             Ok(txn) => console.print(format_args!(
                 "{:>12}  {:>20}  {:>20}  {:>20}\n",
