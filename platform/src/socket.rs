@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice};
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 
 pub use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
@@ -54,24 +54,51 @@ pub fn set_cork(socket: BorrowedFd<'_>, corked: bool) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Enables kernel TLS on a connected TCP socket.
+/// Enables kernel TLS on a connected TCP socket. Data passes unchanged until [`set_tls_keys`].
 ///
 /// # Errors
 ///
-/// Returns the error from `setsockopt`. The fallback returns `Unsupported`.
-pub fn enable_tls(socket: BorrowedFd<'_>) -> io::Result<()> {
+/// Returns the error from `setsockopt`, which is `NotFound` if the kernel lacks TLS support. The
+/// fallback returns `Unsupported`.
+pub fn enable_tls(socket: impl AsFd) -> io::Result<()> {
     return_on_linux!({
-        crate::sys::set_socket_option(socket, libc::IPPROTO_TCP, libc::TCP_ULP, b"tls")
+        crate::sys::set_socket_option(socket.as_fd(), libc::IPPROTO_TCP, libc::TCP_ULP, b"tls")
     });
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Sets a socket option of level `SOL_TLS`.
+/// The direction that a set of TLS keys applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TlsDirection {
+    /// Encrypt outgoing data: `TLS_TX` in `linux/tls.h`.
+    Send = 1,
+    /// Decrypt incoming data: `TLS_RX`.
+    Receive = 2,
+}
+
+/// Installs the keys for one direction, given as a `tls12_crypto_info_*` from `linux/tls.h`.
 ///
 /// # Errors
 ///
 /// Returns the error from `setsockopt`. The fallback returns `Unsupported`.
-pub fn set_tls_option(socket: BorrowedFd<'_>, option: i32, value: &[u8]) -> io::Result<()> {
-    return_on_linux!(crate::sys::set_socket_option(socket, libc::SOL_TLS, option, value));
+pub fn set_tls_keys(socket: impl AsFd, direction: TlsDirection, info: &[u8]) -> io::Result<()> {
+    return_on_linux!({
+        crate::sys::set_socket_option(socket.as_fd(), libc::SOL_TLS, direction as i32, info)
+    });
     Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn a_socket_that_is_not_tcp_takes_neither_tls_nor_keys() {
+        let (socket, _peer) = UnixStream::pair().unwrap();
+        enable_tls(&socket).unwrap_err();
+        set_tls_keys(&socket, TlsDirection::Send, &[0; 40]).unwrap_err();
+    }
 }

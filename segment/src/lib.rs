@@ -21,7 +21,6 @@ pub mod replace;
 mod segment;
 mod shared_file;
 mod slice;
-pub mod socket_options;
 mod topic_name;
 mod truncations;
 mod verified_entries;

@@ -19,7 +19,7 @@ mod stream;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 
-use alluvium_segment::socket_options::{TlsDirection, use_tls};
+use alluvium_platform::socket::{TlsDirection, enable_tls};
 use rustls::{ProtocolVersion, ServerConnection};
 
 #[cfg(feature = "tokio")]
@@ -60,7 +60,7 @@ impl KernelTls {
     /// Returns [`KernelTlsError::Missing`] if kernel TLS is unavailable. The socket is unchanged,
     /// so the caller can fall back to a rustls stream.
     pub fn attach(socket: impl AsFd) -> Result<Self, KernelTlsError> {
-        use_tls(socket).map_err(KernelTlsError::Missing)?;
+        enable_tls(socket).map_err(KernelTlsError::Missing)?;
         Ok(Self(()))
     }
 

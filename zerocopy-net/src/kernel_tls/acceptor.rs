@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 
-use alluvium_segment::socket_options::{TlsDirection, set_tls_keys, use_tls};
+use alluvium_platform::socket::{TlsDirection, enable_tls, set_tls_keys};
 use rustls::ServerConfig;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData};
@@ -88,7 +88,7 @@ impl KernelTlsAcceptor {
     /// Returns the socket's error, `InvalidData` if the handshake fails, or a wrapped
     /// [`KernelTlsError`] if the kernel rejects the keys.
     pub async fn accept(&self, mut socket: TcpStream) -> io::Result<KernelTlsStream> {
-        use_tls(&socket)?;
+        enable_tls(&socket)?;
         let mut connection =
             UnbufferedServerConnection::new(Arc::clone(&self.config)).map_err(io::Error::other)?;
         handshake(&mut socket, &mut connection).await?;
@@ -105,7 +105,7 @@ fn probe() -> io::Result<bool> {
     let mut can_update = true;
     for info in keys::probes() {
         let socket = std::net::TcpStream::connect(listener.local_addr()?)?;
-        use_tls(&socket)?;
+        enable_tls(&socket)?;
         for direction in [TlsDirection::Send, TlsDirection::Receive] {
             set_tls_keys(&socket, direction, &info)?;
             can_update &= set_tls_keys(&socket, direction, &info).is_ok();

@@ -2,7 +2,7 @@
 
 use std::os::fd::AsFd;
 
-use alluvium_segment::socket_options::{TlsDirection, set_tls_keys};
+use alluvium_platform::socket::{TlsDirection, set_tls_keys};
 use rustls::ConnectionTrafficSecrets;
 
 use super::KernelTlsError;

@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use alluvium_platform::socket::Errno;
+use alluvium_platform::socket::TlsDirection;
 use alluvium_platform::tls::{receive, send_control, sent_records};
-use alluvium_segment::socket_options::TlsDirection;
 use rustls::kernel::KernelConnection;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::{AlertDescription, ContentType, SupportedCipherSuite};
