@@ -202,12 +202,6 @@ impl ActiveSegment {
         self.last_offset.map_or(self.segment.base_offset(), after)
     }
 
-    /// Returns the segment's config.
-    #[must_use]
-    pub const fn config(&self) -> SegmentConfig {
-        self.config
-    }
-
     /// Returns whether this writer has changed no file, so that a segment that was sealed when it
     /// was reopened can be dropped without sealing it again.
     #[must_use]

@@ -145,17 +145,6 @@ pub fn drop_pages(file: &File, bytes: &Range<u64>) -> io::Result<()> {
     advise(file, bytes, Advice::DontNeed)
 }
 
-/// Starts writing the file's dirty pages to disk, so that a later sync has less to wait for.
-///
-/// This is a hint and makes nothing durable. The pages stay cached.
-///
-/// # Errors
-///
-/// Returns the error from `sync_file_range`.
-pub fn start_writeback(file: &File) -> io::Result<()> {
-    alluvium_platform::file::start_writeback(file)
-}
-
 fn advise(file: &File, bytes: &Range<u64>, advice: Advice) -> io::Result<()> {
     // A length of 0 would mean the rest of the file.
     match std::num::NonZeroU64::new(bytes.end.saturating_sub(bytes.start)) {

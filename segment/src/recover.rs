@@ -58,19 +58,6 @@ impl Scan {
     pub fn truncated_bytes(&self) -> u64 {
         self.file_bytes.saturating_sub(u64::from(self.valid_bytes))
     }
-
-    /// Returns a scan that empties the segment when applied.
-    #[must_use]
-    pub fn emptied(self, base: Offset) -> Self {
-        Self {
-            valid_bytes: 0,
-            batch_count: 0,
-            next_offset: base,
-            max_timestamp: None,
-            indexes: BuiltIndexes::default(),
-            ..self
-        }
-    }
 }
 
 impl Segment {
@@ -108,43 +95,6 @@ impl Segment {
         Ok(scanned.finish(file_bytes, stop))
     }
 
-    /// Truncates the segment to its valid prefix and rewrites the offset and time indexes. The
-    /// caller rebuilds the transaction index with [`Segment::reset_aborted`].
-    ///
-    /// Valid batches after the prefix are discarded. Use `alluvium_recovery::load` to quarantine
-    /// them.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the directory is read-only, the segment has a writer, or I/O fails.
-    /// Scans the segment again, and returns `Refused` if `scan` does not describe it or stopped at
-    /// an offset overflow.
-    pub fn apply_scan(&self, scan: &Scan) -> Result<(), SegmentError> {
-        self.dir().lock()?;
-        let now = self.scan(&mut |_| ControlFlow::Continue(()))?;
-        let is_emptied = scan.valid_bytes == 0 && scan.next_offset == self.base_offset();
-        let summary = |it: &Scan| (it.valid_bytes, it.next_offset, it.max_timestamp);
-        let is_current = summary(&now) == summary(scan)
-            || match scan.stop {
-                // As in Kafka, the caller may empty a segment that was out of order.
-                Some(ScanStop::OutOfOrder { .. }) if is_emptied => {
-                    now.file_bytes <= scan.file_bytes
-                }
-                _ if now.file_bytes != scan.file_bytes => false,
-                Some(ScanStop::Refused) => {
-                    scan.valid_bytes <= now.valid_bytes
-                        && (self.base_offset()..=now.next_offset).contains(&scan.next_offset)
-                }
-                stop => is_emptied && stop == now.stop,
-            };
-        let reason = match scan.stop {
-            Some(ScanStop::OffsetOverflow(_)) => "an offset overflows; split the segment",
-            _ if !is_current => "the scan is outdated, or of another segment",
-            _ => return self.truncate_to_scan(scan),
-        };
-        Err(SegmentError::refused(self.path(FileKind::Log), reason))
-    }
-
     fn truncate_to_scan(&self, scan: &Scan) -> Result<(), SegmentError> {
         self.dir().lock()?;
         self.while_sealed(|| {
@@ -172,12 +122,15 @@ impl Segment {
             .or_else(|it| if it.is_corruption() { Ok(()) } else { Err(it) })
     }
 
-    /// Runs [`Segment::scan`], then [`Segment::apply_scan`] unless the scan stopped at
-    /// [`ScanStop::OffsetOverflow`].
+    /// Runs [`Segment::scan`], then truncates the segment to its valid prefix and rewrites the
+    /// offset and time indexes. Changes nothing after [`ScanStop::OffsetOverflow`].
+    ///
+    /// Valid batches after the prefix are discarded. Use `alluvium_recovery::load` to quarantine
+    /// them.
     ///
     /// # Errors
     ///
-    /// Returns the error of either call.
+    /// Fails if the directory is read-only, the segment has a writer, or I/O fails.
     pub fn recover(
         &self,
         visitor: &mut dyn FnMut(&Entry<'_>) -> ControlFlow<()>,

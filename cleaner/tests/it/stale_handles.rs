@@ -73,15 +73,14 @@ fn a_replacement_excludes_appends_to_its_old_segment() {
 }
 
 #[test]
-fn a_torn_segment_needs_recovery_and_its_scan_applies_once() {
+fn a_torn_segment_needs_recovery() {
     let root = tempfile::tempdir().unwrap();
     let dir = partition(root.path());
     fs::write(dir.path().join("00000000000000000000.log"), [0; 4096]).unwrap();
     assert!(sealed(&dir, 5, Suffix::None).unwrap_err().to_string().contains("needs recovery"));
     let segment = Segment::open(&dir, 0.into(), CONFIG).unwrap();
-    let scan = segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
+    segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
     extend(&segment).unwrap();
-    assert!(segment.apply_scan(&scan).is_err());
 }
 
 #[test]

@@ -83,24 +83,6 @@ impl Segment {
         appended
     }
 
-    /// Empties the transaction index so that recovery can rebuild it.
-    ///
-    /// # Errors
-    ///
-    /// Returns `Index` if the file cannot be truncated, or `ReadOnly`.
-    pub fn reset_aborted(&self) -> Result<(), SegmentError> {
-        self.dir.lock()?;
-        let _maintenance = self.maintenance.lock();
-        let mut gate = self.transaction_index.hold();
-        let path = self.path(FileKind::TransactionIndex);
-        let index = self.as_writer(TransactionIndexFile::unwritten(&path, self.base, Vec::new()));
-        index.reset().map_err(SegmentError::index)?;
-        self.transaction_index.put_held(&mut gate, index);
-        self.has_no_aborts.store(true, Ordering::Release);
-        self.transaction_index.mark_unsynced();
-        Ok(())
-    }
-
     /// Drops the aborted transactions whose marker is at `offset` or above.
     pub(crate) fn truncate_aborted(&self, offset: Offset) -> Result<(), SegmentError> {
         let _maintenance = self.maintenance.lock();

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use alluvium_record_format::{Offset, Position, Timestamp};
+use alluvium_record_format::{Offset, Timestamp};
 use alluvium_sparse_index::{OffsetEntry, TimeEntry};
 use arc_swap::Guard;
 
@@ -28,12 +28,6 @@ impl OffsetIndexView {
     pub fn lookup_pair(&self, target: Offset) -> (Option<OffsetEntry>, Option<OffsetEntry>) {
         let near = self.hints.lookup_near(target);
         (near.floor, near.next)
-    }
-
-    /// Returns the offset of the first entry at least `size_bytes` after `position`.
-    #[must_use]
-    pub fn upper_bound_offset(&self, position: Position, size_bytes: u32) -> Option<Offset> {
-        self.hints.upper_bound_offset(position, size_bytes)
     }
 
     /// Returns the entry at the zero-based `index`.

@@ -119,7 +119,14 @@ fn an_absent_transaction_index_takes_no_slot_and_is_opened_once() {
     segment.append_aborted(txn).unwrap();
     assert!(segment.close_files());
     assert_eq!(segment.aborted().unwrap(), [txn]);
-    segment.reset_aborted().unwrap();
+}
+
+#[test]
+fn deferred_aborts_are_visible_in_a_segment_that_had_none() {
+    let fixture = Fixture::with_log(&one_record());
+    let segment = fixture.open(0);
+    assert!(segment.aborted().unwrap().is_empty());
+    let txn = AbortedTxn::new(7.into(), 0.into(), 0.into(), 1.into());
     segment.defer_aborted(vec![txn]);
     assert_eq!(segment.aborted().unwrap(), [txn]);
 }

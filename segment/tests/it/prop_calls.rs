@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use alluvium_segment::replace::Replacement;
-use alluvium_segment::{ActiveSegment, Offset, Scan, SegmentConfig, Suffix, Timestamp};
+use alluvium_segment::{ActiveSegment, Offset, SegmentConfig, Suffix, Timestamp};
 use proptest::prelude::*;
 
 use crate::support::{Fixture, base_at, batch_at, birth, ranges, recover};
@@ -15,7 +15,6 @@ struct Model {
     active: Option<ActiveSegment>,
     /// The first offset and the timestamp of each batch of two records, by segment.
     segments: BTreeMap<i64, Vec<(i64, i64)>>,
-    scan: Option<Scan>,
 }
 
 impl Model {
@@ -49,19 +48,14 @@ impl Model {
                     std::mem::replace(&mut active, next).seal().unwrap();
                 }
             }
-            11 => {
-                self.scan =
-                    Some(active.segment().scan(&mut |_| ControlFlow::Continue(())).unwrap());
-            }
+            11 => drop(active.segment().scan(&mut |_| ControlFlow::Continue(())).unwrap()),
             12 => self.try_to_overwrite(&active),
             _ => {
                 active.flush().unwrap();
                 drop(active);
                 let segment = self.fixture.open_with(other, self.config);
-                match &self.scan {
-                    Some(scan) if call == 13 => drop(segment.apply_scan(scan)),
-                    _ if call == 14 => assert_eq!(recover(&segment).truncated_bytes(), 0),
-                    _ => {}
+                if call == 14 {
+                    assert_eq!(recover(&segment).truncated_bytes(), 0);
                 }
                 active = ActiveSegment::reopen(segment, self.config, birth()).unwrap();
             }
@@ -122,7 +116,7 @@ proptest! {
         let config = SegmentConfig::new().index_interval_bytes(interval);
         let (fixture, config) = (Fixture::new(), config.max_index_bytes(index_bytes));
         let (active, segments) = (Some(fixture.create(10, config)), [(10, vec![])].into());
-        let mut model = Model { fixture, config, active, segments, scan: None };
+        let mut model = Model { fixture, config, active, segments };
         for call in calls {
             model.call(call);
             model.check();

@@ -196,12 +196,9 @@ fn the_scan_stops_at_the_first_batch_with_decreasing_offsets() {
         let (found, last) = (Offset::new(2), Offset::new(5));
         assert_eq!(scan.stop, Some(ScanStop::OutOfOrder { found, last }));
         assert_eq!((scan.batch_count, scan.next_offset), (2, Offset::new(6)));
-        segment.apply_scan(&scan).unwrap();
+        recover(&segment);
         assert_eq!(fixture.bytes(LOG), [first, second].concat());
         assert_eq!(segment.next_offset().unwrap(), Offset::new(6));
-        segment.apply_scan(&scan.emptied(Offset::new(0))).unwrap();
-        assert!(fixture.bytes(LOG).is_empty());
-        assert_eq!(segment.next_offset().unwrap(), Offset::new(0));
     }
 }
 

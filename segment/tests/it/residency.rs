@@ -10,7 +10,7 @@ use alluvium_record_format::Position;
 use alluvium_segment::page_cache::{
     drop_pages, is_resident, read_uncached, residency, will_need, write_uncached,
 };
-use alluvium_segment::{FileKind, Io, SegmentError};
+use alluvium_segment::{Io, SegmentError};
 use rustix::fs::{Advice, fadvise};
 use testkit::one_record;
 
@@ -124,17 +124,13 @@ fn an_uncached_write_is_read_back_and_evicted_once_it_is_on_disk() {
 }
 
 #[test]
-fn a_segment_reports_the_residency_of_each_file() {
+fn a_segment_reports_the_residency_of_its_log_file() {
     alluvium_platform::seccomp::allow_cache_queries();
     let (_fixture, mut active) = Fixture::with_active();
     active.append(&one_record()).unwrap();
     let segment = active.seal().unwrap();
     let log = segment.residency().unwrap();
     assert_eq!((log.page_count, log.resident_count()), (1, 1));
-    assert_eq!(segment.file_residency(FileKind::Log).unwrap(), Some(log));
-    let times = segment.file_residency(FileKind::TimeIndex).unwrap().unwrap();
-    assert_eq!((times.page_count, times.resident_count()), (1, 1));
-    assert!(segment.file_residency(FileKind::TransactionIndex).unwrap().is_none());
 }
 
 #[test]

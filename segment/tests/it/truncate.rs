@@ -85,8 +85,6 @@ fn truncation_removes_later_aborted_transactions() {
         active.segment().aborted().unwrap().iter().map(|txn| txn.last_offset.get()).collect();
     assert_eq!(left, [2]);
     assert_eq!(fixture.bytes("00000000000000000000.txnindex").len(), 34);
-    active.segment().reset_aborted().unwrap();
-    assert!(active.segment().aborted().unwrap().is_empty());
 }
 
 /// A sealed segment becomes active again when the later segments are truncated away.
