@@ -68,6 +68,7 @@ pub enum BuildError {
     #[non_exhaustive]
     Compress {
         /// The compressor's error.
+        #[from]
         source: CompressError,
     },
     /// A streamed record is incomplete.
@@ -89,17 +90,4 @@ pub enum BuildError {
     /// An earlier error left a streamed batch incomplete. Reset the builder.
     #[error("the batch is incomplete after an earlier error; reset the builder")]
     Broken,
-    /// Changing the base timestamp in place would change the records' timestamps.
-    #[error("a new base timestamp would change the timestamps of {record_count} records")]
-    #[non_exhaustive]
-    RecordTimes {
-        /// Number of records in the batch.
-        record_count: i32,
-    },
-}
-
-impl From<CompressError> for BuildError {
-    fn from(source: CompressError) -> Self {
-        Self::Compress { source }
-    }
 }

@@ -3,7 +3,7 @@
 use zerocopy::FromBytes;
 use zerocopy::big_endian::{I16, I32, I64};
 
-use super::{Attributes, Batch, BatchHeader, BuildError, TimestampType};
+use super::{Attributes, Batch, BatchHeader, TimestampType};
 use crate::{CorruptKind, Corruption, LeaderEpoch, Offset, Position, ProducerId, Timestamp};
 
 /// A mutable view of a magic 2 batch, for editing its header in place.
@@ -99,35 +99,6 @@ impl<'a> BatchMut<'a> {
         self.header.max_timestamp = I64::new(max);
         self.rewrite_crc();
         true
-    }
-
-    /// Sets the time at which compaction may remove the batch's tombstones and transaction markers,
-    /// and recomputes the CRC.
-    ///
-    /// The delete horizon overwrites the base timestamp, which record timestamps are relative to.
-    /// The edit is therefore possible only if the batch uses `LogAppendTime`, is empty, or already
-    /// has this base timestamp. Rebuild other batches with
-    /// [`BatchSettings::delete_horizon`](super::BatchSettings::delete_horizon).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`BuildError::RecordTimes`] if record timestamps would change, and
-    /// [`BuildError::Timestamp`] if `horizon` is negative. The batch is left unchanged.
-    pub fn set_delete_horizon(&mut self, horizon: Timestamp) -> Result<(), BuildError> {
-        let header = &mut *self.header;
-        if horizon.get() < 0 {
-            return Err(BuildError::Timestamp { found: horizon.get() });
-        }
-        let free = header.is_empty()
-            || header.attributes().timestamp_type() == TimestampType::LogAppendTime
-            || header.base_timestamp_raw() == horizon.get();
-        if !free {
-            return Err(BuildError::RecordTimes { record_count: header.record_count() });
-        }
-        header.attributes = I16::new(header.attributes().bits() | Attributes::DELETE_HORIZON);
-        header.base_timestamp = I64::new(horizon.get());
-        self.rewrite_crc();
-        Ok(())
     }
 
     /// Recomputes and stores the CRC.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Batch, BatchBuilder, BatchHeader, BuildError};
+use super::{Batch, BatchHeader};
 use crate::{Corruption, Position};
 
 /// A magic 2 batch in shared memory, with a verified CRC. Requires the `bytes` feature.
@@ -102,19 +102,5 @@ impl From<OwnedBatch> for Bytes {
 impl AsRef<[u8]> for OwnedBatch {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
-    }
-}
-
-impl BatchBuilder {
-    /// Like [`finish`](Self::finish), but returns a copy of the batch, or `None` for no bytes.
-    /// Requires the `bytes` feature.
-    ///
-    /// # Errors
-    ///
-    /// See `finish`.
-    pub fn finish_owned(&mut self) -> Result<Option<OwnedBatch>, BuildError> {
-        let bytes = Bytes::copy_from_slice(self.finish()?);
-        let header = BatchHeader::parse(&bytes, Position::new(0)).ok().copied();
-        Ok(header.map(|header| OwnedBatch { header, bytes }))
     }
 }

@@ -54,12 +54,6 @@ impl<'a> LegacyEntry<'a> {
         Ok(Self { prefix, bytes, position: at, skips_crc: false })
     }
 
-    /// Returns the entry's 17-byte prefix.
-    #[must_use]
-    pub const fn prefix(&self) -> &'a Prefix {
-        self.prefix
-    }
-
     /// Returns the encoded entry.
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {

@@ -1,8 +1,8 @@
 //! In-place edits of a batch.
 
 use alluvium_record_format::{
-    Attributes, Batch, BatchMut, BatchSettings, BuildError, CorruptKind, LeaderEpoch, Offset,
-    Position, Timestamp, TimestampType,
+    Attributes, Batch, BatchMut, BatchSettings, CorruptKind, LeaderEpoch, Offset, Position,
+    Timestamp, TimestampType,
 };
 
 const START: Position = Position::new(0);
@@ -82,7 +82,6 @@ fn unknown_attribute_bits_survive_every_edit() {
         batch.set_base_offset(Offset::new(9));
         batch.set_max_timestamp(TimestampType::LogAppendTime, Some(Timestamp::new(5000)));
         assert_eq!(batch.header().attributes().bits(), high | Attributes::LOG_APPEND_TIME);
-        batch.set_delete_horizon(Timestamp::new(1)).unwrap();
         assert_eq!(batch.header().attributes().unknown_bits(), high);
         assert_eq!(batch.header().to_empty().attributes().unknown_bits(), high);
 
@@ -97,37 +96,6 @@ fn unknown_attribute_bits_survive_every_edit() {
 }
 
 #[test]
-fn a_delete_horizon_never_moves_the_time_of_a_record() {
-    let mut bytes = testkit::one_record();
-    let before = bytes.clone();
-    let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
-    let refused = batch.set_delete_horizon(Timestamp::new(99_000));
-    assert!(matches!(refused, Err(BuildError::RecordTimes { record_count: 1, .. })));
-    let refused = batch.set_delete_horizon(Timestamp::new(-5));
-    assert!(matches!(refused, Err(BuildError::Timestamp { found: -5, .. })));
-    assert_eq!(bytes, before);
-
-    let mut empty = *Batch::parse(&bytes, START).unwrap().header().to_empty().as_bytes();
-    let mut batch = BatchMut::parse(&mut empty, START).unwrap();
-    batch.set_delete_horizon(Timestamp::new(99_000)).unwrap();
-    let batch = Batch::parse(&empty, START).unwrap();
-    batch.verify_crc().unwrap();
-    assert_eq!(batch.header().delete_horizon(), Some(Timestamp::new(99_000)));
-}
-
-#[test]
-fn a_delete_horizon_that_is_the_base_timestamp_moves_no_record() {
-    let mut bytes = testkit::one_record();
-    let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
-    batch.set_delete_horizon(Timestamp::new(1000)).unwrap();
-    let batch = Batch::parse(&bytes, START).unwrap();
-    batch.verify_crc().unwrap();
-    assert_eq!(batch.header().delete_horizon(), Some(Timestamp::new(1000)));
-    let record = batch.records().unwrap().next().unwrap().unwrap();
-    assert_eq!(record.timestamp(), Some(Timestamp::new(1000)));
-}
-
-#[test]
 fn repeated_edits_keep_the_attribute_bits() {
     let mut bytes = testkit::one_record();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
@@ -136,20 +104,14 @@ fn repeated_edits_keep_the_attribute_bits() {
         assert!(batch.set_max_timestamp(TimestampType::LogAppendTime, Some(time)));
         assert_eq!(batch.header().attributes().timestamp_type(), TimestampType::LogAppendTime);
     }
-    for horizon in [7, 0] {
-        let horizon = Timestamp::new(horizon);
-        batch.set_delete_horizon(horizon).unwrap();
-        assert_eq!(batch.header().delete_horizon(), Some(horizon));
-    }
 }
 
 #[test]
 fn an_emptied_batch_has_no_codec_and_no_delete_horizon() {
     let mut bytes = testkit::one_record();
-    bytes[22] |= 4; // zstd
+    bytes[22] |= 4 | 0x40; // zstd, and a delete horizon
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     batch.set_max_timestamp(TimestampType::LogAppendTime, Some(Timestamp::new(5000)));
-    batch.set_delete_horizon(Timestamp::new(1)).unwrap();
     let empty = batch.header().to_empty();
     assert_eq!(empty.attributes().bits(), Attributes::LOG_APPEND_TIME);
     assert_eq!((empty.delete_horizon(), empty.base_timestamp_raw()), (None, -1));

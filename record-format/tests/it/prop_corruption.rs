@@ -62,7 +62,6 @@ fn read_batch(batch: &Batch<'_>, decompressor: &mut Decompressor) {
     let mut edit = BatchMut::parse(&mut copy, START).unwrap();
     edit.set_last_offset(Offset::new(i64::MAX));
     edit.set_max_timestamp(TimestampType::LogAppendTime, Some(Timestamp::new(i64::MIN)));
-    let _refused = edit.set_delete_horizon(Timestamp::new(0));
     edit.rewrite_crc();
     Batch::parse(&copy, START).unwrap().verify_crc().unwrap();
 }

@@ -28,7 +28,7 @@ fn entries_configs_and_reports_round_trip() {
 #[test]
 fn a_header_and_an_owned_batch_are_validated() {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(7)).allow_empty(true));
-    let batch = builder.finish_owned().unwrap().unwrap();
+    let batch = OwnedBatch::split_from(&mut builder.finish().unwrap().to_vec().into()).unwrap();
     assert_eq!(batch.clone().bytes().as_ptr(), batch.bytes().as_ptr());
     let mut header = round_trip(batch.header());
     header["magic"] = json!(1);
