@@ -11,7 +11,7 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState, files};
 
 pub use self::raised::RaisedOffsets;
-use crate::durable::{probe_replacement, read_file, replace_file};
+use crate::durable::{probe_replacement, read_parsed, replace_file};
 use crate::text::{MAX_TEXT_BYTES, is_space, read_entries, write_entries};
 use crate::{Damage, FileError};
 
@@ -186,11 +186,8 @@ impl OffsetCheckpoint {
     pub fn read_file(io: &Io, path: &Path) -> Result<Self, FileError> {
         // First, because a concurrent writer moves them into the checkpoint.
         let raised = raised::read(io, path)?;
-        match read_file(io, path, MAX_TEXT_BYTES) {
-            Ok(bytes) => raised::merge(&bytes, &raised).map_err(|e| FileError::corrupt(path, e)),
-            Err(e) if e.is_not_found() => Ok(Self::new()),
-            Err(e) => Err(e),
-        }
+        let merge = |bytes: &[u8]| raised::merge(bytes, &raised);
+        Ok(read_parsed(io, path, MAX_TEXT_BYTES, merge)?.unwrap_or_default())
     }
 
     /// Durably replaces a checkpoint in a log directory with [`replace_file`].

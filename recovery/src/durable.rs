@@ -195,6 +195,19 @@ pub(crate) fn read_file(io: &Io, path: &Path, max: u64) -> Result<Vec<u8>, FileE
     read_range(io, &file, path, 0, found)
 }
 
+/// Reads and parses a file of at most `max` bytes. Returns `None` if it does not exist.
+pub(crate) fn read_parsed<T>(
+    io: &Io,
+    path: &Path,
+    max: u64,
+    parse: impl FnOnce(&[u8]) -> Result<T, Damage>,
+) -> Result<Option<T>, FileError> {
+    match read_file(io, path, max) {
+        Err(error) if error.is_not_found() => Ok(None),
+        bytes => parse(&bytes?).map(Some).map_err(|damage| FileError::corrupt(path, damage)),
+    }
+}
+
 /// Reads the first `len` bytes of a file, or all of it if it is shorter.
 pub(crate) fn read_start(io: &Io, path: &Path, len: usize) -> Result<Vec<u8>, FileError> {
     let file = io.open(path, false).map_err(|e| FileError::io(path, FileAction::Open, e))?;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use alluvium_record_format::{Position, Uuid};
 use alluvium_segment::{Io, files};
 
-use crate::durable::{read_file, replace_file};
+use crate::durable::{read_parsed, replace_file};
 use crate::{Damage, DamageKind, FileError, Properties};
 
 /// The version of `meta.properties`.
@@ -99,12 +99,7 @@ impl MetaProperties {
     ///
     /// [`FileError::Corrupt`] as for [`parse`](Self::parse), [`FileError::Io`].
     pub fn read(io: &Io, data_dir: &Path) -> Result<Option<Self>, FileError> {
-        let path = Self::path(data_dir);
-        match read_file(io, &path, MAX_BYTES) {
-            Ok(bytes) => Self::parse(&bytes).map(Some).map_err(|e| FileError::corrupt(&path, e)),
-            Err(e) if e.is_not_found() => Ok(None),
-            Err(e) => Err(e),
-        }
+        read_parsed(io, &Self::path(data_dir), MAX_BYTES, Self::parse)
     }
 
     /// Replaces the file in a log directory atomically and durably. See [`replace_file`].

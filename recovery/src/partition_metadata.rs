@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::Uuid;
 use alluvium_segment::{Io, files};
 
-use crate::durable::{read_file, replace_file};
+use crate::durable::{read_parsed, replace_file};
 use crate::text::{Line, Lines};
 use crate::{Damage, DamageKind, FileError};
 
@@ -67,12 +67,7 @@ impl PartitionMetadata {
     ///
     /// [`FileError::Corrupt`] as for [`parse`](Self::parse), [`FileError::Io`].
     pub fn read(io: &Io, partition_dir: &Path) -> Result<Option<Self>, FileError> {
-        let path = Self::path(partition_dir);
-        match read_file(io, &path, MAX_BYTES) {
-            Ok(bytes) => Self::parse(&bytes).map(Some).map_err(|e| FileError::corrupt(&path, e)),
-            Err(e) if e.is_not_found() => Ok(None),
-            Err(e) => Err(e),
-        }
+        read_parsed(io, &Self::path(partition_dir), MAX_BYTES, Self::parse)
     }
 
     /// Durably replaces the file in a partition directory with [`replace_file`].

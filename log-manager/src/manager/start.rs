@@ -274,7 +274,6 @@ fn producer_config(config: &BrokerConfig) -> ProducerStateConfig {
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     ProducerStateConfig::new()
         .producer_id_expiration_ms(ms(config.producer_id_expiration_ms()))
-        .max_transaction_timeout_ms(ms(config.transaction_max_timeout_ms()))
         .transaction_verification(config.transaction_verification())
 }
 

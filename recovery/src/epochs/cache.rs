@@ -188,27 +188,6 @@ impl LeaderEpochCache {
         self.entries.first().copied()
     }
 
-    /// Returns the entry for `epoch`.
-    #[must_use]
-    pub fn entry(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
-        let index = self.entries.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
-        self.entries.get(index).copied()
-    }
-
-    /// Returns the last entry below `epoch`.
-    #[must_use]
-    pub fn previous(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
-        let end = self.entries.partition_point(|entry| entry.epoch < epoch);
-        self.entries.get(end.checked_sub(1)?).copied()
-    }
-
-    /// Returns the first entry above `epoch`.
-    #[must_use]
-    pub fn next(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
-        let start = self.entries.partition_point(|entry| entry.epoch <= epoch);
-        self.entries.get(start).copied()
-    }
-
     /// Returns the epoch that contains `offset`, or `None` before the first entry.
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
@@ -234,8 +213,9 @@ impl LeaderEpochCache {
         if self.latest()?.epoch == requested {
             return Some((requested, log_end_offset));
         }
-        let end = self.next(requested)?.start_offset;
-        let floor = self.entry(requested).or_else(|| self.previous(requested));
+        let above = self.entries.partition_point(|entry| entry.epoch <= requested);
+        let end = self.entries.get(above)?.start_offset;
+        let floor = above.checked_sub(1).and_then(|index| self.entries.get(index));
         Some((floor.map_or(requested, |entry| entry.epoch), end))
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::{Io, files};
 
-use crate::durable::read_file;
+use crate::durable::read_parsed;
 use crate::text::{Line, MAX_TEXT_BYTES, read_entries, write_entries};
 use crate::{Damage, DamageKind, FileError};
 
@@ -51,12 +51,8 @@ pub fn parse_epochs(bytes: &[u8]) -> Result<Vec<EpochEntry>, Damage> {
 ///
 /// Returns [`FileError::Corrupt`] if [`parse_epochs`] fails, or [`FileError::Io`].
 pub fn read_epochs(io: &Io, partition_dir: &Path) -> Result<Vec<EpochEntry>, FileError> {
-    let path = partition_dir.join(FILE_NAME);
-    match read_file(io, &path, MAX_TEXT_BYTES) {
-        Ok(bytes) => parse_epochs(&bytes).map_err(|e| FileError::corrupt(&path, e)),
-        Err(e) if e.is_not_found() => Ok(Vec::new()),
-        Err(e) => Err(e),
-    }
+    Ok(read_parsed(io, &partition_dir.join(FILE_NAME), MAX_TEXT_BYTES, parse_epochs)?
+        .unwrap_or_default())
 }
 
 /// Encodes entries as a `leader-epoch-checkpoint` file.

@@ -1,6 +1,5 @@
 //! Whether a log has replicas, and the marker of one that has none.
 
-use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 
 use alluvium_segment::{FileKind, Io, Listing, PartitionDirName, files};
@@ -155,11 +154,9 @@ impl Copies {
 /// Returns whether `dir` has one of the names. A dangling symlink counts, because its target may be
 /// on an unmounted disk.
 pub(super) fn has_any(dir: &Path, names: &[&str]) -> Result<bool, FileError> {
-    for path in names.iter().map(|name| dir.join(name)) {
-        match path.symlink_metadata() {
-            Ok(_) => return Ok(true),
-            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => {}
-            Err(error) => return Err(FileError::io(&path, FileAction::Open, error)),
+    for name in names {
+        if exists(&dir.join(name))? {
+            return Ok(true);
         }
     }
     Ok(false)

@@ -275,12 +275,6 @@ impl LoadPlan {
         self.log_start_offset
     }
 
-    /// Returns the recovery point after the load.
-    #[must_use]
-    pub const fn recovery_point(&self) -> Offset {
-        self.recovery_point
-    }
-
     /// Returns the log end offset after the load.
     #[must_use]
     pub const fn log_end_offset(&self) -> Offset {

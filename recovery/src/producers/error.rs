@@ -78,16 +78,4 @@ impl ProducerError {
             Self::MissingTransactionVersion { .. } => -1,
         }
     }
-
-    /// Returns the batch's producer ID.
-    #[must_use]
-    pub const fn producer_id(&self) -> ProducerId {
-        match self {
-            Self::InvalidProducerEpoch { producer_id, .. }
-            | Self::OutOfOrderSequence { producer_id, .. }
-            | Self::InvalidTxnState { producer_id, .. }
-            | Self::TransactionCoordinatorFenced { producer_id, .. }
-            | Self::MissingTransactionVersion { producer_id, .. } => *producer_id,
-        }
-    }
 }

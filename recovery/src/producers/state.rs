@@ -23,19 +23,13 @@ pub struct ProducerStateConfig {
     /// `transaction.partition.verification.enable`: whether the coordinator must confirm a
     /// transaction before its first append. Defaults to `true`.
     pub transaction_verification: bool,
-    /// `transaction.max.timeout.ms`. Defaults to 15 minutes.
-    pub max_transaction_timeout_ms: i64,
 }
 
 impl ProducerStateConfig {
     /// Returns Kafka's defaults.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            producer_id_expiration_ms: 86_400_000,
-            transaction_verification: true,
-            max_transaction_timeout_ms: 900_000,
-        }
+        Self { producer_id_expiration_ms: 86_400_000, transaction_verification: true }
     }
 
     /// Sets `producer.id.expiration.ms`.
@@ -48,12 +42,6 @@ impl ProducerStateConfig {
     #[must_use]
     pub const fn transaction_verification(self, enabled: bool) -> Self {
         Self { transaction_verification: enabled, ..self }
-    }
-
-    /// Sets `transaction.max.timeout.ms`.
-    #[must_use]
-    pub const fn max_transaction_timeout_ms(self, ms: i64) -> Self {
-        Self { max_transaction_timeout_ms: ms, ..self }
     }
 }
 
@@ -274,11 +262,6 @@ impl ProducerState {
         &self.config
     }
 
-    /// Replaces the settings.
-    pub const fn set_config(&mut self, config: ProducerStateConfig) {
-        self.config = config;
-    }
-
     /// Returns the state of one producer.
     #[must_use]
     pub fn producer(&self, producer_id: ProducerId) -> Option<&ProducerEntry> {
@@ -309,22 +292,6 @@ impl ProducerState {
     #[must_use]
     pub fn first_unstable(&self) -> Option<&OngoingTxn> {
         self.txns.first_unstable()
-    }
-
-    /// Returns the first offset of the oldest open transaction.
-    #[must_use]
-    pub fn first_undecided_offset(&self) -> Option<Offset> {
-        self.txns.first_ongoing().map(|txn| txn.first_offset)
-    }
-
-    /// Returns whether the oldest open transaction is probably hanging: idle for five minutes
-    /// longer than `transaction.max.timeout.ms`.
-    #[must_use]
-    pub fn has_late_transaction(&self, now: Timestamp) -> bool {
-        let producer = self.txns.first_ongoing().and_then(|txn| self.producer(txn.producer_id));
-        let last = producer.map_or(-1, |entry| entry.last_timestamp.get());
-        let age = now.get().saturating_sub(last);
-        last > 0 && age > self.config.max_transaction_timeout_ms.saturating_add(LATE_BUFFER_MS)
     }
 
     /// Returns the first offset that the state does not cover.
@@ -374,9 +341,6 @@ impl ProducerState {
         self.verifications.get(&producer_id)
     }
 }
-
-/// The grace period before a timed-out transaction counts as late.
-const LATE_BUFFER_MS: i64 = 300_000;
 
 /// Shrinks a map that is mostly empty. It keeps room to double, so a steady load never reallocates.
 fn release_spare<T>(map: &mut HashMap<ProducerId, T>) {

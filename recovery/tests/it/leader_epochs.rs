@@ -89,14 +89,9 @@ fn end_offsets_follow_the_table_of_the_format_page() {
 }
 
 #[test]
-fn neighbours_and_the_epoch_of_an_offset_are_found() {
+fn the_earliest_epoch_and_the_epoch_of_an_offset_are_found() {
     let epochs = cache(&[(2, 100), (4, 300)]);
     let number = |entry: Option<EpochEntry>| entry.map(|entry| entry.epoch.get());
-    assert_eq!(number(epochs.previous(epoch(4))), Some(2));
-    assert_eq!(number(epochs.previous(epoch(2))), None);
-    assert_eq!(number(epochs.next(epoch(2))), Some(4));
-    assert_eq!(number(epochs.next(epoch(4))), None);
-    assert_eq!(number(epochs.entry(epoch(3))), None);
     assert_eq!(number(epochs.earliest()), Some(2));
     for (offset, expected) in [(99, None), (100, Some(2)), (299, Some(2)), (300, Some(4))] {
         assert_eq!(epochs.epoch_for_offset(at(offset)).map(LeaderEpoch::get), expected);

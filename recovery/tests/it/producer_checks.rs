@@ -206,7 +206,6 @@ fn a_transaction_opens_ends_and_becomes_stable_with_the_high_watermark() {
     assert_eq!(log.send_in_txn((8, 0, 0), 1), Appended(2));
     assert_eq!(log.send((9, 0, 2), 1), Refused(48));
     assert_eq!(log.end_txn((9, 0), TxnOutcome::Commit, 3), Appended(3));
-    assert_eq!(log.state.first_undecided_offset(), Some(Offset::new(2)));
     assert_eq!(log.state.first_unstable().unwrap().first_offset, Offset::new(0));
     log.state.on_high_watermark(Offset::new(3));
     assert_eq!(log.state.first_unstable().unwrap().first_offset, Offset::new(0));
@@ -418,13 +417,4 @@ fn a_silent_producer_is_forgotten_unless_its_transaction_is_open() {
     log.state.remove_expired(Timestamp::new(1000 + day));
     assert_eq!(log.state.producers().map(|p| p.producer_id.get()).collect::<Vec<_>>(), [8]);
     assert_eq!(log.send((9, 0, 70), 1), Appended(2), "a forgotten producer may start anywhere");
-}
-
-#[test]
-fn a_transaction_is_late_after_its_longest_timeout_and_five_minutes() {
-    let mut log = Log::new();
-    assert_eq!(log.send_in_txn((8, 0, 0), 1), Appended(0));
-    let limit = 900_000 + 300_000;
-    assert!(!log.state.has_late_transaction(Timestamp::new(1000 + limit)));
-    assert!(log.state.has_late_transaction(Timestamp::new(1001 + limit)));
 }
