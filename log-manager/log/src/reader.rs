@@ -38,7 +38,6 @@ pub(crate) use owned::memory_of;
 pub use record::{BatchMeta, OwnedRecord, RecordRef};
 pub use source::{Chunk, FetchRequest, RecordSource};
 
-use batch::Selection;
 use dir::DirSource;
 pub(crate) use options::{after, bounds_of, overlap};
 
@@ -136,7 +135,7 @@ impl RecordReader {
             position: options.start,
             end: options.end,
             since: options.since,
-            lookup: options.since.max(options.times.map(|(first, _)| first)),
+            lookup: options.since,
             chunk: Chunk::default(),
             cursor: 0,
             fetch_bytes: FIRST_FETCH_BYTES,
@@ -240,9 +239,9 @@ impl RecordReader {
         let entry = self.chunk.entry(index).map_err(ReadError::corrupt(&self.chunk.path))?;
         // The reader has verified the CRC before it advanced to this batch.
         let entry = entry.skipping_crc();
-        let selection = Selection { from, end: self.end, times: self.options.times };
+        let offsets = from..self.end;
         let (path, decoder) = (&*self.chunk.path, &mut self.decoder);
-        Ok(self.meta.as_ref().map(|meta| ReadBatch { entry, meta, path, selection, decoder }))
+        Ok(self.meta.as_ref().map(|meta| ReadBatch { entry, meta, path, offsets, decoder }))
     }
 
     /// Advances past the next visible batch. Returns its chunk index and first wanted offset.
@@ -318,8 +317,7 @@ impl RecordReader {
                 self.end = self.end.min(end);
             }
         }
-        let is_early = self.since.is_some()
-            || self.options.times.is_some_and(|(first, _)| meta.is_before(first));
+        let is_early = self.since.is_some();
         self.cursor += entry.bytes().len();
         self.position = Some(after(meta.last_offset).min(self.end));
         (self.meta, self.anchor) = (Some(meta), header.copied());

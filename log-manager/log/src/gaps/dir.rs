@@ -35,16 +35,6 @@ impl DirGaps {
     }
 
     /// Returns the loss in the gap that contains `offset`.
-    #[expect(clippy::needless_pass_by_value, reason = "the signature is public")]
-    pub fn missing_at(
-        &self,
-        bases: Vec<Offset>,
-        offset: Offset,
-    ) -> Result<Option<MissingOffsets>, LogError> {
-        self.loss_at(&bases, offset)
-    }
-
-    /// Like [`missing_at`](Self::missing_at), without a copy of the base offsets.
     pub(crate) fn loss_at(
         &self,
         bases: &dyn BaseOffsets,

@@ -44,6 +44,7 @@ pub enum LogError {
     #[non_exhaustive]
     Segment {
         /// The underlying error.
+        #[from]
         source: SegmentError,
     },
     /// A checkpoint, snapshot or metadata file is corrupt or inaccessible.
@@ -51,6 +52,7 @@ pub enum LogError {
     #[non_exhaustive]
     File {
         /// The underlying error.
+        #[from]
         source: FileError,
     },
     /// Loading or recovery failed.
@@ -159,6 +161,7 @@ pub enum AppendError {
     #[non_exhaustive]
     Refused {
         /// The failed check.
+        #[from]
         source: ValidationError,
     },
     /// The batches are larger than a segment.
@@ -200,6 +203,7 @@ pub enum AppendError {
     #[non_exhaustive]
     Log {
         /// The underlying error.
+        #[from]
         source: LogError,
     },
     /// The records do not form a valid batch.
@@ -308,29 +312,5 @@ impl AppendError {
             },
             Self::Log { source } => source.code(),
         }
-    }
-}
-
-impl From<LogError> for AppendError {
-    fn from(source: LogError) -> Self {
-        Self::Log { source }
-    }
-}
-
-impl From<ValidationError> for AppendError {
-    fn from(source: ValidationError) -> Self {
-        Self::Refused { source }
-    }
-}
-
-impl From<SegmentError> for LogError {
-    fn from(source: SegmentError) -> Self {
-        Self::Segment { source }
-    }
-}
-
-impl From<FileError> for LogError {
-    fn from(source: FileError) -> Self {
-        Self::File { source }
     }
 }

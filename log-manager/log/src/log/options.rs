@@ -29,7 +29,6 @@ use crate::tasks::{Background, Clock, Disk, SystemClock};
 /// ```
 #[derive(Clone, Debug)]
 #[must_use]
-#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct LogOptions {
     pub(super) config: Option<LogConfig>,
     state: Option<LogState>,
@@ -41,7 +40,6 @@ pub struct LogOptions {
     pub(super) disk: Option<Disk>,
     pub(super) producers: ProducerStateConfig,
     pub(super) scan: ScanConfig,
-    pub(super) rebuild_indexes: bool,
     /// `None` until the caller or the resolver has decided.
     pub(super) copies: Option<Copies>,
     pub(super) records_copies: bool,
@@ -58,7 +56,6 @@ impl LogOptions {
     pub(super) fn new() -> Self {
         Self {
             config: None,
-            rebuild_indexes: false,
             copies: None,
             records_copies: false,
             is_managed: false,
@@ -120,12 +117,6 @@ impl LogOptions {
     /// ```
     pub fn state(mut self, state: LogState) -> Self {
         self.state = Some(state);
-        self
-    }
-
-    /// Scans every segment and rewrites wrong or missing indexes. Never truncates flushed segments.
-    pub fn rebuild_indexes(mut self, rebuild: bool) -> Self {
-        self.rebuild_indexes = rebuild;
         self
     }
 

@@ -1,38 +1,20 @@
 //! A batch borrowed from a reader, and the iterator over its records.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 
-use alluvium_record_format::{Entry, Offset, Timestamp};
+use alluvium_record_format::{Entry, Offset};
 
 use super::decoder::{Decoded, RecordDecoder};
 use super::error::ReadError;
 use super::record::{BatchMeta, RecordRef};
-
-/// The offset and time ranges that records must be in.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Selection {
-    pub(super) from: Offset,
-    pub(super) end: Offset,
-    pub(super) times: Option<(Timestamp, Timestamp)>,
-}
-
-impl Selection {
-    #[inline]
-    fn contains(&self, record: &RecordRef<'_>) -> bool {
-        (self.from..self.end).contains(&record.offset)
-            && self.times.is_none_or(|(first, last)| {
-                record.timestamp.is_some_and(|time| first <= time && time <= last)
-            })
-    }
-}
 
 /// A batch with a valid CRC that has not been decompressed yet. Drop it to skip its records.
 pub struct ReadBatch<'a> {
     pub(super) entry: Entry<'a>,
     pub(super) meta: &'a BatchMeta,
     pub(super) path: &'a Path,
-    pub(super) selection: Selection,
+    pub(super) offsets: Range<Offset>,
     pub(super) decoder: &'a mut RecordDecoder,
 }
 
@@ -52,7 +34,7 @@ impl<'a> ReadBatch<'a> {
         self.meta
     }
 
-    /// Returns the batch as stored, including records outside the reader's ranges.
+    /// Returns the batch as stored, including records outside the reader's range.
     #[must_use]
     pub const fn entry(&self) -> Entry<'a> {
         self.entry
@@ -64,20 +46,20 @@ impl<'a> ReadBatch<'a> {
         self.path
     }
 
-    /// Decompresses the batch and returns the records that are in the reader's ranges.
+    /// Decompresses the batch and returns the records that are in the reader's range.
     ///
     /// # Errors
     ///
     /// Returns `Corrupt` if the payload is invalid or exceeds the decompression limit.
     #[inline]
     pub fn records(self) -> Result<BatchRecords<'a>, ReadError> {
-        let Self { entry, meta, path, selection, decoder } = self;
+        let Self { entry, meta, path, offsets, decoder } = self;
         let decoded =
             decoder.decode(&entry, usize::MAX).map_err(ReadError::undecodable(path, meta))?;
-        Ok(BatchRecords { decoded, meta, path, selection })
+        Ok(BatchRecords { decoded, meta, path, offsets })
     }
 
-    /// Passes the records in the reader's ranges to `visit` until it breaks. Streams large batches.
+    /// Passes the records in the reader's range to `visit` until it breaks. Streams large batches.
     ///
     /// # Errors
     ///
@@ -87,9 +69,12 @@ impl<'a> ReadBatch<'a> {
         self,
         mut visit: impl FnMut(RecordRef<'_>) -> ControlFlow<B>,
     ) -> Result<Option<B>, ReadError> {
-        let selection = self.selection;
         let visited = self.decoder.visit_with(&self.entry, self.meta, |record| {
-            if selection.contains(&record) { visit(record) } else { ControlFlow::Continue(()) }
+            if self.offsets.contains(&record.offset) {
+                visit(record)
+            } else {
+                ControlFlow::Continue(())
+            }
         });
         visited.map_err(ReadError::undecodable(self.path, self.meta))
     }
@@ -100,7 +85,7 @@ pub struct BatchRecords<'a> {
     decoded: Decoded<'a>,
     meta: &'a BatchMeta,
     path: &'a Path,
-    selection: Selection,
+    offsets: Range<Offset>,
 }
 
 impl std::fmt::Debug for BatchRecords<'_> {
@@ -130,7 +115,7 @@ impl<'a> Iterator for BatchRecords<'a> {
                 }
             };
             match record {
-                Ok(record) if self.selection.contains(&record) => return Some(Ok(record)),
+                Ok(record) if self.offsets.contains(&record.offset) => return Some(Ok(record)),
                 Ok(_) => {}
                 Err(corruption) => {
                     return Some(Err(ReadError::undecodable(self.path, self.meta)(corruption)));

@@ -25,7 +25,6 @@ use crate::read::MissingOffsets;
 pub(super) struct DirSource {
     segments: Segments,
     markers: Markers,
-    uses_checkpoint: bool,
     sync: Option<TailSync>,
 }
 
@@ -67,31 +66,25 @@ impl DirSource {
         }
         let segments = Segments::open(PartitionPath::resolve(path)?, options.uncached)?;
         let is_bounded = options.isolation != Isolation::LogEnd;
-        let uses_checkpoint = options.checkpointed_high_watermark && is_bounded;
         let sync = (options.synced && is_bounded).then(TailSync::default);
-        Ok(Self { segments, markers: Markers::default(), uses_checkpoint, sync })
-    }
-
-    /// Returns the offset below which batches are visible.
-    fn bound(&self) -> Offset {
-        self.segments.high_watermark().filter(|_| self.uses_checkpoint).unwrap_or(Offset::MAX)
+        Ok(Self { segments, markers: Markers::default(), sync })
     }
 
     /// Truncates the chunk to its visible batches and lists the aborted ones.
-    fn isolate(&mut self, isolation: Isolation, chunk: &mut Chunk) -> Result<(), ReadError> {
-        let (bound, mut index) = (self.bound(), 0);
+    fn isolate(&mut self, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let mut index = 0;
         while let Ok(entry) = chunk.entry(index)
-            && entry.last_offset() < bound
+            && entry.last_offset() < Offset::MAX
         {
             let len = entry.bytes().len();
-            if let (Isolation::TxnCommitted, Entry::Batch(batch)) = (isolation, entry)
+            if let Entry::Batch(batch) = entry
                 && let header = *batch.header()
                 && header.attributes().is_transactional()
                 && !(header.attributes().is_control() || header.is_empty())
                 && let Some(producer) = header.producer_id()
             {
                 let last = header.last_offset();
-                match self.markers.is_aborted(&mut self.segments, producer, last..bound) {
+                match self.markers.is_aborted(&mut self.segments, producer, last) {
                     Ok(Some(true)) => chunk.aborted.insert(producer, header.base_offset()..=last),
                     Ok(Some(false)) => {}
                     Err(ReadError::Missing(lost)) if index == 0 => {
@@ -116,17 +109,14 @@ impl RecordSource for DirSource {
     }
 
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
-        if self.uses_checkpoint {
-            self.segments.read_checkpoints()?;
-        }
         self.segments.fetch(request.offset, request.max_bytes, chunk)?;
         self.segments.check(request.offset, chunk)?;
         if chunk.bytes.is_empty() && chunk.loss.is_none() {
             chunk.loss = self.segments.missing_tail(request.offset)?;
         }
-        if self.uses_checkpoint || request.isolation == Isolation::TxnCommitted {
+        if request.isolation == Isolation::TxnCommitted {
             self.markers.revalidate(&mut self.segments, request.offset)?;
-            self.isolate(request.isolation, chunk)?;
+            self.isolate(chunk)?;
         }
         // An idle poll must stay cheap.
         if chunk.bytes.is_empty() {

@@ -65,20 +65,20 @@ impl Markers {
         Ok(())
     }
 
-    /// Returns whether the producer's first marker in `offsets` aborts, or `None` without one.
+    /// Returns whether the producer's first marker at or after `from` aborts, if there is one.
     pub(super) fn is_aborted(
         &mut self,
         log: &mut impl Batches,
         producer: ProducerId,
-        offsets: Range<Offset>,
+        from: Offset,
     ) -> Result<Option<bool>, ReadError> {
         loop {
             if let Some(runs) = self.outcomes.get(&producer)
-                && let Some(run) = runs.get(runs.partition_point(|run| run.0 < offsets.start))
+                && let Some(run) = runs.get(runs.partition_point(|run| run.0 < from))
             {
                 return Ok(Some(run.1));
             }
-            if !self.scan(log, offsets.clone())? {
+            if !self.scan(log, from)? {
                 return Ok(None);
             }
         }
@@ -94,17 +94,16 @@ impl Markers {
         (self.scanned, self.anchor) = (offset..offset, None);
     }
 
-    /// Scans one more chunk below the end of `offsets`. Returns whether it had any batches.
+    /// Scans one more chunk. Returns whether it had any batches.
     ///
-    /// Fails at lost offsets inside `offsets`, because a later marker may end another transaction.
-    fn scan(&mut self, log: &mut impl Batches, offsets: Range<Offset>) -> Result<bool, ReadError> {
-        let (next, bound) = (self.scanned.end, offsets.end);
+    /// Fails at lost offsets after `from`, because a later marker may end another transaction.
+    fn scan(&mut self, log: &mut impl Batches, from: Offset) -> Result<bool, ReadError> {
+        let next = self.scanned.end;
         log.fetch(next, FETCH_BYTES, &mut self.chunk)?;
-        if let Some(lost) = self.chunk.loss.take().filter(|_| next < bound) {
+        if let Some(lost) = self.chunk.loss.take() {
             return Err(ReadError::Missing(lost));
         }
-        if next > offsets.start
-            && next < bound
+        if next > from
             && self.chunk.entry(0).ok().is_none_or(|it| BatchMeta::of(&it).base_offset > next)
             && let Some(missing) = log.missing_at(next)?
         {
@@ -112,7 +111,7 @@ impl Markers {
         }
         let mut index = 0;
         while let Ok(entry) = self.chunk.verified(index)
-            && (self.scanned.end..bound).contains(&entry.last_offset())
+            && (self.scanned.end..Offset::MAX).contains(&entry.last_offset())
         {
             if let Entry::Batch(batch) = entry {
                 let read = ProducerBatch::read(&batch);

@@ -31,8 +31,7 @@ impl RecordReader {
         }
         let first = self.chunk.entry(0).ok().map(|entry| BatchMeta::of(&entry));
         // The lost records count as older than the batch that follows them.
-        let time = self.since.max(self.options.times.map(|(first, _)| first));
-        if first.zip(time).is_some_and(|(first, time)| first.is_before(time)) {
+        if first.zip(self.since).is_some_and(|(first, time)| first.is_before(time)) {
             return Ok(());
         }
         // A lookup by time can land directly after lost records that would have matched.

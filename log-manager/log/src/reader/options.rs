@@ -25,13 +25,10 @@ pub struct ReadOptions {
     pub(super) end: Offset,
     pub(super) since: Option<Timestamp>,
     pub(super) until: Option<Timestamp>,
-    /// The first and last timestamp, both inclusive.
-    pub(super) times: Option<(Timestamp, Timestamp)>,
     pub(super) isolation: Isolation,
     pub(super) control_records: bool,
     pub(super) uncached: bool,
     pub(super) skip_missing: bool,
-    pub(super) checkpointed_high_watermark: bool,
     pub(super) synced: bool,
     pub(super) fetch_bytes: u32,
     pub(super) max_decompressed_bytes: usize,
@@ -45,12 +42,10 @@ impl ReadOptions {
             end: Offset::MAX,
             since: None,
             until: None,
-            times: None,
             isolation: Isolation::TxnCommitted,
             control_records: false,
             uncached: false,
             skip_missing: false,
-            checkpointed_high_watermark: false,
             synced: false,
             fetch_bytes: 1 << 20,
             max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
@@ -71,22 +66,6 @@ impl ReadOptions {
     /// Stops before the first record with a timestamp at or after `time`.
     pub const fn until(self, time: Timestamp) -> Self {
         Self { until: Some(time), ..self }
-    }
-
-    /// Returns only records with a timestamp in `range`.
-    ///
-    /// The time index finds the start. Timestamps can be out of order, so the reader then scans to
-    /// the end of the offset range. Add [`until`](Self::until) to stop earlier.
-    pub fn times(self, range: impl RangeBounds<Timestamp>) -> Self {
-        let inclusive = |bound: Bound<&Timestamp>, step, limit| match bound {
-            Bound::Included(time) => *time,
-            Bound::Excluded(time) => Timestamp::new(time.get().saturating_add(step)),
-            Bound::Unbounded => Timestamp::new(limit),
-        };
-        let (start, end) = (range.start_bound(), range.end_bound());
-        let times = (inclusive(start, 1, i64::MIN), inclusive(end, -1, i64::MAX));
-        let is_bounded = start != Bound::Unbounded || end != Bound::Unbounded;
-        Self { times: is_bounded.then_some(times), ..self }
     }
 
     /// Sets the isolation level. Defaults to [`Isolation::TxnCommitted`].
@@ -113,14 +92,6 @@ impl ReadOptions {
     /// Reads batches without populating the page cache.
     pub const fn uncached(self, uncached: bool) -> Self {
         Self { uncached, ..self }
-    }
-
-    /// Takes a directory's high watermark from its checkpoint, if it has one.
-    ///
-    /// By default the log end offset is used, because the checkpoint lags acknowledged records.
-    /// Has no effect on an open log or at [`Isolation::LogEnd`].
-    pub const fn checkpointed_high_watermark(self, checkpointed_high_watermark: bool) -> Self {
-        Self { checkpointed_high_watermark, ..self }
     }
 
     /// Returns a directory's records only once they are durable, and syncs them if necessary.

@@ -75,9 +75,6 @@ fn time_ranges_handle_unordered_timestamps() {
     for start in NOW.get() - 1..NOW.get() + 75 {
         let (since, until) = (Timestamp::new(start), Timestamp::new(start + 9));
         let all = || (0..).zip(times.iter().copied().map(Timestamp::new));
-        let inside = all().filter(|it| (since..until).contains(&it.1)).map(|it| it.0);
-        let options = ReadOptions::new().isolation(Isolation::LogEnd).times(since..until);
-        expect(&mut both(&log, &options), &inside.collect::<Vec<_>>());
         let between = all().skip_while(|it| it.1 < since).take_while(|it| it.1 < until);
         let options = ReadOptions::new().isolation(Isolation::LogEnd).since(since).until(until);
         expect(&mut both(&log, &options), &between.map(|it| it.0).collect::<Vec<_>>());
@@ -106,21 +103,6 @@ fn the_default_reader_waits_for_markers_and_skips_aborted_records() {
         }
         expect(&mut both(&log, &options.control_records(true)), &[1, 2, 3, 4, 5]);
         expect(&mut both(&log, &ReadOptions::new().isolation(Isolation::LogEnd)), &[0, 1, 4]);
-    }
-}
-
-#[test]
-fn a_directory_reader_can_stop_at_the_checkpointed_high_watermark() {
-    let disk = Disk::new();
-    disk.put(&[(FIRST, &l3().concat())]);
-    let name = disk.dir().file_name().unwrap().to_str().unwrap().replace('-', " ");
-    let options = ReadOptions::new().isolation(Isolation::HighWatermark);
-    let reader = RecordReader::open(disk.dir(), options.checkpointed_high_watermark(true));
-    let mut reader = reader.unwrap().into_iter();
-    for (watermark, offsets) in [(4, [0, 1, 2]), (6, [3, 4, 5])] {
-        let path = disk.dir().with_file_name("replication-offset-checkpoint");
-        fs::write(path, format!("0\n1\n{name} {watermark}\n")).unwrap();
-        assert_eq!(drain(&mut reader), offsets);
     }
 }
 

@@ -1,19 +1,17 @@
 //! The calls of an async server: commit futures, `Bytes` and the wait for `min_bytes`.
 
 use std::io::ErrorKind;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::thread;
-use std::time::Instant;
 
 use alluvium_log::Isolation::{HighWatermark, LogEnd, TxnCommitted};
 use alluvium_log::tasks::{Background, Inline, Scheduler};
-use alluvium_log::{Committed, LeaderRequest, Log, LogError};
-use alluvium_record_format::{LeaderEpoch, Offset, TxnOutcome};
+use alluvium_log::{Committed, Log, LogError};
+use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_segment::IoCall;
-use bytes::Bytes;
 use testkit::{block_on, eventually};
 
 use crate::batches::{batch, l3, marker, transactional};
@@ -163,16 +161,6 @@ fn a_panic_in_a_sync_leaves_no_commit_pending() {
 }
 
 #[test]
-fn an_append_leaves_shared_bytes_unchanged() {
-    let ((_disk, log), sent) = (Disk::with_log(), Bytes::from(batch(&[(None, 1)])));
-    for (offset, sent) in (0..).zip(vec![sent; 3]) {
-        let appended =
-            log.serving().append_bytes_as_leader(sent, LeaderRequest::new(LeaderEpoch::new(1)));
-        assert_eq!(appended.unwrap().last_offset, Some(Offset::new(offset)));
-    }
-}
-
-#[test]
 fn reads_and_counts_cover_whole_batches_in_one_segment_or_several() {
     let ((_one, single), (_other, rolled)) = (Disk::with_three_batches(), Disk::with_log());
     follow_three_segments(&rolled);
@@ -195,46 +183,30 @@ fn reads_and_counts_cover_whole_batches_in_one_segment_or_several() {
     }
     for outside in [i64::MIN, -1, 10, i64::MAX].map(Offset::new) {
         rolled.read_bytes(outside, 1, LogEnd, true).unwrap_err();
-        rolled.serving().wait_for_bytes(outside, 1, LogEnd, None).unwrap_err();
+        rolled.serving().readable_bytes(outside, LogEnd).unwrap_err();
     }
 }
 
 #[test]
-fn a_wait_ends_when_its_isolation_level_shows_enough_bytes() {
+fn each_isolation_level_counts_only_its_visible_bytes() {
     let (_disk, log) = Disk::with_log();
-    let mut waits = [LogEnd, HighWatermark, TxnCommitted]
-        .map(|isolation| Box::pin(log.serving().wait_for_bytes_async(ZERO, 100, isolation)));
-    let mut pending = |from| {
-        waits.iter_mut().skip(from).map(|it| is_pending(it, Waker::noop())).collect::<Vec<_>>()
+    let is_short = || {
+        [LogEnd, HighWatermark, TxnCommitted]
+            .map(|it| log.serving().readable_bytes(ZERO, it).unwrap() < 100)
     };
     append(&log, &transactional(7, 0));
     log.roll().unwrap();
-    assert_eq!(pending(0), [true; 3]);
-    let late = log.serving().wait_for_bytes(ZERO, 100, LogEnd, Some(Instant::now()));
-    assert_eq!(late.unwrap(), log.size_bytes());
+    assert_eq!(is_short(), [true; 3]);
+    assert_eq!(log.serving().readable_bytes(ZERO, LogEnd).unwrap(), log.size_bytes());
     append(&log, &transactional(7, 1));
-    assert_eq!(pending(0), [false, true, true]);
+    assert_eq!(is_short(), [false, true, true]);
     log.advance_high_watermark().unwrap();
-    assert_eq!(pending(1), [false, true]);
+    assert_eq!(is_short(), [false, false, true]);
     append_marker(&log, &marker(7, TxnOutcome::Abort)).unwrap();
     log.advance_high_watermark().unwrap();
-    assert_eq!(pending(2), [false]);
+    assert_eq!(is_short(), [false; 3]);
     let read = log.read_bytes(ZERO, 1000, TxnCommitted, true).unwrap();
     assert_eq!((read.next_offset.get(), read.aborted.unwrap().len()), (3, 1));
-}
-
-#[test]
-fn a_truncation_and_a_close_end_a_wait() {
-    let ends: [fn(&Log); 2] = [|log| _ = log.truncate_to(ZERO).unwrap(), |log| drop(log.close())];
-    for end in ends {
-        let (_disk, log) = Disk::with_three_batches();
-        let mut wait = pin!(log.serving().wait_for_bytes_async(Offset::new(9), 1, LogEnd));
-        assert!(is_pending(&mut wait, Waker::noop()));
-        thread::scope(|scope| {
-            scope.spawn(|| block_on(wait).unwrap_err());
-            end(&log);
-        });
-    }
 }
 
 #[test]

@@ -62,13 +62,10 @@ fn lookups_find_a_newer_record_that_is_followed_by_many_older_ones() {
 #[test]
 fn a_directory_reader_finds_the_records_after_the_last_entry() {
     let (disk, _log) = shortened(&one_current(), true);
-    let reader = RecordReader::open(
-        disk.dir(),
-        ReadOptions::new().isolation(Isolation::LogEnd).times(NOW..),
-    )
-    .unwrap();
-    let offsets: Vec<_> = reader.into_iter().map(|it| it.unwrap().offset.get()).collect();
-    assert_eq!(offsets, [10]);
+    let reader =
+        RecordReader::open(disk.dir(), ReadOptions::new().isolation(Isolation::LogEnd).since(NOW))
+            .unwrap();
+    assert_eq!(reader.into_iter().next().unwrap().unwrap().offset.get(), 10);
 }
 
 #[test]
@@ -132,11 +129,9 @@ fn a_directory_reader_reports_corruption_before_a_matching_record() {
     let start = bytes.len() / 100 * 5;
     bytes[start..][..61].fill(0);
     let _log = disk.reopen_with(log, &[(SEGMENT, &bytes)]);
-    let reader = RecordReader::open(
-        disk.dir(),
-        ReadOptions::new().isolation(Isolation::LogEnd).times(NOW..),
-    )
-    .unwrap();
+    let reader =
+        RecordReader::open(disk.dir(), ReadOptions::new().isolation(Isolation::LogEnd).since(NOW))
+            .unwrap();
     assert!(matches!(reader.into_iter().next(), Some(Err(_))));
 }
 

@@ -2,19 +2,7 @@
 
 use alluvium_recovery::{Copies, FileError};
 
-use super::{LogDir, PartitionPath};
-
-impl LogDir {
-    /// Returns whether the logs in this directory have replicas, or `None` if only
-    /// [`PartitionPath::copies`] can tell.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`FileError::Io`] if the directory cannot be examined.
-    pub fn copies(&self) -> Result<Option<Copies>, FileError> {
-        Copies::of_log_dir(self.path())
-    }
-}
+use super::PartitionPath;
 
 impl PartitionPath {
     /// Returns whether the log is replicated or the only copy, or `None` if its files allow both.

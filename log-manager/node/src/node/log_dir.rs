@@ -1,7 +1,6 @@
 //! A log directory: its partitions, lock, owner and checkpoints.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -122,16 +121,6 @@ impl LogDir {
             restored.map_err(|error| FileError::io(&path, FileAction::Write, error))?;
         }
         Ok(done)
-    }
-
-    /// Returns the user id and group id that own the directory.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`NodeError::File`] if the directory is inaccessible.
-    pub fn owner(&self) -> Result<(u32, u32), NodeError> {
-        let dir = fs::metadata(&self.path).map_err(NodeError::io(&self.path, FileAction::Open))?;
-        Ok((dir.uid(), dir.gid()))
     }
 
     /// Durably replaces a checkpoint file.

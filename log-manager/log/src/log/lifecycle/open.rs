@@ -258,7 +258,6 @@ impl LogOptions {
         LoadConfig::new(self.clock.now())
             .segment(config.segment())
             .tiered(config.remote_storage())
-            .rebuild_indexes(self.rebuild_indexes)
             .copies(self.resolved_copies())
             .defer_writes(self.health.as_ref().is_none_or(|health| health.tolerates(&disk_full)))
             .defer_empty_snapshot(self.journal.is_some())

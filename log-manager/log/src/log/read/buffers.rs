@@ -10,8 +10,7 @@ use bytes::Bytes;
 
 use super::fetch::{AbortedTransaction, Isolation};
 use super::loss_check::LossCheck;
-use crate::hosting::Serving;
-use crate::log::{AppendError, Appended, LeaderRequest, Log, LogError, offset_after};
+use crate::log::{Log, LogError, offset_after};
 
 /// The result of [`Log::read_bytes`].
 #[derive(Clone, PartialEq, Eq)]
@@ -31,24 +30,6 @@ impl std::fmt::Debug for FetchedBytes {
             .field("size_bytes", &self.records.len())
             .field("next_offset", &self.next_offset)
             .finish_non_exhaustive()
-    }
-}
-
-impl Serving<'_> {
-    /// Appends like [`append_as_leader`](Log::append_as_leader), from an immutable buffer.
-    ///
-    /// Reuses the allocation if `batches` is its only handle, and copies the batches otherwise.
-    /// Other handles never change, so the caller can keep a clone for a retry.
-    ///
-    /// # Errors
-    ///
-    /// Fails like `append_as_leader`.
-    pub fn append_bytes_as_leader(
-        self,
-        batches: Bytes,
-        request: LeaderRequest,
-    ) -> Result<Appended, AppendError> {
-        self.log.append_as_leader(&mut Vec::from(batches), request)
     }
 }
 

@@ -170,6 +170,8 @@ impl Serving<'_> {
     /// Returns the number of bytes from the batch that contains `start` to the `isolation` bound,
     /// in all segments. Costs the same lookup as a [`read`](Log::read).
     ///
+    /// For the `min_bytes` of a Fetch request, count again after each [change](Log::changed).
+    ///
     /// # Errors
     ///
     /// Fails like `read`.

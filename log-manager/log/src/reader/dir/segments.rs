@@ -193,10 +193,6 @@ impl Segments {
         Ok(Ledger::read(&Io::new(), self.path())?.accepts_corruption(offsets))
     }
 
-    pub(super) const fn high_watermark(&self) -> Option<Offset> {
-        self.state.high_watermark
-    }
-
     /// Reads batches from `offset`. The first one has a valid CRC.
     pub(super) fn fetch(
         &mut self,

@@ -171,10 +171,8 @@ fn read(log: &Log, meter: &mut Meter) {
         meter.repeat(&name("read_range"), |_| log.read_range(offset..=offset).unwrap());
         meter.repeat(&name("read_piece"), |_| log.read_piece(offset.., 100).unwrap().unwrap());
         meter.repeat(&name("tail"), |_| log.tail(offset).next().unwrap().unwrap());
-        meter.repeat(&name("wait_for_bytes"), |_| {
-            log.serving().readable_bytes(offset, COMMITTED).unwrap();
-            log.serving().wait_for_bytes(offset, 1, COMMITTED, None).unwrap();
-            block_on(log.serving().wait_for_bytes_async(offset, 1, COMMITTED)).unwrap()
+        meter.repeat(&name("readable_bytes"), |_| {
+            log.serving().readable_bytes(offset, COMMITTED).unwrap()
         });
     }
     meter.repeat("Log::tail_from_start", |_| log.tail_from_start().next().unwrap().unwrap());
@@ -210,9 +208,6 @@ fn write(fixture: &Fixture, log: &Log, meter: &mut Meter) {
     };
     meter.prepared("Log::append_as_leader(abort)", open, |mut marker| {
         log.append_as_leader(&mut marker, request.coordinator(1)).unwrap()
-    });
-    meter.prepared("Serving::append_bytes_as_leader", plain, |bytes| {
-        log.serving().append_bytes_as_leader(bytes.into(), request).unwrap()
     });
     meter.prepared("Log::append_as_leader_async", plain, |bytes| {
         block_on(log.append_as_leader_async(bytes, request)).unwrap()
@@ -326,9 +321,7 @@ fn compact(fixture: &Fixture, meter: &mut Meter) {
     cleaner.reconfigure(config()).unwrap();
     meter.repeat("LogCleaner::tick(compaction)", |_| assert!(!cleaner.tick().is_idle()));
     meter.repeat("LogCleaner::tick(idle)", |_| assert!(cleaner.tick().is_idle()));
-    meter.repeat("LogCleaner::is_settled", |_| {
-        (cleaner.is_settled(&partition), cleaner.deadline(&partition))
-    });
+    meter.repeat("LogCleaner::deadline", |_| cleaner.deadline(&partition));
     meter.repeat("LogCleaner::getters", |_| {
         let _ = (cleaner.config(), cleaner.stats(), cleaner.uncleanable());
         cleaner.clear_uncleanable(&partition)
