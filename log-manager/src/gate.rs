@@ -106,54 +106,27 @@ impl Gates {
 }
 
 /// A guard that pauses compaction of a log until it is dropped.
-#[must_use]
-pub(crate) struct CleanerPause<'a> {
-    gate: &'a Gates,
-    partition: &'a TopicPartition,
-}
-
-impl<'a> CleanerPause<'a> {
-    /// Cancels any running compaction and prevents new ones.
-    pub(crate) fn new(gate: &'a Gates, partition: &'a TopicPartition) -> Self {
-        gate.abort_and_pause(partition);
-        Self { gate, partition }
-    }
-
-    /// Reports the new upper bound of the cleaner checkpoint.
-    pub(crate) fn checkpoint_moved(&self, to: Option<Offset>) {
-        self.gate.checkpoint_moved(self.partition, to);
-    }
-}
-
-impl Drop for CleanerPause<'_> {
-    fn drop(&mut self) {
-        self.gate.resume(self.partition);
-    }
-}
-
-/// An owned guard that pauses compaction of a log while it has a future replica.
-///
-/// The future replica inherits the cleaner checkpoint. If only the source were compacted,
-/// uncompacted records in the replica would count as clean, and deleted keys would reappear once
-/// their tombstones expired.
-///
-/// Source: `ReplicaManager.alterReplicaLogDirs` in Kafka.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct OwnedCleanerPause {
+pub(crate) struct CleanerPause {
     gate: Arc<Gates>,
     partition: TopicPartition,
 }
 
-impl OwnedCleanerPause {
+impl CleanerPause {
     /// Cancels any running compaction and prevents new ones.
     pub(crate) fn new(gate: &Arc<Gates>, partition: &TopicPartition) -> Self {
         gate.abort_and_pause(partition);
         Self { gate: Arc::clone(gate), partition: partition.clone() }
     }
+
+    /// Reports the new upper bound of the cleaner checkpoint.
+    pub(crate) fn checkpoint_moved(&self, to: Option<Offset>) {
+        self.gate.checkpoint_moved(&self.partition, to);
+    }
 }
 
-impl Drop for OwnedCleanerPause {
+impl Drop for CleanerPause {
     fn drop(&mut self) {
         self.gate.resume(&self.partition);
     }

@@ -49,7 +49,7 @@ use alluvium_segment::FilePool;
 use dashmap::{DashMap, DashSet};
 use parking_lot::{Mutex, RwLock};
 
-use crate::gate::{Gates, OwnedCleanerPause};
+use crate::gate::{CleanerPause, Gates};
 use crate::lifecycle::CleaningGate;
 
 pub use create::NewLog;
@@ -119,7 +119,6 @@ impl std::fmt::Debug for LogManager {
     }
 }
 
-#[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 struct Shared {
     config: BrokerConfig,
@@ -190,7 +189,13 @@ struct Hosted {
     /// The id in `partition.metadata`, once it has been written or checked.
     topic_id: Arc<OnceLock<Uuid>>,
     /// Pauses cleaning of the current log for as long as this future replica exists.
-    _cleaner_pause: Option<Arc<OwnedCleanerPause>>,
+    ///
+    /// The future replica inherits the cleaner checkpoint. If only the source were compacted,
+    /// uncompacted records in the replica would count as clean, and deleted keys would reappear
+    /// once their tombstones expired.
+    ///
+    /// Source: `ReplicaManager.alterReplicaLogDirs` in Kafka.
+    _cleaner_pause: Option<Arc<CleanerPause>>,
 }
 
 impl LogManager {
@@ -358,7 +363,7 @@ impl Shared {
         if is_any_new && !self.dirs.iter().any(|dir| dir.is_live()) {
             let when = self.all_offline.lock().take();
             if let Some(when) = when {
-                when.notify();
+                when();
             }
         }
     }

@@ -157,11 +157,6 @@ impl CachedCheckpoint {
         self.written.lock().as_ref().map(|written| written.offsets.clone()).unwrap_or_default()
     }
 
-    /// Returns whether the partition is checkpointed at `offset`.
-    pub(super) fn keeps(&self, partition: &TopicPartition, offset: Offset) -> bool {
-        self.offset(partition) == Some(offset)
-    }
-
     /// Sets a partition's offset, if it has changed. A rewrite prunes the entries that fail
     /// `is_there`.
     pub(super) fn note(

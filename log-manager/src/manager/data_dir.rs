@@ -337,19 +337,9 @@ pub(super) struct ManagedKeeper {
     pub(super) io: Io,
 }
 
-impl ManagedKeeper {
-    fn change(
-        &self,
-        kept: &CachedCheckpoint,
-        wanted: impl FnOnce(Option<Offset>) -> Option<Offset>,
-    ) -> Result<(), FileError> {
-        kept.change(&self.io, self.dir.path(), &self.partition, wanted)
-    }
-}
-
 impl OffsetKeeper for ManagedKeeper {
     fn lower(&self, offset: Offset) -> Result<(), FileError> {
-        self.change(&self.dir.recovery_points, |kept| kept.map(|kept| kept.min(offset)))
+        self.dir.recovery_points.lower(&self.io, self.dir.path(), &self.partition, offset)
     }
 
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
@@ -373,6 +363,6 @@ impl OffsetKeeper for ManagedKeeper {
     }
 
     fn lower_log_start(&self, offset: Offset) -> Result<(), FileError> {
-        self.change(&self.dir.log_starts, |kept| kept.map(|kept| kept.min(offset)))
+        self.dir.log_starts.lower(&self.io, self.dir.path(), &self.partition, offset)
     }
 }

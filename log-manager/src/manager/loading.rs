@@ -21,7 +21,7 @@ use super::data_dir::DataDir;
 use super::deferred::Defer;
 use super::options::OnProgress;
 use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport};
-use crate::gate::OwnedCleanerPause;
+use crate::gate::CleanerPause;
 
 /// One log to load.
 #[derive(Debug)]
@@ -331,8 +331,7 @@ impl Shared {
         is_future: bool,
     ) -> Result<(), ManagerError> {
         let map = if is_future { &self.futures } else { &self.logs };
-        let cleaner_pause =
-            is_future.then(|| Arc::new(OwnedCleanerPause::new(&self.gate, partition)));
+        let cleaner_pause = is_future.then(|| Arc::new(CleanerPause::new(&self.gate, partition)));
         let (manager, stores_configs) = (self.this.clone(), self.stores_configs);
         log.hosting().set_host(Box::new(super::host::Host {
             manager,

@@ -24,38 +24,10 @@ pub(super) type StartJournal =
     dyn Fn(SharedSync, Arc<dyn Background>) -> Arc<dyn CommitJournal> + Send + Sync;
 
 /// Predicate that identifies stray partitions.
-#[derive(Clone)]
-pub(super) struct IsStray(Arc<AskStray>);
-
-type AskStray = dyn Fn(&TopicPartition, Option<Uuid>) -> bool + Send + Sync;
-
-impl IsStray {
-    pub(super) fn ask(&self, partition: &TopicPartition, topic_id: Option<Uuid>) -> bool {
-        (self.0)(partition, topic_id)
-    }
-}
-
-impl fmt::Debug for IsStray {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("IsStray")
-    }
-}
+pub(super) type IsStray = Arc<dyn Fn(&TopicPartition, Option<Uuid>) -> bool + Send + Sync>;
 
 /// Callback for the failure of the last log directory.
-#[derive(Clone)]
-pub(super) struct AllOffline(Arc<dyn Fn() + Send + Sync>);
-
-impl AllOffline {
-    pub(super) fn notify(&self) {
-        (self.0)();
-    }
-}
-
-impl fmt::Debug for AllOffline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AllOffline")
-    }
-}
+pub(super) type AllOffline = Arc<dyn Fn() + Send + Sync>;
 
 /// Options for starting a manager, created by [`LogManager::options`](crate::LogManager::options).
 #[derive(Clone)]
@@ -250,7 +222,7 @@ impl ManagerOptions {
         mut self,
         is_stray: impl Fn(&TopicPartition, Option<Uuid>) -> bool + Send + Sync + 'static,
     ) -> Self {
-        self.is_stray = Some(IsStray(Arc::new(is_stray)));
+        self.is_stray = Some(Arc::new(is_stray));
         self
     }
 
@@ -262,7 +234,7 @@ impl ManagerOptions {
     ///
     /// Source: `LogManager.handleLogDirFailure` in Kafka.
     pub fn when_all_offline(mut self, notify: impl Fn() + Send + Sync + 'static) -> Self {
-        self.when_all_offline = Some(AllOffline(Arc::new(notify)));
+        self.when_all_offline = Some(Arc::new(notify));
         self
     }
 

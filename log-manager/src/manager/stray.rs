@@ -78,7 +78,7 @@ impl Shared {
     ) -> Result<bool, FileError> {
         let Some(is_stray) = &self.is_stray else { return Ok(false) };
         let metadata = PartitionMetadata::read(self.pool.io(), path)?;
-        Ok(is_stray.ask(partition, metadata.map(|metadata| metadata.topic_id)))
+        Ok(is_stray(partition, metadata.map(|metadata| metadata.topic_id)))
     }
 
     /// Closes and renames a stray log, and returns its new name. A failure takes the disk offline.

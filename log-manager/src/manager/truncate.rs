@@ -76,7 +76,8 @@ impl Shared {
         let done =
             done.map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         // The log usually checkpointed this before truncating.
-        let is_kept = hosted.dir.recovery_points.keeps(partition, hosted.log.recovery_point());
+        let is_kept =
+            hosted.dir.recovery_points.offset(partition) == Some(hosted.log.recovery_point());
         let written = lowered.and_then(|()| {
             if is_kept || hosted.dir.defers_checkpoints() {
                 return Ok(());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use alluvium_log::LogError;
+use alluvium_log::hosting::LogState;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, FileError, LoadError, TopicPartition};
 use alluvium_segment::SegmentError;
@@ -22,26 +23,8 @@ pub(super) struct Unloaded {
     /// Whether this is a future replica.
     is_future: bool,
     reason: Arc<LogError>,
-    checkpointed: Checkpointed,
-}
-
-/// The log's checkpoint entries, preserved for a later startup that can load it.
-#[derive(Debug, Default)]
-struct Checkpointed {
-    recovery_point: Option<Offset>,
-    log_start: Option<Offset>,
-    high_watermark: Option<Offset>,
-}
-
-impl Checkpointed {
-    fn offset(&self, kind: CheckpointKind) -> Option<Offset> {
-        match kind {
-            CheckpointKind::RecoveryPoint => self.recovery_point,
-            CheckpointKind::LogStart => self.log_start,
-            CheckpointKind::HighWatermark => self.high_watermark,
-            _ => None,
-        }
-    }
+    /// The log's checkpoint entries, preserved for a later startup that can load it.
+    checkpointed: Vec<(CheckpointKind, Offset)>,
 }
 
 impl Shared {
@@ -76,16 +59,13 @@ impl Shared {
         );
         let reason = Arc::new(reason);
 
+        let entry = |kind| Some((kind, dir.checkpoint(kind)?.offset(partition)?));
         let unloaded = Unloaded {
             dir: Arc::clone(dir),
             partition: partition.clone(),
             is_future: *is_future,
             reason: Arc::clone(&reason),
-            checkpointed: Checkpointed {
-                recovery_point: dir.recovery_points.offset(partition),
-                log_start: dir.log_starts.offset(partition),
-                high_watermark: dir.high_watermarks.offset(partition),
-            },
+            checkpointed: LogState::WRITE_ORDER.into_iter().filter_map(entry).collect(),
         };
         self.unloaded.insert(path.clone(), unloaded);
         let is_there = |hosted: &Hosted| Arc::ptr_eq(&hosted.dir, dir);
@@ -102,7 +82,7 @@ impl Shared {
     pub(super) fn forget_checkpointed(&self, partition: &TopicPartition, dir: &Arc<DataDir>) {
         for mut entry in self.unloaded.iter_mut() {
             if entry.partition == *partition && Arc::ptr_eq(&entry.dir, dir) {
-                entry.checkpointed = Checkpointed::default();
+                entry.checkpointed.clear();
             }
         }
     }
@@ -137,8 +117,10 @@ impl Shared {
         kind: CheckpointKind,
     ) -> Vec<(TopicPartition, Offset)> {
         let there = self.unloaded.iter().filter(|entry| Arc::ptr_eq(&entry.dir, dir));
-        let stored =
-            |entry: &Unloaded| Some((entry.partition.clone(), entry.checkpointed.offset(kind)?));
+        let stored = |entry: &Unloaded| {
+            let (_, offset) = entry.checkpointed.iter().find(|it| it.0 == kind)?;
+            Some((entry.partition.clone(), *offset))
+        };
         there.filter_map(|entry| stored(&entry)).collect()
     }
 }
