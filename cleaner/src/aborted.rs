@@ -9,36 +9,24 @@ use alluvium_sparse_index::{AbortedList, AbortedTxn};
 use crate::error::CleanError;
 use crate::options::CleanOptions;
 
-/// The aborted transactions of the segments that a run rewrites.
+/// Collects the aborted transactions that overlap `cleanable`. `segments` is the whole log.
 ///
 /// A search of the indexes can pass all later segments, so a run searches them once and not for
 /// each segment.
-#[derive(Debug)]
-pub(crate) struct RunAborts(AbortedList);
-
-impl RunAborts {
-    /// Collects the transactions that overlap `cleanable`. `segments` is the whole log.
-    pub(crate) fn of(
-        segments: &[Arc<Segment>],
-        cleanable: &[Arc<Segment>],
-        options: &CleanOptions,
-    ) -> Result<Self, CleanError> {
-        let ([first, ..], [.., last]) = (cleanable, cleanable) else {
-            return Ok(Self(AbortedList::default()));
-        };
-        let next =
-            segments.get(segments.partition_point(|it| it.base_offset() <= last.base_offset()));
-        let end = next.map_or(Offset::MAX, |next| next.base_offset());
-        let mut txns = collect_aborted(segments, options, first.base_offset(), end)?;
-        // The caller's list can be in any order, which would make each search scan it.
-        txns.sort_by_key(|txn| txn.last_offset);
-        Ok(Self(txns.into_iter().collect()))
-    }
-
-    /// Returns the transactions that overlap `from..to`.
-    pub(crate) fn overlapping(&self, from: Offset, to: Offset) -> impl Iterator<Item = AbortedTxn> {
-        self.0.overlapping(from, to)
-    }
+pub(crate) fn aborts_of_run(
+    segments: &[Arc<Segment>],
+    cleanable: &[Arc<Segment>],
+    options: &CleanOptions,
+) -> Result<AbortedList, CleanError> {
+    let ([first, ..], [.., last]) = (cleanable, cleanable) else {
+        return Ok(AbortedList::default());
+    };
+    let next = segments.get(segments.partition_point(|it| it.base_offset() <= last.base_offset()));
+    let end = next.map_or(Offset::MAX, |next| next.base_offset());
+    let mut txns = collect_aborted(segments, options, first.base_offset(), end)?;
+    // The caller's list can be in any order, which would make each search scan it.
+    txns.sort_by_key(|txn| txn.last_offset);
+    Ok(txns.into_iter().collect())
 }
 
 /// Returns the aborted transactions that overlap `from..to`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::Segment;
 
-use crate::aborted::RunAborts;
+use crate::aborted::aborts_of_run;
 use crate::bounds;
 use crate::build::{MapSummary, build};
 use crate::error::CleanError;
@@ -252,7 +252,7 @@ impl Cleaner {
             },
             scratch: &mut self.scratch,
             codec_scratch: self.codec_scratch.as_mut(),
-            aborts: RunAborts::of(segments, cleanable, options)?,
+            aborts: aborts_of_run(segments, cleanable, options)?,
             transactions: Transactions::default(),
             legacy_horizon: legacy_horizon(segments, options)?,
             counts: Counts::default(),

@@ -164,17 +164,6 @@ struct Shared {
     ticking: Mutex<Ranking>,
 }
 
-impl fmt::Debug for Shared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let uncleanable = self.uncleanable.lock();
-        f.debug_struct("Shared")
-            .field("config", &*self.config.read())
-            .field("gate", &self.gate)
-            .field("uncleanable", &uncleanable.keys())
-            .finish_non_exhaustive()
-    }
-}
-
 impl LogCleaner {
     /// Creates a cleaner for `logs` without starting any threads.
     ///
@@ -303,13 +292,6 @@ impl LogCleaner {
             self.pool.wake();
         }
         cleared
-    }
-
-    /// Returns whether the log needs no compaction until it changes, so that it can be
-    /// marked idle.
-    #[must_use]
-    pub fn is_settled(&self, partition: &TopicPartition) -> bool {
-        self.deadline(partition).is_none()
     }
 
     /// Returns a time before which an unchanged log needs no compaction, or `None` if it never

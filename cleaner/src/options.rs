@@ -194,14 +194,6 @@ impl CleanOptions {
         self
     }
 
-    /// Sets the age below which records are not compacted (`min.compaction.lag.ms`).
-    #[must_use]
-    pub const fn min_compaction_lag_ms(mut self, ms: u64) -> Self {
-        self.min_lag_ms = ms;
-        self.named |= MIN_LAG;
-        self
-    }
-
     /// Sets how long tombstones and transaction markers are retained (`delete.retention.ms`).
     /// Defaults to one day.
     ///

@@ -8,8 +8,8 @@ use alluvium_record_format::{
     Entry, LegacyEntry, Offset, Position, RecordStream, SimpleRecord, Timestamp, TimestampType,
 };
 use alluvium_segment::{FileKind, Segment};
+use alluvium_sparse_index::AbortedList;
 
-use crate::aborted::RunAborts;
 use crate::error::CleanError;
 use crate::host::{CleanHost, Progress, REPORT_BYTES};
 use crate::keys::{MAX_LEGACY_BYTES, Reader, control_type};
@@ -100,7 +100,7 @@ pub(crate) struct Rewrite<'a> {
     pub(crate) scratch: &'a mut Scratch,
     /// The codec thread's buffers, if it is enabled.
     pub(crate) codec_scratch: Option<&'a mut Scratch>,
-    pub(crate) aborts: RunAborts,
+    pub(crate) aborts: AbortedList,
     pub(crate) transactions: Transactions,
     /// Magic 0 and 1 tombstones are removed from segments last modified at or before this time.
     pub(crate) legacy_horizon: Timestamp,

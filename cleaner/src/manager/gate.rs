@@ -1,7 +1,6 @@
 //! Pauses compaction of logs that are being truncated, moved or deleted.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +15,7 @@ use parking_lot::{Condvar, Mutex};
 /// uses it to pause compaction while it truncates, moves or deletes a log.
 ///
 /// Source: `LogCleanerManager` in Kafka.
+#[derive(Debug)]
 #[doc(alias = "LogCleanerManager")]
 pub struct CleanerGate {
     states: Mutex<HashMap<TopicPartition, State>>,
@@ -105,12 +105,6 @@ impl CleaningGate for CleanerGate {
                 states.remove(partition);
             }
         }
-    }
-}
-
-impl fmt::Debug for CleanerGate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CleanerGate").field("states", &*self.states.lock()).finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! The background cleaner threads.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -61,14 +60,6 @@ pub(super) fn check_count(threads: usize) -> io::Result<()> {
     }
     let message = format!("cannot start {threads} cleaner threads; the maximum is {MAX_THREADS}");
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
-}
-
-impl fmt::Debug for ThreadPool {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ThreadPool")
-            .field("state", &*self.control.state.lock())
-            .finish_non_exhaustive()
-    }
 }
 
 impl ThreadPool {
