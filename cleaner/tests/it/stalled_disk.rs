@@ -31,7 +31,7 @@ const OPERATIONS: [(&str, Operation); 14] = [
             let bytes = batch(0, &[("k", Some(value))]);
             let request = LeaderRequest::new(LeaderEpoch::new(0));
             block_on(dir.log(topic).append_as_leader_async(bytes, request)).unwrap();
-            dir.log(topic).update_high_watermark(dir.log(topic).log_end_offset()).unwrap();
+            dir.log(topic).advance_high_watermark().unwrap();
         }
     }),
     ("commit", |dir, topic| {

@@ -196,7 +196,8 @@ fn an_open_log_and_its_scrubber_use_them() {
     for writer in WRITERS {
         let (host, segment) = written_by(writer);
         let config = BrokerConfig::builder().log_dirs(vec![host.path("d")]).build().unwrap();
-        let manager = LogManager::start(config).unwrap();
+        let options = LogManager::options(config).copies(alluvium_log_manager::Copies::Replicated);
+        let (manager, _) = options.start().unwrap();
         let tick = manager.scrubber(NonZeroU64::MAX).scrub_all();
         assert_eq!((tick.bytes, tick.damages), (segment.log.len() as u64, 0), "{writer:?}");
         let log = manager.log(&TopicPartition::new("t", 0)).unwrap();

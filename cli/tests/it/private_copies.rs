@@ -9,7 +9,10 @@ use crate::fixture::Host;
 fn a_copy_is_no_more_open_than_its_source() {
     for (source, forbidden) in [(0o600, 0o077), (0o644, 0o027)] {
         let host = Host::new();
-        host.write("export", host.exits(0, "dump --format jsonl d/t-0").text().as_bytes());
+        host.write(
+            "export",
+            host.exits(0, "dump --format jsonl --lossless d/t-0").text().as_bytes(),
+        );
         for path in testkit::files_below(&host.path("d")).iter().chain([&host.path("export")]) {
             fs::set_permissions(path, Permissions::from_mode(source)).unwrap();
         }

@@ -157,7 +157,8 @@ fn truncate_leaves_the_end_that_the_next_startup_finds() {
         );
         let verified = run(dir.path(), &["verify", "t-0"]);
         assert_eq!(verified.code, Some(0), "{to}: {}", verified.text());
-        let opened = Log::open(dir.path().join("t-0"), LogConfig::default()).unwrap();
+        let replica = Log::options().copies(alluvium_log_manager::Copies::Replicated);
+        let opened = replica.open(dir.path().join("t-0")).unwrap();
         assert_eq!(opened.log_end_offset().get(), end, "{to}");
     }
 }

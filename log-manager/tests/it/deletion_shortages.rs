@@ -75,8 +75,9 @@ fn a_failed_removal_keeps_the_files_and_is_retried_only_after_a_shortage() {
 fn a_full_disk_takes_only_replicas_offline() {
     for copies in [Copies::Sole, Copies::Replicated] {
         let cluster = Cluster::new(1);
-        // The second startup finds the declaration in the log directory.
-        for options in [cluster.options().copies(copies), cluster.options()] {
+        // Only a declared replica fails over.
+        let declared = (cluster.options().copies(copies), copies.is_sole());
+        for (options, stays_online) in [declared, (cluster.undeclared(), true)] {
             let (manager, _) = options.start().unwrap();
             fill(&manager.get_or_create(&t(0), &NewLog::new()).unwrap());
             cluster.faults.fail_once(ErrorKind::StorageFull, |it| {
@@ -84,7 +85,7 @@ fn a_full_disk_takes_only_replicas_offline() {
                     && format!("{it:?}").contains("offset-checkpoint")
             });
             manager.write_checkpoints();
-            assert_eq!(manager.offline_dirs().is_empty(), copies.is_sole(), "{copies:?}");
+            assert_eq!(manager.offline_dirs().is_empty(), stays_online, "{copies:?}");
         }
     }
 }

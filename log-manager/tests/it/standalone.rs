@@ -92,7 +92,8 @@ fn a_corrupt_state_file_is_ignored() {
     let edited = fs::read_to_string(&path).unwrap().replace("offset=4", "offset=400");
     for content in [edited.as_bytes(), b"", &[0xff; 9000]] {
         fs::write(&path, content).unwrap();
-        assert_eq!(offsets(&open(&dir)), [0, 0, 9]);
+        // The start file has the log start offset too.
+        assert_eq!(offsets(&open(&dir)), [4, 9, 9]);
     }
 }
 
@@ -176,8 +177,12 @@ fn a_manager_adopts_standalone_state_durably() {
 /// Kafka leaves the state file in place, which the test imitates by restoring it.
 #[test]
 fn state_that_another_program_outdated_is_not_trusted() {
+    let open = |dir: &Path| {
+        Log::options().copies(alluvium_log_manager::Copies::Replicated).open(dir).unwrap()
+    };
     for has_checkpoints in [true, false] {
         let (cluster, dir) = closed_log(8);
+        open(&dir).close().unwrap();
         let path = dir.join(LogState::FILE_NAME);
         let stale = fs::read(&path).unwrap();
         let manager = has_checkpoints.then(|| cluster.start().0);

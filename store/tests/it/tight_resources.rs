@@ -187,10 +187,17 @@ fn local_retention_frees_a_full_disk_whose_leader_epochs_are_unwritten() {
         log.append([Record::unkeyed(vec![1; 12_000])]).unwrap();
     }
     settle(&log);
+    let mut batch =
+        alluvium_log_manager::BatchBuilder::new(alluvium_log_manager::BatchSettings::default());
+    batch.append(&alluvium_log_manager::SimpleRecord::new().value(&[1; 100_000])).unwrap();
     fill_disk(0);
+    // As in Kafka, an append starts its epoch even if the write fails.
     log.raw()
-        .append_as_leader(&mut [], alluvium_log_manager::LeaderRequest::new(LeaderEpoch::new(1)))
-        .unwrap();
+        .append_as_leader(
+            batch.finish_mut().unwrap(),
+            alluvium_log_manager::LeaderRequest::new(LeaderEpoch::new(1)),
+        )
+        .unwrap_err();
     assert_eq!(log.raw().latest_epoch(), Some(LeaderEpoch::new(1)));
     store.run_maintenance().unwrap();
     assert!(log.raw().segment_count() <= 3);

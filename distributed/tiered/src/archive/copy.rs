@@ -9,7 +9,7 @@ use alluvium_log_manager::node::TopicConfig;
 use alluvium_log_manager::repair::{LogFile, RepairError, ScanStep, Scanner};
 use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_log_manager::{Offset, Timestamp};
-use alluvium_recovery::{ProducerState, ProducerStateConfig, read_snapshot};
+use alluvium_recovery::{Copies, ProducerState, ProducerStateConfig, read_snapshot};
 use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{Io, Resync};
 
@@ -118,6 +118,7 @@ impl<'a> Copier<'a> {
         self.confirmed.extend(parts.iter().map(|it| it.segment.key.clone()));
         Ok(Generation {
             mode: Some(FileAccess::of_partition(dir).mode()),
+            is_only_copy: Copies::of_partition(dir)? == Some(Copies::Sole),
             created,
             committed: high_watermark.map(|it| it.min(end)),
             has_transactions: cut.is_some_and(|it| it.has_transactions),

@@ -48,6 +48,8 @@ pub(super) struct Generation {
     pub(super) accepted: Accepted,
     /// The permission bits that all segments had. Format 8 and earlier do not record them.
     pub(super) mode: Option<u32>,
+    /// Whether the source's files showed that it has no replica.
+    pub(super) is_only_copy: bool,
 }
 
 impl Generation {
@@ -96,6 +98,7 @@ impl Generation {
             gaps_valid: self.are_gaps_valid,
             losses: self.losses.iter().map(LossJson::from).collect(),
             mode: self.mode,
+            only_copy: self.is_only_copy,
             topic: self.topic.clone().map(TopicJson::from),
             transactions: self.has_transactions,
             unproven: self.unproven.clone(),
@@ -128,6 +131,7 @@ impl Generation {
             topic: header.topic.map(TopicInfo::from),
             cluster_id: header.cluster_id,
             mode: header.mode,
+            is_only_copy: header.only_copy,
             losses: header.losses.into_iter().map(Loss::from).collect(),
         })
     }
@@ -161,6 +165,8 @@ struct HeaderJson {
     #[serde(default)]
     losses: Vec<LossJson>,
     mode: Option<u32>,
+    #[serde(default)]
+    only_copy: bool,
     topic: Option<TopicJson>,
     #[serde(default)]
     transactions: bool,

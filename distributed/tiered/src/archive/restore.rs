@@ -126,6 +126,9 @@ impl Restore {
         // Recovery may have truncated the downloads, so a retry must not use them.
         recover(log, &work, &staged, &incoming.config.clone().unwrap_or_default(), bytes)
             .or_else(|error| remove_dir(&work).and(Err(error)))?;
+        if log.backup.as_ref().is_some_and(|it| it.is_only_copy) {
+            Copies::Sole.record(&Io::new(), &staged)?;
+        }
         // The installer may edit the segments, which are links to the downloads.
         remove_dir(&downloads)?;
         let receipt = receipt(log, &staged).map_err(TieredError::io("stat", &staged))?

@@ -5,9 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_node::{
-    ConfigChange, DirKind, LogConfig, Node, PartitionPath, StoredConfig, UnknownConfig,
-};
+use alluvium_node::{ConfigChange, LogConfig, Node, PartitionPath, StoredConfig, UnknownConfig};
 use alluvium_segment::files::{META_PROPERTIES, is_managed};
 use alluvium_segment::{FileKind, Io, SegmentFileName};
 use arc_swap::Guard;
@@ -180,7 +178,6 @@ impl LogOptions {
         partition: &PartitionPath,
     ) -> Result<Config, LogError> {
         let path = partition.path();
-        DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
         let (mut given, has_keeper) =
             (self.config.clone().unwrap_or_default(), self.keeper.is_some());
         let (config, is_known) = if given.is_complete()

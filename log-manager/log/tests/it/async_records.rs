@@ -20,14 +20,15 @@ fn consumers_see_the_records_in_the_order_of_the_calls() {
     for open in [open, open_synced] {
         let disk = Disk::new();
         let log = open(&disk);
-        log.append_as_leader(&mut [], alluvium_log::LeaderRequest::new(7.into())).unwrap();
+        let mut first = crate::batches::batch(&[(None, NOW.get())]);
+        log.append_as_leader(&mut first, alluvium_log::LeaderRequest::new(7.into())).unwrap();
         let appends: Vec<_> =
             (0..50_u8).map(|it| log.append_records_async(&[RECORD.value(&[it])])).collect();
         for append in appends.into_iter().rev() {
             assert!(block_on(append).unwrap().last_offset < Some(log.high_watermark()));
         }
         assert_eq!(block_on(log.append_records_async(&[])).unwrap().last_offset, None);
-        let records = consumed(&log);
+        let records = consumed(&log).split_off(1);
         assert!(records.iter().map(|it| it.value.as_ref().unwrap()[0]).eq(0..50));
         let stamp = (Some(NOW), Some(7.into()));
         assert!(records.iter().all(|it| (it.timestamp, it.batch.leader_epoch) == stamp));

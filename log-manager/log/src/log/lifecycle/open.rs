@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use alluvium_node::{LogConfig, PartitionPath, StoredConfig};
+use alluvium_node::{DirKind, LogConfig, PartitionPath, StoredConfig};
 use alluvium_platform::Shortage;
 use alluvium_recovery::{
     Copies, LoadConfig, LoadReport, LoadedLog, Progress, journal, load, removal, sync_directory,
@@ -173,6 +173,7 @@ impl LogOptions {
         }
         let partition = open_partition(path.path(), &lock, &pool)?;
         let _deleted_files = offer_untracked(pool.io(), path.path());
+        DirKind::check_partition(path.path()).map_err(|it| LogError::directory(path.path(), it))?;
         self.resolve_copies(pool.io(), &path)?;
         let config = self.resolve_config(pool.io(), &path)?;
         let (state, offsets) = OffsetStore::open(pool.io(), &path, &lock, &mut self, is_new)?;
