@@ -400,6 +400,12 @@ pub(crate) fn log_dir_of(dir: &Path) -> Result<PathBuf, CliError> {
     }
 }
 
+/// Returns what the files say about a partition's replicas. A Kafka broker's disk is repaired as
+/// Kafka would.
+fn copies_of(partition: &Partition) -> Result<Copies, CliError> {
+    Ok(partition.location.copies()?.unwrap_or(Copies::Undeclared))
+}
+
 #[cfg(test)]
 mod tests {
     use alluvium_log_manager::hosting::OffsetKeeper;
@@ -426,10 +432,4 @@ mod tests {
         assert_eq!(noted(point), "0\n2\nt 0 3\nu 3 6\n");
         assert_eq!(noted(start), "0\n2\nt 0 2\nu 3 6\n");
     }
-}
-
-/// Returns what the files say about a partition's replicas. A Kafka broker's disk is repaired as
-/// Kafka would.
-fn copies_of(partition: &Partition) -> Result<Copies, CliError> {
-    Ok(partition.location.copies()?.unwrap_or(Copies::Undeclared))
 }

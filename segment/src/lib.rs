@@ -49,7 +49,6 @@ pub use listing::Listing;
 pub use names::{FileKind, PartitionDirName, PartitionDirState, SegmentFileName, Suffix};
 pub use partition_dir::{Owner, PartitionDir};
 pub use pool::{FilePool, PoolShortfall};
-pub use recover::{Scan, ScanStop};
 pub use segment::{FoundRecord, OffsetIndexView, Segment, Tail, TimeIndexView};
 pub use slice::SegmentSlice;
 pub use topic_name::{NameError, validate_topic};

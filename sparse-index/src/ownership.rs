@@ -49,6 +49,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use alluvium_platform::file::{OpenMode, open_without_atime};
+use alluvium_platform::sync::sync_dir;
 
 pub use self::access::FileAccess;
 
@@ -101,7 +102,7 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
     FileAccess::DEFAULT.create_dir(path)
 }
 
-/// Creates a directory and its missing ancestors. Existing directories are left unchanged.
+/// Durably creates a directory and its missing ancestors. Existing directories are left unchanged.
 ///
 /// # Errors
 ///
@@ -110,8 +111,9 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.is_dir();
     let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
     missing.into_iter().rev().try_for_each(|dir| match create_dir(dir) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
-        created => created,
+        Err(error) if error.kind() != ErrorKind::AlreadyExists || !dir.is_dir() => Err(error),
+        // A power failure would otherwise take the directory, with every synced file in it.
+        _ => sync_dir(&File::open(access::parent(dir))?),
     })
 }
 

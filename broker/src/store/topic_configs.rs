@@ -120,13 +120,8 @@ impl TopicConfigs {
         let defaults = with_broker_defaults(&defaults(&node)?, tiered)
             .map_err(|error| DiskError::InvalidConfig(error.to_string()))?;
         let (effective, stored) = (RwLock::new(effective), Mutex::new((file, stored)));
-        Ok(Self {
-            node,
-            defaults,
-            may_diverge: settings.allow_unsupported_metadata,
-            effective,
-            stored,
-        })
+        let may_diverge = settings.allow_unsupported_metadata;
+        Ok(Self { node, defaults, may_diverge, effective, stored })
     }
 
     /// Brings the file up to date in every log directory. The caller must hold their locks.

@@ -79,7 +79,7 @@ fn a_torn_segment_needs_recovery() {
     fs::write(dir.path().join("00000000000000000000.log"), [0; 4096]).unwrap();
     assert!(sealed(&dir, 5, Suffix::None).unwrap_err().to_string().contains("needs recovery"));
     let segment = Segment::open(&dir, 0.into(), CONFIG).unwrap();
-    segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
+    segment.recover().unwrap();
     extend(&segment).unwrap();
 }
 

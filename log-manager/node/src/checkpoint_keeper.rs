@@ -55,6 +55,10 @@ impl CheckpointKeeper {
 
     /// Sets or removes this log's entry. Returns `false` without writing if the checkpoint is
     /// corrupt or cannot represent the topic name.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if a system call fails.
     pub fn update(
         &self,
         io: &Io,

@@ -255,11 +255,7 @@ fn set_aside(plan: &Plan) -> Result<Option<PathBuf>, InstallError> {
 
 /// Creates a directory and its ancestors durably.
 pub fn create_dir_all(dir: &Path) -> Result<(), RepairError> {
-    let absolute = std::path::absolute(dir).map_err(RepairError::io("create", dir))?;
-    let missing = absolute.ancestors().take_while(|it| !it.exists()).count();
-    ownership::create_dir_all(&absolute).map_err(RepairError::io("create", dir))?;
-    let mut parents = absolute.ancestors().skip(1).take(missing);
-    Ok(parents.try_for_each(|parent| sync_directory(&Io::new(), parent))?)
+    ownership::create_dir_all(dir).map_err(RepairError::io("create", dir))
 }
 
 /// Returns the directory that contains `path`.

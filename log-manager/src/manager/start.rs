@@ -13,7 +13,7 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::journal::{self, JournalReport};
 use alluvium_recovery::{
     CleanShutdown, Copies, FileError, LoadReport, ProducerStateConfig, QuarantinedFile,
-    TopicPartition, removal, sync_directory,
+    TopicPartition, removal,
 };
 use alluvium_segment::{DirLock, FilePool, Io, LockError, ownership};
 use dashmap::{DashMap, DashSet};
@@ -283,7 +283,7 @@ fn open_dir(
     io: &Io,
     new: impl Fn(PathBuf, Option<DirLock>) -> DataDir,
 ) -> Result<DataDir, ManagerError> {
-    let path = match ready(path, io) {
+    let path = match ready(path) {
         Ok(path) => path,
         Err(source) => {
             let dir = new(path.to_path_buf(), None);
@@ -321,12 +321,9 @@ fn prepare(dir: &DataDir, io: &Io) -> DirReport {
     DirReport { was_clean: dir.was_clean(), ..report }
 }
 
-fn ready(path: &Path, io: &Io) -> std::io::Result<PathBuf> {
+fn ready(path: &Path) -> std::io::Result<PathBuf> {
     if !path.exists() {
         ownership::create_dir_all(path)?;
-        if let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
-            sync_directory(io, parent).map_err(std::io::Error::other)?;
-        }
     }
     // Fail early unless this is a readable directory.
     drop(fs::read_dir(path)?);

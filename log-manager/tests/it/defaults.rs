@@ -6,6 +6,7 @@ use std::path::Path;
 use alluvium_log_manager::{
     BrokerConfig, Durability, Log, LogManager, ManagerError, ManagerOptions, NewLog, SimpleRecord,
 };
+use alluvium_segment::Io;
 
 use crate::cluster::t;
 use crate::log_moves::copy_all;
@@ -45,11 +46,14 @@ fn a_manager_can_name_the_page_cache() {
 fn an_unmounted_disk_is_refused_and_a_new_one_is_not() {
     let root = two_disks();
     let (path, start) = (|name| root.path().join(name), |dirs| options(root.path(), dirs).start());
-    fs::rename(path("b"), path("unmounted")).and_then(|()| fs::create_dir(path("b"))).unwrap();
+    Io::new()
+        .rename(&path("b"), &path("unmounted"))
+        .and_then(|()| fs::create_dir(path("b")))
+        .unwrap();
     assert!(matches!(start(&["a", "b"]), Err(ManagerError::MissingDisk { .. })));
     assert_eq!(fs::read_dir(path("b")).unwrap().count(), 0);
 
-    fs::rename(path("unmounted"), path("b")).unwrap();
+    Io::new().rename(&path("unmounted"), &path("b")).unwrap();
     let (manager, _) = start(&["a", "b", "c"]).unwrap();
     assert_eq!(open(&manager, 1).log_end_offset().get(), 1);
     manager.stop(None).unwrap();
@@ -65,7 +69,7 @@ fn an_unmounted_disk_is_refused_and_a_new_one_is_not() {
 fn a_lost_log_is_reported_and_one_that_an_operator_has_moved_is_not() {
     let root = two_disks();
     fs::remove_dir_all(root.path().join("a/t-0")).unwrap();
-    fs::rename(root.path().join("b/t-1"), root.path().join("a/t-1")).unwrap();
+    Io::new().rename(&root.path().join("b/t-1"), &root.path().join("a/t-1")).unwrap();
     let (manager, _) = options(root.path(), &["a", "b"]).start().unwrap();
     let state = |log: Log| (log.missing_offsets().unwrap().len(), log.log_end_offset().get());
     assert_eq!([0, 1].map(|it| state(manager.log(&t(it)).unwrap())), [(1, 1), (0, 1)]);
@@ -75,7 +79,7 @@ fn a_lost_log_is_reported_and_one_that_an_operator_has_moved_is_not() {
 fn an_only_copy_moves_to_another_disk() {
     let root = two_disks();
     let (manager, _) = options(root.path(), &["a", "b"]).start().unwrap();
-    let future = manager.create_future(&t(0), &root.path().join("b")).unwrap();
+    let future = manager.create_future(&t(0), root.path().join("b")).unwrap();
     copy_all(&open(&manager, 0), &future);
     manager.promote_future(&t(0)).unwrap();
     let moved = open(&manager, 0);

@@ -277,7 +277,9 @@ fn verify_crcs(bytes: &[u8], at: Position) -> Result<(), Corruption> {
 /// Describes the magic 0 or 1 message that `bytes` starts with.
 fn whole_message(bytes: &[u8], at: Position) -> Result<(Offset, BatchInfo), Corruption> {
     let entry = Entry::parse(bytes, at)?;
-    Ok((entry.last_offset(), crate::recover::entry_info(&entry, at)))
+    let timestamp = if let Entry::Legacy(message) = &entry { message.timestamp() } else { None };
+    let size_bytes = u32::try_from(entry.bytes().len()).unwrap_or(u32::MAX);
+    Ok((entry.last_offset(), BatchInfo::new(entry.last_offset(), at, size_bytes, timestamp)))
 }
 
 /// Parses the first batch header and checks that `bytes` contains the whole batch.

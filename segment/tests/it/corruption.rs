@@ -1,18 +1,16 @@
 //! Corrupt files must not cause a panic, a hang or an unbounded allocation.
 
 use std::fs::File;
-use std::ops::ControlFlow;
 
 use alluvium_record_format::{CorruptKind, Offset, Position, Timestamp};
 use alluvium_segment::{
-    ActiveSegment, BatchWalker, FilePool, PartitionDir, ScanStop, Segment, SegmentConfig,
-    SegmentError,
+    ActiveSegment, BatchWalker, FilePool, PartitionDir, Segment, SegmentConfig, SegmentError,
 };
 use testkit::heap::peak_of;
 use testkit::hex;
 use testkit::three_batches;
 
-use crate::support::{Fixture, INDEX, LOG, birth, every_batch, recover};
+use crate::support::{Fixture, INDEX, LOG, birth, every_batch};
 
 /// Exercises every operation on a segment, ignoring errors.
 fn use_all(segment: &Segment) {
@@ -28,7 +26,6 @@ fn use_all(segment: &Segment) {
     }
     let _ = segment.find_largest_timestamp(1000);
     let _ = segment.collect_aborted(Offset::new(0), Offset::new(9));
-    let _ = segment.scan(&mut |_| ControlFlow::Continue(()));
 }
 
 /// Corrupts each byte and truncates at each length. Recovery must keep a prefix of the original
@@ -52,14 +49,14 @@ fn any_changed_byte_and_any_truncation_is_survived() {
         }
         let segment = fixture.open(0);
         use_all(&segment);
-        let scan = recover(&segment);
-        if matches!(scan.stop, Some(ScanStop::OffsetOverflow(_))) {
-            // This segment needs a split rather than a truncation.
-            assert!(byte.is_some_and(|byte| byte % 118 < 8));
+        if let Err(error) = segment.recover() {
+            assert!(matches!(error, SegmentError::Refused { .. }) && byte.is_some(), "{error}");
+            assert_eq!(fixture.bytes(LOG), damaged);
             continue;
         }
         let kept = fixture.bytes(LOG);
-        assert_eq!(kept.len() as u64, u64::from(scan.valid_bytes));
+        assert_eq!(kept.len() as u64, u64::from(segment.size_bytes()));
+        assert!(byte.is_none() || kept.len() >= 236, "{byte:?}");
         let unprotected = byte.is_some_and(|byte| UNPROTECTED.contains(&(byte % 118)));
         assert!(unprotected || log.starts_with(&kept), "{byte:?}");
         use_all(&segment);
@@ -130,7 +127,7 @@ fn a_wrong_length_costs_no_memory() {
             assert!(expected, "{damage}");
             let segment = fixture.open(0);
             let _ = segment.find_by_timestamp(Timestamp::new(1007), Offset::new(3), 1000);
-            segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
+            segment.recover().unwrap();
         });
         assert!(peak < 2 << 20, "{peak} bytes for magic {magic}");
     }

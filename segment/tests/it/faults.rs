@@ -82,7 +82,7 @@ fn short_and_interrupted_transfers_change_nothing() {
         assert_eq!(found.unwrap().offset, Offset::new(7));
         drop(segment);
         fixture.put("00000000000000000020.log", &[moved(&one_record(), 20), vec![0; 50]].concat());
-        assert_eq!(recover(&fixture.open(20)).valid_bytes, 70);
+        assert_eq!(recover(&fixture.open(20)).1, 70);
     }
     assert_eq!(shimmed.names(), plain.names());
     for name in plain.names() {
@@ -135,7 +135,7 @@ fn a_write_that_fails_half_way_is_truncated_and_can_be_tried_again() {
     active.append(&batches[2]).unwrap();
     let segment = active.seal().unwrap();
     assert_eq!(ranges(&segment), [(0, 2), (3, 5), (6, 8)]);
-    assert_eq!(recover(&segment).next_offset, Offset::new(9));
+    assert_eq!(recover(&segment).2, 9);
 }
 
 /// The directory goes offline only if the truncation that undoes a write fails too.
@@ -158,7 +158,7 @@ fn a_failed_write_whose_truncation_fails_leaves_the_segment_in_doubt() {
     drop(active);
     // Once the directory is back online, recovery truncates the torn write.
     let segment = fixture.open(0);
-    assert_eq!(recover(&segment).next_offset, Offset::new(3));
+    assert_eq!(recover(&segment).2, 3);
     assert_eq!(fixture.bytes(LOG).len(), 118);
 }
 

@@ -56,8 +56,7 @@ fn recovery_makes_the_indexes_of_kafkas_recovery() {
         let torn = [fs::read(golden(folder, base, "log")).unwrap(), vec![0; 100]].concat();
         fixture.put(&format!("{base:020}.log"), &torn);
         let config = SegmentConfig::new().index_interval_bytes(interval);
-        let scan = recover(&fixture.open_with(base, config));
-        assert_eq!(scan.truncated_bytes(), 100);
+        assert_eq!(recover(&fixture.open_with(base, config)).0, 100);
         for extension in FILES {
             let expected = fs::read(golden(folder, base, extension)).unwrap();
             let name = format!("{base:020}.{extension}");

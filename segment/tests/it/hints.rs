@@ -76,7 +76,7 @@ fn a_padded_or_truncated_index_leaves_every_offset_readable() {
         assert!(index.len() <= 5 * 8 && index.len().is_multiple_of(8), "{} bytes", index.len());
         drop(segment);
         let segment = fixture.open(0);
-        assert_eq!(recover(&segment).next_offset, Offset::new(11));
+        assert_eq!(recover(&segment).2, 11);
         check_three_and_two(&segment);
     }
 }

@@ -109,8 +109,7 @@ fn recovery_frees_what_a_crash_left_preallocated() {
     let (path, bytes, active) = grown(&fixture);
     drop(active);
     assert_some_ahead(&path);
-    let scan = recover(&fixture.open(0));
-    assert_eq!(scan.truncated_bytes(), 0);
+    assert_eq!(recover(&fixture.open(0)).0, 0);
     assert_none_ahead(&path);
     assert_eq!(fixture.bytes(LOG), bytes);
 }

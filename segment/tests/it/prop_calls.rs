@@ -1,7 +1,6 @@
 //! Arbitrary calls, also wrong ones: each fails and changes nothing, or matches a list of batches.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use alluvium_segment::replace::Replacement;
 use alluvium_segment::{ActiveSegment, Offset, SegmentConfig, Suffix, Timestamp};
@@ -48,14 +47,14 @@ impl Model {
                     std::mem::replace(&mut active, next).seal().unwrap();
                 }
             }
-            11 => drop(active.segment().scan(&mut |_| ControlFlow::Continue(())).unwrap()),
+            11 => assert!(active.segment().recover().is_err()),
             12 => self.try_to_overwrite(&active),
             _ => {
                 active.flush().unwrap();
                 drop(active);
                 let segment = self.fixture.open_with(other, self.config);
                 if call == 14 {
-                    assert_eq!(recover(&segment).truncated_bytes(), 0);
+                    assert_eq!(recover(&segment).0, 0);
                 }
                 active = ActiveSegment::reopen(segment, self.config, birth()).unwrap();
             }
@@ -101,7 +100,9 @@ impl Model {
             }
             let newest = segment.max_timestamp().unwrap().map(|it| it.timestamp.get());
             assert_eq!(newest, batches.iter().map(|it| it.1).max());
-            assert_eq!(segment.scan(&mut |_| ControlFlow::Continue(())).unwrap().stop, None);
+            let mut walker = segment.walk(0.into()).unwrap().verifying();
+            while walker.next_entry().unwrap().is_some() {}
+            assert_eq!(walker.tail(), None);
         }
     }
 }

@@ -1,11 +1,7 @@
 //! Recovery of a single segment and its indexes.
 
-use std::ops::ControlFlow;
-
-use alluvium_record_format::{
-    CorruptClass, CorruptKind, Entries, Entry, Offset, Position, Timestamp,
-};
-use alluvium_segment::{ActiveSegment, BatchWalker, ScanStop, SegmentConfig, SegmentError};
+use alluvium_record_format::{CorruptClass, Entries, Entry, Offset, Position, Timestamp};
+use alluvium_segment::{ActiveSegment, BatchWalker, SegmentConfig, SegmentError};
 use alluvium_sparse_index::TimeEntry;
 use testkit::hex;
 use testkit::one_record;
@@ -36,33 +32,32 @@ fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
                 fixture.put(TIME_INDEX, &stale);
             }
             let segment = fixture.open(0);
-            let scan = recover(&segment);
             let next = i64::try_from(batches * 3).unwrap();
-            assert_eq!((scan.valid_bytes, scan.next_offset.get()), (len, next));
-            assert_eq!(scan.truncated_bytes(), log.len() as u64 - u64::from(len));
+            assert_eq!(recover(&segment), (log.len() as u64 - u64::from(len), len, next));
             assert_eq!(fixture.bytes(LOG), three_batches()[..len as usize]);
             let expected = "00000005 00000076 | 00000008 000000ec".split(" | ");
             let expected: Vec<_> = expected.take(batches - 1).map(hex).collect();
             assert_eq!(fixture.bytes(INDEX), expected.concat());
             // A second time changes nothing.
-            let again = recover(&segment);
-            assert_eq!((again.truncated_bytes(), again.stop), (0, None));
+            assert_eq!(recover(&segment), (0, len, next));
         }
     }
 }
 
-/// Corruption in the middle of the file. The loader is responsible for later segments.
+/// Checks that recovery refuses `log` as the segment at `base`, and leaves it unchanged.
+fn assert_refused(base: i64, log: &[u8], position: u32) {
+    let (fixture, name) = (Fixture::new(), format!("{base:020}.log"));
+    fixture.put(&name, log);
+    let error = fixture.open(base).recover().unwrap_err().to_string();
+    assert!(error.contains(&format!("at byte {position};")), "{error}");
+    assert_eq!(fixture.bytes(&name), log);
+}
+
 #[test]
-fn everything_after_a_corrupt_batch_is_truncated() {
+fn the_batches_after_a_corrupt_one_are_not_destroyed() {
     let mut log = three_batches();
     log[234] ^= 1;
-    let fixture = Fixture::with_log(&log);
-    let scan = recover(&fixture.open(0));
-    assert_eq!((scan.valid_bytes, scan.next_offset.get(), scan.batch_count), (118, 3, 1));
-    let Some(ScanStop::Damaged(damage)) = scan.stop else { panic!("{:?}", scan.stop) };
-    assert_eq!(damage.position(), Position::new(118 + 17));
-    assert!(matches!(damage.kind(), CorruptKind::Crc { .. }));
-    assert_eq!(fixture.bytes(LOG).len(), 118);
+    assert_refused(0, &log, 118);
 }
 
 /// The checksum does not cover the magic byte. Files and buffers must be judged alike.
@@ -75,8 +70,7 @@ fn a_flipped_magic_byte_is_corruption() {
         let segment = fixture.open(0);
         let walked = segment.walk(Position::new(0)).unwrap();
         assert_eq!(count_and_damage(walked), (1, Some(CorruptClass::Corrupt)), "magic {magic}");
-        let scan = recover(&segment);
-        assert_eq!((scan.valid_bytes, scan.next_offset.get()), (118, 3), "magic {magic}");
+        assert_refused(0, &log, 118);
     }
 }
 
@@ -121,8 +115,7 @@ fn a_lone_batch_without_records_survives() {
     let empty = "0000000000000000000000310000000002c53ffb6b00000000000900000000000003e8\
         00000000000003e8ffffffffffffffffffffffffffff00000000";
     fixture.put(LOG, &hex(empty));
-    let scan = recover(&fixture.open(0));
-    assert_eq!((scan.valid_bytes, scan.next_offset.get(), scan.stop), (61, 10, None));
+    assert_eq!(recover(&fixture.open(0)), (0, 61, 10));
 }
 
 /// Recovery produces the same index entries as the original appends.
@@ -155,7 +148,7 @@ fn the_largest_timestamp_gets_the_same_entry_on_every_path() {
     recovered.put(LOG, &batches.concat());
     let segment = recovered.open(0);
     let entry = Some(TimeEntry::new(Timestamp::new(9), Offset::new(2)));
-    assert_eq!(recover(&segment).max_timestamp, entry);
+    recover(&segment);
     assert_eq!(segment.max_timestamp().unwrap(), entry);
     assert!(!segment.time_index().unwrap().is_empty());
     drop(segment);
@@ -167,55 +160,20 @@ fn the_largest_timestamp_gets_the_same_entry_on_every_path() {
 }
 
 #[test]
-fn the_visitor_sees_every_valid_batch_and_can_refuse_one() {
-    let fixture = Fixture::with_log(&three_batches());
-    let segment = fixture.open(0);
-    let mut seen = Vec::new();
-    let scan = segment
-        .scan(&mut |entry| {
-            let Entry::Batch(batch) = entry else { return ControlFlow::Break(()) };
-            seen.push(batch.header().base_offset().get());
-            if seen.len() == 2 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })
-        .unwrap();
-    assert_eq!(seen, [0, 3]);
-    assert_eq!((scan.valid_bytes, scan.stop), (118, Some(ScanStop::Refused)));
-    assert_eq!(fixture.bytes(LOG), three_batches(), "a scan changes nothing");
-    assert_eq!(fixture.names(), [LOG]);
-}
-
-/// Runs with an index entry per batch, and with none at Kafka's default interval.
-#[test]
-fn the_scan_stops_at_the_first_batch_with_decreasing_offsets() {
-    for config in [every_batch(), SegmentConfig::new()] {
-        let fixture = Fixture::new();
-        let [first, second, third] = [0, 118, 236].map(|at| three_batches()[at..at + 118].to_vec());
-        fixture.put(LOG, &[first.clone(), second.clone(), first.clone(), third].concat());
-        let segment = fixture.open_with(0, config);
-        let scan = segment.scan(&mut |_| ControlFlow::Continue(())).unwrap();
-        let (found, last) = (Offset::new(2), Offset::new(5));
-        assert_eq!(scan.stop, Some(ScanStop::OutOfOrder { found, last }));
-        assert_eq!((scan.batch_count, scan.next_offset), (2, Offset::new(6)));
-        recover(&segment);
-        assert_eq!(fixture.bytes(LOG), [first, second].concat());
-        assert_eq!(segment.next_offset().unwrap(), Offset::new(6));
-    }
+fn decreasing_offsets_are_refused() {
+    let log = three_batches();
+    assert_refused(0, &[&log[..236], &log[..118], &log[236..]].concat(), 236);
 }
 
 #[test]
-fn a_batch_below_the_segment_base_offset_is_corrupt() {
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000005.log", &three_batches());
-    let segment = fixture.open(5);
-    let scan = segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
-    assert!(matches!(scan.stop, Some(ScanStop::Damaged(_))), "{:?}", scan.stop);
-    assert_eq!(segment.size_bytes(), 0);
+fn a_batch_below_the_segment_base_offset_is_refused() {
+    assert_refused(5, &three_batches(), 0);
 }
 
 #[test]
 fn a_segment_that_is_written_to_is_not_recovered() {
     let (_fixture, active) = Fixture::with_three_batches();
-    let result = active.segment().recover(&mut |_| ControlFlow::Continue(()));
+    let result = active.segment().recover();
     assert!(matches!(result, Err(SegmentError::Busy { .. })));
 }
 
@@ -235,8 +193,7 @@ fn a_preallocated_tail_is_truncated_when_sealed_or_recovered() {
     active.append(&three_batches()).unwrap();
     drop(active);
     let segment = crashed.open_with(0, config);
-    let scan = recover(&segment);
-    assert_eq!((scan.truncated_bytes(), scan.next_offset.get()), (1024 * 1024 - 354, 9));
+    assert_eq!(recover(&segment), (1024 * 1024 - 354, 354, 9));
     assert_eq!(crashed.bytes(LOG), three_batches());
     assert_eq!(crashed.bytes(INDEX), fixture.bytes(INDEX));
     assert_eq!(crashed.bytes(TIME_INDEX), fixture.bytes(TIME_INDEX));
@@ -254,7 +211,7 @@ fn a_batch_whose_checksum_is_zero_is_valid() {
         &[three_batches(), moved(&zero_crc, 9), moved(&one_record(), 10)].concat(),
     );
     let segment = fixture.open(0);
-    assert_eq!(recover(&segment).stop, None);
+    assert_eq!(recover(&segment).0, 0);
     assert_eq!(ranges(&segment), [(0, 2), (3, 5), (6, 8), (9, 9), (10, 10)]);
 }
 

@@ -1,7 +1,6 @@
 //! Shared test fixtures.
 
 use std::fs;
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,8 +9,8 @@ use alluvium_record_format::{
     BatchBuilder, BatchSettings, Offset, Position, SimpleRecord, Timestamp,
 };
 use alluvium_segment::{
-    ActiveSegment, Birth, DirLock, FilePool, Io, IoCall, IoHook, IoVerdict, PartitionDir, Scan,
-    Segment, SegmentConfig, SegmentSlice,
+    ActiveSegment, Birth, DirLock, FilePool, Io, IoCall, IoHook, IoVerdict, PartitionDir, Segment,
+    SegmentConfig, SegmentSlice,
 };
 use tempfile::TempDir;
 
@@ -191,8 +190,9 @@ pub(crate) fn ranges(segment: &Segment) -> Vec<(i64, i64)> {
     ranges
 }
 
-pub(crate) fn recover(segment: &Segment) -> Scan {
-    segment.recover(&mut |_| ControlFlow::Continue(())).unwrap()
+/// Returns the truncated bytes, and the size and next offset that remain.
+pub(crate) fn recover(segment: &Segment) -> (u64, u32, i64) {
+    (segment.recover().unwrap(), segment.size_bytes(), segment.next_offset().unwrap().get())
 }
 
 /// The batch with another base offset. The checksum does not cover it.

@@ -225,7 +225,7 @@ fn user_of(dir: &Metadata) -> Option<u32> {
     needed.filter(|_| rustix::process::geteuid().is_root())
 }
 
-fn parent(path: &Path) -> &Path {
+pub(super) fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

@@ -61,14 +61,8 @@ pub(crate) fn refuse_broker(path: &Path) -> Result<()> {
 
 /// Creates a directory and its missing parents durably, and returns its canonical path.
 pub(crate) fn create_dir(path: &Path) -> Result<PathBuf> {
-    let create = || {
-        let path = std::path::absolute(path)?;
-        let missing = path.ancestors().take_while(|dir| !dir.exists()).count();
-        ownership::create_dir_all(&path)?;
-        path.ancestors().skip(1).take(missing).try_for_each(|dir| Io::new().sync_dir(dir))?;
-        path.canonicalize()
-    };
-    create().map_err(Error::io("create directory", path))
+    let created = ownership::create_dir_all(path).and_then(|()| path.canonicalize());
+    created.map_err(Error::io("create directory", path))
 }
 
 fn list_partitions(path: &Path) -> io::Result<Vec<(PathBuf, PartitionDirName)>> {

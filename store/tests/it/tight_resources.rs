@@ -189,7 +189,7 @@ fn local_retention_frees_a_full_disk_whose_leader_epochs_are_unwritten() {
     settle(&log);
     let mut batch =
         alluvium_log_manager::BatchBuilder::new(alluvium_log_manager::BatchSettings::default());
-    batch.append(&alluvium_log_manager::SimpleRecord::new().value(&[1; 100_000])).unwrap();
+    batch.append(&alluvium_log_manager::SimpleRecord::new().value(&vec![1; 100_000])).unwrap();
     fill_disk(0);
     // As in Kafka, an append starts its epoch even if the write fails.
     log.raw()

@@ -63,16 +63,7 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     let seed = flags.seed.unwrap_or(1) | if flags.shared { shared::FIRST_SEED } else { 0 };
     ensure!(flags.store || !flags.tables, "`--tables` requires `--store`");
     if let Some(dir) = &flags.workload {
-        if let Some(entry) = &flags.entry {
-            return defaults::workload(&serde_json::from_str(entry)?, dir);
-        }
-        let run = match (flags.store, flags.goes_on) {
-            _ if flags.tables => store::tables::run,
-            (true, _) => store::workload,
-            (_, true) => workload::run_with_faults,
-            _ => workload::run,
-        };
-        return run(dir, seed);
+        return run_workload(flags, dir, seed);
     }
     if let Some(dir) = &flags.recover {
         if flags.tables {
@@ -134,6 +125,20 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         start.elapsed().as_secs_f64()
     );
     kafka_loader.map_or(Ok(()), KafkaLoader::finish)
+}
+
+/// Acts as the traced process.
+fn run_workload(flags: &flags::Crash, dir: &Path, seed: u64) -> Result<()> {
+    if let Some(entry) = &flags.entry {
+        return defaults::workload(&serde_json::from_str(entry)?, dir);
+    }
+    let run = match (flags.store, flags.goes_on) {
+        _ if flags.tables => store::tables::run,
+        (true, _) => store::workload,
+        (_, true) => workload::run_with_faults,
+        _ => workload::run,
+    };
+    run(dir, seed)
 }
 
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use alluvium_log_manager::{
 use alluvium_store::{Record, Store};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
-use xtask_rig::cluster::{CONTROLLER, Cluster, Programs, TEST_PROPERTIES};
+use xtask_rig::cluster::{CONTROLLER, Cluster, Programs};
 
 use self::client::Client;
 
@@ -44,8 +44,8 @@ impl EntryPoint {
     /// one directory.
     pub(crate) fn for_each(mut check: impl FnMut(&Self) -> Result<()>) -> Result<()> {
         let programs = Programs::ready(None)?;
-        let properties = format!("{TEST_PROPERTIES}broker.session.timeout.ms=1500");
-        let mut cluster = Cluster::new(&programs, "entry-points", 1, &[], &properties)?;
+        let properties = "broker.session.timeout.ms=1500\nbroker.heartbeat.interval.ms=250";
+        let mut cluster = Cluster::new(&programs, "entry-points", 1, &[], properties)?;
         cluster.spawn(CONTROLLER)?;
         let controller = cluster.node(CONTROLLER).port.to_string();
         let broker = programs.broker;
@@ -120,7 +120,7 @@ impl Opened {
             Self::Log { log, .. } => read(log, ReadOptions::new()),
             Self::Store(log) => {
                 let records = log.records(..).collect::<Result<Vec<_>, _>>()?.into_iter();
-                Ok(records.map(|it| (it.offset, it.value.unwrap_or_default().to_vec())).collect())
+                Ok(records.map(|it| (it.offset, it.value.unwrap_or_default())).collect())
             }
             Self::Broker(client) => client.fetch_all(),
         }

@@ -1,6 +1,5 @@
 //! Checks that a build without codecs neither calls a compressed batch corrupt nor truncates it.
 
-use std::ops::ControlFlow;
 
 use alluvium_segment::record_format::{BatchBuilder, BatchMut, BatchSettings, SimpleRecord};
 use alluvium_segment::{DirLock, FilePool, PartitionDir, Segment, SegmentConfig, SegmentError};
@@ -23,7 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         std::fs::write(path.join("00000000000000000000.log"), &bytes)?;
         let dir = PartitionDir::open(&path, &DirLock::acquire(disk.path())?, &FilePool::new(8))?;
         let segment = Segment::open(&dir, 0.into(), SegmentConfig::new())?;
-        assert_eq!(segment.recover(&mut |_| ControlFlow::Continue(()))?.truncated_bytes(), 0);
+        assert_eq!(segment.recover()?, 0);
         let error = segment.find_by_timestamp(2.into(), 0.into(), 1024).err().ok_or("decoded")?;
         assert!(matches!(error, SegmentError::Unsupported { .. }) && !error.is_corruption());
     }

@@ -185,9 +185,7 @@ impl Bucket {
     pub(super) fn create_partition_dir(&self, key: &SegmentKey) -> Result<()> {
         let Some(root) = &self.0.directory else { return Ok(()) };
         let dir = root.join(self.partition_dir(key));
-        ownership::create_dir_all(&dir).map_err(TieredError::io("create", &dir))?;
-        let mut parents = dir.ancestors().skip(1).take_while(|it| it.starts_with(root));
-        parents.try_for_each(|it| Io::new().sync_dir(it).map_err(TieredError::io("sync", it)))
+        ownership::create_dir_all(&dir).map_err(TieredError::io("create", &dir))
     }
 
     /// Returns the root of an available directory bucket and its identity.

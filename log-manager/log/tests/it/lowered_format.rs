@@ -1,7 +1,5 @@
 //! Magic 0 and 1 messages that follow a magic 2 batch in one segment.
 
-use std::ops::ControlFlow;
-
 use alluvium_log::{Isolation, Log, ReadOptions};
 use alluvium_record_format::{CorruptClass, Entries, LeaderEpoch, Offset, Position, crc32_append};
 use alluvium_segment::{ActiveSegment, Birth, SegmentConfig, Suffix};
@@ -41,8 +39,8 @@ fn assert_complete(log: &Log) {
         let slice = log.read(offset, 1, Isolation::LogEnd, true).unwrap().slice.unwrap();
         assert_eq!(slice.base_offset(), offset);
     }
-    let scan = log.cleaning().view().unwrap().segments[0].scan(&mut |_| ControlFlow::Continue(()));
-    assert_eq!(scan.unwrap().batch_count, 8);
+    let mut walker = log.cleaning().view().unwrap().segments[0].walk(0.into()).unwrap().verifying();
+    assert_eq!(std::iter::from_fn(|| walker.next_entry().unwrap().map(drop)).count(), 8);
 }
 
 #[test]

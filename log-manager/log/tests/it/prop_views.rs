@@ -70,7 +70,7 @@ const SEGMENT_CALLS: &[Call] = &[
     ("seal", |it| Ok(it.active.take().ok_or("no writer")?.seal().map(drop)?)),
     ("release", |it| Ok(it.active()?.release_indexes()?)),
     ("rebuild", |it| Ok(it.segment()?.rebuild_indexes().map(drop)?)),
-    ("recover", |it| Ok(it.segment()?.recover(&mut |_| ControlFlow::Continue(())).map(drop)?)),
+    ("recover", |it| Ok(it.segment()?.recover().map(drop)?)),
     ("load", Program::load),
     ("load", Program::load),
 ];

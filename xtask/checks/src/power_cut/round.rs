@@ -79,8 +79,11 @@ impl Subject {
 
     fn apply(&mut self, event: Event, counts: &mut Counts) -> Result<()> {
         match event {
-            Event::Opening | Event::Marked(_) | Event::Quarantined(_) => {}
-            Event::Transferred(..) | Event::Appended(..) => {}
+            Event::Opening
+            | Event::Marked(_)
+            | Event::Quarantined(_)
+            | Event::Transferred(..)
+            | Event::Appended(..) => {}
             Event::Recovered(found) => self.check(&found, counts)?,
             Event::Wrote(kind, write) => {
                 let model = &mut self.models[kind as usize];

@@ -131,7 +131,10 @@ fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
         log.cleaning().retain_unless_compacting().unwrap()
     });
     meter.repeat("Tiering::disable_tiering", |_| log.tiering().disable_tiering().unwrap());
+    manager_handles(fixture, meter);
+}
 
+fn manager_handles(fixture: &Fixture, meter: &mut Meter) {
     let (manager, measured) = (&fixture.manager, TopicPartition::new("measured", 0));
     meter.repeat("LogManager::getters(hosting)", |_| {
         let _ = (manager.disks(), manager.clock(), manager.is_running());
@@ -144,7 +147,7 @@ fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
     });
     let gate: Arc<dyn CleaningGate> = Arc::new(NoCleaner::default());
     meter.repeat("ManagerCleaning::add_cleaning_gate", |_| {
-        manager.cleaning().add_cleaning_gate(&gate)
+        manager.cleaning().add_cleaning_gate(&gate);
     });
     let other = TopicPartition::new("other1", 0);
     meter.repeat("ManagerCleaning::set_cleaner_checkpoint", |call| {
@@ -334,7 +337,7 @@ fn compact(fixture: &Fixture, meter: &mut Meter) {
     meter.measure("clean_log", || clean_log(&log).unwrap());
     let first = log.serving().segment_list().1.remove(0);
     meter.repeat("Cleaning::keep_segments", |_| {
-        log.cleaning().keep_segments(&[Arc::clone(&first)]).unwrap()
+        log.cleaning().keep_segments(&[Arc::clone(&first)]).unwrap();
     });
     let empty_copy = |_| {
         let old = log.serving().segment_list().1.remove(0);
@@ -351,7 +354,7 @@ fn compact(fixture: &Fixture, meter: &mut Meter) {
         Replacement::new(log.dir(), vec![new], vec![old]).unwrap()
     };
     meter.prepared("Cleaning::replace_segments", empty_copy, |it| {
-        log.cleaning().replace_segments(it).unwrap()
+        log.cleaning().replace_segments(it).unwrap();
     });
 }
 
