@@ -44,7 +44,8 @@ impl ManagerHosting<'_> {
     ///
     /// # Errors
     ///
-    /// Fails like [`log`](LogManager::log). Returns `Stopped`, or the failure to write the checkpoint.
+    /// Fails like [`log`](LogManager::log). Returns `Stopped`, or the failure to write the
+    /// checkpoint.
     pub fn checkpoint_log_start_offset(
         self,
         partition: &TopicPartition,

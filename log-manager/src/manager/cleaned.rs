@@ -41,8 +41,8 @@ impl ManagerCleaning<'_> {
     ///
     /// # Errors
     ///
-    /// See [`log`](crate::LogManager::log). Returns `Stopped` after shutdown, or `Log` if the write fails, which
-    /// takes the directory offline unless it can be retried.
+    /// See [`log`](crate::LogManager::log). Returns `Stopped` after shutdown, or `Log` if the write
+    /// fails, which takes the directory offline unless it can be retried.
     pub fn set_cleaner_checkpoint(
         self,
         partition: &TopicPartition,

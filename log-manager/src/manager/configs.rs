@@ -56,8 +56,8 @@ impl LogManager {
 }
 
 impl ManagerHosting<'_> {
-    /// Like [`alter_topic_config`](LogManager::alter_topic_config), but applies the config only once
-    /// it is stored.
+    /// Like [`alter_topic_config`](LogManager::alter_topic_config), but applies the config only
+    /// once it is stored.
     ///
     /// # Errors
     ///

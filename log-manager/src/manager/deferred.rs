@@ -60,7 +60,8 @@ impl ManagerHosting<'_> {
         self.manager.shared.deferred.contains_key(partition)
     }
 
-    /// Loads deferred logs in parallel. [`log`](crate::LogManager::log) repeats and reports a failure.
+    /// Loads deferred logs in parallel. [`log`](crate::LogManager::log) repeats and reports a
+    /// failure.
     pub fn load_deferred(self, partitions: &[TopicPartition]) {
         let threads = self.manager.shared.config.recovery_threads() as usize;
         let logs = parallel_map(partitions, threads, |it| self.manager.log(it).ok());

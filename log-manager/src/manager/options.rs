@@ -159,7 +159,8 @@ impl ManagerOptions {
         self
     }
 
-    /// Sets when appends become durable; see [`LogOptions::durability`](crate::LogOptions::durability).
+    /// Sets when appends become durable; see
+    /// [`LogOptions::durability`](crate::LogOptions::durability).
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = Some(durability);
         self

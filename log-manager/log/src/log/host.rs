@@ -11,7 +11,8 @@ use super::{Log, LogError, Shared};
 
 /// The manager of a log, which stores its config and its cleaner checkpoint.
 ///
-/// Each method gets an [`unhosted`](Hosting::unhosted) handle, and is called without a lock of the log.
+/// Each method gets an [`unhosted`](Hosting::unhosted) handle, and is called without a lock of the
+/// log.
 pub trait LogHost: fmt::Debug + Send + Sync {
     /// Puts the keys that `config` names in effect, and stores the result.
     ///

@@ -24,7 +24,8 @@ pub trait CompactionGuard: fmt::Debug + Send + Sync {
     /// Returns the offset from which another copy of the log may lack records.
     ///
     /// From there on, the cleaner removes no tombstone or transaction marker, and starts the expiry
-    /// of none. [`Log::hold_tombstones`](crate::Log::hold_tombstones) has the same effect without a guard.
+    /// of none. [`Log::hold_tombstones`](crate::Log::hold_tombstones) has the same effect without a
+    /// guard.
     fn held_from(&self) -> Option<Offset> {
         None
     }

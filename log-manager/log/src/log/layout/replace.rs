@@ -17,8 +17,8 @@ use crate::trace;
 
 /// A point-in-time view of a log for the cleaner.
 ///
-/// The view does not lock the log. A [pass](Cleaning::begin) excludes truncation, which could delete
-/// the record that supersedes an older one. Appends only change the active segment.
+/// The view does not lock the log. A [pass](Cleaning::begin) excludes truncation, which could
+/// delete the record that supersedes an older one. Appends only change the active segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CleaningView {

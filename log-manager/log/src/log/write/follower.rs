@@ -18,7 +18,8 @@ impl Log {
     /// The call takes any amount of batches, and rolls between them if they need several segments.
     /// Offset gaps are allowed. A batch without an epoch continues the previous epoch. Like any
     /// append, the call waits for the sync of `flush.messages` or group commit. An only copy then
-    /// shows the records, and a replica waits for its [high watermark](Self::update_high_watermark).
+    /// shows the records, and a replica waits for its [high
+    /// watermark](Self::update_high_watermark).
     ///
     /// The call ignores a trailing partial batch, and stops before the first batch with an epoch
     /// above `leader_epoch`. To copy a log whatever its epochs are, pass [`LeaderEpoch::MAX`].
