@@ -350,6 +350,10 @@ impl Storage {
         let first = dirs.first().cloned().unwrap_or_default();
         let producer_ids = ProducerIds::open(&first, &SystemClock)
             .map_err(fail("read the next producer ID", Reason::Store))?;
+        // The broker has its own list of disks, once it has formatted them.
+        if dirs.iter().all(|dir| !dir.join(alluvium_segment::files::BROKER_LOG_DIRS).exists()) {
+            options.check_mounted().map_err(fail("load the logs", Reason::Logs))?;
+        }
         // Everything above is read-only.
         let identity = Identity::establish(&dirs, settings.node_id, settings.cluster_id.as_deref())
             .map_err(fail("determine its node ID", Reason::Identity))?;

@@ -300,7 +300,9 @@ impl Settings {
 
     /// Returns whether the config relies on controllers in other processes.
     pub(crate) fn is_member_config(&self) -> bool {
+        let voters = self.static_config.get("controller.quorum.voters").unwrap_or_default();
         unsupported::only_role(&self.static_config, "broker").is_some()
+            || voters.matches('@').count() > 1
     }
 
     /// Returns whether the operator chose the default retention time, or supplied a config file.

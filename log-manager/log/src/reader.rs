@@ -154,7 +154,8 @@ impl RecordReader {
     /// slows the reader down. The time index of a sealed segment is trusted.
     ///
     /// `read_committed` reads ahead for transaction markers, so it needs no transaction index. It
-    /// stops at the first batch in its range whose transaction is still open.
+    /// stops at the first batch in its range whose transaction is still open. A replica stores its
+    /// exact high watermark only at a clean shutdown. Without one, the reader uses the log end.
     ///
     /// # Errors
     ///

@@ -1,11 +1,12 @@
 //! Decides whether the logs of each directory are replicas or only copies.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log::{LogError, hosting};
 use alluvium_node::LogDir;
-use alluvium_recovery::Copies;
+use alluvium_recovery::{CheckpointKind, Copies, FileError, OffsetCheckpoint};
 use alluvium_segment::Io;
 
 use super::data_dir::DataDir;
@@ -22,7 +23,7 @@ pub(super) fn resolve(dirs: &[Arc<DataDir>], declared: Option<Copies>, io: &Io) 
     let copies = declared.or_else(|| has_only_copies().then_some(Copies::Sole));
     for dir in live() {
         let recorded = match copies {
-            Some(copies) => dir.copies.get_or_init(|| copies).record(io, dir.path()),
+            Some(copies) => record(*dir.copies.get_or_init(|| copies), io, dir.path()),
             None => Copies::of_log_dir(dir.path()).map(|found| {
                 if let Some(Copies::Sole) = found {
                     dir.copies.get_or_init(|| Copies::Sole);
@@ -34,6 +35,15 @@ pub(super) fn resolve(dirs: &[Arc<DataDir>], declared: Option<Copies>, io: &Io) 
             dir.fail(error.into());
         }
     }
+}
+
+fn record(copies: Copies, io: &Io, dir: &Path) -> Result<(), FileError> {
+    let kind = CheckpointKind::HighWatermark;
+    // Until the first checkpoint, nothing else would show that a high watermark is being kept.
+    if copies.is_replicated() && !kind.path(dir).exists() {
+        OffsetCheckpoint::new().write(io, kind, dir)?;
+    }
+    copies.record(io, dir)
 }
 
 /// Returns whether every usable directory holds only copies.

@@ -8,14 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log::Copies;
-use alluvium_node::NodeKind;
+use alluvium_node::{LogDir, NodeKind};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::platform::{Shortage, mount};
 use alluvium_segment::{Io, files};
 
 use super::data_dir::DataDir;
-use super::identity::{holds_partitions, random_id};
+use super::identity::random_id;
 use super::{ManagerError, ManagerOptions};
 
 const OWN_KEY: &str = "directory.id";
@@ -33,8 +33,12 @@ impl ManagerOptions {
     /// Refuses an empty log directory while a disk of the last startup is missing. The manager
     /// would not find that disk's logs, and would create empty ones in their place.
     ///
-    /// Only reads, so that a refusal leaves nothing in the mount point.
-    pub(super) fn check_mounted(&self, io: &Io) -> Result<(), ManagerError> {
+    /// [`start`](Self::start) calls this. So must a caller that formats its directories first.
+    ///
+    /// # Errors
+    ///
+    /// Returns `MissingDisk` or `NotMounted`, and leaves nothing in the mount point.
+    pub fn check_mounted(&self) -> Result<(), ManagerError> {
         let dirs = self.config.log_dirs();
         if dirs.len() == 1 || self.refills_disks() {
             return Ok(());
@@ -43,7 +47,7 @@ impl ManagerOptions {
             if let Some(point) = mount::unmounted_above(empty) {
                 return Err(ManagerError::NotMounted { path: empty.clone(), point });
             }
-            if self.lacks_disk(io)? {
+            if self.lacks_disk(&Io::new())? {
                 return Err(ManagerError::MissingDisk { path: empty.clone() });
             }
         }
@@ -119,7 +123,8 @@ fn is_empty(dir: &Path) -> bool {
     match dir.try_exists() {
         Ok(true) => {
             let names = [files::DISK_LIST, files::META_PROPERTIES];
-            !names.iter().any(|name| dir.join(name).exists()) && !holds_partitions(dir)
+            !names.iter().any(|name| dir.join(name).exists())
+                && LogDir::new(dir).partitions().is_ok_and(|it| it.is_empty())
         }
         Ok(false) => true,
         // The directory goes offline, which blocks the creation of its logs.

@@ -133,7 +133,7 @@ fn new_properties(identity: &BrokerIdentity, path: &Path) -> Result<MetaProperti
 }
 
 /// Returns whether `path` has subdirectories or cannot be listed.
-pub(super) fn holds_partitions(path: &Path) -> bool {
+fn holds_partitions(path: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(path) else { return true };
     let is_dir = |entry: std::fs::DirEntry| {
         let name = entry.file_name();

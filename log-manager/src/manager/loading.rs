@@ -237,9 +237,11 @@ impl Shared {
         dir: &DataDir,
         partition: &TopicPartition,
     ) -> io::Result<bool> {
-        let [start, end] = [&dir.log_starts, &dir.recovery_points]
-            .map(|it| it.offset(partition).unwrap_or_default());
-        let end = end.max(self.known_ends.offset(partition).unwrap_or_default());
+        let [start, flushed, committed] =
+            [&dir.log_starts, &dir.recovery_points, &dir.high_watermarks]
+                .map(|it| it.offset(partition).unwrap_or_default());
+        // A synced append raises only the high watermark.
+        let end = flushed.max(committed).max(self.known_ends.offset(partition).unwrap_or_default());
         if validate_topic(partition.topic()).is_err() || start >= end {
             return Ok(false);
         }

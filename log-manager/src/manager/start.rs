@@ -215,7 +215,7 @@ impl ManagerOptions {
         if self.config.log_dirs().is_empty() {
             return Err(ManagerError::NoLogDirs);
         }
-        self.check_mounted(io)?;
+        self.check_mounted()?;
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
         let policy = self.shortage_policy.unwrap_or(match self.copies {
             Some(Copies::Replicated) => ShortagePolicy::FailOver,

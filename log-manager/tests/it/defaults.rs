@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use alluvium_log_manager::{
-    BrokerConfig, Durability, Log, LogManager, ManagerError, ManagerOptions, NewLog, SimpleRecord,
+    BrokerConfig, Copies, Durability, Log, LogManager, ManagerError, ManagerOptions, NewLog,
+    SimpleRecord,
 };
 use alluvium_segment::Io;
 
@@ -52,6 +53,9 @@ fn an_unmounted_disk_is_refused_and_a_new_one_is_not() {
         .unwrap();
     assert!(matches!(start(&["a", "b"]), Err(ManagerError::MissingDisk { .. })));
     assert_eq!(fs::read_dir(path("b")).unwrap().count(), 0);
+    fs::create_dir(path("b/tmp")).unwrap();
+    assert!(matches!(start(&["a", "b"]), Err(ManagerError::MissingDisk { .. })));
+    fs::remove_dir(path("b/tmp")).unwrap();
 
     Io::new().rename(&path("unmounted"), &path("b")).unwrap();
     let (manager, _) = start(&["a", "b", "c"]).unwrap();
@@ -85,4 +89,27 @@ fn an_only_copy_moves_to_another_disk() {
     let moved = open(&manager, 0);
     assert_eq!(moved.high_watermark().get(), 1);
     assert_eq!(moved.append_records(&[RECORD]).unwrap().durable_offset.get(), 2);
+}
+
+#[test]
+fn a_log_that_is_lost_after_a_crash_keeps_its_checkpointed_offsets() {
+    let root = tempfile::tempdir().unwrap();
+    let (manager, _) = options(root.path(), &["a"]).start().unwrap();
+    open(&manager, 0).append_records(&[RECORD; 5]).unwrap();
+    manager.write_checkpoints();
+    drop(manager);
+    fs::remove_dir_all(root.path().join("a/t-0")).unwrap();
+    let (manager, _) = options(root.path(), &["a"]).start().unwrap();
+    assert_eq!(open(&manager, 0).log_end_offset().get(), 5);
+}
+
+#[test]
+fn a_replica_that_crashes_before_its_first_checkpoint_is_no_only_copy() {
+    let root = tempfile::tempdir().unwrap();
+    let (manager, _) = options(root.path(), &["a"]).copies(Copies::Replicated).start().unwrap();
+    crate::disk::append_records(&open(&manager, 0), 3);
+    testkit::copy_dir(&root.path().join("a"), &root.path().join("crashed"), |_| true);
+    let (manager, _) = options(root.path(), &["crashed"]).start().unwrap();
+    let log = open(&manager, 0);
+    assert_eq!((log.copies(), log.high_watermark().get()), (Copies::Undeclared, 0));
 }

@@ -18,13 +18,15 @@ use super::error::ReadError;
 use super::markers::{Batches, Markers};
 use super::options::{ReadOptions, after};
 use super::source::{Chunk, FetchRequest, RecordSource};
-use crate::Isolation;
 use crate::read::MissingOffsets;
+use crate::{Copies, Isolation};
 
 /// Applies the isolation level to the batches in a directory.
 pub(super) struct DirSource {
     segments: Segments,
     markers: Markers,
+    /// Whether the reader must stop at the high watermark of a log that may have replicas.
+    has_bound: bool,
     sync: Option<TailSync>,
 }
 
@@ -67,24 +69,30 @@ impl DirSource {
         let segments = Segments::open(PartitionPath::resolve(path)?, options.uncached)?;
         let is_bounded = options.isolation != Isolation::LogEnd;
         let sync = (options.synced && is_bounded).then(TailSync::default);
-        Ok(Self { segments, markers: Markers::default(), sync })
+        let has_bound = is_bounded && Copies::of_partition(segments.path())? != Some(Copies::Sole);
+        Ok(Self { segments, markers: Markers::default(), has_bound, sync })
+    }
+
+    fn bound(&self) -> Option<Offset> {
+        self.segments.exact_high_watermark().filter(|_| self.has_bound)
     }
 
     /// Truncates the chunk to its visible batches and lists the aborted ones.
-    fn isolate(&mut self, chunk: &mut Chunk) -> Result<(), ReadError> {
+    fn isolate(&mut self, isolation: Isolation, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let bound = self.bound().unwrap_or(Offset::MAX);
         let mut index = 0;
         while let Ok(entry) = chunk.entry(index)
-            && entry.last_offset() < Offset::MAX
+            && entry.last_offset() < bound
         {
             let len = entry.bytes().len();
-            if let Entry::Batch(batch) = entry
+            if let (Isolation::TxnCommitted, Entry::Batch(batch)) = (isolation, entry)
                 && let header = *batch.header()
                 && header.attributes().is_transactional()
                 && !(header.attributes().is_control() || header.is_empty())
                 && let Some(producer) = header.producer_id()
             {
                 let last = header.last_offset();
-                match self.markers.is_aborted(&mut self.segments, producer, last) {
+                match self.markers.is_aborted(&mut self.segments, producer, last..bound) {
                     Ok(Some(true)) => chunk.aborted.insert(producer, header.base_offset()..=last),
                     Ok(Some(false)) => {}
                     Err(ReadError::Missing(lost)) if index == 0 => {
@@ -114,9 +122,13 @@ impl RecordSource for DirSource {
         if chunk.bytes.is_empty() && chunk.loss.is_none() {
             chunk.loss = self.segments.missing_tail(request.offset)?;
         }
-        if request.isolation == Isolation::TxnCommitted {
+        if self.bound().is_some() && !chunk.bytes.is_empty() {
+            // The owner can have opened the log again.
+            self.segments.read_checkpoints()?;
+        }
+        if self.bound().is_some() || request.isolation == Isolation::TxnCommitted {
             self.markers.revalidate(&mut self.segments, request.offset)?;
-            self.isolate(chunk)?;
+            self.isolate(request.isolation, chunk)?;
         }
         // An idle poll must stay cheap.
         if chunk.bytes.is_empty() {

@@ -89,7 +89,7 @@ impl LogSource {
             if !std::mem::replace(&mut is_revalidated, true) {
                 markers.revalidate(log, offset)?;
             }
-            match markers.is_aborted(log, producer, last) {
+            match markers.is_aborted(log, producer, last..Offset::MAX) {
                 Ok(Some(true)) => chunk.aborted.insert(producer, first..=last),
                 // The index decides. The reader reports the damage when it is affected.
                 Ok(_) | Err(ReadError::Missing(_) | ReadError::Corrupt { .. }) => {}

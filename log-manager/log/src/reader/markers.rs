@@ -65,20 +65,20 @@ impl Markers {
         Ok(())
     }
 
-    /// Returns whether the producer's first marker at or after `from` aborts, if there is one.
+    /// Returns whether the producer's first marker in `offsets` aborts, or `None` without one.
     pub(super) fn is_aborted(
         &mut self,
         log: &mut impl Batches,
         producer: ProducerId,
-        from: Offset,
+        offsets: Range<Offset>,
     ) -> Result<Option<bool>, ReadError> {
         loop {
             if let Some(runs) = self.outcomes.get(&producer)
-                && let Some(run) = runs.get(runs.partition_point(|run| run.0 < from))
+                && let Some(run) = runs.get(runs.partition_point(|run| run.0 < offsets.start))
             {
                 return Ok(Some(run.1));
             }
-            if !self.scan(log, from)? {
+            if !self.scan(log, offsets.clone())? {
                 return Ok(None);
             }
         }
@@ -94,16 +94,17 @@ impl Markers {
         (self.scanned, self.anchor) = (offset..offset, None);
     }
 
-    /// Scans one more chunk. Returns whether it had any batches.
+    /// Scans one more chunk below the end of `offsets`. Returns whether it had any batches.
     ///
-    /// Fails at lost offsets after `from`, because a later marker may end another transaction.
-    fn scan(&mut self, log: &mut impl Batches, from: Offset) -> Result<bool, ReadError> {
-        let next = self.scanned.end;
+    /// Fails at lost offsets inside `offsets`, because a later marker may end another transaction.
+    fn scan(&mut self, log: &mut impl Batches, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        let (next, bound) = (self.scanned.end, offsets.end);
         log.fetch(next, FETCH_BYTES, &mut self.chunk)?;
-        if let Some(lost) = self.chunk.loss.take() {
+        if let Some(lost) = self.chunk.loss.take().filter(|_| next < bound) {
             return Err(ReadError::Missing(lost));
         }
-        if next > from
+        if next > offsets.start
+            && next < bound
             && self.chunk.entry(0).ok().is_none_or(|it| BatchMeta::of(&it).base_offset > next)
             && let Some(missing) = log.missing_at(next)?
         {
@@ -111,7 +112,7 @@ impl Markers {
         }
         let mut index = 0;
         while let Ok(entry) = self.chunk.verified(index)
-            && (self.scanned.end..Offset::MAX).contains(&entry.last_offset())
+            && (self.scanned.end..bound).contains(&entry.last_offset())
         {
             if let Entry::Batch(batch) = entry {
                 let read = ProducerBatch::read(&batch);

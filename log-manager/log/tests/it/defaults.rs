@@ -5,9 +5,10 @@ use std::os::unix::fs::MetadataExt;
 
 use alluvium_log::{
     AppendError, Copies, Durability, Isolation, LeaderEpoch, Log, LogError, Offset, ReadOptions,
-    SimpleRecord,
+    RecordReader, SimpleRecord,
 };
 use alluvium_record_format::TxnOutcome;
+use alluvium_segment::files;
 
 use crate::batches::{NOW, batch, marker, transactional};
 use crate::disk::{Disk, append, append_marker, append_records};
@@ -118,4 +119,30 @@ fn a_cleaning_pass_keeps_aborted_records_hidden_and_open_ones_in_place() {
     assert_eq!(offsets(&log, ReadOptions::new()), [1, 5]);
     // Offset 3 is its producer's last batch.
     assert_eq!(offsets(&log, ReadOptions::new().isolation(Isolation::LogEnd)), [1, 3, 5, 6]);
+}
+
+#[test]
+fn a_directory_reader_hides_what_a_closed_replica_has_not_committed() {
+    let disk = Disk::new();
+    let replica = disk.open_unclean();
+    append_records(&replica, 3);
+    replica.update_high_watermark(Offset::new(1)).unwrap();
+    replica.close().unwrap();
+    let count = |options| RecordReader::open(disk.dir(), options).unwrap().into_iter().count();
+    assert_eq!(count(ReadOptions::new()), 1);
+    assert_eq!(count(ReadOptions::new().isolation(Isolation::LogEnd)), 3);
+}
+
+#[test]
+fn a_log_that_contradicts_its_log_directory_is_not_created() {
+    for (name, copies, reason) in [
+        (files::ONLY_COPY, Copies::Replicated, "holds only copies"),
+        (files::BOOTSTRAP, Copies::Sole, "would discard"),
+    ] {
+        let disk = tempfile::tempdir().unwrap();
+        fs::write(disk.path().join(name), "").unwrap();
+        let error = Log::options().copies(copies).open(disk.path().join("new-0")).unwrap_err();
+        assert!(format!("{error:?}").contains(reason), "{error:?}");
+        assert!(!disk.path().join("new-0").exists());
+    }
 }

@@ -156,6 +156,7 @@ impl LogOptions {
         if is_new && is_managed(path.log_dir()) {
             check_name(&path)?;
         }
+        self.check_log_dir(&path, is_new)?;
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
         let lock = self.lock_log_dir(path.log_dir(), pool.io())?;
         let tasks = self.start_tasks(dir, &lock)?;
@@ -232,6 +233,25 @@ impl LogOptions {
     fn is_only_copy(&self, partition: &PartitionPath) -> Result<bool, LogError> {
         Ok(self.resolved_copies().is_sole()
             && (self.records_copies || partition.copies()? == Some(Copies::Sole)))
+    }
+
+    /// Refuses a log whose records the owner of its log directory would discard or expose.
+    fn check_log_dir(&self, partition: &PartitionPath, is_new: bool) -> Result<(), LogError> {
+        if self.is_managed || (self.copies.is_some() && !self.records_copies) {
+            return Ok(());
+        }
+        let is_replica = self.copies == Some(Copies::Replicated);
+        let reason = match Copies::of_log_dir(partition.log_dir())? {
+            Some(Copies::Sole) if is_replica => {
+                "its log directory holds only copies; start the directory's manager with \
+                 `copies(Copies::Replicated)`, or use another directory"
+            }
+            Some(Copies::Replicated) if is_new && !is_replica => {
+                "its log directory belongs to a Kafka node, which would discard a new log"
+            }
+            _ => return Ok(()),
+        };
+        Err(LogError::directory(partition.path(), reason))
     }
 
     fn resolve_copies(&mut self, io: &Io, partition: &PartitionPath) -> Result<(), LogError> {

@@ -35,6 +35,8 @@ impl Log {
     ///
     /// # Examples
     ///
+    /// A replica without followers commits a batch once it is durable:
+    ///
     /// ```
     /// # use alluvium_log::{AppendError, LeaderRequest, Log};
     /// # use alluvium_log::tasks::Lane;

@@ -185,8 +185,7 @@ impl Shared {
     /// Fails if a replication protocol or a store decides what the log's consumers see.
     fn check_sole_writer(&self) -> Result<(), AppendError> {
         if !self.copies.is_sole() {
-            let remedy = "open it with `copies(Copies::Sole)` if it has none, or use \
-                          `append_as_leader`";
+            let remedy = "if it has none, open it with `copies(Copies::Sole)`";
             return Err(AppendError::Replicated { path: self.public_path(), remedy });
         }
         if self.has_journal() || self.is_in_store()? {

@@ -102,6 +102,12 @@ impl Segments {
         Ok(())
     }
 
+    /// Returns the high watermark if a clean shutdown has stored it. Any other checkpoint lags
+    /// acknowledged records.
+    pub(super) fn exact_high_watermark(&self) -> Option<Offset> {
+        self.state.high_watermark.filter(|_| self.state.clean)
+    }
+
     pub(super) fn start_offset(&self) -> Offset {
         self.files
             .first()
