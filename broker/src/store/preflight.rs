@@ -37,8 +37,8 @@ pub(crate) enum DiskError {
     )]
     NotMounted { path: PathBuf, point: PathBuf },
     #[error(
-        "`process.roles=broker` describes a cluster member; start the broker with --cluster, or \
-         remove that key to run it standalone"
+        "`process.roles` or `controller.quorum.voters` describes a cluster member; start the \
+         broker with --cluster, or remove those keys to run it standalone"
     )]
     MemberConfig,
     #[error("{0} (--allow-unsupported-metadata serves the disk anyway)")]

@@ -122,6 +122,18 @@ fn a_member_config_does_not_run_as_a_cluster_of_its_own() {
     disk.assert_refused("d", &member, "start the broker with --cluster");
     assert!(disk.start("d", &member[1..]).stop());
     disk.assert_refused("d", &member, "start the broker with --cluster");
+    let voters = "controller.quorum.voters=1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3";
+    disk.assert_refused("d", &[voters], "start the broker with --cluster");
+}
+
+#[test]
+fn the_mount_point_of_a_managers_missing_disk_is_not_formatted() {
+    let disk = Disk::new();
+    let dirs = ["a", "b"].map(|it| disk.path(it).into()).to_vec();
+    let config = alluvium_log_manager::BrokerConfig::builder().log_dirs(dirs).build().unwrap();
+    alluvium_log_manager::LogManager::start(config).unwrap().stop(None).unwrap();
+    std::fs::remove_dir_all(disk.path("b")).unwrap();
+    disk.assert_refused("a,b", &[], "a disk that held logs was not found");
 }
 
 #[test]

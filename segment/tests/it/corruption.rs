@@ -127,8 +127,8 @@ fn a_wrong_length_costs_no_memory() {
             assert!(expected, "{damage}");
             let segment = fixture.open(0);
             let _ = segment.find_by_timestamp(Timestamp::new(1007), Offset::new(3), 1000);
-            // Any candidate for a later batch makes recovery refuse.
-            assert!(matches!(segment.recover(), Ok(_) | Err(SegmentError::Refused { .. })));
+            // The third batch is valid.
+            assert!(matches!(segment.recover(), Err(SegmentError::Refused { .. })));
         });
         assert!(peak < 2 << 20, "{peak} bytes for magic {magic}");
     }
