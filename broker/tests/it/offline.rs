@@ -58,7 +58,8 @@ fn a_disk_failure_during_shutdown_sets_the_exit_code_in_both_modes() {
     for (is_cluster, fails) in [(false, false), (false, true), (true, false), (true, true)] {
         let (folder, quorum) = (tempfile::tempdir().unwrap(), Quorum::start());
         let data = folder.path().join("data");
-        let configs = crate::cluster::configs(&quorum, 1, &data);
+        let mut configs = crate::cluster::configs(&quorum, 1, &data);
+        configs.retain(|it| is_cluster || !it.starts_with("controller.quorum.voters"));
         let mut broker = Command::new(BROKER)
             .args(configs.iter().map(|it| format!("--set={it}")))
             .args(is_cluster.then_some("--cluster"))

@@ -413,7 +413,7 @@ fn ticks_write_checkpoints_and_run_retention_when_they_are_due() {
     log.alter_config(LogConfig::builder().retention_ms(Some(1)).build().unwrap()).unwrap();
     log.flush(false).unwrap();
     assert_eq!(manager.tick(), 0);
-    assert!(!cluster.list("d1").contains(&"replication-offset-checkpoint".to_owned()));
+    assert_eq!(cluster.read("d1/replication-offset-checkpoint"), "0\n0\n");
     cluster.clock.advance_ms(30_000);
     assert!(manager.tick() > 0);
     assert_eq!(cluster.read("d1/replication-offset-checkpoint"), "0\n1\nt 0 1\n");

@@ -183,7 +183,8 @@ fn invalid_names_are_rejected_before_touching_the_disk() {
         let error = manager.get_or_create(partition, &NewLog::new()).unwrap_err();
         assert_eq!(error.code(), ErrorCode::InvalidTopic, "{partition}");
     }
-    assert_eq!([cluster.list(""), cluster.list("d1")], [["d1"], [".lock"]]);
+    assert_eq!(cluster.list(""), ["d1"]);
+    assert_eq!(cluster.list("d1"), [".lock", "replication-offset-checkpoint"]);
     assert_eq!(manager.offline_dirs(), []);
 }
 
