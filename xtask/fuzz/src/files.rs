@@ -62,7 +62,7 @@ pub fn epochs(data: &[u8]) {
         .all(|pair| pair[0].epoch < pair[1].epoch && pair[0].start_offset <= pair[1].start_offset);
     assert!(rising, "epochs and offsets increase: {:?}", cache.entries());
     for entry in &entries {
-        let _answers = (cache.epoch_for_offset(entry.start_offset), cache.previous(entry.epoch));
+        let _answer = cache.epoch_for_offset(entry.start_offset);
         let _answer = cache.end_offset_for(entry.epoch, Offset::MAX);
     }
     cache.truncate_from_end(Offset::new(5));

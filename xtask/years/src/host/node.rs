@@ -220,7 +220,9 @@ impl Node {
             let copied = future.append_as_follower(&fetched.records, LeaderEpoch::new(i32::MAX))?;
             ensure!(copied.last_offset.is_some(), "the move of {} is stuck", topic.name);
         }
-        future.update_high_watermark(log.high_watermark())?;
+        if future.copies().is_replicated() {
+            future.update_high_watermark(log.high_watermark())?;
+        }
         Ok(topic)
     }
 }
