@@ -46,7 +46,7 @@ fn check_standalone(dir: &Path, format: u8, append: bool) -> Result<()> {
     let log = Log::open(dir.join("events-0"), config("delete")?)?;
     if format == 1 {
         // Format 1 does not store the high watermark of a standalone log.
-        log.update_high_watermark(log.log_end_offset())?;
+        log.advance_high_watermark()?;
     }
     compare(dir, &describe(&log)?)?;
     if append {

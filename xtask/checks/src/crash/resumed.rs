@@ -38,7 +38,7 @@ pub(crate) fn recover(dir: &Path, full_scan: bool) -> Result<(LogManager, Vec<Lo
     ];
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW)));
     let options = LogManager::options(BrokerConfig::from_properties(properties)?.0)
-        .copies(Copies::Replicated);
+        .copies(Copies::of_log_dir(dir)?.unwrap_or(Copies::Replicated));
     let options = options.clock(Arc::<ManualClock>::clone(&clock));
     let (manager, _) = options.background(Arc::new(TaskQueue::new(clock))).start()?;
     let logs = manager.partitions().iter().map(|it| manager.log(it)).collect::<Result<_, _>>()?;

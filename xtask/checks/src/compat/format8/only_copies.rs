@@ -232,7 +232,6 @@ fn fill(logs: &[Log], open: &Path, killed: &Path) -> Result<()> {
         sparse.append_as_follower(&batch, LeaderEpoch::MAX)?;
     }
     for log in logs {
-        log.update_high_watermark(log.log_end_offset())?;
         log.flush(true)?;
     }
     copy_tree(open, killed)?;
