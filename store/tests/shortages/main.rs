@@ -36,6 +36,7 @@ fn a_store_recovers_from_a_shortage_at_any_call_without_a_reopen() {
     let injector = Injector::install();
     trim_past_marker(&injector);
     open_without_thread(&injector);
+    create_without_memory(&injector);
     run(&injector, "synced", seed, |_| Store::options());
     run(&injector, "buffered", seed, |_| Store::options().durability(Durability::Buffered));
     #[cfg(feature = "tiered")]
@@ -86,6 +87,19 @@ fn open_without_thread(injector: &Injector) {
             injector.disarm();
             world.check();
         }
+    }
+}
+
+/// A failed `stat` makes an existing directory look missing, which must not fail its log for good.
+fn create_without_memory(injector: &Injector) {
+    let dir = memory_dir();
+    let mut world = World::new(dir.path(), Store::options().durability(Durability::Buffered), 1);
+    for call in 0..50 {
+        injector.arm(libc::ENOMEM, call, false);
+        let created = step_named("create and delete")(&mut world);
+        injector.disarm();
+        assert!(created.as_ref().err().is_none_or(|it| it.shortage().is_some()), "{created:?}");
+        world.check();
     }
 }
 
