@@ -80,8 +80,7 @@ impl Node {
             format!("process.roles=controller\nlisteners=CONTROLLER://{port}")
         } else {
             format!(
-                "process.roles=broker
-listeners=PLAINTEXT://{port},INTERNAL://{internal_port}
+                "listeners=PLAINTEXT://{port},INTERNAL://{internal_port}
 advertised.listeners=PLAINTEXT://127.0.0.1:{},INTERNAL://127.0.0.1:{}
 inter.broker.listener.name=INTERNAL",
                 self.advertised_port, self.advertised_internal_port

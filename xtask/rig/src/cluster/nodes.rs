@@ -191,7 +191,11 @@ impl Cluster {
             format!("voters={}", list(|it| format!("{}@{}", it.id, it.port)))
         };
         let node = &self.nodes[&id];
-        let config = node.configure(&format!("controller.quorum.{quorum}\n{}", self.properties))?;
+        // A standalone broker refuses the role of a member.
+        let is_member = node.kind != Kind::Controller && !controllers.is_empty();
+        let role = if is_member { "process.roles=broker" } else { "" };
+        let shared = format!("{role}\ncontroller.quorum.{quorum}\n{}", self.properties);
+        let config = node.configure(&shared)?;
         if node.kind != Kind::Alluvium && !node.log_dirs[0].join("meta.properties").exists() {
             let voters = list(|it| format!("{0}@{1}:controller{0:011}A", it.id, it.port));
             let flag = match controllers.len() {
