@@ -99,11 +99,8 @@ impl Bucket {
     /// protects an object until it is restricted.
     fn prepare_partition_dir(&self, key: &SegmentKey, access: FileAccess) -> Result<()> {
         let Some(root) = &self.0.directory else { return Ok(()) };
-        let dir = root.join(self.partition_dir(key));
-        if !dir.is_dir() {
-            self.create_partition_dir(key)?;
-        }
-        restrict(&dir, access)
+        self.create_partition_dir(key)?;
+        restrict(&root.join(self.partition_dir(key)), access)
     }
 
     fn upload_log(
