@@ -16,11 +16,8 @@ use super::data_dir::DataDir;
 pub(super) fn resolve(dirs: &[Arc<DataDir>], declared: Option<Copies>, io: &Io) {
     let live = || dirs.iter().filter(|dir| dir.is_live());
     // A log can move to any directory, so one undeclared log keeps all new ones unmarked.
-    let has_only_copies = || {
-        let found = live().filter_map(|dir| has_only_copies(dir).map_err(|it| dir.fail(it)).ok());
-        found.into_iter().all(|is_sole| is_sole)
-    };
-    let copies = declared.or_else(|| has_only_copies().then_some(Copies::Sole));
+    let mut found = live().filter_map(|dir| has_only_copies(dir).map_err(|it| dir.fail(it)).ok());
+    let copies = declared.or_else(|| found.all(|is_sole| is_sole).then_some(Copies::Sole));
     for dir in live() {
         let recorded = match copies {
             Some(copies) => record(*dir.copies.get_or_init(|| copies), io, dir.path()),
