@@ -97,7 +97,7 @@ pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
         if node.kind() == NodeKind::Standalone {
             return Err(DiskError::MemberConfig);
         }
-        tracing::warn!("running standalone despite `process.roles=broker`; use --cluster to join");
+        tracing::warn!("running standalone with the config of a member; use --cluster to join");
     }
     let found = match (node.metadata_log(), node.kind()) {
         (Some(log), _) => check_metadata(&node, log, settings),
