@@ -78,8 +78,9 @@ impl ManagerHosting<'_> {
         partitions
     }
 
-    /// [Closes](alluvium_log::Hosting::close_unused_files) the files of a log that is unchanged
-    /// since `seen`, and hides it from the periodic tasks and the cleaner. Returns whether it did.
+    /// [Closes](alluvium_log::hosting::Hosting::close_unused_files) the files of a log that is
+    /// unchanged since `seen`, and hides it from the periodic tasks and the cleaner. Returns
+    /// whether it did.
     ///
     /// A change, a read or a new config makes the log active again. The passage of time does not:
     /// call [`mark_active`](Self::mark_active) when its retention or compaction is due.

@@ -108,8 +108,8 @@ impl Counts {
 }
 
 impl ManagerCleaning<'_> {
-    /// Returns the [active](ManagerHosting::active_partitions) partitions whose logs are compacted,
-    /// sorted. Visits no other log, unless it has changed.
+    /// Returns the [active](crate::lifecycle::ManagerHosting::active_partitions) partitions whose
+    /// logs are compacted, sorted. Visits no other log, unless it has changed.
     #[must_use]
     pub fn compacted_partitions(self) -> Vec<TopicPartition> {
         self.manager.shared.count_changed_logs();
