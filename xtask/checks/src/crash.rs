@@ -98,6 +98,8 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     let (mut total, mut record) = (Total::default(), 0);
     while start.elapsed() < budget
         || kafka_loader.as_ref().is_some_and(|kafka_loader| !kafka_loader.is_done())
+        // A busy machine can use up the budget before it reaches a resume point.
+        || (!resumed::is_covered() && start.elapsed() < 5 * budget)
     {
         // Each trace gets a quarter of the budget.
         let events = recorded(seed + record)?;

@@ -15,6 +15,11 @@ use super::workload::NOW;
 /// The number of compared states in which recovery skipped part of a segment.
 static RESUMED: AtomicU64 = AtomicU64::new(0);
 
+/// Returns whether any compared state has resumed.
+pub(super) fn is_covered() -> bool {
+    RESUMED.load(Ordering::Relaxed) > 0
+}
+
 /// Prints how many states resumed. Fails if none did.
 pub(super) fn report() -> Result<()> {
     let count = RESUMED.load(Ordering::Relaxed);
