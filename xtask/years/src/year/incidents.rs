@@ -1,6 +1,9 @@
 //! Restarts, leader changes, outages, moves, flipped bits and full disks.
 
+use std::ops::Range;
+
 use alluvium_log_manager::Offset;
+use alluvium_log_manager::record_format::{Entries, Entry, Position};
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
 
@@ -23,6 +26,9 @@ const REPAIR_DAYS: i64 = 4;
 
 /// More than an append and a roll write together.
 const AMPLE_BYTES: u64 = 2048;
+
+/// The position in a batch of the first bit that its CRC covers.
+const CHECKED_BITS_FROM: u64 = 8 * 21;
 
 /// The topics that are moved and corrupted, in turn.
 const TARGETS: [&Topic; 3] = [&COMPACT, &COMPACT_DELETE, &DELETE];
@@ -177,8 +183,12 @@ impl Year<'_> {
         let sealed: Vec<_> = segments.windows(2).filter(|pair| pair[0].1 > 0).collect();
         let pair = self.rng.choice(sealed).context("no sealed segment has records")?;
         let (base, bytes) = pair[0];
-        let index = self.rng.u64(..8 * u64::from(bytes));
-        let bit = Bit::of(&log.dir().path().join(format!("{:020}.log", base.get())), index)?;
+        let path = log.dir().path().join(format!("{:020}.log", base.get()));
+        let mut index = self.rng.u64(..8 * u64::from(bytes));
+        if moves_batch_within_gap(std::fs::read(&path)?, index, base..pair[1].0) {
+            index += CHECKED_BITS_FROM;
+        }
+        let bit = Bit::of(&path, index)?;
         bit.flip()?;
         self.host.nodes[node].corrupt = Some(topic);
         self.report.count(Event::Flip(topic.name));
@@ -265,4 +275,25 @@ impl Year<'_> {
         }
         self.commit()
     }
+}
+
+/// Returns whether flipping a bit changes a batch's base offset, and leaves the offsets in order.
+///
+/// The CRC does not cover the base offset. Compaction could have written the resulting segment, so
+/// no reader can detect the flip.
+fn moves_batch_within_gap(mut segment: Vec<u8>, bit: u64, bounds: Range<Offset>) -> bool {
+    let offsets = |bytes: &[u8]| -> Vec<_> {
+        let of_batch = |entry| match entry {
+            Ok(Entry::Batch(it)) => Some((it.header().base_offset(), it.header().last_offset())),
+            _ => None,
+        };
+        Entries::new(bytes, Position::new(0)).map_while(of_batch).collect()
+    };
+    let before = offsets(&segment);
+    segment[usize::try_from(bit / 8).expect("the bit is in the segment")] ^= 1 << (bit % 8);
+    let after = offsets(&segment);
+    before.len() == after.len()
+        && before.iter().zip(&after).any(|(old, new)| old.0 != new.0)
+        && after.iter().all(|it| bounds.contains(&it.0) && bounds.contains(&it.1))
+        && after.windows(2).all(|pair| pair[0].1 < pair[1].0)
 }
