@@ -362,7 +362,7 @@ impl Storage {
             options = options.metadata_log_dir(dir);
         }
         for (topic, config) in by_topic {
-            options = options.topic(topic, config.complete());
+            options = options.replaced_topic(topic, config);
         }
         // Kafka may use its disk again, and would not maintain the files of an only copy.
         let copies = if configs.is_kafka_disk() { Copies::Undeclared } else { Copies::Sole };

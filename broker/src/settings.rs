@@ -23,10 +23,10 @@ mod unsupported;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use alluvium_log_manager::BrokerConfig;
 use alluvium_log_manager::Durability;
 pub(crate) use alluvium_log_manager::config::config_def::{Key, Resource, Type, Update, list};
 use alluvium_log_manager::node::ServerProperties;
-use alluvium_log_manager::{BrokerConfig, LogConfig};
 use alluvium_metadata::Configs;
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
@@ -122,7 +122,7 @@ pub struct Settings {
     pub(crate) security: SecuritySettings,
     /// The config file and `--set` values.
     static_config: ServerProperties,
-    has_config_file: bool,
+    pub(crate) has_config_file: bool,
 }
 
 impl Settings {
@@ -303,14 +303,6 @@ impl Settings {
         let voters = self.static_config.get("controller.quorum.voters").unwrap_or_default();
         unsupported::only_role(&self.static_config, "broker").is_some()
             || voters.matches('@').count() > 1
-    }
-
-    /// Returns whether the operator chose the default retention time, or supplied a config file.
-    pub(crate) fn has_retention_time(&self) -> bool {
-        let keys = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
-        self.has_config_file
-            || keys.iter().any(|key| self.static_config.get(key).is_some())
-            || self.logs.log_defaults().retention_ms() != LogConfig::default().retention_ms()
     }
 
     /// Disables offset expiry on a Kafka disk, unless the operator supplied the retention time.

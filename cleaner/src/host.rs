@@ -6,6 +6,7 @@ use std::sync::Arc;
 use alluvium_log_manager::hosting::{CompactionGuard, DirGaps};
 use alluvium_log_manager::node::{PartitionPath, StoredConfig};
 use alluvium_platform::file::DiskSpace;
+use alluvium_record_format::Offset;
 use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::files::is_managed;
 use alluvium_segment::replace::{FileStep, Replacement};
@@ -70,7 +71,7 @@ pub trait CleanHost {
         let Some(gaps) = closed.map(|it| gaps_of(it)) else { return Ok(()) };
         let noted = gaps.begin_swap(segments).and_then(|()| gaps.finish_swap());
         noted.map_err(|source| CleanError::Log { source })?;
-        note_compaction(segments, segments)
+        note_compaction(segments, segments, Offset::default())
     }
 
     /// Returns the capacity of the log's file system, so that the run leaves room for appends.
@@ -164,7 +165,9 @@ fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
     let gaps = old.first().map(|it| gaps_of(it));
     let checked =
         checked.and_then(|()| gaps.iter().try_for_each(|it| it.begin_swap(old)).map_err(failed));
-    let noted = checked.and_then(|()| note_compaction(old, replacement.new_segments()));
+    let noted = checked.and_then(|()| {
+        note_compaction(old, replacement.new_segments(), replacement.tombstones_removed_below())
+    });
     noted.inspect_err(|_| replacement.discard())?;
     replacement.to_swap().map_err(CleanError::segment)?;
     replacement.retire().map_err(CleanError::segment)?;
@@ -174,11 +177,15 @@ fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
 }
 
 /// Records a log's first compaction, which keeps retention from guessing its config. Also records
-/// a gap after the new segments, which a log would take for a loss.
+/// a gap after the new segments, which a log would take for a loss, and the removed tombstones.
 ///
 /// In a managed log directory, the cleaner checkpoint does both. Only a log with its own config
 /// gets the record there, because it can lose that config before a cleaner has run.
-fn note_compaction(old: &[Arc<Segment>], new: &[Arc<Segment>]) -> Result<(), CleanError> {
+fn note_compaction(
+    old: &[Arc<Segment>],
+    new: &[Arc<Segment>],
+    removed_below: Offset,
+) -> Result<(), CleanError> {
     let ([.., old], [.., new]) = (old, new) else { return Ok(()) };
     let (io, dir) = (old.dir().io(), old.dir().path());
     if dir.parent().is_some_and(is_managed) && !StoredConfig::exists(&dir) {
@@ -188,9 +195,11 @@ fn note_compaction(old: &[Arc<Segment>], new: &[Arc<Segment>]) -> Result<(), Cle
     let end = end?;
     let has_gap = new_end? < end;
     let written = Ledger::read(io, &dir).and_then(|mut ledger| {
-        if !has_gap && ledger.compacted_below.get() > 0 {
+        let has_removal = removed_below > ledger.tombstones_removed_below;
+        if !(has_gap || has_removal) && ledger.compacted_below.get() > 0 {
             return Ok(());
         }
+        ledger.tombstones_removed_below = ledger.tombstones_removed_below.max(removed_below);
         ledger.allow_compaction(end);
         ledger.write(io, &dir)
     });

@@ -1,5 +1,7 @@
 //! Decides which batches and records are retained.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use alluvium_log_manager::hosting::CompactionGuard;
 use alluvium_record_format::{Batch, BatchHeader, Corruption, LegacyEntry, Offset, Timestamp};
 use alluvium_segment::PartitionDir;
@@ -59,6 +61,8 @@ pub(crate) struct Rules<'a> {
     /// Whether the run skipped a segment that has records to remove. Later tombstones are then
     /// retained, and get no delete horizon.
     pub(crate) defers_tombstones: bool,
+    /// The offset after the last batch that has lost an expired tombstone in this run.
+    pub(crate) removed_below: &'a AtomicI64,
 }
 
 impl Rules<'_> {
@@ -150,18 +154,19 @@ impl Rules<'_> {
         retained: &mut Retained,
         mut pick: impl FnMut(bool, &mut Retained) -> Result<(), Corruption>,
     ) -> Result<(), Corruption> {
-        let Some(guard) = self.guard.filter(|_| is_expired) else {
-            return pick(!is_expired, retained);
-        };
         pick(true, retained)?;
-        if !retained.has_tombstone {
+        if !(is_expired && retained.has_tombstone) {
             return Ok(());
         }
         let with_tombstones = retained.count;
         pick(false, retained)?;
         let tombstones = with_tombstones - retained.count;
         let share = || (bytes as u64 * tombstones).div_ceil(retained.seen);
-        if tombstones == 0 || guard.may_remove_tombstones(last_offset, share()) {
+        if tombstones == 0 {
+            return Ok(());
+        }
+        if self.guard.is_none_or(|it| it.may_remove_tombstones(last_offset, share())) {
+            self.removed_below.fetch_max(last_offset.get().saturating_add(1), Ordering::Relaxed);
             return Ok(());
         }
         pick(true, retained)

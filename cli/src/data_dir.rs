@@ -127,10 +127,10 @@ impl DataDir {
     pub(crate) fn options(
         &self,
         partition: &Partition,
-        config: LogConfig,
+        config: &LogConfig,
     ) -> Result<LogOptions, CliError> {
         let options = Log::options()
-            .config(config)
+            .config(config.complete())
             .assuming(copies_of(partition)?)
             .durability(Durability::PageCache)
             // A repair checks what Kafka would, and writes only what its dry run lists.

@@ -71,7 +71,7 @@ pub(crate) enum CliError {
          with --metadata-log-dir DIR or --config server.properties; or pass {overrides}",
         path.display()
     )]
-    UnknownConfig { path: PathBuf, reason: String, overrides: &'static str },
+    UnknownConfig { path: PathBuf, reason: String, overrides: String },
     /// The operation is unsafe on this kind of partition.
     #[error("{}: {reason}", path.display())]
     Unsupported { path: PathBuf, reason: String },

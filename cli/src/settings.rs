@@ -205,6 +205,12 @@ impl TopicArgs {
         node: &Node,
         partition: &Partition,
     ) -> Result<TopicConfig, CliError> {
+        if let Some(error) = node.unknown_keys().iter().find_map(|it| it.check().err()) {
+            return Err(CliError::Config {
+                origin: "in --config".into(),
+                reason: error.to_string(),
+            });
+        }
         let config = node.config(&partition.location);
         match node.errors().iter().chain(config.errors()).next() {
             Some(error) => Err(self.invalid(error, partition.topic())),
@@ -238,6 +244,25 @@ pub(crate) fn log_config(node: &Node, partition: &Partition) -> LogConfig {
 /// Returns where the effective value of `key` comes from.
 pub(crate) fn source_of(config: &TopicConfig, key: &str) -> ConfigSource {
     config.value(key).map_or(ConfigSource::Default, |value| value.source)
+}
+
+/// Returns why the command would have to guess how the topic is cleaned up, if that is the case.
+pub(crate) fn unstated_policy(config: &TopicConfig) -> Option<String> {
+    if source_of(config, "cleanup.policy") == ConfigSource::InternalTopic {
+        return None;
+    }
+    let is_assumed = config.assumed().iter().any(|it| it.0 == "cleanup.policy");
+    let assumed =
+        || is_assumed.then(|| "nothing on this disk states its cleanup.policy".to_owned());
+    config.unknown().map(ToString::to_string).or_else(assumed)
+}
+
+/// Returns the argument of `--set` that ends the doubt of [`unstated_policy`].
+pub(crate) fn remedy(config: &TopicConfig, policy: &str) -> String {
+    match config.unknown().map(alluvium_log_manager::node::UnknownConfig::key_to_set) {
+        None | Some("cleanup.policy") => format!("cleanup.policy={policy}"),
+        Some(key) => format!("{key}=VALUE"),
+    }
 }
 
 /// Reports unreadable parts of the metadata log. They may hide any config, so the command then

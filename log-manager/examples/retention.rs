@@ -6,8 +6,10 @@ use alluvium_log_manager::{Log, LogConfig, SimpleRecord, Timestamp};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let disk = tempfile::tempdir()?;
-    // Retention deletes whole segments, and by default a segment spans up to seven days.
-    let keys = [("retention.ms", "3600000"), ("segment.ms", "600000")];
+    // These readings are backdated. By default, a record's age counts from its arrival.
+    let by_timestamp = ("alluvium.retention.by.timestamp", "true");
+    // Retention deletes whole segments, and by default a segment spans up to the retention time.
+    let keys = [("retention.ms", "3600000"), ("segment.ms", "600000"), by_timestamp];
     let log = Log::open(disk.path().join("readings-0"), LogConfig::from_properties(keys)?)?;
     for age_minutes in [120, 90, 30] {
         let time = Timestamp::new(log.now().get() - age_minutes * 60_000);

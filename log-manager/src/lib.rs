@@ -49,7 +49,7 @@ pub mod config {
     #[doc(inline)]
     pub use alluvium_node::{
         BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigChange, ConfigError, Expected,
-        LogConfigBuilder, TieringConfig, UnknownKey, config_def,
+        KeyChanges, LogConfigBuilder, TieringConfig, UnknownKey, config_def,
     };
 }
 

@@ -42,7 +42,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use alluvium_log::Log;
 use alluvium_log::hosting::{CommitJournal, DirHealth, InFlight};
 use alluvium_log::tasks::{Clock, Disk, TaskBoard};
-use alluvium_node::{BrokerConfig, Node, UnknownConfig};
+use alluvium_node::{BrokerConfig, Node};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{OffsetCheckpoint, ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
@@ -151,7 +151,7 @@ struct Shared {
     topics: RwLock<configs::Topics>,
     /// The node as it was at startup.
     node: Node,
-    unknown_configs: DashMap<TopicPartition, UnknownConfig>,
+    steady_time: alluvium_log::tasks::SteadyTime,
     stores_configs: bool,
     detects_tiering: bool,
     caller_owns_cleanup: bool,

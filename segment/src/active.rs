@@ -230,7 +230,7 @@ impl ActiveSegment {
             self.has_excess = false;
             return Ok(());
         }
-        let cut = segment.dir().io().set_len(&file, &|| path.clone(), size);
+        let cut = segment.dir().io().set_spare_len(&file, &|| path.clone(), size);
         segment.log().mark_unsynced(Position::new(segment.size_bytes()));
         drop(file);
         cut.map_err(|source| SegmentError::file(IoOp::SetLen, &path, source))?;

@@ -54,6 +54,8 @@ pub const RESUME_POINT: &str = "alluvium.checkpointed-resume";
 pub const ONLY_COPY: &str = "alluvium.checkpointed-only-copy";
 /// Names a deleted partition that could not be renamed, and marks that partition.
 pub const REMOVAL: &str = "alluvium.checkpointed-removal";
+/// Marks the lowest partition of a topic that is being deleted.
+pub const TOPIC_DELETION: &str = "alluvium.checkpointed-topic-deletion";
 /// Marks a partition that is read by key. With a dash and a base offset, names a key index.
 pub const KEY_INDEX: &str = "alluvium.checkpointed-keys";
 /// The remote segments of an unreplicated partition.
@@ -118,6 +120,7 @@ pub const PARTITION_FILES: &[&str] = &[
     RESUME_POINT,
     ONLY_COPY,
     REMOVAL,
+    TOPIC_DELETION,
     REMOTE_CATALOG,
 ];
 

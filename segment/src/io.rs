@@ -293,6 +293,25 @@ impl Io {
         retry_if_full(|| Volume::of_entry(&path()), || MappedFiles::set_len(file, len))
     }
 
+    /// Like [`set_len`](Self::set_len), for a change past the last batch. Keeps the modification
+    /// time, from which retention counts the age of the records.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `set_len`.
+    pub fn set_spare_len(
+        &self,
+        file: &File,
+        path: &dyn Fn() -> PathBuf,
+        len: u64,
+    ) -> io::Result<()> {
+        let modified = file.metadata()?.modified();
+        self.set_len(file, path, len)?;
+        // Only the file's owner may set the time. A later one merely delays retention.
+        drop(modified.and_then(|time| file.set_modified(time)));
+        Ok(())
+    }
+
     /// Makes the file's content and length durable.
     ///
     /// # Errors

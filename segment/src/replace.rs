@@ -75,6 +75,7 @@ pub struct Replacement {
     /// The directory's truncation count when the first new segment was begun.
     truncations: u32,
     is_authorized: bool,
+    tombstones_removed_below: Offset,
 }
 
 /// One step of a [`Replacement`].
@@ -119,6 +120,7 @@ impl Replacement {
             versions,
             truncations,
             is_authorized: false,
+            tombstones_removed_below: Offset::default(),
         })
     }
 
@@ -161,6 +163,20 @@ impl Replacement {
     #[must_use]
     pub fn new_segments(&self) -> &[Arc<Segment>] {
         &self.new
+    }
+
+    /// Declares that the new segments lack expired tombstones, all of them below `end`. The log
+    /// then refuses a reader that has missed one.
+    #[must_use]
+    pub const fn removing_tombstones_below(mut self, end: Offset) -> Self {
+        self.tombstones_removed_below = end;
+        self
+    }
+
+    /// Returns the offset of [`removing_tombstones_below`](Self::removing_tombstones_below), or 0.
+    #[must_use]
+    pub const fn tombstones_removed_below(&self) -> Offset {
+        self.tombstones_removed_below
     }
 
     /// Returns the old segments.

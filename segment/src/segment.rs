@@ -1,6 +1,7 @@
 //! The shared, readable state of a segment.
 
 mod aborts;
+mod arrival;
 mod deferred;
 mod files;
 mod idle;
@@ -28,6 +29,7 @@ use alluvium_sparse_index::{BuiltIndexes, TimeEntry, TransactionIndexFile};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
+use self::arrival::Arrival;
 use self::largest::Largest;
 use crate::active::Birth;
 use crate::config::SegmentConfig;
@@ -93,6 +95,7 @@ pub struct Segment {
     active: AtomicBool,
     /// The creation time given to the most recent writer.
     birth: Mutex<Option<Birth>>,
+    arrival: Mutex<Option<Arrival>>,
     /// The end offset that the last writer left, or `i64::MAX`.
     written_end: AtomicI64,
     /// Whether a swap has begun that replaces the segment, so that it takes no writer.
@@ -196,6 +199,7 @@ impl Segment {
             published: Published::new(size),
             active: AtomicBool::new(false),
             birth: Mutex::new(None),
+            arrival: Mutex::new(None),
             is_replaced: AtomicBool::new(false),
             written_end: AtomicI64::new(i64::MAX),
             deleted: AtomicBool::new(false),

@@ -39,10 +39,16 @@ pub(crate) struct Disk {
     pub(crate) idle_list: Arc<IdleList>,
     /// The log start checkpoint before the log manager corrected it.
     pub(crate) listed_starts: OffsetCheckpoint,
+    pub(crate) journal: std::sync::Weak<journal::Journal>,
     pub(crate) tiering: OnceLock<Arc<Tiering>>,
 }
 
 impl Disk {
+    pub(crate) fn clear_journal(&self) -> Result<()> {
+        let now_ms = self.clock.monotonic_ms();
+        Ok(self.journal.upgrade().map_or(Ok(()), |it| it.clear_if_due(now_ms))?)
+    }
+
     pub(crate) fn tiering(&self) -> Option<&Tiering> {
         self.tiering.get().map(Arc::as_ref)
     }

@@ -143,7 +143,8 @@ fn static_config(
         vec![("listeners", listeners.collect::<Vec<_>>().join(",")), ("log.dirs", dirs.join(","))];
     let stated = BrokerConfig::from_properties(layers.file.iter())
         .map(|it| it.0.log_defaults())
-        .unwrap_or_default();
+        .unwrap_or_default()
+        .on_kafka_node(true);
     for key in Resource::Topic.public_keys() {
         let value =
             defaults.value(key.name).filter(|it| Some(it) != stated.value(key.name).as_ref());

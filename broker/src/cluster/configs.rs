@@ -36,9 +36,7 @@ impl Defaults {
     pub(crate) fn new(settings: &Settings, image: &MetadataImage, node_id: i32) -> Self {
         let dynamic = dynamic(image, node_id);
         // Kafka's seven days would be a guess at the `server.properties` of the other brokers.
-        let own = settings.logs.log_defaults();
-        let retention_ms = own.retention_ms().filter(|_| settings.has_retention_time());
-        let own = own.to_builder().retention_ms(retention_ms).build().unwrap_or(own);
+        let own = settings.logs.log_defaults().on_kafka_node(settings.has_config_file);
         let tiered =
             with_broker_defaults(&own, settings.static_config().iter().chain(pairs(&dynamic)));
         let invalid = tiered.as_ref().err().map(ToString::to_string);

@@ -33,14 +33,14 @@ impl Cluster {
         let has_all_logs = missing_logs::check(&dirs, image, self.node_id)?;
         let registered = image.broker(self.node_id).map(|it| it.log_dirs.as_slice());
         let epoch = clean_epoch(&dirs, registered.unwrap_or_default()).filter(|_| has_all_logs);
-        if !settings.has_retention_time() {
+        if !settings.has_config_file && !settings.logs.log_defaults().names("retention.ms") {
             tracing::warn!(
                 "no default retention time applies without --config or `log.retention.ms`"
             );
         }
         let defaults = Defaults::new(settings, image, self.node_id);
         for topic in image.topics() {
-            options = options.topic(topic.name(), defaults.topic(image, topic.name()).log);
+            options = options.replaced_topic(topic.name(), defaults.topic(image, topic.name()).log);
         }
         let identity = BrokerIdentity::new(&self.cluster_id, self.node_id).format_new_dirs();
         let options = options.copies(Copies::Replicated).detect_tiering(false);

@@ -78,7 +78,8 @@ pub(crate) fn check_relations(layers: Layers<'_>, changed: &BTreeSet<&str>) -> R
 /// Applies the rules of a tiered topic, as Kafka's `DynamicLogConfig` does even without one.
 fn check_log_defaults(pairs: &[(&str, &str)]) -> anyhow::Result<()> {
     let (config, _) = BrokerConfig::from_properties(pairs.iter().copied())?;
-    let log = with_broker_defaults(&config.log_defaults(), pairs.iter().copied())?;
+    let log =
+        with_broker_defaults(&config.log_defaults().on_kafka_node(true), pairs.iter().copied())?;
     log.to_builder()
         .cleanup_policy(CleanupPolicy::NONE)
         .remote_storage(true)

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use alluvium_log_manager::node::{MetadataLog, Node, NodeError, NodeKind};
+use alluvium_log_manager::node::{MetadataLog, Node, NodeError, NodeKind, ServerProperties};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::FileError;
 
@@ -78,11 +78,11 @@ pub(crate) enum Unsupported {
 
 /// Reads the node model, applies its dynamic broker configs to `settings`, and checks it.
 pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
-    // A config file states the default retention time even by omitting it.
-    let defaults = settings.logs.log_defaults();
-    let stated = defaults.to_builder().retention_ms(defaults.retention_ms()).build();
-    let defaults = stated.ok().filter(|_| settings.has_retention_time()).unwrap_or(defaults);
-    let mut options = Node::options().defaults(defaults).formats_dirs();
+    let mut options = Node::options().defaults(settings.logs.log_defaults()).formats_dirs();
+    if settings.has_config_file {
+        // On Kafka's disks, a config file states the default retention time even by omitting it.
+        options = options.server_properties(ServerProperties::default());
+    }
     // A directory that only this broker has used has no metadata log, whatever the config says.
     let has_log = |dir: &&PathBuf| dir.join(MetadataLog::DIR_NAME).exists();
     if let Some(dir) = settings.metadata_log_dir.as_ref().filter(has_log) {

@@ -86,13 +86,7 @@ impl TopicConfigs {
                     "the copies of its config disagree".to_owned()
                 }
                 _ if has_catalog && stated_by.is_none() => "its config was lost".to_owned(),
-                // The file is authoritative: a client has changed the topic's cleanup policy.
-                Some(UnknownConfig::LooksCompacted)
-                    if node.kind() == NodeKind::Standalone && file.copies().next().is_some() =>
-                {
-                    continue;
-                }
-                Some(unknown) => unknown.to_string(),
+                Some(unknown) => unknown.advice(),
                 None if node.kind() == NodeKind::ZooKeeper && !stored.contains_key(&topic) => {
                     "its config is in ZooKeeper".to_owned()
                 }
@@ -117,7 +111,8 @@ impl TopicConfigs {
             effective.entry(topic).or_default().extend(keep);
         }
         let tiered = settings.static_config().iter().filter(|_| settings.tiered.is_some());
-        let defaults = with_broker_defaults(&defaults(&node)?, tiered)
+        let defaults = with_broker_defaults(&defaults(&node), tiered)
+            .map(|it| it.without_overrides())
             .map_err(|error| DiskError::InvalidConfig(error.to_string()))?;
         let (effective, stored) = (RwLock::new(effective), Mutex::new((file, stored)));
         let may_diverge = settings.allow_unsupported_metadata;
@@ -235,7 +230,7 @@ pub(crate) fn apply_config(
     topic: &str,
     config: &LogConfig,
 ) {
-    if let Err(error) = manager.alter_topic_config(topic, config.complete()) {
+    if let Err(error) = manager.hosting().replace_topic_config(topic, config.clone()) {
         let error = &error as &dyn std::error::Error;
         tracing::error!(topic, error, "cannot store a topic config");
     }
@@ -272,15 +267,12 @@ fn overrides_of(config: &TopicConfig) -> Overrides {
 /// Returns the topic defaults, including dynamic broker configs.
 ///
 /// Kafka's `server.properties` is not on its disks. Without it, seven days would be a guess.
-fn defaults(node: &Node) -> Result<LogConfig, DiskError> {
-    let defaults = node.topic_config("");
-    if !node.lacks_retention_time() {
-        return Ok(defaults.config().clone());
+fn defaults(node: &Node) -> LogConfig {
+    if node.lacks_retention_time() {
+        tracing::warn!(
+            "topics without `retention.ms` do not expire, because Kafka's default for this disk \
+             is unknown; pass its server.properties with --config, or set `log.retention.ms`"
+        );
     }
-    tracing::warn!(
-        "topics without `retention.ms` do not expire, because Kafka's default for this disk is \
-         unknown; pass its server.properties with --config, or set `log.retention.ms`"
-    );
-    let unlimited = defaults.config().to_builder().retention_ms(None).build();
-    unlimited.map_err(|error| DiskError::InvalidConfig(error.to_string()))
+    node.topic_config("").config().clone()
 }

@@ -160,7 +160,7 @@ fn a_log_that_is_no_longer_compacted_ends_its_cleaning_and_leaves_no_file() {
         if is_new_log(call, "t-0") {
             let delete = compacted().cleanup_policy(CleanupPolicy::DELETE).retention_ms(None);
             // Storing the config would call this hook again.
-            other.hosting().unhosted().alter_config(delete.build().unwrap()).unwrap();
+            other.hosting().put_config(delete.build().unwrap(), None);
         }
         IoVerdict::Proceed
     });

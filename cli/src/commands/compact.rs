@@ -14,7 +14,7 @@ use alluvium_cleaner::{
 use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::config::CleanupPolicy;
 use alluvium_log_manager::hosting::CompactionGuard;
-use alluvium_log_manager::node::{ConfigSource, Node, UnknownConfig};
+use alluvium_log_manager::node::Node;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::CheckpointKind;
@@ -30,7 +30,7 @@ use crate::data_dir::{log_start_of, must_be_partition};
 use crate::each::{each, each_of};
 use crate::error::CliError;
 use crate::session::Session;
-use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
+use crate::settings::{TopicArgs, check_metadata_log, print_assumed, remedy, unstated_policy};
 use crate::{live, progress, store_state, values};
 
 /// Compact a partition offline, as the broker's log cleaner would
@@ -39,9 +39,8 @@ use crate::{live, progress, store_state, values};
 /// the active segment and records newer than min.compaction.lag.ms. Resumes from
 /// cleaner-offset-checkpoint and updates it.
 ///
-/// Refuses tiered topics, topics known not to be compacted, and a partition with a future replica
-/// in log.dirs. On a KRaft node it needs the metadata log or --set cleanup.policy=compact. Only
-/// --dry-run works while the broker runs.
+/// Needs a cleanup.policy with compact: from the disk, --config or --set. Refuses tiered topics and
+/// a partition with a future replica in log.dirs. Only --dry-run works while the broker runs.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct CompactArgs {
@@ -89,7 +88,7 @@ fn map_bytes(text: &str) -> Result<u64, String> {
 const EXAMPLES: &str = "\
 Examples:
   alluvium compact --dry-run --explain /var/lib/kafka/data/orders-0
-  alluvium compact --set delete.retention.ms=0 /var/lib/kafka/data/orders-0
+  alluvium compact --config /etc/kafka/server.properties /var/lib/kafka/data/orders-0
 
 Exit codes:
   0  success
@@ -211,26 +210,19 @@ fn config(
             if partition.is_metadata_log() { "the metadata log" } else { "a tiered partition" };
         return Err(CliError::Unsupported { path, reason: format!("{what} cannot be compacted") });
     }
-    let source = source_of(&topic, "cleanup.policy");
-    let is_explicit = matches!(source, ConfigSource::Override | ConfigSource::InternalTopic);
     let mut config = topic.config().clone();
-    match topic.unknown().filter(|_| !is_explicit) {
-        Some(UnknownConfig::LooksCompacted) => {}
-        Some(unknown) => {
-            let (reason, overrides) = (unknown.to_string(), "--set cleanup.policy=compact");
+    match unstated_policy(&topic) {
+        Some(reason) => {
+            let overrides = format!("--set {}", remedy(&topic, "compact"));
             let refusal = CliError::UnknownConfig { path, reason, overrides };
             if !args.dry_run {
                 return Err(refusal);
             }
             console.estimate(&refusal)?;
+            config = config.to_builder().cleanup_policy(CleanupPolicy::COMPACT).build()?;
         }
         None if config.cleanup_policy().compacts() => {}
-        // Nothing on this disk can state a policy, so running the command states it.
-        None if source == ConfigSource::Default && node.metadata_log().is_none() => {}
         None => return Err(CliError::NotCompacted { path }),
-    }
-    if !config.cleanup_policy().compacts() {
-        config = config.to_builder().cleanup_policy(CleanupPolicy::COMPACT).build()?;
     }
     let keys = ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
     print_assumed(partition, &topic, &config, keys, console)?;

@@ -6,7 +6,7 @@ mod show;
 
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::node::{Node, UnknownConfig};
+use alluvium_log_manager::node::{Node, TopicConfig, UnknownConfig};
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::repair::install::Installer;
 use alluvium_log_manager::tasks::{Clock, SystemClock};
@@ -31,9 +31,9 @@ use crate::{store_state, values};
 /// none. Works on a full disk. Only --dry-run works
 /// while the broker runs.
 ///
-/// A limit applies only if --set, the metadata log or --config states it. On a KRaft node, the
-/// command needs the metadata log or a limit given with --set. In a whole log directory, it skips
-/// a partition whose cleanup.policy it would have to guess.
+/// A limit applies only if --set, the disk or --config states it, and so does cleanup.policy. On a
+/// Kafka node, pass --config or --set cleanup.policy=delete. In a whole log directory, the command
+/// skips a partition whose config is unknown.
 ///
 /// Internal topics and partitions in cleaner-offset-checkpoint count as compacted unless the topic
 /// or --set states cleanup.policy. Limits never apply to tiered partitions or the metadata log.
@@ -174,26 +174,17 @@ fn decide<'a>(
             topic => topic?,
         };
         let mut rules = Rules::of(partition, &topic, data)?;
-        let is_guess = partition.path != *dir && rules.guesses_policy(node, &topic);
-        if is_guess && rules.refusal.is_none() {
-            let reason = "its cleanup.policy is unknown, and a compacted topic would lose keys; \
-                          pass --config, --metadata-log-dir or --set cleanup.policy=delete";
-            if !args.dry_run {
-                let (path, reason) = (partition.path.clone(), format!("skipped: {reason}"));
-                console.failure(&CliError::Unsupported { path, reason })?;
-                continue;
-            }
-            console.note(&partition.path, None, format_args!("a real run skips it: {reason}"))?;
-        }
-        match (rules.refusal.take(), topic.unknown()) {
-            (None, _) => {}
-            (Some(refusal), _) if args.dry_run => console.estimate(&refusal)?,
-            // A leftover of a deleted topic must not block retention for the rest of the disk.
-            (Some(refusal), Some(UnknownConfig::NotInMetadataLog)) => {
+        match rules.refusal.take() {
+            None => {}
+            Some(refusal) if args.dry_run => console.estimate(&refusal)?,
+            // One doubtful topic must not block retention for the rest of the disk.
+            Some(refusal @ CliError::UnknownConfig { .. })
+                if partition.path != *dir && !is_of_node(&topic) =>
+            {
                 console.failure(&refusal)?;
                 continue;
             }
-            (Some(refusal), _) => return Err(refusal),
+            Some(refusal) => return Err(refusal),
         }
         if rules.exemption.is_none() {
             let keys = ["cleanup.policy", "retention.ms", "retention.bytes"];
@@ -206,4 +197,13 @@ fn decide<'a>(
         }
     }
     Ok(decisions)
+}
+
+/// Returns whether the doubt about a topic's config applies to every topic of the node.
+const fn is_of_node(topic: &TopicConfig) -> bool {
+    use UnknownConfig::{CopiesLost, InCluster, NoMetadataLog, Unformatted, UnreadableMetadataLog};
+    matches!(
+        topic.unknown(),
+        Some(CopiesLost | InCluster | NoMetadataLog | Unformatted | UnreadableMetadataLog { .. })
+    )
 }

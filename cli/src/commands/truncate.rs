@@ -94,7 +94,7 @@ fn truncate(
             Ok(())
         };
     };
-    let options = data.options(partition, config.clone())?;
+    let options = data.options(partition, &config)?;
     let options = options.background(Arc::new(Inline::default())).lock(lock.clone());
     let (before, is_truncated, end) = data.without_shutdown_marker(console, |data, _| {
         let log = options.open(partition.location.path())?;

@@ -13,7 +13,7 @@ fn commands_continue_through_several_directories() {
         "doctor --now 0",
         "recover",
         "reindex",
-        "retain --set retention.bytes=1",
+        "retain --set cleanup.policy=delete --set retention.bytes=1",
         "compact --set cleanup.policy=compact",
     ] {
         let host = Host::new();
@@ -35,7 +35,7 @@ fn configs_accept_broker_names_variables_and_any_case() {
         let host = Host::new();
         host.metadata("d", &[]);
         host.write("server", "log.retention.hours=${env:KEEP}\nlog.preallocate=fAlSe\n");
-        let line = format!("retain --now 3601004 d/t-0 {flags}");
+        let line = format!("retain --set cleanup.policy=delete --now 3601004 d/t-0 {flags}");
         let mut retain = command(host.0.path(), &line.split(' ').collect::<Vec<_>>());
         let output = retain.env("KEEP", "1").output().unwrap();
         assert!(output.status.success(), "{flags}: {output:?}");

@@ -122,8 +122,8 @@ fn deleted_records_stay_deleted_and_remain_in_the_older_generation() {
     let changes = [
         "compact --set cleanup.policy=compact d/t-0",
         "truncate d/t-0 --to 4",
-        "retain --set retention.bytes=1 d/t-0",
-        "retain --set retention.ms=1 d/t-0",
+        "retain --set cleanup.policy=delete --set retention.bytes=1 d/t-0",
+        "retain --set cleanup.policy=delete --set retention.ms=1 d/t-0",
     ];
     for change in changes {
         let host = Host::new();

@@ -113,7 +113,7 @@ fn the_newest_incarnation_of_a_topic_is_the_default() {
 fn a_backup_of_the_local_tier_extends_the_remote_tier() {
     let host = Host::new();
     FIRST.upload(&host, 0..6);
-    host.exits(0, "retain --set retention.bytes=1 d/t-0");
+    host.exits(0, "retain --set cleanup.policy=delete --set retention.bytes=1 d/t-0");
     host.write(crate::fixture::STARTS, "0\n1\nt 0 2\n");
     host.exits(0, "backup d b --keep 1");
     assert_eq!(restored(&host, ""), "aaaavaluevaluevalue");
@@ -153,7 +153,7 @@ fn the_later_of_a_backup_and_a_conflicting_segment_wins() {
 fn a_chosen_generation_ignores_later_tiered_segments() {
     let host = Host::new();
     FIRST.upload(&host, 0..6);
-    host.exits(0, "retain --set retention.bytes=1 d/t-0");
+    host.exits(0, "retain --set cleanup.policy=delete --set retention.bytes=1 d/t-0");
     host.write(crate::fixture::STARTS, "0\n1\nt 0 2\n");
     host.exits(0, "backup d b");
     Leader { epochs: &[(1, 0), (2, 5)], value: "b", time: i64::MAX - 1, ..FIRST }

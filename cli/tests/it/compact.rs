@@ -18,7 +18,8 @@ fn copy() -> TempDir {
 }
 
 fn compact(dir: &Path, args: &[&str]) -> Run {
-    run(dir, &[&["compact", "--now", "1900000000000"], args].concat())
+    let policy = ["--set", "cleanup.policy=compact"];
+    run(dir, &[&["compact", "--now", "1900000000000"], &policy[..], args].concat())
 }
 
 /// Returns the latest value and offset of each key.
@@ -132,7 +133,11 @@ fn the_report_shows_whether_a_broker_would_clean_by_ratio_or_by_age() {
 fn a_topic_that_is_known_not_to_be_compacted_is_refused() {
     let dir = with_settings(&[("retention.ms", "1")]);
     let before = state_but_lock(dir.path());
-    compact(dir.path(), &["transactions-0"]).exits(2).assert_stderr("its topic is not compacted");
+    fs::write(dir.path().join("server"), "num.partitions=1\n").unwrap();
+    run(dir.path(), &["compact", "transactions-0"]).exits(2).assert_stderr("cleanup.policy");
+    let refused = run(dir.path(), &["compact", "--config=server", "transactions-0"]).exits(2);
+    refused.assert_stderr("its topic is not compacted");
+    fs::remove_file(dir.path().join("server")).unwrap();
     assert!(state_but_lock(dir.path()) == before, "no byte changes");
     let forced = ["--dry-run", "--set", "cleanup.policy=compact", "transactions-0"];
     assert_eq!(compact(dir.path(), &forced).code, Some(0));

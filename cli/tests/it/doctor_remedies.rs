@@ -20,7 +20,7 @@ fn alluvium(patient: &Patient, args: &[&str]) {
 fn expire(patient: &mut Patient) {
     patient.write("disk/t-0/00000000000000000009.log", "");
     patient.write("disk/recovery-point-offset-checkpoint", "0\n1\nt 0 9\n");
-    alluvium(patient, &["retain", "--set", "retention.bytes=0"]);
+    alluvium(patient, &["retain", "--set=cleanup.policy=delete", "--set", "retention.bytes=0"]);
 }
 
 /// The finding, a phrase of its remedy, and that remedy applied to the simulated host.
@@ -48,9 +48,9 @@ const REMEDIES: &[(&str, &str, Spoil)] = &[
     ("retention-below-roll", "half", |it| it.arg("--set", "segment.ms=1800000")),
     ("out-of-order-timestamps", "retention deletes", expire),
     ("future-timestamps", "retention.bytes", expire),
-    ("stuck-cleaner", "alluvium compact PARTITION", |it| {
+    ("stuck-cleaner", "alluvium compact --set cleanup.policy=compact PARTITION", |it| {
         says_compact(it, &[]);
-        alluvium(it, &["compact"]);
+        alluvium(it, &["compact", "--set=cleanup.policy=compact"]);
     }),
     ("misspelled-setting", "Correct the key", |it| it.setting("log.retention.hours=1")),
 ];

@@ -63,7 +63,7 @@ fn retain_clears_the_free_space_finding() {
     let doctor = "\"$0\" doctor --root none --set segment.bytes=1048576 --ignore tiny-segments m/d";
     let script = format!(
         "cp -r --sparse=never d m; {doctor} | grep ^free-space; \
-         \"$0\" retain --set retention.bytes=1 m/d/t-0; {doctor}"
+         \"$0\" retain --set cleanup.policy=delete --set retention.bytes=1 m/d/t-0; {doctor}"
     );
     let output = on_tmpfs(&host, &script).unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -95,7 +95,12 @@ fn readers_note_the_offsets_that_are_only_in_the_bucket() {
 /// The broker deletes the remote segments below the log start offset.
 #[test]
 fn a_catalog_protects_the_log_start_whatever_the_config_says() {
-    for command in ["recover", "reindex", "truncate --to 5", "retain --set retention.ms=1"] {
+    for command in [
+        "recover",
+        "reindex",
+        "truncate --to 5",
+        "retain --set cleanup.policy=delete --set retention.ms=1",
+    ] {
         for flags in ["", " --set remote.storage.enable=false"] {
             let host = tiered(false);
             host.remove("d/meta.properties");

@@ -31,7 +31,15 @@ const CHANGING: &[&[&str]] = &[
         "--set=cleanup.policy=delete",
         ".",
     ],
-    &["retain", "--now", "1900000000000", "--set", "retention.ms=1", "plain-0"],
+    &[
+        "retain",
+        "--set=cleanup.policy=delete",
+        "--now",
+        "1900000000000",
+        "--set",
+        "retention.ms=1",
+        "plain-0",
+    ],
     &["salvage", "plain-0", "rescue-0"],
     &["truncate", "plain-0", "--to", "3"],
 ];
@@ -222,7 +230,15 @@ const OBSTACLES: &[(&[&str], &str)] = &[
         "transactions-0/00000000000000000004.index",
     ),
     (
-        &["retain", "--now", "1900000000000", "--set", "retention.ms=1", "plain-0"],
+        &[
+            "retain",
+            "--set=cleanup.policy=delete",
+            "--now",
+            "1900000000000",
+            "--set",
+            "retention.ms=1",
+            "plain-0",
+        ],
         "recovery-point-offset-checkpoint.tmp",
     ),
     (&["truncate", "plain-0", "--to", "3"], "replication-offset-checkpoint.tmp"),

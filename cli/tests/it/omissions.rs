@@ -65,7 +65,7 @@ fn retain_does_not_guess_the_cleanup_policy_in_a_log_directory() {
     let host = Host::new();
     for identity in [KRAFT, "version=0\nbroker.id=1\n"] {
         host.write("d/meta.properties", identity);
-        host.refuses("retain d --set retention.bytes=1", "cleanup.policy is unknown");
+        host.refuses("retain d --set retention.bytes=1", "--set cleanup.policy=delete");
     }
 }
 

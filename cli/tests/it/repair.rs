@@ -208,8 +208,15 @@ fn truncate_and_retain_reject_a_log_that_startup_would_truncate() {
         for args in [
             &["truncate", "t-0", "--to", "1000"][..],
             &["truncate", "t-0", "--to", "3", "--dry-run"],
-            &["retain", "--set", "retention.bytes=1000", "t-0"],
-            &["retain", "--set", "retention.bytes=1000", "--dry-run", "."],
+            &["retain", "--set=cleanup.policy=delete", "--set", "retention.bytes=1000", "t-0"],
+            &[
+                "retain",
+                "--set=cleanup.policy=delete",
+                "--set",
+                "retention.bytes=1000",
+                "--dry-run",
+                ".",
+            ],
         ] {
             let refused = run(dir.path(), args);
             if args[0] == "retain" && dir.path() == torn.path() {

@@ -169,7 +169,7 @@ fn empty_at(host: &Host, start: i64) {
 fn an_only_copy_may_delete_the_records_that_had_expired_before_the_backup() {
     let host = Host::with_topic(&[("retention.ms", "1000")]);
     host.exits(0, "backup d b");
-    host.exits(0, "retain d/t-0");
+    host.exits(0, "retain --set cleanup.policy=delete d/t-0");
     host.exits(0, "diff b d").assert_stderr("offsets 0..9 have been deleted by retention");
 
     let host = Host::with_topic(&[]);

@@ -54,7 +54,15 @@ fn size_and_time_drop_whole_segments_from_the_oldest_on() {
 
 #[test]
 fn every_segment_shows_which_rule_keeps_it_and_since_when() {
-    let args = ["retain", "--dry-run", "--explain", "--now", A_DAY_AFTER, "plain-0"];
+    let args = [
+        "retain",
+        "--set=retention.ms=7d",
+        "--dry-run",
+        "--explain",
+        "--now",
+        A_DAY_AFTER,
+        "plain-0",
+    ];
     let explained = run(&clean(), &args);
     let text = explained.text();
     assert!(
@@ -74,18 +82,18 @@ fn every_segment_shows_which_rule_keeps_it_and_since_when() {
 #[test]
 fn settings_come_from_a_file_of_the_broker_and_the_command_line_wins() {
     let dir = copy("disk/clean");
-    fs::write(
-        dir.path().join("server.properties"),
-        "log.retention.hours=1\nlog.retention.byte=1\n",
-    )
-    .unwrap();
+    fs::write(dir.path().join("server.properties"), "log.retention.hours=1\nlog.segment.byte=1\n")
+        .unwrap();
     let base = ["retain", "--dry-run", "--json", "--now", A_DAY_AFTER];
     let file = ["--config", "server.properties", "plain-0"];
     let by_file = run(dir.path(), &[&base[..], &file].concat());
-    by_file.assert_stderr("did you mean log.retention.bytes?");
+    by_file.assert_stderr("did you mean log.segment.bytes?");
     assert_eq!(dropped(&objects(&by_file)[0]).len(), 2);
     let both = [&base[..], &["--set", "retention.ms=-1"], &file].concat();
     assert_eq!(dropped(&objects(&run(dir.path(), &both))[0]).len(), 0);
+    fs::write(dir.path().join("server.properties"), "log.retention.hour=9000\n").unwrap();
+    let misspelled = run(dir.path(), &[&base[..], &file].concat()).exits(2);
+    misspelled.assert_stderr("did you mean `log.retention.hours`?");
 }
 
 #[test]
@@ -106,7 +114,15 @@ fn nothing_is_deleted_if_the_high_watermark_is_unreadable() {
     let dir = copy("disk/clean");
     fs::write(dir.path().join("replication-offset-checkpoint"), "0\n3\nplain 0 21").unwrap();
     for more in [&["--dry-run"][..], &[]] {
-        let base = ["retain", "--json", "--now", A_DAY_AFTER, "--set", "retention.ms=1"];
+        let base = [
+            "retain",
+            "--set=cleanup.policy=delete",
+            "--json",
+            "--now",
+            A_DAY_AFTER,
+            "--set",
+            "retention.ms=1",
+        ];
         let kept = run(dir.path(), &[&base[..], more, &["plain-0"]].concat()).exits(1);
         let plan: Value = serde_json::from_str(kept.text().trim()).unwrap();
         assert_eq!(dropped(&plan), [], "{more:?}");
@@ -121,6 +137,7 @@ fn a_partition_that_fails_keeps_retain_from_no_other() {
     fs::create_dir_all(log).unwrap();
     let args = [
         "retain",
+        "--set=cleanup.policy=delete",
         "--now",
         A_DAY_AFTER,
         "--set",
@@ -166,7 +183,15 @@ fn a_compacted_partition_and_an_internal_one_lose_nothing_by_age() {
 #[test]
 fn a_run_matches_its_dry_run_and_advances_the_log_start() {
     let dir = copy("disk/clean");
-    let base = ["retain", "--json", "--now", A_DAY_AFTER, "--set", "retention.ms=86400000"];
+    let base = [
+        "retain",
+        "--set=cleanup.policy=delete",
+        "--json",
+        "--now",
+        A_DAY_AFTER,
+        "--set",
+        "retention.ms=86400000",
+    ];
     let wet = objects(&run(dir.path(), &[&base[..], &["plain-0"]].concat())).remove(0);
     assert_eq!(wet["new_log_start_offset"], 214);
     assert_eq!(wet["segments"], plan(&["--set", "retention.ms=86400000", "plain-0"])["segments"]);
@@ -192,7 +217,15 @@ fn many_segments_are_deleted_only_after_the_log_start_is_checkpointed() {
     let dir = scratch(&files);
     let obstacle = dir.path().join("log-start-offset-checkpoint.tmp");
     fs::create_dir(&obstacle).unwrap();
-    let args = ["retain", "--set", "retention.bytes=118", "--set", "retention.ms=-1", "t-0"];
+    let args = [
+        "retain",
+        "--set=cleanup.policy=delete",
+        "--set",
+        "retention.bytes=118",
+        "--set",
+        "retention.ms=-1",
+        "t-0",
+    ];
     run(dir.path(), &args).exits(2).assert_stderr("log-start-offset-checkpoint");
     for (name, bytes) in &segments {
         assert!(fs::read(dir.path().join(name)).unwrap() == *bytes, "{name}");
@@ -209,7 +242,11 @@ fn many_segments_are_deleted_only_after_the_log_start_is_checkpointed() {
 #[test]
 fn deleting_the_last_segment_keeps_the_log_end_offset() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
-    let wet = run(dir.path(), &["retain", "--set", "retention.ms=1", "t-0"]).exits(0);
+    let wet = run(
+        dir.path(),
+        &["retain", "--set=cleanup.policy=delete", "--set", "retention.ms=1", "t-0"],
+    )
+    .exits(0);
     wet.assert_stdout("deleted 1 (354 B); log start 9");
     let stat = objects(&run(dir.path(), &["stat", "--json", "t-0"])).remove(0);
     assert_eq!((&stat["log_start_offset"], &stat["log_end_offset"]), (&9.into(), &9.into()));
@@ -218,7 +255,7 @@ fn deleting_the_last_segment_keeps_the_log_end_offset() {
 #[test]
 fn a_record_from_the_future_is_named() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
-    let args = ["retain", "--dry-run", "--explain", "--now", "8", "t-0"];
+    let args = ["retain", "--set=retention.ms=7d", "--dry-run", "--explain", "--now", "8", "t-0"];
     run(dir.path(), &args).assert_stdout("1970-01-01T00:00:01.008Z, 1 s in the future");
 }
 
@@ -236,7 +273,8 @@ fn without_a_setting_of_retention_nothing_is_dropped() {
     let args = ["retain", "--config", "server.properties", "plain-0"];
     assert_eq!(run(dir.path(), &args).code, Some(2), "the metadata log may override the file");
     fs::write(dir.path().join("meta.properties"), "version=0\nbroker.id=1\n").unwrap();
-    assert_eq!(run(dir.path(), &args).code, Some(0));
+    assert_eq!(run(dir.path(), &args).code, Some(2), "ZooKeeper may override the policy");
+    run(dir.path(), &[&args[..], &["--set=cleanup.policy=delete"]].concat()).exits(0);
 }
 
 #[test]
@@ -261,8 +299,10 @@ fn config_precedence_is_command_line_then_topic_then_broker() {
     let all = ["./codec-zstd-0", "./plain-0", "./transactions-0", "./trimmed-0"];
     assert_eq!(dropped(&now), all);
 
-    // A topic-level limit is sufficient.
-    let wet = run(dir.path(), &["retain", "--explain", "trimmed-0"]).exits(0);
+    // The broker's default policy is unknown without its file.
+    run(dir.path(), &["retain", "trimmed-0"]).exits(2).assert_stderr("cleanup.policy");
+    let wet = run(dir.path(), &["retain", "--set=cleanup.policy=delete", "--explain", "trimmed-0"])
+        .exits(0);
     wet.assert_stdout("  topic overrides: retention.ms=1\n");
     wet.assert_stdout("deleted 1");
 }
@@ -309,7 +349,15 @@ fn a_topic_that_sets_nothing_itself_is_left_to_the_brokers_settings() {
 fn an_unset_rule_deletes_nothing_when_another_rule_is_set() {
     let dir = copy("disk/clean");
     for more in [&["--dry-run"][..], &[]] {
-        let base = ["retain", "--json", "--explain", "--set", "retention.bytes=1000000", "plain-0"];
+        let base = [
+            "retain",
+            "--set=cleanup.policy=delete",
+            "--json",
+            "--explain",
+            "--set",
+            "retention.bytes=1000000",
+            "plain-0",
+        ];
         let kept = objects(&run(dir.path(), &[&base[..], more].concat())).remove(0);
         assert_eq!(dropped(&kept), [], "{more:?}");
         assert_eq!(kept["segments"][0]["rules"][2]["reason"], "no limit", "{kept}");
@@ -317,9 +365,12 @@ fn an_unset_rule_deletes_nothing_when_another_rule_is_set() {
 }
 
 fn explanation(settings: &[&str]) -> String {
-    let mut args = vec!["retain", "--dry-run", "--explain", "plain-0"];
+    let dir = copy("disk/clean");
+    fs::write(dir.path().join("server.properties"), "num.partitions=1\n").unwrap();
+    let mut args =
+        vec!["retain", "--dry-run", "--explain", "--config=server.properties", "plain-0"];
     args.extend(settings.iter().flat_map(|it| ["--set", it]));
-    run(&clean(), &args).exits(0).text().to_owned()
+    run(dir.path(), &args).exits(0).text().to_owned()
 }
 
 /// "No limit" alone would promise that a running log keeps the records too.

@@ -38,20 +38,23 @@ fn a_kraft_node_without_its_metadata_log_needs_explicit_values() {
     }
     // The file's time limit does not come along, and one run does not block the next.
     for (bytes, first) in [(400, 3), (1, 6)] {
-        host.exits(0, &format!("retain --config server --set retention.bytes={bytes} d/t-0"));
+        host.exits(0, &format!("retain --set cleanup.policy=delete --config server --set retention.bytes={bytes} d/t-0"));
         assert_eq!(host.offsets("d/t-0")[0], first);
     }
 }
 
 #[test]
-fn a_zookeeper_disk_works_and_prints_its_assumptions() {
-    for (line, assumed, left) in
-        [("retain", "retention.ms=3600000", 0), ("compact", "cleanup.policy=compact", 4)]
-    {
+fn a_zookeeper_disk_needs_a_policy_and_prints_its_other_assumptions() {
+    for (line, policy, assumed, left) in [
+        ("retain", "delete", "retention.ms=3600000", 0),
+        ("compact", "compact", "delete.retention.ms=", 4),
+    ] {
         let host = Host::new();
         host.write("d/meta.properties", "version=0\nbroker.id=1\n");
         host.write("server", "log.retention.hours=1\n");
-        let run = host.exits(0, &format!("{line} --config server d/t-0"));
+        host.refuses(&format!("{line} --config server d/t-0"), "states its cleanup.policy");
+        let run =
+            host.exits(0, &format!("{line} --config server --set cleanup.policy={policy} d/t-0"));
         assert!(run.stderr.contains("assuming") && run.stderr.contains(assumed), "{}", run.stderr);
         assert_eq!(host.offsets("d/t-0").len(), left);
     }
@@ -132,6 +135,8 @@ fn a_torn_tail_does_not_change_the_reported_size_limit() {
     let host = Host::new();
     host.crash();
     assert!(
-        host.run("retain --set retention.bytes=400 d/t-0").text().contains("the limit of 400\n")
+        host.run("retain --set cleanup.policy=delete --set retention.bytes=400 d/t-0")
+            .text()
+            .contains("the limit of 400\n")
     );
 }

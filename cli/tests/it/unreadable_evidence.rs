@@ -17,12 +17,12 @@ fn retention_deletes_nothing_while_a_file_that_could_forbid_it_is_unreadable() {
                 host.remove(name);
                 symlink("unmounted", host.path(name)).unwrap();
             }
-            let run = host.run("retain --set retention.ms=1 d/t-0");
+            let run = host.run("retain --set cleanup.policy=delete --set retention.ms=1 d/t-0");
             assert!(host.path(&file(0, "log")).exists(), "{name} {is_dangling}: {}", run.text());
         }
     }
     let intact = Host::new();
-    intact.exits(0, "retain --set retention.ms=1 d/t-0");
+    intact.exits(0, "retain --set cleanup.policy=delete --set retention.ms=1 d/t-0");
     assert!(!intact.path(&file(0, "log")).exists());
 }
 

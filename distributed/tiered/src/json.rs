@@ -37,6 +37,9 @@ pub(crate) struct SegmentJson {
     broker_id: i32,
     end_offset: i64,
     event_timestamp_ms: i64,
+    /// Alluvium's addition, once the log starts inside the segment. The plugin reads no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) log_start_offset: Option<i64>,
     max_timestamp_ms: i64,
     remote_log_segment_id: SegmentIdJson,
     /// The keys are epochs. They are strings, because a flattened struct cannot parse integer keys.
@@ -81,6 +84,7 @@ impl SegmentJson {
             broker_id: segment.broker_id,
             end_offset: segment.end_offset.get(),
             event_timestamp_ms: segment.event_timestamp.get(),
+            log_start_offset: None,
             max_timestamp_ms: segment.max_timestamp.get(),
             remote_log_segment_id: SegmentIdJson { id: id.to_string(), topic_id_partition },
             segment_leader_epochs: segment.epochs.iter().map(epoch).collect(),

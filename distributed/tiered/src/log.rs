@@ -61,6 +61,8 @@ struct State {
     /// Serializes uploads and deletions, so that an unfinished upload is known to be abandoned.
     writing: Mutex<()>,
     is_bucket_checked: AtomicBool,
+    /// The log start offset that this process has last written to a manifest, or 0.
+    published_start: std::sync::atomic::AtomicI64,
     cached: Mutex<CachedLineage>,
     /// The losses found so far.
     missing: Mutex<Vec<Range<Offset>>>,

@@ -4,6 +4,7 @@ mod chunks;
 
 use std::ops::Range;
 
+use alluvium_record_format::Offset;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,8 @@ const VERSION: &str = "1";
 pub struct Manifest {
     /// The segment's metadata, which the format makes optional.
     pub segment: Option<RemoteSegment>,
+    /// The log start offset, if the log has started inside the segment. Otherwise 0.
+    pub(crate) log_start: Offset,
     size_bytes: u32,
     /// Present if the `.log` object is compressed.
     pub(crate) chunks: Option<Chunks>,
@@ -95,12 +98,33 @@ impl Manifest {
             _ => return Err(Fault::corrupt("`compression` does not match the chunk index `type`")),
         };
         let metadata = json.remote_log_segment_metadata;
+        let log_start = metadata.as_ref().and_then(|it| it.log_start_offset).unwrap_or(0).into();
         let segment = metadata.map(|it| it.into_segment(size_bytes)).transpose()?;
         let key = SegmentKey { prefix: None, ..key.clone() };
         if segment.as_ref().is_some_and(|segment| segment.key != key) {
             return Err(Fault::corrupt("it describes another segment"));
         }
-        Ok(Self { segment, size_bytes, chunks, parts: json.segment_indexes.ranges()? })
+        if segment.as_ref().is_some_and(|it| log_start > it.end_offset) {
+            return Err(invalid("logStartOffset"));
+        }
+        Ok(Self { segment, log_start, size_bytes, chunks, parts: json.segment_indexes.ranges()? })
+    }
+
+    /// Returns the manifest in `bytes` with a log start offset, unless it needs no change or has no
+    /// metadata.
+    pub(crate) fn with_log_start(
+        key: &SegmentKey,
+        bytes: &[u8],
+        offset: Offset,
+    ) -> Result<Option<String>, Fault> {
+        let old = Self::parse(key, bytes)?;
+        if old.segment.is_none() || old.log_start == offset {
+            return Ok(None);
+        }
+        // The plugin may have written members that this crate does not know.
+        let mut json: serde_json::Value = json::parse(bytes)?;
+        json["remoteLogSegmentMetadata"]["logStartOffset"] = offset.get().into();
+        Ok(Some(json::encode(&json)))
     }
 
     pub(crate) fn encode(segment: &RemoteSegment, indexes: &SegmentIndexes) -> String {

@@ -15,8 +15,8 @@ use crate::LogOptions;
 pub use crate::gaps::DirGaps;
 pub use crate::log::{
     CleaningPass, CleaningView, CommitJournal, CompactionGuard, DirHealth, GroupCommit, InFlight,
-    JournalMember, LogHost, LogState, PeriodicWork, Running, SharedSync, ShortagePolicy,
-    TombstoneHold, WeakLog, check_truncation, sync_threads,
+    JournalMember, LogHost, LogState, PeriodicWork, Running, SharedSync, ShortagePolicy, TableRead,
+    TombstoneHold, WeakLog, check_truncation, sync_threads, without_records_below,
 };
 pub use crate::reader::{last_match, skip_older};
 use crate::{Log, LogError};
@@ -27,7 +27,7 @@ use crate::{Log, LogError};
 /// |---|---|
 /// | Locks a log directory | `removal::finish`, `journal::replay`, [`DirHealth::sharing`] |
 /// | Opens a log | [`LogState::resolve`], [`LogOptions::managed`], [`LogOptions::offset_keeper`] |
-/// | Hands a log to its callers | [`Self::set_host`], [`Self::unhosted`] |
+/// | Hands a log to its callers | [`Self::set_host`], [`Self::put_config`], [`Self::unhosted`] |
 /// | Writes checkpoints | [`Self::watch`], [`Self::log_start_to_checkpoint`] |
 /// | Runs timers | [`Self::run_periodic`], for each of [`PeriodicWork::ALL`] |
 /// | Releases an idle log | [`Self::is_synced`], [`Self::close_unused_files`] |

@@ -52,7 +52,7 @@ pub mod tasks {
 
     #[doc(inline)]
     pub use alluvium_tasks::{
-        Background, Clock, Disk, DiskCall, Inline, Lane, ManualClock, Scheduler, SystemClock, Task,
-        TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
+        Background, Clock, Disk, DiskCall, Inline, Lane, ManualClock, Scheduler, SteadyTime,
+        SystemClock, Task, TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
     };
 }

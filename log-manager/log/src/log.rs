@@ -1,5 +1,6 @@
 //! The log of one partition: a list of segments with one writer and lock-free readers.
 
+mod age;
 mod compaction_lag;
 mod config;
 mod durability;
@@ -35,6 +36,7 @@ pub use error::{AppendError, LogError};
 pub use host::LogHost;
 pub use layout::cleaning_pass::CleaningPass;
 pub use layout::compaction_guard::CompactionGuard;
+pub use layout::erasure::without_records_below;
 pub use layout::hold::TombstoneHold;
 pub use layout::replace::CleaningView;
 pub use layout::truncate::check_truncation;
@@ -45,6 +47,7 @@ pub use offsets::state::LogState;
 pub use options::LogOptions;
 pub use read::async_tail::AsyncTail;
 pub use read::buffers::FetchedBytes;
+pub use read::deletes::TableRead;
 pub use read::fetch::{AbortedTransaction, Fetched, Isolation};
 pub use read::lookup::{FoundOffset, OffsetQuery};
 pub use read::loss_check::LossCheck;
@@ -153,7 +156,7 @@ use write::view::View;
 /// # Other calls by task
 ///
 /// - **Inspect:** [`Log::name`], [`Log::dir`], [`Log::config`], [`Log::segments`],
-///   [`Log::size_bytes`], [`Log::load_report`], [`Log::tasks`].
+///   [`Log::size_bytes`], [`Log::load_report`], [`Log::tasks`], [`Log::unknown_config`].
 /// - **Read offsets:** [`Log::log_start_offset`], [`Log::last_stable_offset`],
 ///   [`Log::high_watermark`], [`Log::log_end_offset`], [`Log::durable_offset`].
 /// - **Delete:** [`Log::roll`], [`Log::retention_plan`], [`Log::delete_old_segments`],
@@ -218,6 +221,9 @@ pub(crate) struct Shared {
     view: View,
     gaps: Gaps,
     lag_start: compaction_lag::LagStart,
+    ages: age::Ages,
+    erasure: layout::erasure::Erasure,
+    removals: Arc<read::deletes::Removals>,
 }
 
 impl Log {

@@ -55,7 +55,8 @@ const FIRST_FETCH_BYTES: u32 = 16 << 10;
 /// and compaction are transparent. If retention deletes unread records, the next fetch returns
 /// [`ReadError::OutOfRange`]. If records already read are truncated, it returns
 /// [`ReadError::Truncated`]. If a lost or truncated segment file has left a gap, it returns
-/// [`ReadError::Missing`]. It skips lost and corrupt batches only once they are
+/// [`ReadError::Missing`]. If compaction has removed a tombstone that it needs from an open log,
+/// it returns [`ReadError::MissedDeletes`]. It skips lost and corrupt batches only once they are
 /// [accepted](Log::accept_missing).
 ///
 /// # Examples
@@ -391,6 +392,9 @@ impl RecordReader {
             }
         };
         self.check_fetch(offset, is_looked_up, fetched)?;
+        if !self.options.skip_deletes {
+            self.source.check_deletes(offset)?;
+        }
         (self.position, self.lookup) = (Some(offset), None);
         Ok(())
     }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use alluvium_node::LogConfig;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_segment::{Segment, SegmentError};
+use alluvium_recovery::read_snapshot;
+use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 
 /// A reason to delete a segment.
 ///
@@ -40,6 +41,7 @@ impl RetentionRule {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[expect(clippy::partial_pub_fields, reason = "`only_copy` sets the others together")]
 pub struct RetentionState {
     /// The first readable offset.
     pub log_start_offset: Offset,
@@ -49,13 +51,33 @@ pub struct RetentionState {
     pub high_watermark: Offset,
     /// The current time.
     pub now: Timestamp,
+    /// The steady time, if the log is an only copy.
+    steady_now: Option<Timestamp>,
+    /// The first offset of a transaction that no limit may split.
+    held_from: Option<Offset>,
 }
 
 impl RetentionState {
     /// Creates the state of a fully replicated log, whose high watermark is its log end offset.
     #[must_use]
     pub const fn new(log_start_offset: Offset, log_end_offset: Offset, now: Timestamp) -> Self {
-        Self { log_start_offset, log_end_offset, high_watermark: log_end_offset, now }
+        let high_watermark = log_end_offset;
+        Self {
+            log_start_offset,
+            log_end_offset,
+            high_watermark,
+            now,
+            steady_now: None,
+            held_from: None,
+        }
+    }
+
+    /// Applies the rules of an only copy: a record's age counts from its arrival, and no limit
+    /// splits a transaction. `steady_now` is the current time without the clock's recent steps.
+    #[must_use]
+    pub const fn only_copy(mut self, steady_now: Timestamp, last_stable_offset: Offset) -> Self {
+        (self.steady_now, self.held_from) = (Some(steady_now), Some(last_stable_offset));
+        self
     }
 
     /// Sets the high watermark.
@@ -76,6 +98,12 @@ pub enum RetentionFinding {
     AboveHighWatermark {
         /// The next segment's base offset, or the log end offset.
         end: Offset,
+    },
+    /// The segment reaches a transaction that is open, or that has not expired as a whole.
+    #[non_exhaustive]
+    InTransaction {
+        /// The first offset of the transaction.
+        first_offset: Offset,
     },
     /// The segment is the active segment and is empty.
     EmptyActive,
@@ -101,7 +129,8 @@ pub enum RetentionFinding {
     /// The values compared by [`RetentionRule::Time`].
     #[non_exhaustive]
     Ages {
-        /// The largest record timestamp, or the file's modification time if there is none.
+        /// The largest record timestamp. It is the file's modification time if there is none, or
+        /// if the records of an only copy have arrived later.
         largest: Timestamp,
         /// Whether `largest` is the file's modification time.
         is_of_file: bool,
@@ -117,7 +146,10 @@ impl RetentionFinding {
     #[must_use]
     pub fn lets_go(&self) -> bool {
         match *self {
-            Self::AboveHighWatermark { .. } | Self::EmptyActive | Self::Off => false,
+            Self::AboveHighWatermark { .. }
+            | Self::InTransaction { .. }
+            | Self::EmptyActive
+            | Self::Off => false,
             Self::Starts { next, log_start } => next.is_some_and(|next| next <= log_start),
             Self::Holds { rest_bytes, keep_bytes } => {
                 rest_bytes.is_some_and(|rest| rest >= keep_bytes)
@@ -151,6 +183,34 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
     pub(crate) fn new(
         rule: RetentionRule,
         config: &'a LogConfig,
+        mut state: RetentionState,
+        segments: S,
+    ) -> Result<Self, SegmentError> {
+        // A trim is the caller's request, and local retention deletes no record.
+        if rule == RetentionRule::LogStart || config.remote_storage() {
+            state.held_from = None;
+        }
+        if state.held_from.is_some() {
+            let mut first_kept = None;
+            for (segment, found) in
+                segments.clone().zip(Self::with(rule, config, state, segments.clone()))
+            {
+                if !found?.lets_go() {
+                    first_kept =
+                        Some(segment).filter(|it| it.base_offset() > state.log_start_offset);
+                    break;
+                }
+            }
+            // One step back suffices. A transaction that is open there has expired as a whole.
+            let split = first_kept.and_then(|it| open_transaction_at(it));
+            state.held_from = state.held_from.min(split.or(state.held_from));
+        }
+        Ok(Self::with(rule, config, state, segments))
+    }
+
+    fn with(
+        rule: RetentionRule,
+        config: &'a LogConfig,
         state: RetentionState,
         segments: S,
     ) -> Self {
@@ -172,7 +232,7 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         if next.is_none() && segment.size_bytes() == 0 {
             return Ok(RetentionFinding::EmptyActive);
         }
-        Ok(match self.rule {
+        let found = match self.rule {
             RetentionRule::LogStart => {
                 let live = self.state.log_start_offset..self.state.log_end_offset;
                 let next = next.map(|next| end_of(segment, next, live)).transpose()?;
@@ -189,7 +249,9 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
                 None => RetentionFinding::Off,
                 Some(keep_ms) => self.age(segment, keep_ms)?,
             },
-        })
+        };
+        let held = self.state.held_from.filter(|it| *it < end && found.lets_go());
+        Ok(held.map_or(found, |first_offset| RetentionFinding::InTransaction { first_offset }))
     }
 
     fn age(&self, segment: &Segment, keep_ms: u64) -> Result<RetentionFinding, SegmentError> {
@@ -199,8 +261,36 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
             largest = segment.confirmed_timestamp()?;
         }
         let is_of_file = segment.max_timestamp()?.is_none_or(|it| it.timestamp.get() < 0);
-        Ok(RetentionFinding::Ages { largest, is_of_file, keep_ms, now: self.state.now })
+        let now = self.state.now;
+        let found = RetentionFinding::Ages { largest, is_of_file, keep_ms, now };
+        let steady_now = self.state.steady_now.filter(|_| !self.config.retention_by_timestamp());
+        let Some(steady_now) = steady_now.filter(|_| found.lets_go()) else { return Ok(found) };
+        let arrival = match segment.arrival(steady_now) {
+            // Retention is the way past a lost segment.
+            Err(SegmentError::Gone { .. }) => return Ok(found),
+            arrival => arrival_at(arrival?, steady_now, now),
+        };
+        let by_arrival =
+            RetentionFinding::Ages { largest: arrival, is_of_file: true, keep_ms, now };
+        Ok(if by_arrival.lets_go() { found } else { by_arrival })
     }
+}
+
+/// Converts an arrival from steady time to that of the wall clock, which is at `now`.
+pub(crate) const fn arrival_at(
+    arrival: Timestamp,
+    steady_now: Timestamp,
+    now: Timestamp,
+) -> Timestamp {
+    Timestamp::new(now.get().saturating_sub(steady_now.get().saturating_sub(arrival.get())))
+}
+
+/// Returns the first offset of the oldest transaction that was open when `segment` was rolled.
+fn open_transaction_at(segment: &Segment) -> Option<Offset> {
+    let name = SegmentFileName::new(segment.base_offset(), FileKind::Snapshot);
+    // Retention must free a full disk even without the snapshot.
+    let producers = read_snapshot(segment.dir().io(), &segment.dir().file_path(name)).ok()?;
+    producers.iter().filter_map(|it| it.current_txn_first_offset).min()
 }
 
 /// Returns `next`, the base offset after `segment`, unless it hides records in the `live` range.
@@ -321,7 +411,7 @@ impl RetentionPlan {
         let mut first = 0;
         for &rule in RetentionRule::of(config) {
             let mut behind = None;
-            let findings = RuleEvaluator::new(rule, config, state, segments[first..].iter());
+            let findings = RuleEvaluator::new(rule, config, state, segments[first..].iter())?;
             for (fate, finding) in fates[first..].iter_mut().zip(findings) {
                 let verdict = RetentionVerdict { rule, finding: finding?, behind };
                 fate.verdicts.push(verdict);

@@ -4,12 +4,9 @@ mod broker;
 mod broker_keys;
 mod change;
 mod error;
-mod floors;
 mod keys;
-mod layers;
 mod macros;
 mod named;
-mod overrides;
 mod properties;
 mod synonyms;
 mod text;
@@ -22,24 +19,23 @@ use alluvium_record_format::{Codec, TimestampType};
 use alluvium_segment::SegmentConfig;
 
 pub use broker::{BrokerConfig, BrokerConfigBuilder};
-pub use change::ConfigChange;
+pub use change::{ConfigChange, KeyChanges};
 pub use error::{ConfigError, Expected};
-pub(crate) use floors::{DELETION_KEYS, limit, raised};
-pub(crate) use layers::{LIMITS, POLICY};
+pub(crate) use named::{COMPACTION_TIMES, DELETION_KEYS, LIMITS, POLICY};
 pub(crate) use properties::{is_log_synonym, is_static_only, topic_values};
 pub use tiering::TieringConfig;
 pub use value::{CleanupPolicy, CompressionType};
 
 pub use keys::UnknownKey;
-use keys::nearest;
 use macros::settings;
 use value::{Bounds, Setting};
 
 settings! {
     /// The validated config of one log. Cheap to clone.
     ///
-    /// A config remembers which keys its caller has named, and changes only those keys of a log:
-    /// see [`layered_over`](Self::layered_over). The getters of the others return Kafka's defaults.
+    /// A config remembers which keys its caller has named, and changes only those keys of a log.
+    /// The others have Kafka's defaults, except that no retention limit applies. For Kafka's
+    /// retention, start from [`kafka`](Self::kafka).
     ///
     /// # Examples
     ///
@@ -72,7 +68,7 @@ settings! {
     internal_segment_bytes: Option<u32> = None, "internal.segment.bytes", Bounds::Int(1, I32_MAX);
 
     /// The segment age at which the next append rolls the log, in milliseconds of record time. At
-    /// least 1.
+    /// least 1. Unless it is named, a shorter retention time lowers it, down to one second.
     segment_ms: u64 = 7 * DAY_MS, "segment.ms", Bounds::Int(1, i64::MAX);
 
     /// The maximum random jitter in milliseconds subtracted from [`segment_ms`](Self::segment_ms),
@@ -99,7 +95,11 @@ settings! {
 
     /// The time in milliseconds for which records are retained. `None`, or -1 in text form, means
     /// no limit.
-    retention_ms: Option<u64> = Some(7 * DAY_MS), "retention.ms", Bounds::Int(-1, i64::MAX);
+    retention_ms: Option<u64> = None, "retention.ms", Bounds::Int(-1, i64::MAX);
+
+    /// Whether an only copy counts a record's age from its timestamp alone, as Kafka and a replica
+    /// do. Otherwise the age counts from the record's arrival, if that is later.
+    retention_by_timestamp: bool = false, "alluvium.retention.by.timestamp", Bounds::Any;
 
     /// The size in bytes of the largest batch that a leader accepts.
     max_message_bytes: u32 = (1 << 20) + 12, "max.message.bytes", Bounds::Int(0, I32_MAX);
@@ -116,7 +116,7 @@ settings! {
     min_compaction_lag_ms: u64 = 0, "min.compaction.lag.ms", Bounds::Int(0, i64::MAX);
 
     /// The maximum age in milliseconds of a record before its log is due for compaction. At least
-    /// 1.
+    /// 1. Unless it is named, it is seven days for a compacted log.
     max_compaction_lag_ms: u64 = NEVER, "max.compaction.lag.ms", Bounds::Int(1, i64::MAX);
 
     /// The fraction of the log, from 0 to 1, that must be dirty before the cleaner selects it.
@@ -185,8 +185,7 @@ impl LogConfigBuilder {
             if key == REMOTE_STORAGE {
                 self.0.remote_storage = Setting::parse(REMOTE_STORAGE, text.trim(), &Bounds::Any)?;
             } else if !self.set(key, text.trim())? && !LogConfig::OTHER_KEYS.contains(&key) {
-                let nearest = nearest(key, LogConfig::KEYS);
-                return Err(ConfigError::Unknown { key: key.to_owned(), nearest });
+                return Err(ConfigError::unknown(key));
             }
         }
         if self.0.remote_storage {
@@ -201,9 +200,10 @@ impl LogConfigBuilder {
     ///
     /// Returns [`ConfigError::Value`] for an out-of-range value, and [`ConfigError::Conflict`] if
     /// the minimum compaction lag exceeds the maximum.
-    pub fn build(self) -> Result<LogConfig, ConfigError> {
+    pub fn build(mut self) -> Result<LogConfig, ConfigError> {
         self.check()?;
         self.0.tiering.check()?;
+        self.0.bound_deletion_delays();
         if self.0.min_compaction_lag_ms > self.0.max_compaction_lag_ms {
             let (key, other) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
             return Err(ConfigError::Conflict { key, other });
@@ -212,11 +212,61 @@ impl LogConfigBuilder {
     }
 }
 
+impl Settings {
+    /// Chooses the unnamed times for which expired and replaced records can stay on disk.
+    fn bound_deletion_delays(&mut self) {
+        if !self.named.has("segment.ms") {
+            // Retention deletes whole segments, so one must not span more than the limit.
+            let local_ms = u64::try_from(self.tiering.local_retention_ms).ok();
+            let limit_ms = local_ms.or(self.retention_ms).filter(|_| self.cleanup_policy.deletes());
+            self.segment_ms = limit_ms.unwrap_or(NEVER).clamp(1_000, 7 * DAY_MS);
+        }
+        if !self.named.has("max.compaction.lag.ms") {
+            // A ratio of 1 is a way to turn compaction off.
+            let compacts = self.cleanup_policy.compacts() && self.min_cleanable_dirty_ratio < 1.0;
+            self.max_compaction_lag_ms =
+                if compacts { self.min_compaction_lag_ms.max(7 * DAY_MS) } else { NEVER };
+        }
+    }
+}
+
 impl LogConfig {
     /// Kafka's topic keys for groups, replication and tiered storage, which are accepted too.
     pub const OTHER_KEYS: &'static [&'static str] = keys::OTHER;
 
-    /// Builds a config from Kafka's defaults and the given topic keys.
+    /// Returns Kafka's defaults, under which records expire seven days after their timestamps.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_node::LogConfig;
+    /// assert_eq!(LogConfig::default().retention_ms(), None);
+    /// assert_eq!(LogConfig::kafka().retention_ms(), Some(604_800_000));
+    /// ```
+    #[must_use]
+    pub fn kafka() -> Self {
+        let timed = Self::default().on_kafka_node(true).to_builder().retention_by_timestamp(true);
+        Self(Arc::new(timed.0))
+    }
+
+    /// Returns these defaults with Kafka's for the keys that they do not name, as a node of a Kafka
+    /// cluster needs them. Its retention time is a guess without its `server.properties`.
+    #[must_use]
+    pub fn on_kafka_node(&self, has_server_properties: bool) -> Self {
+        let mut kafka = self.to_builder();
+        if !self.names("segment.ms") {
+            kafka = kafka.segment_ms(7 * DAY_MS);
+        }
+        if !self.names("max.compaction.lag.ms") {
+            kafka = kafka.max_compaction_lag_ms(NEVER);
+        }
+        if has_server_properties && !self.names("retention.ms") {
+            kafka = kafka.retention_ms(Some(7 * DAY_MS));
+        }
+        Self(Arc::new(kafka.0))
+    }
+
+    /// Builds a config from the given topic keys.
     ///
     /// # Errors
     ///
@@ -313,13 +363,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_match_kafka() {
-        let config = LogConfig::default();
+    fn defaults_match_kafka_but_for_its_retention() {
+        assert_eq!(LogConfig::default().retention_ms(), None);
+        assert_eq!(LogConfig::builder().build().unwrap(), LogConfig::default());
+        let config = LogConfig::kafka();
         assert_eq!(config.segment_bytes(), 1_073_741_824);
         assert_eq!(config.max_message_bytes(), 1_048_588);
         assert_eq!(config.retention_ms(), Some(604_800_000));
         assert_eq!(config.retention_bytes(), None);
-        assert_eq!(LogConfig::builder().build().unwrap(), config);
+    }
+
+    #[test]
+    fn only_unnamed_delays_follow_the_limit_and_the_policy() {
+        let delays = |base: LogConfig, keys: &[(&str, &str)]| {
+            let config = base.to_builder().properties(keys.iter().copied()).unwrap();
+            let config = config.build().unwrap();
+            (config.segment_ms(), config.max_compaction_lag_ms())
+        };
+        let (hour, table) = (("retention.ms", "3600000"), ("cleanup.policy", "compact"));
+        let ours = LogConfig::default;
+        assert_eq!(delays(ours(), &[hour]), (3_600_000, NEVER));
+        assert_eq!(delays(ours(), &[("retention.ms", "0")]), (1_000, NEVER));
+        assert_eq!(delays(ours(), &[hour, ("segment.ms", "5")]), (5, NEVER));
+        assert_eq!(delays(ours(), &[hour, table]), (7 * DAY_MS, 7 * DAY_MS));
+        assert_eq!(delays(ours(), &[table, ("min.cleanable.dirty.ratio", "1")]).1, NEVER);
+        assert_eq!(delays(LogConfig::kafka(), &[hour]), (7 * DAY_MS, NEVER));
+        assert_eq!(delays(LogConfig::kafka(), &[table]), (7 * DAY_MS, NEVER));
     }
 
     #[test]
@@ -329,7 +398,7 @@ mod tests {
             let text = match *key {
                 "cleanup.policy" => "compact, delete",
                 "compression.type" => "zstd",
-                "preallocate" => "TRUE",
+                "preallocate" | "alluvium.retention.by.timestamp" => "TRUE",
                 "message.timestamp.type" => "LogAppendTime",
                 "min.cleanable.dirty.ratio" => "0.25",
                 "compression.gzip.level" | "compression.lz4.level" => "4",

@@ -298,7 +298,10 @@ mod tests {
         }
         let broker = BrokerConfig::KEYS.iter().chain(BrokerConfig::OTHER_KEYS);
         let broker = broker.filter(|it| !it.starts_with("alluvium."));
-        let topic = LogConfig::KEYS.iter().map(|it| (Resource::Topic, it));
+        let topic = LogConfig::KEYS
+            .iter()
+            .filter(|it| !it.starts_with("alluvium."))
+            .map(|it| (Resource::Topic, it));
         for (resource, name) in broker.map(|it| (Resource::Broker, it)).chain(topic) {
             assert!(resource.key(name).is_some(), "{name}");
         }

@@ -13,7 +13,7 @@ pub use checkpoint_cache::cache_checkpoints;
 pub use checkpoint_keeper::CheckpointKeeper;
 pub use config::{
     BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigChange, ConfigError,
-    Expected, LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
+    Expected, KeyChanges, LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
 };
 pub use keeper::OffsetKeeper;
 pub use node::{

@@ -3,15 +3,17 @@
 mod broker_file;
 mod broker_log_dirs;
 mod broker_topics;
+mod checksum;
 mod cluster_marker;
 mod copies;
+mod decide;
 mod dir_kind;
 mod error;
 mod evidence;
-mod inheritance;
 mod log_dir;
 mod metadata_log;
 mod options;
+mod own_keys;
 mod partition_path;
 mod probe;
 mod resolve;
@@ -82,8 +84,10 @@ pub struct Node {
     has_own_defaults: bool,
     /// Whether the caller supplied the broker's static config, so that defaults are not a guess.
     has_static_config: bool,
-    /// Whether the caller supplied `server.properties`, or a default retention time.
-    has_retention_time: bool,
+    has_manager: bool,
+    /// Whether the caller stores topic configs in the partition directories.
+    stores_configs: bool,
+    siblings: parking_lot::Mutex<own_keys::Siblings>,
     overrides: values::Values,
     evidence: evidence::Evidence,
     unknown_keys: Vec<UnknownKey>,
@@ -158,9 +162,14 @@ impl Node {
     /// `server.properties` that the caller did not supply. Only a stated `retention.ms` deletes.
     #[must_use]
     pub fn lacks_retention_time(&self) -> bool {
-        self.kind != NodeKind::Standalone
-            && !self.has_retention_time
-            && self.defaults.values.source("retention.ms") == ConfigSource::Default
+        self.kind != NodeKind::Standalone && !self.defaults.values.0.contains_key("retention.ms")
+    }
+
+    /// Returns whether a manager or a broker owns the log directories. Otherwise each log is
+    /// independent of the others, and follows no default.
+    #[must_use]
+    pub const fn has_manager(&self) -> bool {
+        self.has_manager
     }
 
     /// Returns whether Alluvium's broker used the disk in cluster mode, and Kafka has not since.

@@ -9,6 +9,7 @@ mod sources;
 use std::path::{Path, PathBuf};
 
 use alluvium_log::hosting::LogState;
+use alluvium_log::hosting::without_records_below;
 use alluvium_log::read::MissingOffsets;
 use alluvium_log::{AppendError, Log};
 use alluvium_node::LogConfig;
@@ -58,6 +59,8 @@ pub struct Salvage<'a> {
     missing: Vec<MissingOffsets>,
     /// The offset below which the copy must not reuse offsets.
     end: Offset,
+    /// The offset below which the records were deleted.
+    start: Offset,
 }
 
 /// A difference between the source and the copy.
@@ -107,7 +110,11 @@ impl<'a> Salvage<'a> {
             let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok().flatten();
             end = end.max(Some(evidence.synced_offset(flushed.unwrap_or_default())));
         }
-        Ok(Self { partition, sources, skipped, missing, end: end.unwrap_or_default() })
+        // Quarantined records can be below a log start offset that no caller has chosen.
+        let start = partition.checkpoint(CheckpointKind::LogStart).ok().flatten();
+        let start = start.filter(|it| !quarantine_only && reaches(&sources, *it));
+        let (start, end) = (start.unwrap_or_default(), end.unwrap_or_default());
+        Ok(Self { partition, sources, skipped, missing, end, start })
     }
 
     /// Returns the quarantine files that are left out because the log has reused their offsets.
@@ -139,7 +146,7 @@ impl<'a> Salvage<'a> {
                 .filter(|_| !incoming.is_spare)
                 .and_then(|it| Some(it.image().topic(source.topic())?.id()));
         }
-        incoming.start = base.max(checkpoint.filter(|_| incoming.replace).unwrap_or_default());
+        incoming.start = base.max(self.start);
         (incoming.checkpoint, incoming.is_tiered) = (checkpoint, config.remote_storage());
         incoming.keeps_catalog = incoming.is_tiered || source.location.has_catalog()?;
         incoming.epochs = Some(read_epochs(&io, &source.path).unwrap_or_default());
@@ -189,14 +196,18 @@ impl<'a> Salvage<'a> {
         let log = options.state(LogState::default()).lock(lock).open(out)?;
         let payloads = PayloadReader::default();
         let aborts = Aborts::read(self.partition)?;
-        let mut copier = Copier { listener, aborts, log, payloads, summary, epoch: None };
+        // The local segments of a tiered log must match their remote copies.
+        let first = if is_tiered { Offset::default() } else { self.start };
+        let mut copier =
+            Copier { listener, aborts, log, payloads, summary, epoch: None, start: first };
         for (index, (base, file)) in self.sources.iter().enumerate() {
             let file = LogFile::open(&file.path)?;
             let next = self.sources[index..].iter().find(|(next, _)| next > base);
             let near = SegmentBounds::new(*base, next.map(|(next, file)| (*next, file)))?;
             // A later start would state that the lost records were deleted.
-            if index == 0 && *base > copier.log.log_end_offset() {
-                copier.log.truncate_fully_and_start_at(*base, start.min(Some(*base)))?;
+            let base = first.max(*base);
+            if index == 0 && base > copier.log.log_end_offset() {
+                copier.log.truncate_fully_and_start_at(base, start.min(Some(base)))?;
             }
             copier.segment(&file, &near)?;
         }
@@ -223,6 +234,19 @@ impl<'a> Salvage<'a> {
     }
 }
 
+/// Returns whether the sources have records up to `offset`. A log start offset past them is corrupt.
+fn reaches(sources: &[(Offset, FileInfo)], offset: Offset) -> bool {
+    let Some((base, last)) = sources.last() else { return false };
+    let has_batch = || {
+        let file = LogFile::open(&last.path).ok()?;
+        let mut scan = Scan::new(&file);
+        let mut pieces = std::iter::from_fn(|| scan.step().ok().flatten());
+        let is_last = |it: Piece| matches!(it, Piece::Valid(head) if head.last_offset.get() >= offset.get() - 1);
+        Some(pieces.any(is_last))
+    };
+    *base >= offset || has_batch() == Some(true)
+}
+
 /// Appends the valid batches of each source file to the new log.
 struct Copier<'a> {
     listener: &'a mut dyn FnMut(SalvageEvent<'_>),
@@ -232,6 +256,8 @@ struct Copier<'a> {
     summary: SalvageSummary,
     /// The leader epoch of the last batch that was kept.
     epoch: Option<LeaderEpoch>,
+    /// The offset below which records are left out, because they were deleted.
+    start: Offset,
 }
 
 impl Copier<'_> {
@@ -249,6 +275,9 @@ impl Copier<'_> {
             };
             let place = Place::at(&mut places, u64::from(head.position.get()));
             let (base, last) = (head.base_offset, head.last_offset);
+            if last < self.start && place.is_some_and(|it| it.is_in_order) {
+                continue;
+            }
             let reason = match (scan.walk().entry(&head)?, place) {
                 (Ok(Entry::Batch(batch)), Some(place)) if place.is_in_order => {
                     self.batch(&batch, (file, &head), place.epoch)?
@@ -286,10 +315,15 @@ impl Copier<'_> {
         }
         self.rebuild_aborts(head.base_offset)?;
         let found = batch.header().leader_epoch();
+        let shortened = match without_records_below(batch, self.start) {
+            Ok(shortened) => shortened,
+            Err(error) => return Ok(Some(error.to_string())),
+        };
+        let bytes = shortened.as_deref().unwrap_or(batch.bytes());
         let appended = if epoch == found && batch.header().leader_epoch_raw() >= -1 {
-            self.append(batch.bytes(), epoch)
+            self.append(bytes, epoch)
         } else {
-            let mut bytes = batch.bytes().to_vec();
+            let mut bytes = bytes.to_vec();
             if let Ok(mut batch) = BatchMut::parse(&mut bytes, Position::new(0)) {
                 batch.set_leader_epoch(epoch);
             }

@@ -402,3 +402,9 @@ impl Written {
 #[derive(Debug, thiserror::Error)]
 #[error("the log manager is stopped")]
 struct Closed;
+
+pub(super) fn is_refused_by_shutdown(error: &alluvium_log::LogError) -> bool {
+    use alluvium_log::LogError::File;
+    matches!(error, File { source: FileError::Io { source, .. }, .. }
+        if source.get_ref().is_some_and(<dyn std::error::Error + Send + Sync>::is::<Closed>))
+}

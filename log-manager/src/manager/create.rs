@@ -8,12 +8,13 @@ use std::sync::atomic::Ordering;
 use alluvium_log::Copies;
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, LogOptions};
-use alluvium_node::{LogConfig, NodeKind, StoredConfig};
+use alluvium_node::{NodeKind, StoredConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
 use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{PartitionDirName, PartitionDirState};
 
+use super::configs::{TopicKeys, warn_unstored};
 use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
 use super::scope::{Scope, ScopeGuard};
@@ -92,12 +93,11 @@ impl LogManager {
         {
             return Ok(hosted.log);
         }
-        let scope = if shared.reads_siblings(partition.topic()) {
-            Scope::topic(partition.topic())
-        } else {
-            Scope::partition(partition)
-        };
-        self.get_or_create_locked(&shared.changing.lock(scope), partition, new)
+        self.get_or_create_locked(
+            &shared.changing.lock(Scope::partition(partition)),
+            partition,
+            new,
+        )
     }
 
     pub(super) fn get_or_create_locked(
@@ -149,12 +149,6 @@ impl LogManager {
 }
 
 impl Shared {
-    /// Returns whether a new partition reads its siblings' directories, as it does after a change
-    /// of the default policy.
-    pub(super) fn reads_siblings(&self, topic: &str) -> bool {
-        self.node.new_topic_defaults(topic).is_some()
-    }
-
     pub(super) fn check_running(&self) -> Result<(), ManagerError> {
         if self.stopped.load(Ordering::Acquire) { Err(ManagerError::Stopped) } else { Ok(()) }
     }
@@ -235,7 +229,7 @@ impl Shared {
         })?;
         self.keep_unmade(&path);
         self.host(partition, log.clone(), dir, is_future)?;
-        self.configure_new(partition, &log);
+        warn_unstored(self.configure(partition, &log));
         tracing::info!(dir = %path.display(), "Created log");
         Ok(log)
     }
@@ -252,7 +246,7 @@ impl Shared {
         let pending = dir.disk.track();
         let sync_name = || self.sync_name(dir).map_err(|source| dir.file_failed(source));
         // The journal can only recreate a directory that holds nothing but the caller's config.
-        let is_whole = |it: &LogConfig| it.is_complete() && !it.remote_storage();
+        let is_whole = |it: &_| matches!(it, TopicKeys::Replaced(it) if !it.remote_storage());
         let is_journaled = dir.journal.get().is_some()
             && is_made
             && topic_id.is_none()
@@ -287,7 +281,7 @@ impl Shared {
         }
         drop(pending);
         // Before the log can accept records, to which a restart could apply another retention.
-        self.configure_opened(partition, &log).inspect_err(|_| log.hosting().abandon())?;
+        self.configure(partition, &log).inspect_err(|_| log.hosting().abandon())?;
         Ok(log)
     }
 
@@ -327,12 +321,14 @@ impl Shared {
             partition: partition.clone(),
             io: self.pool.io().clone(),
         };
+        let keys = self.topics.read().keys(partition.topic());
         let mut options = Log::options()
-            .config(self.resolve_config(partition, path)?)
+            .config(self.decide(path, &keys)?.config)
             .full_scan(self.config.recovery_full_scan() || dir.forces_scan(partition, path))
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
             .clock(Arc::clone(&self.clock))
+            .steady_time(self.steady_time)
             .background(self.executors.of(dir))
             .disk(dir.disk.clone())
             .producers(self.producers)

@@ -31,9 +31,7 @@ impl Shared {
         mut partitions: Vec<(TopicPartition, NewLog)>,
         create: impl Fn(&TopicPartition, &NewLog) -> Result<Log, ManagerError> + Sync,
     ) -> Result<Vec<Log>, ManagerError> {
-        let mut topics = partitions.chunk_by(|a, b| a.0.topic() == b.0.topic());
-        let is_serial = topics.any(|it| self.reads_siblings(it[0].0.topic()));
-        let threads = if is_serial { 1 } else { sync_threads(partitions.len(), &self.pool) };
+        let threads = sync_threads(partitions.len(), &self.pool);
         if threads > 1 {
             self.spread(&mut partitions);
         }

@@ -159,9 +159,11 @@ impl DataDir {
         self.health.failure().map(|reason| with_causes(&**reason))
     }
 
-    /// Takes the directory offline.
+    /// Takes the directory offline, unless shutdown has merely refused a late write.
     pub(super) fn fail(&self, reason: LogError) {
-        self.health.fail(&Arc::new(reason));
+        if !super::cached_checkpoint::is_refused_by_shutdown(&reason) {
+            self.health.fail(&Arc::new(reason));
+        }
     }
 
     /// Returns the error for a failed operation on `partition`. Takes the directory offline unless

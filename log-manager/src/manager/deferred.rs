@@ -115,7 +115,7 @@ impl Shared {
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         self.check_cleaned(partition, dir, &log);
-        warn_unstored(self.configure_opened(partition, &log));
+        warn_unstored(self.configure(partition, &log));
         self.host(partition, log, dir, false)?;
         dir.log_count.fetch_sub(1, Ordering::AcqRel);
         self.deferred.remove(partition);

@@ -74,13 +74,15 @@ impl LogManager {
     ) -> Result<(), ManagerError> {
         let partitions: Vec<_> = partitions.into_iter().collect();
         let scope = Scope::Partitions(partitions.iter().copied().cloned().collect());
-        self.remove_locked(&self.shared.changing.lock(scope), &partitions, remove)
+        self.remove_locked(&self.shared.changing.lock(scope), &partitions, None, remove)
     }
 
+    /// Removes `partitions`. The one that is `last` is removed only once the others durably are.
     pub(super) fn remove_locked(
         &self,
         _changing: &ScopeGuard<'_>,
         partitions: &[&TopicPartition],
+        last: Option<&TopicPartition>,
         remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
     ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
@@ -91,8 +93,16 @@ impl LogManager {
         let opened = dirs.iter().map(|dir| open_for_sync(dir));
         let opened = opened.collect::<Result<Vec<_>, _>>()?;
         let (mut result, mut changed) = (Ok(()), Vec::new());
-        for partition in partitions {
+        for partition in partitions.iter().filter(|it| Some(**it) != last) {
             result = result.and(remove(shared, partition).map(|dir| changed.push(dir)));
+        }
+        if let Some(last) = last {
+            let sync = |(dir, opened): (&&Arc<DataDir>, &Option<File>)| {
+                shared.sync_renames(dir, opened.as_ref())
+            };
+            result = result
+                .and_then(|()| dirs.iter().zip(&opened).try_for_each(sync))
+                .and_then(|()| remove(shared, last).map(|dir| changed.push(dir)));
         }
         for (dir, opened) in dirs.into_iter().zip(opened) {
             if changed.iter().any(|it| Arc::ptr_eq(it, dir)) {
@@ -172,6 +182,10 @@ impl Shared {
             Some(written) => return written,
             None => {}
         }
+        self.sync_renames(dir, opened)
+    }
+
+    fn sync_renames(&self, dir: &DataDir, opened: Option<&File>) -> Result<(), ManagerError> {
         let synced = self.pool.io().sync_dir_with(dir.path(), opened);
         synced.map_err(|e| dir.file_failed(FileError::io(dir.path(), FileAction::Sync, e)))
     }
@@ -251,6 +265,8 @@ impl Shared {
                 self.tasks.succeeded(TaskKind::Deletion, &name, 1);
                 continue;
             };
+            // The next startup removes what is left.
+            self.check_running()?;
             if !is_in_use(&error) {
                 self.tasks.failed(TaskKind::Deletion, &name, &error);
                 if !dir.health().tolerates(&error) {

@@ -334,12 +334,10 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let map = if is_future { &self.futures } else { &self.logs };
         let cleaner_pause = is_future.then(|| Arc::new(CleanerPause::new(&self.gate, partition)));
-        let (manager, stores_configs) = (self.this.clone(), self.stores_configs);
         log.hosting().set_host(Box::new(super::host::Host {
-            manager,
+            manager: self.this.clone(),
             partition: partition.clone(),
             partitions_of: Arc::clone(&self.partitions_of),
-            stores_configs,
         }));
         let topic_id = Arc::default();
         let hosted = Hosted { log, dir: Arc::clone(dir), topic_id, _cleaner_pause: cleaner_pause };

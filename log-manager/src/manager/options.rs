@@ -8,11 +8,12 @@ use std::sync::Arc;
 use alluvium_log::hosting::{CommitJournal, SharedSync, ShortagePolicy};
 use alluvium_log::tasks::{Background, Clock, SystemClock};
 use alluvium_log::{Copies, Durability};
-use alluvium_node::{BrokerConfig, LogConfig};
+use alluvium_node::{BrokerConfig, KeyChanges, LogConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{OffsetCheckpoint, TopicPartition};
 use alluvium_segment::FilePool;
 
+use super::configs::TopicKeys;
 use super::{BrokerIdentity, StartProgress};
 use crate::lifecycle::{CleaningGate, NoCleaner};
 
@@ -35,7 +36,7 @@ pub(super) type AllOffline = Arc<dyn Fn() + Send + Sync>;
 #[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct ManagerOptions {
     pub(super) config: BrokerConfig,
-    pub(super) topics: HashMap<String, LogConfig>,
+    pub(super) topics: HashMap<String, TopicKeys>,
     pub(super) stores_configs: bool,
     pub(super) detects_tiering: bool,
     pub(super) caller_owns_cleanup: bool,
@@ -92,8 +93,16 @@ impl ManagerOptions {
 
     /// Sets the keys that `config` names for a topic, before its logs are loaded. They apply until
     /// they are altered, or until [`delete_topic`](crate::LogManager::delete_topic).
+    #[expect(clippy::needless_pass_by_value, reason = "a config is passed by value everywhere")]
     pub fn topic(mut self, topic: impl Into<String>, config: LogConfig) -> Self {
-        self.topics.insert(topic.into(), config);
+        self.topics.insert(topic.into(), TopicKeys::Changed(KeyChanges::setting(&config)));
+        self
+    }
+
+    /// Like [`topic`](Self::topic), for a host that has decided the whole config: see
+    /// [`replace_topic_config`](crate::lifecycle::ManagerHosting::replace_topic_config).
+    pub fn replaced_topic(mut self, topic: impl Into<String>, config: LogConfig) -> Self {
+        self.topics.insert(topic.into(), TopicKeys::Replaced(config));
         self
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use alluvium_log::hosting::{DirHealth, ShortagePolicy};
-use alluvium_log::tasks::TaskBoard;
+use alluvium_log::tasks::{SteadyTime, TaskBoard};
 use alluvium_log::{LogError, hosting};
 use alluvium_node::{BrokerConfig, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
@@ -171,6 +171,7 @@ impl ManagerOptions {
                 all_offline: Mutex::default(),
                 schedules: dirs.iter().map(|_| Schedule::new(&self.config, now).into()).collect(),
                 config: self.config,
+                steady_time: SteadyTime::start(&*self.clock),
                 clock: self.clock,
                 executors,
                 pool,
@@ -188,9 +189,8 @@ impl ManagerOptions {
                 activity: Arc::default(),
                 tally: super::tally::Tally::default(),
                 known_ends: self.known_ends,
-                topics: RwLock::new(Topics::declared(self.topics)),
+                topics: RwLock::new(Topics::new(self.topics)),
                 node,
-                unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,
                 caller_owns_cleanup: self.caller_owns_cleanup,
                 detects_tiering: self.detects_tiering,
@@ -206,6 +206,7 @@ impl ManagerOptions {
         let shared = &manager.shared;
         shared.load_all(&mut report, self.on_progress.as_ref(), self.defer.as_deref())?;
         shared.finish_start(&mut report)?;
+        manager.finish_topic_deletions(&mut report);
         drop(deleted_files);
         *shared.all_offline.lock() = self.when_all_offline;
         Ok((manager, report))
@@ -234,7 +235,8 @@ impl ManagerOptions {
     }
 
     pub(super) fn read_node(&self) -> Result<Node, ManagerError> {
-        let mut node = Node::options().defaults(self.config.log_defaults());
+        let mut node =
+            Node::options().defaults(self.config.log_defaults()).store_configs(self.stores_configs);
         if let Some(dir) = &self.metadata_log_dir {
             node = node.metadata_log_dir(dir);
         }
@@ -247,6 +249,9 @@ impl Shared {
     /// Completes the report, and fails if no directory is usable.
     fn finish_start(&self, report: &mut StartReport) -> Result<(), ManagerError> {
         self.settle_configs(report);
+        if self.node.lacks_retention_time() && self.topics.read().is_empty() {
+            tracing::warn!("Kafka's default retention is unknown; set `log.retention.ms`");
+        }
         self.forget_cleaned_elsewhere();
         for (dir, dir_report) in self.dirs.iter().zip(&mut report.dirs) {
             dir_report.failure = dir.failure();

@@ -39,6 +39,27 @@ impl Clock for SystemClock {
     }
 }
 
+/// The time of a [`Clock`] as it would be without any step since the start.
+#[derive(Clone, Copy, Debug)]
+pub struct SteadyTime {
+    /// The wall clock time at which the monotonic clock was 0.
+    origin_ms: i64,
+}
+
+impl SteadyTime {
+    /// Starts at the current time of `clock`.
+    #[must_use]
+    pub fn start(clock: &dyn Clock) -> Self {
+        Self { origin_ms: clock.now().get().saturating_sub(clock.monotonic_ms()) }
+    }
+
+    /// Returns the current time, from the same `clock`.
+    #[must_use]
+    pub fn now(self, clock: &dyn Clock) -> Timestamp {
+        Timestamp::new(self.origin_ms.saturating_add(clock.monotonic_ms()))
+    }
+}
+
 /// A clock that changes only when set or advanced, for tests and replays.
 ///
 /// # Examples

@@ -10,7 +10,7 @@ mod pool;
 mod task_board;
 
 pub use background::{Background, Inline, Lease, Scheduler, Task, TaskQueue, backoff_ms};
-pub use clock::{Clock, ManualClock, SystemClock};
+pub use clock::{Clock, ManualClock, SteadyTime, SystemClock};
 pub use disk::{Disk, DiskCall, Lane, Tracked};
 pub use elastic_pool::ElasticPool;
 pub use parallel::parallel_map;

@@ -22,6 +22,7 @@ enum Argument {
     Complete,
     OnCurrent,
     OnDefaults,
+    Kafka,
 }
 
 const KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "segment.ms", "segment.jitter.ms"];
@@ -29,18 +30,23 @@ const OVERRIDES: [(&str, Option<&str>); 3] =
     [(KEYS[0], Some("-1")), (KEYS[1], Some("500")), (KEYS[2], Some("6"))];
 const WEEK: i64 = 604_800_000;
 const ALL: &[Call] = &[Call::Open, Call::Set, Call::Declare, Call::SetManaged];
+const NOT_OPEN: &[Call] = &[Call::Set, Call::Declare, Call::SetManaged];
 
 /// The values of [`KEYS`] after each call. The manager's default for `segment.ms` is 8.
-const RESULTS: [(Argument, &[Call], [i64; 4]); 9] = [
-    (Argument::OneKey, ALL, [-1, 500, 6, 3]),
+const RESULTS: [(Argument, &[Call], [i64; 4]); 13] = [
+    (Argument::OneKey, NOT_OPEN, [-1, 500, 6, 3]),
+    (Argument::OneKey, &[Call::Open], [-1, -1, 6, 3]),
     (Argument::OnCurrent, ALL, [-1, 500, 6, 3]),
-    (Argument::Complete, ALL, [WEEK, -1, WEEK, 3]),
-    (Argument::OnDefaults, ALL, [-1, -1, 8, 3]),
-    (Argument::Defaults, &[Call::Open, Call::Set, Call::Declare], [-1, -1, 8, 0]),
-    (Argument::Defaults, &[Call::SetManaged], [WEEK, -1, 8, 0]),
-    (Argument::Empty, &[Call::SetManaged], [WEEK, -1, 8, 0]),
+    (Argument::Complete, ALL, [-1, -1, WEEK, 3]),
+    (Argument::OnDefaults, NOT_OPEN, [-1, 500, 8, 3]),
+    (Argument::OnDefaults, &[Call::Open], [-1, -1, 8, 3]),
+    (Argument::Defaults, NOT_OPEN, [-1, 500, 8, 0]),
+    (Argument::Defaults, &[Call::Open], [-1, -1, 8, 0]),
+    (Argument::Empty, &[Call::SetManaged], [-1, -1, 8, 0]),
     (Argument::Empty, &[Call::Set], [-1, -1, WEEK, 0]),
-    (Argument::Empty, &[Call::Declare, Call::Open], [-1, 500, 6, 0]),
+    (Argument::Empty, &[Call::Declare], [-1, 500, 6, 0]),
+    (Argument::Empty, &[Call::Open], [-1, -1, 6, 0]),
+    (Argument::Kafka, NOT_OPEN, [WEEK, 500, WEEK, 0]),
 ];
 
 #[test]
@@ -74,15 +80,14 @@ fn run(dir: &Path, call: Call, argument: Argument) -> [[i64; 4]; 2] {
     let config = match argument {
         Argument::Empty => LogConfig::default(),
         Argument::Defaults => broker.log_defaults(),
+        Argument::Kafka => LogConfig::kafka(),
         Argument::OneKey => on(LogConfig::default()),
         Argument::Complete => on(LogConfig::default()).complete(),
         Argument::OnCurrent => on(opened.0.config()),
         Argument::OnDefaults => on(broker.log_defaults()),
     };
     if matches!(call, Call::Set | Call::SetManaged) {
-        let predicted = opened.0.hosting().effective_config(config.clone());
         opened.0.alter_config(config).unwrap();
-        assert_eq!(predicted, opened.0.config(), "{call:?} with {argument:?}");
     } else {
         drop(opened);
         opened = open(Some(config));

@@ -10,6 +10,7 @@ mod cluster;
 mod config_calls;
 mod config_faults;
 mod defaults;
+mod deletion;
 mod deletion_shortages;
 mod dir_identity;
 #[path = "../../log/tests/it/disk.rs"]

@@ -379,9 +379,10 @@ fn settings_of_a_topic_change_while_its_logs_are_in_use() {
 fn a_config_change_during_log_creation_is_applied() {
     let (cluster, manager) = Cluster::started(1);
     let compacted = LogConfig::builder().cleanup_policy(CleanupPolicy::COMPACT).build().unwrap();
+    manager.get_or_create(&t(1), &NewLog::new()).unwrap();
     let beside = manager.clone();
     cluster.faults.watch(move |call| {
-        if matches!(call, IoCall::Open { path, .. } if path.ends_with("leader-epoch-checkpoint")) {
+        if matches!(call, IoCall::Open { path, .. } if path.ends_with("t-0/leader-epoch-checkpoint")) {
             beside.alter_topic_config("t", compacted.clone()).unwrap();
         }
     });

@@ -45,11 +45,9 @@ fn keys_accumulate_until_they_are_unset_or_reset() {
     assert_eq!(limits(&create(&manager, 1)), (Some(WEEK_MS), Some(5)));
     log.alter_config([(TIME, None)]).unwrap();
     assert_eq!(limits(&log), (None, Some(5)));
-    for reset in [LogConfig::default(), manager.config().log_defaults()] {
-        log.alter_config([(TIME, Some("1")), ("cleanup.policy", Some("compact"))]).unwrap();
-        manager.alter_topic_config("t", reset).unwrap();
-        assert_eq!(log.config(), one(TIME, "-1"));
-    }
+    log.alter_config([(TIME, Some("1")), ("cleanup.policy", Some("compact"))]).unwrap();
+    manager.alter_topic_config("t", LogConfig::default()).unwrap();
+    assert_eq!((log.config().overrides(), log.config()), ([].into(), one(TIME, "-1")));
 }
 
 #[test]
@@ -98,7 +96,12 @@ fn a_limit_for_one_partition_deletes_nothing_in_another() {
     fill(&create(&start(dir.path(), Some("-1")).0, 1));
     drop(Log::open(dir.path().join("t-0"), one("retention.bytes", "0")).unwrap());
     let (manager, log) = start(dir.path(), Some("-1"));
-    assert_eq!([log, create(&manager, 1)].map(|it| limits(&it)), [(None, Some(0)), (None, None)]);
+    for log in [&log, &create(&manager, 1)] {
+        assert_eq!(limits(log), (None, None));
+        assert_eq!(log.unknown_config().unwrap().key_to_set(), "retention.bytes");
+    }
+    log.alter_config([("retention.bytes", Some("7"))]).unwrap();
+    assert_eq!([log, create(&manager, 1)].map(|it| limits(&it)), [(None, Some(7)); 2]);
 }
 
 #[test]
@@ -122,13 +125,14 @@ fn start_with(dirs: &[&Path], defaults: LogConfig) -> LogManager {
 }
 
 #[test]
-fn a_default_policy_binds_later_programs_on_every_disk() {
+fn a_policy_that_is_no_longer_named_suspends_later_programs_on_every_disk() {
     let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     create(&start_with(&[old.path()], one("cleanup.policy", "compact")), 0);
     create(&start_with(&[old.path(), new.path()], LogConfig::default()), 1);
     for path in [old.path().join("t-0"), new.path().join("t-1")] {
         let log = Log::open(path, one(TIME, "5")).unwrap();
-        assert_eq!(log.config().value("cleanup.policy").unwrap(), "compact");
+        assert_eq!(log.config().value("cleanup.policy").unwrap(), "");
+        assert_eq!(log.unknown_config().unwrap().key_to_set(), "cleanup.policy");
     }
 }
 
@@ -142,15 +146,18 @@ fn an_unrelated_key_does_not_freeze_a_default_size_limit() {
 }
 
 #[test]
-fn a_topic_keeps_its_config_after_a_failed_deletion_and_for_a_standalone_partition() {
+fn a_missing_topic_takes_no_config_and_a_standalone_partition_takes_its_topics() {
     let dir = tempfile::tempdir().unwrap();
     let manager = start_with(&[dir.path()], LogConfig::default());
-    manager.alter_topic_config("t", [(TIME, Some("-1"))]).unwrap();
-    manager.delete_topic("t").unwrap_err();
-    create(&manager, 0);
+    let refused = manager.alter_topic_config("t", [(TIME, Some("1"))]).unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::UnknownTopicOrPartition);
+    let log = create(&manager, 0);
+    assert_eq!(limits(&log), (None, None));
+    log.alter_config([(TIME, Some("5"))]).unwrap();
+    drop(log);
     manager.stop(None).unwrap();
     drop(manager);
-    assert_eq!(limits(&Log::options().open(dir.path().join("t-1")).unwrap()).0, None);
+    assert_eq!(limits(&Log::options().open(dir.path().join("t-1")).unwrap()).0, Some(5));
 }
 
 #[test]
@@ -170,7 +177,8 @@ fn a_limit_deletes_nothing_after_an_interrupted_change_to_compaction() {
 #[test]
 fn a_config_that_was_unreadable_at_open_is_not_replaced_by_the_suspended_one() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, keys) = (dir.path().join("t-0"), [("cleanup.policy", "compact"), (TIME, "5")]);
+    let (path, keys) =
+        (dir.path().join("t-0"), [("cleanup.policy", "compact"), ("delete.retention.ms", "5")]);
     let stored = LogConfig::from_properties(keys).unwrap();
     drop(Log::options().config(stored).open(&path).unwrap());
     let file = path.join("alluvium-config.properties");
@@ -211,7 +219,11 @@ fn a_value_that_equals_its_default_or_is_edited_by_hand_is_an_override() {
         .unwrap();
     let file = dir.path().join("t-0/alluvium-config.properties");
     let text = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, text.replace("retention.ms=5\n", "retention.ms = -1\r\n")).unwrap();
+    let edited = text.replace("version", "retention.ms = -1\r\nversion");
+    std::fs::write(&file, &edited).unwrap();
+    let reason = start(dir.path(), Some("5")).1.unknown_config().unwrap().to_string();
+    assert!(reason.contains("delete the checksum line"), "{reason}");
+    std::fs::write(&file, edited.split_once('\n').unwrap().1).unwrap();
     for default in ["-1", "7"] {
         let overrides = start(dir.path(), Some(default)).1.config().overrides();
         assert_eq!(overrides, [("preallocate", "false".into()), (TIME, "-1".into())].into());
@@ -228,8 +240,14 @@ fn a_removed_default_compacts_no_topic_that_is_created_alone_or_before_a_crash()
         let manager = start_with(&[dir.path()], LogConfig::default());
         let mut compacted = manager.partitions();
         compacted.retain(|it| manager.log(it).unwrap().config().cleanup_policy().compacts());
-        assert_eq!((manager.partitions().len(), compacted), (3, vec![t(0)]));
+        assert_eq!((manager.partitions().len(), compacted), (3, vec![]));
+        let unknown = manager.partitions().into_iter().filter_map(|it| manager.unknown_config(&it));
+        assert_eq!(unknown.map(|it| it.key_to_set()).collect::<Vec<_>>(), ["cleanup.policy"; 3]);
     }
+    let manager = start_with(&[dir.path()], one("cleanup.policy", "delete"));
+    assert_eq!(manager.unknown_config(&t(0)), None);
+    drop(manager);
+    assert_eq!(start_with(&[dir.path()], LogConfig::default()).unknown_config(&t(0)), None);
 }
 
 #[test]
@@ -254,14 +272,17 @@ fn the_default_policy_of_a_returning_disk_compacts_no_other_topic() {
         let manager = start_with(&[old.path(), new.path()], LogConfig::default());
         let logs =
             [create(&manager, 0), create(&manager, 1), manager.topic("table").unwrap().remove(0)];
-        assert_eq!(logs.map(|it| it.config().cleanup_policy().compacts()), [false, false, true]);
+        assert_eq!(logs.map(|it| it.config().value("cleanup.policy").unwrap()), ["", "", ""]);
     }
 }
 
 #[test]
-fn an_override_wins_over_a_new_default_that_contradicts_it() {
+fn a_new_default_that_contradicts_an_override_suspends_cleanup_until_one_changes() {
     let (dir, key) = (tempfile::tempdir().unwrap(), "max.compaction.lag.ms");
     start(dir.path(), None).0.alter_topic_config("t", [(key, Some("9"))]).unwrap();
     let manager = start_with(&[dir.path()], one("min.compaction.lag.ms", "10"));
-    assert_eq!(create(&manager, 0).config(), one(key, "9"));
+    let log = create(&manager, 0);
+    assert!(log.unknown_config().unwrap().to_string().contains(key));
+    log.alter_config([(key, Some("10"))]).unwrap();
+    assert_eq!((log.unknown_config(), log.config().max_compaction_lag_ms()), (None, 10));
 }

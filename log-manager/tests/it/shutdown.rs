@@ -158,7 +158,7 @@ fn shutdown_during_retention_is_clean() {
         .retention_bytes(Some(0))
         .build()
         .unwrap();
-    manager.alter_topic_config("t", nothing_stays).unwrap();
+    manager.hosting().replace_topic_config("t", nothing_stays).unwrap();
     for number in 0..50 {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
         append_segments(&log, 3);

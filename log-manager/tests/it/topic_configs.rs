@@ -184,7 +184,10 @@ fn invalid_names_are_rejected_before_touching_the_disk() {
         assert_eq!(error.code(), ErrorCode::InvalidTopic, "{partition}");
     }
     assert_eq!(cluster.list(""), ["d1"]);
-    assert_eq!(cluster.list("d1"), [".lock", "replication-offset-checkpoint"]);
+    assert_eq!(
+        cluster.list("d1"),
+        [".lock", StoredConfig::FILE_NAME, "replication-offset-checkpoint"]
+    );
     assert_eq!(manager.offline_dirs(), []);
 }
 
@@ -200,19 +203,19 @@ fn an_existing_log_with_an_invalid_name_loads_without_corrupting_checkpoints() {
 }
 
 #[test]
-fn a_standalone_logs_default_retention_deletes_nothing_that_the_topic_keeps() {
+fn a_standalone_log_deletes_only_by_a_named_limit() {
     const WEEK_MS: u64 = 7 * 86_400_000;
     type Prepare = fn(&Cluster);
-    let cases: [(&str, Prepare, usize); 7] = [
-        ("t-0", |_| {}, 3),
-        ("__consumer_offsets-0", |_| {}, 0),
-        ("t-0", |it| write_metadata(it, "d1", "cleanup.policy", "compact"), 0),
-        ("t-0", |it| write_metadata(it, "d1", "retention.ms", "-1"), 0),
-        ("t-0", |it| write_metadata(it, "d1", "retention.ms", "31536000000"), 0),
-        ("t-0", |it| fs::write(it.path("d1/meta.properties"), "").unwrap(), 0),
-        ("t-0", |it| drop(Log::open(it.path("d1/t-0"), compacted()).unwrap()), 0),
+    let cases: [(&str, Prepare); 7] = [
+        ("t-0", |_| {}),
+        ("__consumer_offsets-0", |_| {}),
+        ("t-0", |it| write_metadata(it, "d1", "cleanup.policy", "compact")),
+        ("t-0", |it| write_metadata(it, "d1", "retention.ms", "-1")),
+        ("t-0", |it| write_metadata(it, "d1", "retention.ms", "31536000000")),
+        ("t-0", |it| fs::write(it.path("d1/meta.properties"), "").unwrap()),
+        ("t-0", |it| drop(Log::open(it.path("d1/t-0"), compacted()).unwrap())),
     ];
-    for (case, (name, prepare, deleted)) in cases.into_iter().enumerate() {
+    for (case, (name, prepare)) in cases.into_iter().enumerate() {
         let cluster = Cluster::new(1);
         let dir = cluster.path("d1").join(name);
         fill(&open(&dir));
@@ -223,9 +226,12 @@ fn a_standalone_logs_default_retention_deletes_nothing_that_the_topic_keeps() {
             log.delete_old_segments().unwrap()
         };
         let config = LogConfig::builder().segment_bytes(64 << 20);
-        assert_eq!(retain(config.clone().build().unwrap()), deleted, "case {case}");
-        let explicit = config.cleanup_policy(CleanupPolicy::DELETE).retention_ms(Some(WEEK_MS));
-        assert_eq!(retain(explicit.build().unwrap()), 3 - deleted, "case {case}");
+        assert_eq!(retain(config.clone().build().unwrap()), 0, "case {case}");
+        let explicit = config
+            .cleanup_policy(CleanupPolicy::DELETE)
+            .retention_ms(Some(WEEK_MS))
+            .retention_by_timestamp(true);
+        assert_eq!(retain(explicit.build().unwrap()), 3, "case {case}");
     }
 }
 

@@ -85,7 +85,7 @@ fn a_topic_with_a_partition_on_an_unreadable_disk_is_neither_shortened_nor_chang
 }
 
 #[test]
-fn a_default_that_existing_topics_keep_does_not_conflict_with_a_new_topic() {
+fn a_default_that_is_no_longer_named_does_not_conflict_with_a_new_topic() {
     let cluster = Cluster::new(2);
     let lag = LogConfig::builder().min_compaction_lag_ms(1000).build().unwrap();
     let config = cluster.config().to_builder().log_defaults(lag).build().unwrap();
@@ -97,7 +97,10 @@ fn a_default_that_existing_topics_keep_does_not_conflict_with_a_new_topic() {
     let lag_of = |log: &Log| log.config().min_compaction_lag_ms();
     let logs = create(&manager, 3, "max.compaction.lag.ms").unwrap();
     assert_eq!(logs.iter().map(lag_of).collect::<Vec<_>>(), [0; 3]);
-    assert_eq!(lag_of(&manager.topic("old").unwrap()[0]), 1000);
+    let old = manager.topic("old").unwrap().remove(0);
+    assert_eq!(old.unknown_config(), None, "the lag does not matter without compaction");
+    old.alter_config([("cleanup.policy", Some("compact"))]).unwrap();
+    assert_eq!(old.unknown_config().unwrap().key_to_set(), "min.compaction.lag.ms");
 }
 
 #[test]

@@ -34,92 +34,93 @@ fn cleanup(log: &Log) -> [String; 3] {
     [POLICY, TIME, SIZE].map(|key| log.config().value(key).unwrap())
 }
 
-/// Removes the lines of the stored config that an earlier format lacks.
-fn rewrite_as(dir: &Path, format: u8) {
-    let added = [(7, "altered="), (7, ".floor="), (6, ".default="), (6, "overrides=")];
-    let is_known = |line: &&str| added.iter().all(|it| it.0 <= format || !line.contains(it.1));
-    let path = dir.join("t-0").join(StoredConfig::FILE_NAME);
-    let text = fs::read_to_string(&path).unwrap();
-    fs::write(path, text.split_inclusive('\n').filter(is_known).collect::<String>()).unwrap();
+/// Writes a version 1 file, whose values and defaults are Kafka's apart from `lines`.
+fn write_old(dir: &Path, has_overrides: bool, lines: &str) {
+    let values = LogConfig::default().on_kafka_node(true).to_properties();
+    let suffixes = if has_overrides { &["", ".default"][..] } else { &[""] };
+    let line = |suffix| values.iter().map(move |(key, value)| format!("{key}{suffix}={value}\n"));
+    let text: String = suffixes.iter().flat_map(line).collect();
+    fs::create_dir_all(dir).unwrap();
+    let text = format!("{text}{}\nversion=1\n", lines.replace(' ', "\n"));
+    fs::write(dir.join(StoredConfig::FILE_NAME), text).unwrap();
 }
 
 #[test]
-fn a_shorter_default_applies_to_a_standalone_log_only_after_an_unset() {
-    for format in 5..=7 {
+fn a_version_1_file_keeps_its_named_limits_and_follows_no_shorter_default() {
+    let floors = "cleanup.policy.floor=delete retention.ms.floor=604800000";
+    let size = "retention.bytes=900 overrides=retention.bytes";
+    let (short, table) = (&[(TIME, "5")][..], &[(POLICY, "compact")][..]);
+    let compacted = "cleanup.policy=compact cleanup.policy.default=compact overrides= altered=";
+    let cases: [(&str, bool, Keys<'_>, [&str; 3]); 9] = [
+        // A manager's topic follows the default that is named now, and not Kafka's.
+        (&format!("{size} altered="), false, short, ["delete", "5", "900"]),
+        (&format!("{size} altered="), false, &[], ["delete", "-1", "900"]),
+        // A standalone log of formats 7 and 8, of format 6 and of format 5.
+        (&format!("{size} altered= {floors}"), true, short, ["delete", "-1", "900"]),
+        (&format!("{size} altered= {floors}"), true, table, ["delete", "-1", "900"]),
+        (size, true, short, ["delete", "-1", "900"]),
+        ("retention.bytes=900 retention.ms.inherited=true", true, short, ["delete", "-1", "900"]),
+        // A value that a person has edited, and a store's file.
+        ("retention.ms=77 overrides= altered=", false, short, ["delete", "77", "-1"]),
+        ("retention.ms=77", false, short, ["delete", "77", "-1"]),
+        // The log directory has no record of this policy.
+        (compacted, false, short, ["compact", "5", "-1"]),
+    ];
+    for (lines, is_standalone, defaults, expected) in cases {
         let disk = tempfile::tempdir().unwrap();
-        let (dir, short) = (disk.path(), &[(TIME, "5")]);
-        open(dir, &[(SIZE, "900")]);
-        rewrite_as(dir, format);
+        let dir = disk.path().join("t-0");
+        if is_standalone {
+            drop(open(disk.path(), &[]));
+        }
+        write_old(&dir, lines.contains("overrides"), lines);
         for _ in 0..2 {
-            assert_eq!(cleanup(&serve(dir, short).1), ["delete", WEEK, "900"], "{format}");
-            open(dir, &[(SIZE, "900")]);
+            assert_eq!(cleanup(&serve(disk.path(), defaults).1), expected, "{lines}");
         }
-        assert_eq!(cleanup(&serve(dir, &[(TIME, "-1")]).1)[1], "-1");
-        assert_eq!(cleanup(&serve(dir, short).1)[1], WEEK);
-        serve(dir, short).1.alter_config([(TIME, None)]).unwrap();
-        assert_eq!(cleanup(&serve(dir, short).1)[1], "5");
+        let text = fs::read_to_string(dir.join(StoredConfig::FILE_NAME)).unwrap();
+        assert!(text.starts_with("checksum=") && !text.contains(".default"), "{text}");
     }
 }
 
 #[test]
-fn a_standalone_log_gets_only_the_cleanup_that_both_defaults_have() {
-    for format in 6..=7 {
-        let dir = tempfile::tempdir().unwrap();
-        open(dir.path(), &[(TIME, "9")]);
-        rewrite_as(dir.path(), format);
-        for (default, policy) in [("compact", ""), ("compact", ""), ("compact,delete", "delete")] {
-            let (_manager, log) = serve(dir.path(), &[(POLICY, default)]);
-            assert_eq!(cleanup(&log), [policy, "9", "-1"]);
-            assert_eq!(log.config().overrides(), [(TIME, "9".into())].into());
-        }
+fn a_policy_in_a_version_1_record_must_be_named_again() {
+    let disk = tempfile::tempdir().unwrap();
+    write_old(disk.path(), false, "cleanup.policy=compact retention.ms=5");
+    let followed = "cleanup.policy=compact cleanup.policy.default=compact overrides= altered=";
+    write_old(&disk.path().join("t-0"), true, followed);
+    for _ in 0..2 {
+        assert_eq!(cleanup(&serve(disk.path(), &[(TIME, "5")]).1), ["", "-1", "-1"]);
     }
+    let (_manager, log) = serve(disk.path(), &[(POLICY, "compact")]);
+    assert_eq!((&*cleanup(&log)[0], log.config().overrides()), ("compact", [].into()));
 }
 
 #[test]
-fn a_managers_own_topic_follows_its_default_after_a_standalone_open() {
-    for format in 6..=7 {
-        let dir = tempfile::tempdir().unwrap();
-        serve(dir.path(), &[]).1.alter_config([(SIZE, Some("900"))]).unwrap();
-        rewrite_as(dir.path(), format);
-        open(dir.path(), &[(SIZE, "800")]);
-        assert_eq!(cleanup(&serve(dir.path(), &[(TIME, "5")]).1), ["delete", "5", "800"]);
-    }
+fn no_default_of_a_later_manager_reaches_a_standalone_log_before_an_unset() {
+    let disk = tempfile::tempdir().unwrap();
+    let (dir, defaults) = (disk.path(), &[(TIME, "5"), (POLICY, "compact,delete")]);
+    drop(open(dir, &[(SIZE, "900")]));
+    assert_eq!(cleanup(&serve(dir, defaults).1), ["delete", "-1", "900"]);
+    serve(dir, defaults).1.alter_config([(TIME, None)]).unwrap();
+    assert_eq!(cleanup(&serve(dir, defaults).1), ["delete", "5", "900"]);
 }
 
 #[test]
-fn an_empty_config_resets_the_limits_of_an_earlier_open_but_no_altered_one() {
-    for (format, time, size) in [(5, WEEK, "-1"), (6, "5", "900"), (7, WEEK, "900")] {
-        let dir = tempfile::tempdir().unwrap();
-        open(dir.path(), &[]).alter_config([(SIZE, Some("900"))]).unwrap();
-        open(dir.path(), &[(TIME, "5")]);
-        rewrite_as(dir.path(), format);
-        let without_config = || cleanup(&Log::options().open(dir.path().join("t-0")).unwrap());
-        assert_eq!(without_config(), ["delete", "5", "900"]);
-        assert_eq!(cleanup(&open(dir.path(), &[])), ["delete", time, size]);
-        assert_eq!(without_config(), ["delete", time, size]);
-    }
+fn an_open_lifts_the_limits_that_its_config_does_not_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let without_config = || cleanup(&Log::options().open(dir.path().join("t-0")).unwrap());
+    drop(open(dir.path(), &[(TIME, "5"), (SIZE, "900"), (POLICY, "compact,delete")]));
+    assert_eq!(without_config(), ["compact,delete", "5", "900"]);
+    drop(open(dir.path(), &[(TIME, WEEK)]));
+    assert_eq!(without_config(), ["compact,delete", WEEK, "-1"]);
 }
 
 #[test]
-fn a_new_topic_expires_nothing_that_an_earlier_default_kept() {
-    for default in [(TIME, "-1"), (POLICY, "compact")] {
-        let dir = tempfile::tempdir().unwrap();
-        serve(dir.path(), &[default]);
-        for (topic, named, time) in [("a", &[][..], "-1"), ("b", &[(TIME, "5")], "5")] {
-            let logs = serve(dir.path(), named).0.create_topic(topic, 1, [], &NewLog::new());
-            assert_eq!(cleanup(&logs.unwrap()[0]), ["delete", time, "-1"]);
-        }
-    }
-}
-
-#[test]
-fn compaction_casts_no_doubt_on_a_policy_that_compacts() {
+fn a_compacted_topic_does_not_follow_a_default_of_delete() {
     let (dir, both) = (tempfile::tempdir().unwrap(), "compact,delete");
     serve(dir.path(), &[(POLICY, both)]);
     fs::write(dir.path().join("cleaner-offset-checkpoint"), "0\n1\nt 0 0\n").unwrap();
-    for (named, policy) in [(&[(POLICY, both)][..], both), (&[], both), (&[(POLICY, "delete")], "")]
-    {
-        assert_eq!(cleanup(&serve(dir.path(), named).1)[0], policy);
+    for (default, policy) in [(both, both), ("delete", "")] {
+        assert_eq!(cleanup(&serve(dir.path(), &[(POLICY, default)]).1)[0], policy);
     }
 }
 
@@ -132,4 +133,5 @@ fn a_change_that_misses_other_partitions_is_an_error() {
     only.alter_config([(TIME, Some("-1"))]).unwrap();
     let error = logs[0].alter_config([(TIME, Some("-1"))]).unwrap_err();
     assert!(format!("{error:?}").contains("the log manager was dropped"), "{error:?}");
+    assert!(logs[0].config().overrides().is_empty());
 }

@@ -10,7 +10,7 @@ use super::Manifest;
 use super::checksummed::{self, Stored};
 use crate::{FileError, replace_file, stage_file};
 
-const KEYS: [&str; 7] = [
+const KEYS: [&str; 8] = [
     "compacted.below",
     "accepted",
     "lost.start",
@@ -18,6 +18,7 @@ const KEYS: [&str; 7] = [
     "segments",
     "tombstones.from",
     "copied",
+    "tombstones.removed.below",
 ];
 
 /// Above this number, the two oldest ranges are merged.
@@ -38,6 +39,8 @@ pub struct Ledger {
     /// No expired tombstone at or after this offset has been removed. `None` if the last compaction
     /// did not record that.
     pub tombstones_from: Option<Offset>,
+    /// The offset after the last expired tombstone that compaction is known to have removed.
+    pub tombstones_removed_below: Offset,
     /// The offsets that follower appends have copied from a compacted log. Their inner gaps and
     /// cleaned batches do not show that another program has compacted this log.
     pub copied: Option<Range<Offset>>,
@@ -60,8 +63,9 @@ impl Ledger {
                 tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file");
             }
             Stored::Values(
-                [compacted_below, accepted, lost_start, cleaned, segments, kept, copied],
+                [compacted_below, accepted, lost_start, cleaned, segments, kept, copied, removed],
             ) => {
+                ledger.tombstones_removed_below = Offset::new(removed.parse().unwrap_or(0));
                 ledger.copied = parse_range(&copied);
                 ledger.tombstones_from = kept.parse().ok().map(Offset::new);
                 ledger.compacted_below = Offset::new(compacted_below.parse().unwrap_or(0));
@@ -107,9 +111,10 @@ impl Ledger {
             [self.compacted_below, self.manifest.cleaned_below].map(|it| it.to_string());
         let kept = self.tombstones_from.map(|it| it.to_string()).unwrap_or_default();
         let copied = list(self.copied.as_slice());
+        let removed = self.tombstones_removed_below.to_string();
         checksummed::encode(
             KEYS,
-            &[compacted, accepted, lost_start, cleaned, segments, kept, copied],
+            &[compacted, accepted, lost_start, cleaned, segments, kept, copied, removed],
             10,
         )
     }
@@ -149,6 +154,7 @@ impl Ledger {
     pub fn truncate(&mut self, end: Offset) {
         self.compacted_below = self.compacted_below.min(end);
         self.tombstones_from = self.tombstones_from.min(Some(end));
+        self.tombstones_removed_below = self.tombstones_removed_below.min(end);
         self.accepted.retain_mut(|range| {
             range.end = range.end.min(end);
             !range.is_empty()

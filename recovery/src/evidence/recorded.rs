@@ -66,8 +66,9 @@ impl Recorded {
         }
         let entry = |kind| entries.get(&kind).copied().flatten();
         let has_marker = key.is_some() && has_any(log_dir, &[files::CLEAN_SHUTDOWN])?;
-        let may_be_tiered = match stored_config(&path)? {
-            Some(config) => config.value("remote.storage.enable") == Some("true"),
+        let config = stored_config(&path)?.unwrap_or_default();
+        let may_be_tiered = match config.value("remote.storage.enable") {
+            Some(stated) => stated == "true",
             // Kafka checkpoints the start of every tiered log.
             None => {
                 entry(CheckpointKind::LogStart).is_some()

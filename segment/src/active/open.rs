@@ -80,7 +80,7 @@ impl ActiveSegment {
         }
         remove_indexes(dir, name)?;
         if let Some(bytes) = config.preallocate_bytes {
-            io.set_len(&file, &|| path.clone(), bytes.into()).map_err(fail(IoOp::SetLen))?;
+            io.set_spare_len(&file, &|| path.clone(), bytes.into()).map_err(fail(IoOp::SetLen))?;
         }
         dir.names_changed();
         dir.note_base(base);

@@ -28,7 +28,11 @@ impl ActiveSegment {
         if let Some(bytes) = self.config.preallocate_bytes.filter(|it| *it > segment.size_bytes())
             && let Ok(file) = segment.log_for_write()
         {
-            drop(segment.dir().io().set_len(&file, &|| segment.path(FileKind::Log), bytes.into()));
+            drop(segment.dir().io().set_spare_len(
+                &file,
+                &|| segment.path(FileKind::Log),
+                bytes.into(),
+            ));
         }
     }
 }

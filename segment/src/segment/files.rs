@@ -80,7 +80,7 @@ impl Segment {
         let file = self.log_for_write().ok()?;
         let found = file.metadata().ok()?;
         if has_blocks_ahead(&found) {
-            self.dir.io().set_len(&file, &|| self.path(FileKind::Log), found.len()).ok()?;
+            self.dir.io().set_spare_len(&file, &|| self.path(FileKind::Log), found.len()).ok()?;
         }
         Some(())
     }

@@ -54,6 +54,10 @@ pub(crate) struct Journal {
     /// Serializes checkpoints and the creation of files. Holds the time of the last failure to
     /// create them.
     checkpointing: Mutex<Option<Instant>>,
+    /// When the files were last cleared, on the monotonic clock.
+    cleared_ms: Mutex<Option<i64>>,
+    /// Whether a checkpoint also clears its file. Changes only under `checkpointing`.
+    is_clearing: AtomicBool,
     tasks: Arc<InFlight>,
     /// The number of checkpoints in a row that have failed, and whether a retry is scheduled.
     retry: Mutex<(u32, bool)>,
@@ -124,6 +128,8 @@ impl Journal {
             is_broken: AtomicBool::new(false),
             group: GroupCommit::default(),
             checkpointing: Mutex::default(),
+            cleared_ms: Mutex::default(),
+            is_clearing: AtomicBool::new(false),
             tasks: Arc::default(),
         })
     }

@@ -61,6 +61,15 @@ impl Records {
         self.scan.cursor.skip_corrupt();
         self
     }
+
+    /// Reads a table from any offset, even if compaction has removed tombstones after it.
+    ///
+    /// By default, such a read fails with [`OutOfRange`](crate::ErrorKind::OutOfRange), because a
+    /// copy of the table would keep the deleted keys. A read that continues a recent one does not.
+    pub const fn skip_deletes(mut self) -> Self {
+        self.scan.cursor.skips_deletes = true;
+        self
+    }
 }
 
 impl Iterator for Records {

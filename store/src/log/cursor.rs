@@ -38,6 +38,7 @@ pub(crate) struct Cursor {
     /// The consumer's record of what its readers have returned.
     pub(crate) delivered: Option<Delivery>,
     skips_corrupt: bool,
+    pub(crate) skips_deletes: bool,
     is_finished: bool,
 }
 
@@ -57,6 +58,7 @@ impl Cursor {
             epoch,
             delivered,
             skips_corrupt,
+            skips_deletes: false,
             is_finished,
         }
     }
@@ -210,6 +212,11 @@ impl Cursor {
     fn open(&self) -> Result<Option<RecordReader>> {
         if self.end.is_some_and(|end| self.next.unwrap_or(0) >= end) {
             return Ok(None);
+        }
+        // A consumer has its own record of the deletes that it has missed.
+        let hold = self.hold.as_ref().filter(|_| !self.skips_deletes && self.delivered.is_none());
+        if let Some((hold, log)) = hold.zip(self.log.as_ref()) {
+            hold.check_start(&log.raw, self.next, self.end)?;
         }
         let start = self.next.map_or(Bound::Unbounded, Bound::Included);
         let end = self.end.map_or(Bound::Unbounded, Bound::Excluded);

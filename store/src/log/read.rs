@@ -37,7 +37,10 @@ impl OpenLog {
         let (stable, end) = (self.raw.last_stable_offset(), self.raw.log_end_offset());
         let time = to_timestamp(time).unwrap_or_default();
         if let Some(record) = self.source().reader(committed(&..).since(time))?.into_iter().next() {
-            return Ok(from_offset(record?.offset));
+            let offset = record?.offset;
+            // A read from a time continues no copy of a table.
+            self.raw.serving().fresh_read().stop_at(offset);
+            return Ok(from_offset(offset));
         }
         // This lookup also matches transaction markers and aborted records.
         let found = self.raw.offset_for(OffsetQuery::AtOrAfter(time))?;

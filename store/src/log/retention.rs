@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use alluvium_log_manager::Timestamp;
 use parking_lot::Mutex;
 
 use super::OpenLog;
@@ -52,17 +53,14 @@ impl OpenLog {
 
     /// Returns when retention deletes a segment of an unchanged log.
     pub(super) fn retention_deadline(&self) -> i64 {
-        let (config, size, (_, segments)) =
-            (self.raw.config(), self.raw.size_bytes(), self.raw.serving().segment_list());
-        match config.retention_ms() {
-            _ if self.raw.hosting().has_segment_below_start() => 0,
-            _ if size == 0 => NEVER,
-            _ if self.bytes_until_expiry() == 0 => 0,
-            Some(age) => {
-                segments[0].largest_timestamp().map_or(0, |it| it.get().saturating_add(signed(age)))
-            }
-            None => NEVER,
+        let hosting = self.raw.hosting();
+        if hosting.has_segment_below_start()
+            || (self.raw.size_bytes() > 0 && self.bytes_until_expiry() == 0)
+        {
+            return 0;
         }
+        // The pass reports a failure.
+        hosting.retention_deadline().map_or(0, |it| it.map_or(NEVER, Timestamp::get))
     }
 
     /// Applies `retention.bytes` as soon as it allows a deletion, so that a fast writer cannot

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
 use alluvium_log_manager::lifecycle::StartReport;
@@ -65,6 +65,8 @@ impl Engine {
         // Tiering needs every log.
         let listed = (!options.has_bucket()).then(|| Arc::clone(&idle_list));
         let (gate, is_synced) = (CleanerGate::new(), options.durability == Durability::Synced);
+        let journal = Arc::new(OnceLock::new());
+        let started = Arc::clone(&journal);
         let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .copies(Copies::Sole)
             // The store commits through its journal.
@@ -73,7 +75,9 @@ impl Engine {
             .clock(Arc::clone(&options.clock.0))
             .known_end_offsets(idle_list.end_offsets())
             .defer_when(move |partition, dir| listed.as_ref()?.unchanged(partition.topic(), dir))
-            .journal(move |disk, background| Journal::new(disk, background, is_synced))
+            .journal(move |disk, background| {
+                Arc::clone(started.get_or_init(|| Journal::new(disk, background, is_synced))) as _
+            })
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;
         // A short process never reaches the timer. The task board has any failure.
@@ -88,9 +92,12 @@ impl Engine {
             reserve,
             idle_list,
             listed_starts,
+            journal: journal.get().map_or_else(Weak::new, Arc::downgrade),
             tiering: OnceLock::new(),
             state,
         });
+        // The first call starts the interval.
+        disk.clear_journal()?;
         // A clean stop spares the next attempt a recovery.
         Self::start_tasks(path, Arc::clone(&disk), (report, gate), options).inspect_err(|_| {
             disk.tiering().inspect(|it| it.stop());

@@ -73,7 +73,7 @@ impl Maintenance {
             tracing::warn!(%error, "cannot rewrite the state log; will retry");
         });
         self.disk.reserve.try_refill();
-        (logs, result.and(shrunk))
+        (logs, result.and(shrunk).and(self.disk.clear_journal()))
     }
 
     /// Runs a pass, and the work of the tiering and cleaner threads. Returns the first failure.

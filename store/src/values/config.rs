@@ -17,9 +17,6 @@ use super::units::signed;
 /// decompress the batch.
 const BATCH_BYTES: RangeInclusive<u32> = 128..=256 << 20;
 
-/// The default `max.compaction.lag.ms` of a compacted log: seven days.
-const MAX_COMPACTION_LAG_MS: u64 = 7 * 86_400_000;
-
 /// The config of one log. The default keeps every record forever.
 ///
 /// [`Store::log_with`](crate::Store::log_with) validates the config and stores it with the log.
@@ -83,7 +80,8 @@ impl Config {
         self
     }
 
-    /// Deletes a segment once all its record timestamps are older than `age`.
+    /// Deletes a segment once all its records are older than `age`. A record's age counts from its
+    /// timestamp, or from its arrival if that is later.
     ///
     /// In a compacted log, this also deletes the latest record of a key.
     pub fn retention(self, age: Duration) -> Self {
@@ -151,8 +149,13 @@ impl Config {
             return Err(Error::invalid(format!("`{key}` has no effect in an embedded store")));
         }
         let values = || self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        // The log names every deletion key, so that no later host's default reaches it.
+        let library = LogConfig::default();
         let defaults = LogConfig::builder()
             .retention_ms(None)
+            .retention_bytes(None)
+            .delete_retention_ms(library.delete_retention_ms())
+            .min_compaction_lag_ms(library.min_compaction_lag_ms())
             .max_message_bytes(self.capped_segment_bytes().min(16 << 20))
             .flush_ms(1_000)
             .file_delete_delay_ms(0);
@@ -169,8 +172,7 @@ impl Config {
             let message = format!("`max.message.bytes` is {bytes}; use 128 bytes to 256 MiB");
             return Err(Error::invalid(message));
         }
-        // `log_with` replaces the whole config.
-        self.apply_limits(config.complete())
+        self.apply_limits(config)
     }
 
     /// Returns the segment size that the cap suggests, or that is set next to a cap.
@@ -201,8 +203,8 @@ impl Config {
         Ok(config.to_builder().tiering(tiering).build()?)
     }
 
-    /// Chooses the policy and the segment limits. Retention deletes whole segments, so a segment
-    /// should not span more than the retention limit.
+    /// Chooses the policy and the segment size. Retention deletes whole segments, so a segment
+    /// should not be larger than the size limit.
     fn derive(&self, given: &LogConfig) -> Result<LogConfig> {
         let policy = match (self.is_compacted, has_retention(given)) {
             (true, true) => CleanupPolicy::COMPACT_AND_DELETE,
@@ -212,20 +214,8 @@ impl Config {
         let bytes = given.local_retention_bytes().and_then(|bytes| u32::try_from(bytes).ok());
         let bytes =
             bytes.unwrap_or(u32::MAX).min(self.capped_segment_bytes()).clamp(1 << 20, 64 << 20);
-        let ms = given.local_retention_ms().unwrap_or(u64::MAX).max(1_000);
-        let mut derived = given
-            .to_builder()
-            .cleanup_policy(policy)
-            .segment_bytes(bytes.max(given.max_message_bytes()))
-            .segment_ms(ms.min(given.segment_ms()));
-        // A ratio of 1 is a way to turn compaction off.
-        if (policy.compacts() || given.cleanup_policy().compacts())
-            && given.min_cleanable_dirty_ratio() < 1.0
-        {
-            derived = derived
-                .max_compaction_lag_ms(MAX_COMPACTION_LAG_MS.max(given.min_compaction_lag_ms()));
-        }
-        Ok(derived.build()?)
+        let derived = given.to_builder().cleanup_policy(policy);
+        Ok(derived.segment_bytes(bytes.max(given.max_message_bytes())).build()?)
     }
 }
 

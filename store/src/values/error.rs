@@ -267,7 +267,9 @@ impl From<ReadError> for Error {
                 return tiered
                     .map_or_else(|it| Self::new(ErrorKind::Storage, it), |it| (*it).into());
             }
-            ReadError::OutOfRange { .. } | ReadError::Truncated { .. } => ErrorKind::OutOfRange,
+            ReadError::OutOfRange { .. }
+            | ReadError::Truncated { .. }
+            | ReadError::MissedDeletes { .. } => ErrorKind::OutOfRange,
             ReadError::Corrupt { .. } | ReadError::Missing(_) => ErrorKind::Corrupt,
             ReadError::NotAPartition { .. } => ErrorKind::InvalidInput,
             _ => ErrorKind::Storage,

@@ -40,5 +40,8 @@ pub(crate) fn bounds(offsets: &impl RangeBounds<u64>) -> (Option<u64>, Option<u6
 
 pub(crate) fn committed(offsets: &impl RangeBounds<u64>) -> ReadOptions {
     let convert = |bound: Bound<&u64>| bound.cloned().map(to_offset);
-    ReadOptions::new().offsets((convert(offsets.start_bound()), convert(offsets.end_bound())))
+    // A cursor checks its start itself, and its hold then keeps the tombstones.
+    ReadOptions::new()
+        .skip_deletes(true)
+        .offsets((convert(offsets.start_bound()), convert(offsets.end_bound())))
 }

@@ -58,6 +58,7 @@ fn retention_runs_in_the_background() {
         Config::new().retention_bytes(1),
     ] {
         let dir = tempfile::tempdir().unwrap();
+        let config = config.set("alluvium.retention.by.timestamp", true);
         let log =
             open_busy(&dir).log_with("log", config.set("min.cleanable.dirty.ratio", 1)).unwrap();
         fill(&log);

@@ -391,8 +391,11 @@ fn a_lost_partition_directory_is_reported_until_the_log_is_deleted() {
     for _ in 0..2 {
         let (store, log) = reopen(&dir);
         assert_eq!((survey_log(&log).1, log.end_offset()), (vec![(0, 18)], 18));
+        let health = store.health().to_string();
+        let (config, loss) = health.split_once('\n').unwrap();
+        assert!(config.contains("has no alluvium-config.properties"), "{config}");
         assert_eq!(
-            store.health().to_string(),
+            loss,
             "log `log`: offsets 0..18 cannot be read; restore them and reopen, or call `Log::accept_missing`"
         );
     }

@@ -64,7 +64,7 @@ fn a_recreated_log_inherits_nothing() {
     log.append([Record::unkeyed("b")]).unwrap();
     let error = old.append([Record::new("k", "c")]).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed);
-    assert!(error.to_string().ends_with("/log-0 is closed or deleted"), "{error}");
+    assert!(error.to_string().ends_with("/log-0 was deleted"), "{error}");
     assert_eq!(values(&log), ["b"]);
 }
 

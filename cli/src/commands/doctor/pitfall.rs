@@ -80,7 +80,8 @@ pitfalls! {
         "A full disk takes the whole log directory offline. Compaction also needs room for a copy \
          of the segments that it merges."
         "Add space, move partitions, or lower retention for the largest topics. With the broker \
-         stopped, `alluvium retain --set retention.bytes=BYTES PARTITION` frees space even on a \
+         stopped, `alluvium retain --config FILE --set retention.bytes=BYTES PARTITION` frees \
+         space even on a \
          full disk; preview it with --dry-run."
     Descriptors "descriptors"
         "A broker holds a file descriptor for every segment and connection. At the limit it \
@@ -127,7 +128,7 @@ pitfalls! {
          dead, has marked the partition uncleanable, or has an invalid checkpoint."
         "Make sure that the cleaner is enabled, and search log-cleaner.log for the partition. \
          Check for corruption with `alluvium verify PARTITION`. Then restart the broker, or stop \
-         it and run `alluvium compact PARTITION`."
+         it and run `alluvium compact --set cleanup.policy=compact PARTITION`."
     HangingTransaction "hanging-transaction"
         "An open transaction blocks read_committed consumers and the log cleaner at its first \
          offset."

@@ -58,8 +58,11 @@ impl<'a> Decision<'a> {
         }
         let end = load.log_end_offset();
         let watermark = data.high_watermark(partition)?.map_or(end, |stated| stated.min(end));
-        let state =
+        let mut state =
             RetentionState::new(load.log_start_offset(), end, now).high_watermark(watermark);
+        if partition.location.copies()? == Some(alluvium_recovery::Copies::Sole) {
+            state = state.only_copy(now, partition.log_end(load.log_start_offset())?.last_stable);
+        }
         let config = discount_tail(&rules.config, load.report().cut_bytes())?;
         let mut plan = compact::open(&config, partition, None)
             .and_then(|segments| RetentionPlan::new(&segments, &config, state))?;
@@ -145,7 +148,7 @@ impl<'a> Decision<'a> {
                 state.log_start_offset = first.max(self.state.log_start_offset);
             }
             let mut options = data
-                .options(self.partition, self.rules.config.clone())?
+                .options(self.partition, &self.rules.config)?
                 .clock(Arc::new(ManualClock::new(self.state.now)))
                 .background(Arc::new(Inline::default()))
                 .state(state)

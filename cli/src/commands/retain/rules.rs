@@ -2,13 +2,13 @@
 
 use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::config::CleanupPolicy;
-use alluvium_log_manager::node::{ConfigSource, Node, NodeKind, TopicConfig, UnknownConfig};
+use alluvium_log_manager::node::{ConfigSource, TopicConfig};
 use alluvium_log_manager::repair::Partition;
 use alluvium_recovery::CheckpointKind;
 
 use crate::data_dir::DataDir;
 use crate::error::CliError;
-use crate::settings::source_of;
+use crate::settings::{remedy, source_of, unstated_policy};
 
 const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
 
@@ -41,20 +41,26 @@ impl Rules {
     ) -> Result<Self, CliError> {
         let exemption = exemption(partition, topic, data);
         let is_stated = |key: &&str| source_of(topic, key) != ConfigSource::Default;
-        let is_overridden = |key: &&str| source_of(topic, key) == ConfigSource::Override;
         let has_limit = LIMITS.iter().any(is_stated);
         let path = partition.path.clone();
-        let refusal = match topic.unknown() {
-            _ if exemption.is_some() || LIMITS.iter().any(is_overridden) => None,
-            _ if !topic.config().cleanup_policy().deletes() => None,
-            Some(UnknownConfig::LooksCompacted) | None => {
-                (!has_limit).then_some(CliError::NoRetention { path })
+        let deletes = LIMITS
+            .iter()
+            .filter(|key| is_stated(key))
+            .any(|key| topic.config().value(key).is_some_and(|it| it != "-1"));
+        // Without a limit, a doubt matters only if the missing source could state one.
+        let doubt = unstated_policy(topic).filter(|_| deletes || topic.unknown().is_some());
+        let refusal = match doubt {
+            _ if exemption.is_some() || !topic.config().cleanup_policy().deletes() => None,
+            Some(reason) => {
+                let mut overrides = format!("--set {}", remedy(topic, "delete"));
+                if topic.unknown().is_some()
+                    && !LIMITS.iter().any(|it| source_of(topic, it) == ConfigSource::Override)
+                {
+                    overrides.push_str(" and --set retention.ms=MS or retention.bytes=BYTES");
+                }
+                Some(CliError::UnknownConfig { path, reason, overrides })
             }
-            Some(unknown) => Some(CliError::UnknownConfig {
-                path,
-                reason: unknown.to_string(),
-                overrides: "--set retention.ms=MS or --set retention.bytes=BYTES",
-            }),
+            None => (!has_limit).then_some(CliError::NoRetention { path }),
         };
         let base = if refusal.is_some() { topic.config().clone() } else { topic.deletion_config() };
         let mut builder = base.to_builder();
@@ -68,13 +74,6 @@ impl Rules {
         let unapplied_retention_ms =
             topic.config().retention_ms().filter(|_| config.retention_ms().is_none());
         Ok(Self { exemption, config, unapplied_retention_ms, refusal })
-    }
-
-    /// Returns whether the limits would delete records of a topic that may be compacted.
-    pub(super) fn guesses_policy(&self, node: &Node, topic: &TopicConfig) -> bool {
-        self.config.cleanup_policy().deletes()
-            && (topic.unknown().is_some() || node.kind() == NodeKind::ZooKeeper)
-            && source_of(topic, "cleanup.policy") > ConfigSource::InternalTopic
     }
 }
 

@@ -108,6 +108,11 @@ fn reason(verdict: &RetentionVerdict, high_watermark: Offset) -> String {
         RetentionFinding::AboveHighWatermark { end, .. } => {
             format!("ends at {end}, above the high watermark {high_watermark}")
         }
+        RetentionFinding::InTransaction { first_offset, .. } => {
+            format!(
+                "the transaction at offset {first_offset} is open, or has not expired as a whole"
+            )
+        }
         RetentionFinding::EmptyActive => "the active segment is empty".to_owned(),
         RetentionFinding::Off => "no limit".to_owned(),
         RetentionFinding::Starts { next: None, .. } => "the active segment".to_owned(),

@@ -17,10 +17,10 @@ pub(super) fn summary(topics: &[Topic<'_>], console: &mut Console) -> Result<(),
     if topics.is_empty() {
         console.print(format_args!("no topics\n"));
     }
-    let defaults = LogConfig::default().to_properties();
+    let defaults = LogConfig::kafka().to_properties();
     let rows = topics.iter().map(|topic| {
         let own = topic.values().into_iter().filter(|(_, it)| it.1 <= ConfigSource::InternalTopic);
-        // A stored config has every key, so its default values say nothing.
+        // A stored config can have every key, so Kafka's default values say nothing.
         let own = own.filter(|(key, (value, source))| {
             *source != ConfigSource::Stored
                 || defaults.get(*key).map(String::as_str) != Some(*value)

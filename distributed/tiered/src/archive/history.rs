@@ -30,6 +30,7 @@ impl ArchivedLog {
         let chosen = backup.filter(|_| self.chosen_generation.is_some());
         let limit = chosen.map_or(Offset::MAX, Generation::base);
         let (mut uploads, mut unreadable) = (Vec::new(), Vec::new());
+        let mut published_start = Offset::default();
         let keys = listing.tiered().filter(|key| key.start_offset < limit);
         let (mut orphans, keys): (Vec<_>, Vec<_>) =
             keys.partition(|key| listing.missing(key) == Some(ObjectKind::Manifest));
@@ -38,7 +39,11 @@ impl ArchivedLog {
                 Err(error) if error.damaged().is_some() => {
                     unreadable.push((key.start_offset, error));
                 }
-                read => uploads.push(read?),
+                read => {
+                    let (upload, log_start) = read?;
+                    uploads.push(upload);
+                    published_start = published_start.max(log_start);
+                }
             }
         }
         if let Some(Generation { parts, created, .. }) = backup {
@@ -56,6 +61,8 @@ impl ArchivedLog {
             Reverse((is_chosen, epoch, it.end_offset, is_whole(it), it.event_timestamp))
         });
         let trimmed = self.load_epochs(&segments, &originals, backup)?;
+        // A chosen generation can be older than the deletion.
+        let trimmed = if chosen.is_none() { trimmed.max(published_start) } else { trimmed };
         let floor = backup.map(|it| it.checkpoint).unwrap_or_default();
         // An incomplete segment matters only if no complete ones replace it.
         let whole = segments.iter().filter(|it| is_whole(it)).cloned();
@@ -102,12 +109,15 @@ impl ArchivedLog {
         }
     }
 
-    fn describe(&self, key: &SegmentKey, limit: Offset) -> Result<Upload> {
-        let Some(segment) = self.bucket_of(key).manifest(key)?.segment.clone().map(Arc::new) else {
+    /// Returns an upload, and the log start offset in its manifest.
+    fn describe(&self, key: &SegmentKey, limit: Offset) -> Result<(Upload, Offset)> {
+        let manifest = self.bucket_of(key).manifest(key)?;
+        let Some(segment) = manifest.segment.clone().map(Arc::new) else {
             let url = self.bucket_of(key).object_url(key, ObjectKind::Manifest);
             return Err(TieredError::corrupt(url, "it has no `remoteLogSegmentMetadata`").into());
         };
-        Ok(Upload { time: segment.event_timestamp, end: segment.next_offset().min(limit), segment })
+        let (time, end) = (segment.event_timestamp, segment.next_offset().min(limit));
+        Ok((Upload { time, end, segment }, manifest.log_start))
     }
 
     /// Sets the epoch history from `segments`, newest first. Returns the start of the newest epoch

@@ -317,6 +317,7 @@ impl ArchivedLog {
         let has_limit = overrides.iter().any(|(key, _)| key.starts_with("retention."));
         let config = LogConfig::builder()
             .retention_ms(None)
+            .retention_bytes(None)
             .properties((is_unknown && !has_limit).then_some(("cleanup.policy", "")))?
             .properties(kept.map(|(key, value)| (key.as_str(), value.as_str())))?
             .properties(overrides.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_log_manager::node::{ConfigSource, MetadataLog, Node, TopicConfig};
+use alluvium_log_manager::node::{ConfigSource, MetadataLog, Node, NodeKind, TopicConfig};
 use alluvium_log_manager::{LogConfig, TopicPartition};
 use alluvium_recovery::CheckpointKind;
 use alluvium_segment::Io;
@@ -32,8 +32,8 @@ impl TopicInfo {
     pub(super) fn of(node: &Node, id: &PartitionId, config: &TopicConfig) -> Self {
         let (image, topic) = (node.metadata_log().map(MetadataLog::image), &*id.topic);
         let found = image.and_then(|it| it.topic(topic)).filter(|_| config.unknown().is_none());
-        // A stored config has every key, so its default values say nothing.
-        let defaults = LogConfig::default().to_properties();
+        // A stored config can have every key, so Kafka's default values say nothing.
+        let defaults = kafka_defaults();
         let own = config.values().filter(|(key, it)| {
             it.source <= ConfigSource::Topic && defaults.get(key) != Some(&it.value)
         });
@@ -45,8 +45,17 @@ impl TopicInfo {
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         stated.extend(own.map(|(key, it)| (key.to_owned(), it.value.clone())));
-        let of_broker = ConfigSource::DynamicBroker..=ConfigSource::ServerProperties;
-        let inherited = config.values().filter(|it| of_broker.contains(&it.1.source));
+        let of_broker = ConfigSource::DynamicBroker..=ConfigSource::Recorded;
+        // Alluvium's default has no time limit, whereas that of a Kafka destination does.
+        let is_unlimited = |key, source| {
+            key == "retention.ms"
+                && source == ConfigSource::Default
+                && node.kind() == NodeKind::Standalone
+                && !is_assumed(config, key)
+        };
+        let inherited = config
+            .values()
+            .filter(|it| of_broker.contains(&it.1.source) || is_unlimited(it.0, it.1.source));
         let first = found.and_then(|it| it.partition(0));
         Self {
             // The hint is exact, and counting for each partition would be quadratic.
@@ -109,8 +118,13 @@ fn was_cleaned(node: &Node, id: &PartitionId) -> bool {
     all.any(|it| it.offset(&key).is_some())
 }
 
+/// Returns the values that a topic of a Kafka cluster has without any config.
+pub(super) fn kafka_defaults() -> BTreeMap<&'static str, String> {
+    LogConfig::default().on_kafka_node(true).to_properties()
+}
+
 pub(super) fn without_defaults(config: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let (defaults, mut stated) = (LogConfig::default().to_properties(), config.clone());
+    let (defaults, mut stated) = (kafka_defaults(), config.clone());
     stated.retain(|key, value| defaults.get(key.as_str()) != Some(value));
     stated
 }

@@ -12,9 +12,12 @@ use alluvium_segment::ownership::FileAccess;
 use bytes::{Bytes, BytesMut};
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 
+use alluvium_record_format::Offset;
+
 use super::client::unblock;
 use super::{Bucket, Task};
 use crate::error::Fault;
+use crate::manifest::MAX_MANIFEST_BYTES;
 use crate::{
     Catalog, Manifest, ObjectKind, RemoteSegment, Result, SegmentIndexes, SegmentKey, SegmentState,
     TieredError,
@@ -91,6 +94,23 @@ impl Bucket {
             sent.and(wait(indexes))?;
             wait(put(ObjectKind::Manifest, manifest.into()))
         })
+    }
+
+    /// Records in a segment's manifest that the log starts at `offset`, inside that segment.
+    pub(crate) fn set_log_start(&self, key: &SegmentKey, offset: Offset) -> Result<()> {
+        let kind = ObjectKind::Manifest;
+        let path = self.location(key, kind);
+        let file = self.0.directory.as_ref().map(|root| root.join(path.as_ref()));
+        let get = self.spawn(|client| async move { client.get(&path, MAX_MANIFEST_BYTES).await });
+        let old = get.wait().map_err(self.blame(key, kind))?;
+        let new = Manifest::with_log_start(key, &old, offset).map_err(self.blame(key, kind))?;
+        let Some(new) = new else { return Ok(()) };
+        let access = file.as_ref().and_then(|it| it.metadata().ok()).map(|it| FileAccess::of(&it));
+        self.while_mounted(key, || {
+            self.put(key, kind, new.into()).wait().map_err(self.write_failed(key, kind))
+        })?;
+        self.evict(key);
+        file.zip(access).map_or(Ok(()), |(file, access)| restrict(&file, access))
     }
 
     /// Creates the directory of an upload, and restricts it to `access`.

@@ -91,7 +91,24 @@ impl TieredLog {
             tracing::info!(log = self.log.name(), base, "deleted a remote segment");
             deleted += 1;
         }
+        if is_leader() {
+            self.publish_log_start(&lineage)?;
+        }
         skipped.map(|()| deleted)
+    }
+
+    /// Tells the bucket if the log starts inside a remote segment. A restore would otherwise bring
+    /// back the deleted records of that segment.
+    fn publish_log_start(&self, lineage: &Lineage) -> Result<()> {
+        let start = self.log.log_start_offset();
+        let first = lineage.spans_from(start).first().map(|it| &it.segment.key);
+        if let Some(key) = first.filter(|it| it.start_offset < start)
+            && self.state.published_start.load(Ordering::Relaxed) != start.get()
+        {
+            self.bucket.set_log_start(key, start)?;
+            self.state.published_start.store(start.get(), Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Advances the log start offset according to `retention.*`, also past sealed segments that
@@ -126,9 +143,14 @@ impl TieredLog {
         let [total, local] = [view.config.retention_ms(), view.config.local_retention_ms()]
             .map(|limit| limit?.checked_add(1));
         let mut ages: Vec<_> = remote.iter().map(|it| (it.max_timestamp, total)).collect();
+        for segment in remote.iter() {
+            let arrival = self.log.tiering().arrival(None, segment.event_timestamp)?;
+            ages.extend(arrival.map(|it| (it, total)));
+        }
         for segment in view.segments.iter().filter(|it| it.size_bytes() > 0) {
-            let newest = segment.largest_timestamp()?;
-            ages.extend([total, local, copy_lag_ms(&view.config)].map(|age| (newest, age)));
+            let newest = self.newest(segment)?;
+            ages.extend([total, local].map(|age| (newest, age)));
+            ages.push((segment.largest_timestamp()?, copy_lag_ms(&view.config)));
         }
         let times =
             ages.into_iter().filter_map(|(from, age)| from.get().checked_add_unsigned(age?));
@@ -201,6 +223,7 @@ impl TieredLog {
         }
         // The end, size and newest timestamp of each segment that retention may delete.
         let mut candidates = Vec::new();
+        let tiering = self.log.tiering();
         let (mut end, mut total) = (start, 0);
         for span in lineage.spans() {
             // Do not expire local records that precede this span and are not uploaded yet.
@@ -208,7 +231,12 @@ impl TieredLog {
                 break;
             }
             (end, total) = (span.end, total + u64::from(span.segment.size_bytes));
-            candidates.push((end, span.segment.size_bytes, span.segment.max_timestamp));
+            let local = view.segments.binary_search_by_key(&end, |it| it.base_offset());
+            let local = local.ok().and_then(|next| view.segments.get(next.checked_sub(1)?));
+            let arrival = tiering.arrival(local.map(|it| &**it), span.segment.event_timestamp)?;
+            let newest =
+                arrival.map_or(span.segment.max_timestamp, |it| it.max(span.segment.max_timestamp));
+            candidates.push((end, span.segment.size_bytes, newest));
         }
         let ends = view.segments.iter().skip(1).map(|it| it.base_offset()).chain([Offset::MAX]);
         for (local, next) in view.segments.iter().zip(ends).filter(|(_, next)| *next > end) {
@@ -216,19 +244,29 @@ impl TieredLog {
             let size = local.size_bytes();
             total += u64::from(size);
             if skips_upload {
-                candidates.push((next, size, local.largest_timestamp()?));
+                candidates.push((next, size, self.newest(local)?));
             }
         }
+        // An only copy splits no open transaction.
+        let limit =
+            if self.log.copies().is_sole() { view.last_stable_offset } else { view.high_watermark };
         for (end, size, newest) in candidates {
             total -= u64::from(size);
             let is_excess = config.retention_bytes().is_some_and(|limit| total >= limit);
             let is_old = config.retention_ms().is_some_and(|limit| self.age(newest) > Some(limit));
-            if end > view.high_watermark || !(is_excess || (is_old && self.is_old(&view, end)?)) {
+            if end > limit || !(is_excess || (is_old && self.is_old(&view, end)?)) {
                 break;
             }
             start = end;
         }
         Ok(start)
+    }
+
+    /// Returns the time from which the age of a local segment counts.
+    fn newest(&self, local: &alluvium_segment::Segment) -> Result<Timestamp> {
+        let largest = local.largest_timestamp()?;
+        let arrival = self.log.tiering().arrival(Some(local), largest)?;
+        Ok(arrival.map_or(largest, |it| it.max(largest)))
     }
 
     /// Confirms that the local segment before `end`, if there is one, has exceeded `retention.ms`.

@@ -74,8 +74,8 @@ fn a_failure_at_each_step_of_a_deletion_loses_and_leaks_nothing() {
         it
     };
     for fault in [Fault::Refuse, Fault::LoseReply] {
-        // The bucket check, two catalog writes and three objects.
-        assert_eq!(fail_each_step(fault, prepare, |it| it.assert_committed(13..20)), 6);
+        // The bucket check, two catalog writes, three objects, and a manifest's new log start.
+        assert_eq!(fail_each_step(fault, prepare, |it| it.assert_committed(13..20)), 8);
     }
 }
 

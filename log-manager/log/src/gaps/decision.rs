@@ -224,8 +224,10 @@ pub(crate) fn read_cleaner_checkpoint(
     }
 }
 
+/// Returns whether the config lifts every limit. An absent one may have been named before.
 fn keeps_everything(config: &LogConfig) -> bool {
     config.cleanup_policy() == CleanupPolicy::DELETE
+        && config.names("retention.ms")
         && config.retention_ms().is_none()
         && config.retention_bytes().is_none()
 }

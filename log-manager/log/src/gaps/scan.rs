@@ -67,7 +67,8 @@ impl Scan<'_> {
     /// than a batch, and the producer snapshot of that roll has no batch in it.
     fn is_truncated_batch(&self, gap: &Range<Offset>) -> Result<bool, LogError> {
         // A store never truncates, and its plain batches are not in the producer snapshot.
-        let is_kafka = !self.dir.join(StoredConfig::FILE_NAME).exists();
+        let is_kafka = !StoredConfig::exists(self.dir)
+            || self.dir.join(alluvium_segment::files::PARTITION_METADATA).exists();
         let Some(index) = self.floor(gap.start).filter(|_| is_kafka) else { return Ok(false) };
         let Some(mut walker) = self.walk(index)? else { return Ok(false) };
         let mut longest = 0;

@@ -1,33 +1,31 @@
 //! The config of a log. A standalone log applies and stores the caller's keys itself.
 
-use std::fs::DirEntry;
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use alluvium_node::{ConfigChange, LogConfig, Node, PartitionPath, StoredConfig, UnknownConfig};
-use alluvium_segment::files::{META_PROPERTIES, is_managed};
-use alluvium_segment::{FileKind, Io, SegmentFileName};
+use alluvium_node::{
+    ConfigChange, KeyChanges, LogConfig, Node, PartitionPath, StoredConfig, TopicConfig,
+    UnknownConfig,
+};
 use arc_swap::Guard;
 
-use super::{Log, LogError, LogHost, LogOptions, Shared, reschedule_flush};
+use super::{Log, LogError, LogOptions, Shared, reschedule_flush};
 use crate::hosting::Hosting;
-use crate::sync::{ArcSwap, AtomicBool, Mutex};
+use crate::sync::{ArcSwap, Mutex};
 use crate::tasks::TaskKind;
 use crate::trace;
 
-/// The config in effect, and whether the log stores it.
+/// The config in effect, and what a standalone log needs to change it.
 #[derive(Debug)]
 pub(super) struct Config {
     current: ArcSwap<LogConfig>,
-    /// Whether the log stores its own config. In a managed log directory, the broker owns it.
-    is_stored: AtomicBool,
-    /// The config that was last written. Locked after the flush lock.
-    written: Mutex<Option<Arc<LogConfig>>>,
+    unknown: Mutex<Option<UnknownConfig>>,
+    /// The caller's keys since the open, or `None` if a host has decided the config. The lock
+    /// orders the changes.
+    changes: Mutex<Option<KeyChanges>>,
+    /// The keys that still have to be written. Locked after the flush lock.
+    unstored: Mutex<Option<LogConfig>>,
     /// Whether the log may create the file, because the caller does not keep its state.
     owns_state: bool,
-    /// The caller's keys while a standalone log's config is unknown. The lock orders its changes.
-    pending_keys: Mutex<Option<LogConfig>>,
 }
 
 impl Config {
@@ -38,13 +36,6 @@ impl Config {
     pub(super) fn load_full(&self) -> Arc<LogConfig> {
         self.current.load_full()
     }
-
-    /// Turns off remote storage, which no other change does while the log is open.
-    pub(super) fn make_local(&self) {
-        if let Ok(local) = self.load().to_builder().remote_storage(false).build() {
-            self.current.store(local.into());
-        }
-    }
 }
 
 impl Log {
@@ -54,11 +45,20 @@ impl Log {
         LogConfig::clone(&self.shared.config.load())
     }
 
+    /// Returns why the config could not be determined, if that is the case.
+    ///
+    /// Retention and compaction skip the log until [`alter_config`](Self::alter_config) sets the
+    /// [key](UnknownConfig::key_to_set) that the reason names.
+    #[must_use]
+    pub fn unknown_config(&self) -> Option<UnknownConfig> {
+        self.shared.config.unknown.lock().clone()
+    }
+
     /// Sets and unsets single keys, like Kafka's `IncrementalAlterConfigs`, and stores the result.
     ///
-    /// `None` returns a key to its default: the manager's, or else Kafka's. Every other key keeps
-    /// its value. Rolling, retention and validation use the config immediately, and index settings
-    /// apply from the next segment. A tiered log stays tiered while it is open.
+    /// `None` returns a key to its default: the manager's, or else the library's. Every other key
+    /// keeps its value. Rolling, retention and validation use the config immediately, and index
+    /// settings apply from the next segment. A tiered log stays tiered while it is open.
     ///
     /// For a log of a `LogManager`, this changes **all partitions of the topic**. In a Kafka
     /// broker's directory, the metadata log keeps the config instead.
@@ -66,13 +66,11 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Config`, and changes nothing, for an unknown key or an invalid value. Returns
-    /// `Directory`, and changes nothing, if the directory's defaults cannot be read. Returns
-    /// `Closed` or `Offline`, or the failure of the write. The config is then in effect regardless,
-    /// so that retention can free a full disk. A write that hit a shortage is retried, and
-    /// [`close`](Self::close) fails if the config still cannot be stored.
-    ///
-    /// After its manager is dropped, a log can change only itself. It then returns `File` if
-    /// the topic has other partitions.
+    /// `Directory`, and changes nothing, if the directory's defaults cannot be read or another
+    /// partition of the topic is unavailable. Returns `Closed` or `Offline`, or the failure of the
+    /// write. The config is then in effect regardless, so that retention can free a full disk. A
+    /// write that hit a shortage is retried, and [`close`](Self::close) fails if the config still
+    /// cannot be stored.
     ///
     /// # Examples
     ///
@@ -85,33 +83,27 @@ impl Log {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn alter_config(&self, change: impl ConfigChange) -> Result<(), LogError> {
-        let defaults = || {
-            let partition = PartitionPath::listed(self.shared.dir.path());
-            let topic = partition.name().map_or("", |it| &it.topic);
-            let hosted = self.host().and_then(LogHost::defaults);
-            hosted.map_or_else(|| node_of(&partition).map(|it| it.topic_defaults(topic)), Ok)
-        };
-        change
-            .into_config(defaults)?
-            .map_or_else(|| self.shared.check_open(), |it| self.set_config(it))
-    }
-
-    fn set_config(&self, config: LogConfig) -> Result<(), LogError> {
+        let shared = &self.shared;
+        let change = change.into_changes()?.keeping_tiered(shared.is_tiered());
+        shared.check_open()?;
+        if change.is_empty() {
+            return Ok(());
+        }
         if let Some(host) = self.host() {
-            return host.set_config(&self.hosting().unhosted(), config);
+            return host.alter_config(&self.hosting().unhosted(), change);
         }
-        if self.is_unhosted {
-            // A host orders its own calls.
-            return self.plan_config(config, None).map(|it| self.put_in_effect(it.0));
+        let mut changes = shared.config.changes.lock();
+        let of_host =
+            || self.unknown_config().is_none().then(|| KeyChanges::replacing(&self.config()));
+        let all = changes.clone().or_else(of_host).unwrap_or_default().then(change);
+        let partition = PartitionPath::listed(shared.dir.path());
+        let found = resolve(&node_of(&partition)?, &partition, &all)?;
+        self.hosting().put_config(found.deletion_config(), found.unknown().cloned());
+        if shared.config.owns_state || StoredConfig::exists(partition.path()) {
+            *shared.config.unstored.lock() = found.keys_to_store().cloned();
         }
-        let (shared, dir) = (&self.shared, self.shared.dir.path());
-        let mut pending = shared.config.pending_keys.lock();
-        let (config, keys) = self.plan_config(config, pending.as_ref())?;
-        self.put_in_effect(config);
-        *pending = keys;
-        let is_stored = pending.is_none() && may_store(&dir, shared.config.owns_state);
-        drop(pending);
-        shared.config.is_stored.fetch_or(is_stored, Ordering::AcqRel);
+        *changes = Some(all);
+        drop(changes);
         shared.check_open()?;
         shared.store_config().inspect_err(|error| {
             shared.record_failure(TaskKind::Checkpoint, error);
@@ -121,33 +113,30 @@ impl Log {
         })
     }
 
-    /// Returns the config after a change, and the caller's keys if the rest remains unknown.
-    fn plan_config(
-        &self,
-        config: LogConfig,
-        pending: Option<&LogConfig>,
-    ) -> Result<(LogConfig, Option<LogConfig>), LogError> {
-        let (given, current) =
-            (if config.is_empty() { config.as_defaults() } else { config }, self.config());
-        let (config, pending) = if self.is_unhosted || self.shared.is_hosted() {
-            // A host decides the defaults.
-            (if given.defaults().is_some() { given } else { given.layered_over(&current)? }, None)
-        } else if let Some(earlier) = pending {
-            // The config in effect has suspended cleanup, so it is no base for the stored one.
-            let keys = given.as_change_of(&current).layered_over(earlier)?;
-            let partition = PartitionPath::listed(self.shared.dir.path());
-            let (config, is_known) = resolve(&node_of(&partition)?, &partition, &keys)?;
-            (config, (!is_known).then_some(keys))
-        } else {
-            (given.as_change_of(&current).layered_over(&current)?, None)
-        };
-        Ok((if self.shared.is_tiered() { config.tiered() } else { config }.complete(), pending))
+    /// Turns off remote storage, which no other change does while the log is open.
+    pub(super) fn make_local(&self) -> Result<(), LogError> {
+        let local = self.config().to_builder().remote_storage(false).build()?;
+        self.shared.config.current.store(local.into());
+        if self.shared.config.changes.lock().is_none() {
+            return Ok(());
+        }
+        // The catalog keeps the node's answer tiered until the caller deletes it.
+        let stored = self.alter_config([("remote.storage.enable", None)]);
+        let local = self.config().to_builder().remote_storage(false).build()?;
+        self.shared.config.current.store(local.into());
+        stored
     }
+}
 
-    fn put_in_effect(&self, config: LogConfig) {
-        let (shared, before) = (&self.shared, self.config());
-        let flushes_sooner = config.flush_ms() < before.flush_ms();
+impl Hosting<'_> {
+    /// Puts a config in effect that the host has decided, and stores nothing. A tiered log stays
+    /// tiered.
+    pub fn put_config(self, config: LogConfig, unknown: Option<UnknownConfig>) {
+        let shared = &self.log.shared;
+        let flushes_sooner = config.flush_ms() < shared.config.load().flush_ms();
+        let config = if shared.is_tiered() { config.tiered() } else { config };
         shared.config.current.store(Arc::new(config));
+        *shared.config.unknown.lock() = unknown;
         shared.notifier.wake_watcher();
         if flushes_sooner {
             reschedule_flush(shared);
@@ -155,63 +144,31 @@ impl Log {
     }
 }
 
-impl Hosting<'_> {
-    /// Returns the config that [`alter_config`](Log::alter_config) would put in effect. That
-    /// is the current config if it would refuse `config`.
-    #[must_use]
-    pub fn effective_config(self, config: LogConfig) -> LogConfig {
-        let hosted = self.log.host().and_then(|it| it.effective_config(&self.unhosted(), &config));
-        hosted.unwrap_or_else(|| {
-            let pending = self.log.shared.config.pending_keys.lock().clone();
-            self.log
-                .plan_config(config, pending.as_ref())
-                .map_or_else(|_| self.log.config(), |it| it.0)
-        })
-    }
-}
-
 impl LogOptions {
     /// Returns the partition's config with the caller's keys.
-    pub(super) fn resolve_config(
-        &self,
-        io: &Io,
-        partition: &PartitionPath,
-    ) -> Result<Config, LogError> {
-        let path = partition.path();
-        let (mut given, has_keeper) =
-            (self.config.clone().unwrap_or_default(), self.keeper.is_some());
-        let (config, is_known) = if given.is_complete()
-            && (has_keeper || !is_managed(partition.log_dir()))
-        {
-            // The caller has consulted the node, or the node has nothing to add.
-            let kafka = || given.layered_over(&LogConfig::default().without_overrides());
-            let config = if has_keeper { given.clone() } else { kafka()? };
-            (if partition.has_catalog()? { config.tiered() } else { config }, true)
-        } else {
-            let node = node_of(partition)?;
-            node.prepare_partition(io, partition).map_err(|it| LogError::directory(path, it))?;
-            let (config, is_known) = resolve(&node, partition, &given)?;
-            let is_empty = self.config.as_ref().is_some_and(LogConfig::is_empty);
-            if is_known && is_empty && !is_managed(partition.log_dir()) {
-                let unset = config.limits_of_open().map(|key| (key, None));
-                given = LogConfig::from_changes(unset, &node.topic_defaults(""))?;
-                (given.layered_over(&config)?, true)
-            } else {
-                (config, is_known)
-            }
-        };
-        let must_store = is_known
-            && !given.is_empty()
-            && self.owns_state()
-            && may_store(path, true)
-            && (StoredConfig::is_needed_for(&given) || StoredConfig::exists(path));
-        Ok(Config {
+    pub(super) fn resolve_config(&self, partition: &PartitionPath) -> Result<Config, LogError> {
+        let given = self.config.clone().unwrap_or_default();
+        let new = |config, unknown, changes, unstored| Config {
             current: ArcSwap::from_pointee(config),
-            is_stored: AtomicBool::new(must_store),
-            written: Mutex::new(None),
+            unknown: Mutex::new(unknown),
+            changes: Mutex::new(changes),
+            unstored: Mutex::new(unstored),
             owns_state: self.owns_state(),
-            pending_keys: Mutex::new((!is_known).then_some(given)),
-        })
+        };
+        if self.is_managed || (given.is_complete() && self.keeper.is_some()) {
+            // The caller has consulted the node.
+            let config = if partition.has_catalog()? { given.tiered() } else { given };
+            return Ok(new(config, None, None, None));
+        }
+        let node = node_of(partition)?;
+        let mut changes = KeyChanges::setting(&given);
+        if self.config.is_some() && !node.has_manager() {
+            warn_of_lifted_limits(partition, &given);
+            changes = KeyChanges::lifting_limits().then(changes);
+        }
+        let found = resolve(&node, partition, &changes)?;
+        let unstored = found.keys_to_store().filter(|_| self.owns_state()).cloned();
+        Ok(new(found.deletion_config(), found.unknown().cloned(), Some(changes), unstored))
     }
 }
 
@@ -230,71 +187,43 @@ impl Shared {
     }
 
     fn write_config(&self, owns_dir: impl FnOnce() -> bool) -> Result<(), LogError> {
-        if self.config.is_stored.load(Ordering::Acquire) {
-            let _flushing = self.flusher.lock();
-            let mut written = self.config.written.lock();
-            let config = self.config.load_full();
-            if !written.as_ref().is_some_and(|it| Arc::ptr_eq(it, &config)) && owns_dir() {
-                StoredConfig::write(self.dir.io(), &self.dir.path(), &config)?;
-                *written = Some(config);
-            }
+        if self.config.unstored.lock().is_none() {
+            return Ok(());
+        }
+        let _flushing = self.flusher.lock();
+        let mut unstored = self.config.unstored.lock();
+        if let Some(keys) = unstored.as_ref().filter(|_| owns_dir()) {
+            StoredConfig::write(self.dir.io(), &self.dir.path(), keys)?;
+            *unstored = None;
         }
         Ok(())
     }
 }
 
-/// Returns whether the partition directory is the place for the log's config.
-fn may_store(dir: &Path, owns_state: bool) -> bool {
-    (owns_state && !dir.with_file_name(META_PROPERTIES).exists()) || StoredConfig::exists(dir)
-}
-
-/// Returns the node's config with the `given` keys, and whether it is known.
 fn resolve(
     node: &Node,
     partition: &PartitionPath,
-    given: &LogConfig,
-) -> Result<(LogConfig, bool), LogError> {
-    let (found, path) = (node.config(partition), partition.path());
-    found.check_read(path)?;
-    let (assumed, suspended) = (found.config().clone(), found.deletion_config());
-    let found = found.with_keys(given)?;
+    changes: &KeyChanges,
+) -> Result<TopicConfig, LogError> {
+    let found = node.config_after(partition, changes)?;
+    found.check_read(partition.path())?;
     if let Some(reason) = found.unknown() {
-        trace::warn!(dir = %path.display(), %reason, "unknown topic config; skipping retention");
-        // A sibling's config explains the compaction. Without a stored config, a manager gives
-        // the log unlimited retention and the topic's other keys, which may retain too little.
-        let retains_more = |keyed: LogConfig| assumed.raised_to(&keyed) != assumed;
-        if *reason != UnknownConfig::LooksCompacted
-            || !given.layered_over(&assumed).is_ok_and(retains_more)
-        {
-            return Ok((found.config().clone(), false));
-        }
+        let dir = partition.path().display();
+        trace::warn!(%dir, "unknown topic config: {}", reason.advice());
     }
-    let dir = partition.log_dir();
-    if !given.is_complete()
-        && is_managed(dir)
-        && !StoredConfig::exists(path)
-        && let Some(sibling) = StoredConfig::of_sibling(&Io::new(), partition)
-            .map_err(|it| LogError::directory(dir, it))?
-    {
-        let config = found.config().following(&sibling, may_have_records(path));
-        let config = config.raised_to(&found.config().keeping(&sibling));
-        let mut config = given.layered_over(&config)?;
-        if found.unknown().is_some() {
-            // A stored limit would take effect once a manager names a policy.
-            config = config.raised_to(&suspended);
-        }
-        return Ok((found.replaced_by(&config.complete()), true));
-    }
-    Ok((found.config().clone(), found.unknown().is_none()))
+    Ok(found)
 }
 
-fn may_have_records(dir: &Path) -> bool {
-    let is_filled = |file: DirEntry| {
-        let name = SegmentFileName::parse(&file.file_name().to_string_lossy());
-        name.is_some_and(|it| it.kind == FileKind::Log)
-            && !file.metadata().is_ok_and(|it| it.len() == 0)
-    };
-    dir.read_dir().map_or(true, |mut files| files.any(|it| it.map_or(true, is_filled)))
+fn warn_of_lifted_limits(partition: &PartitionPath, given: &LogConfig) {
+    // The node reports an unreadable file.
+    let stored = StoredConfig::read(&alluvium_segment::Io::new(), partition.path());
+    let lifted = KeyChanges::lifting_limits();
+    for (key, value) in stored.ok().flatten().unwrap_or_default().overrides() {
+        if lifted.contains(key) && value != "-1" && !given.names(key) {
+            let dir = partition.path().display();
+            trace::warn!(%dir, key, value, "lifting a stored limit that the config does not name");
+        }
+    }
 }
 
 fn node_of(partition: &PartitionPath) -> Result<Node, LogError> {

@@ -14,12 +14,14 @@ use alluvium_validation::{ErrorCode, ValidationError};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
-    /// The log is closed.
-    #[error("the log in {} is closed or deleted", path.display())]
+    /// The log is closed, or its partition was deleted.
+    #[error("the log in {} {}", path.display(), if *is_deleted { "was deleted" } else { "is closed" })]
     #[non_exhaustive]
     Closed {
         /// The partition directory.
         path: PathBuf,
+        /// Whether the manager has deleted the partition or its topic.
+        is_deleted: bool,
     },
     /// A replication protocol has called a log that is not declared as a replica.
     #[error("the log in {} is not declared as a replica; {remedy}", path.display())]
@@ -263,6 +265,7 @@ impl LogError {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             Self::Config { .. } => ErrorCode::InvalidConfig,
+            Self::Closed { is_deleted: true, .. } => ErrorCode::UnknownTopicOrPartition,
             Self::NotDeletable => ErrorCode::PolicyViolation,
             Self::Segment { source: SegmentError::Corrupt { .. } } => ErrorCode::CorruptMessage,
             Self::Segment {

@@ -4,7 +4,7 @@ use crate::hosting::Hosting;
 use std::fmt;
 use std::task::Waker;
 
-use alluvium_node::LogConfig;
+use alluvium_node::KeyChanges;
 use alluvium_record_format::Offset;
 
 use super::{Log, LogError, Shared};
@@ -14,23 +14,12 @@ use super::{Log, LogError, Shared};
 /// Each method gets an [`unhosted`](Hosting::unhosted) handle, and is called without a lock of the
 /// log.
 pub trait LogHost: fmt::Debug + Send + Sync {
-    /// Puts the keys that `config` names in effect, and stores the result.
+    /// Applies `changes` to the log's topic, with [`Hosting::put_config`], and stores the result.
     ///
     /// # Errors
     ///
-    /// Returns the failure to store it.
-    fn set_config(&self, log: &Log, config: LogConfig) -> Result<(), LogError>;
-
-    /// Returns the config that [`set_config`](Self::set_config) would put in effect, or `None` if
-    /// the log can predict it.
-    fn effective_config(&self, _log: &Log, _config: &LogConfig) -> Option<LogConfig> {
-        None
-    }
-
-    /// Returns the values to which an unset key returns, or `None` for those of the directory.
-    fn defaults(&self) -> Option<LogConfig> {
-        None
-    }
+    /// Returns the refusal of the changes, or the failure to store them.
+    fn alter_config(&self, log: &Log, changes: KeyChanges) -> Result<(), LogError>;
 
     /// Calls `truncate`, which deletes the records from `offset` on, and returns its result.
     ///

@@ -2,6 +2,7 @@
 
 pub(super) mod cleaning_pass;
 pub(super) mod compaction_guard;
+pub(super) mod erasure;
 pub(super) mod hold;
 pub(super) mod replace;
 mod retention;

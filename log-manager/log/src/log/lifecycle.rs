@@ -18,6 +18,8 @@ pub(super) struct Lifecycle {
     is_closed: AtomicBool,
     /// Whether the log was closed for a deletion or a failure, so that its files may be gone.
     is_abandoned: AtomicBool,
+    /// Whether the directory is being deleted.
+    is_removed: AtomicBool,
     /// Whether the partition continues in another log, as after a move to another disk.
     is_replaced: AtomicBool,
     /// Whether no further record can become visible.
@@ -43,6 +45,10 @@ impl Lifecycle {
 
     pub(super) fn is_replaced(&self) -> bool {
         self.is_replaced.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        self.is_removed.load(Ordering::Acquire) && !self.is_replaced()
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -75,7 +81,7 @@ impl Shared {
     }
 
     pub(super) fn closed(&self) -> LogError {
-        LogError::Closed { path: self.public_path() }
+        LogError::Closed { path: self.public_path(), is_deleted: self.lifecycle.is_deleted() }
     }
 
     pub(super) fn owner(&self) -> Result<Arc<Owner>, LogError> {

@@ -9,7 +9,7 @@ use alluvium_segment::{DirLock, FilePool};
 use super::{CommitJournal, DirHealth, Durability, LogState};
 use crate::Copies;
 use crate::hosting::OffsetKeeper;
-use crate::tasks::{Background, Clock, Disk, SystemClock};
+use crate::tasks::{Background, Clock, Disk, SteadyTime, SystemClock};
 
 /// Options for opening a log, created by [`Log::options`](crate::Log::options).
 ///
@@ -36,6 +36,7 @@ pub struct LogOptions {
     pub(super) recovery_budget_bytes: Option<u64>,
     pub(super) keeper: Option<Arc<dyn OffsetKeeper>>,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) steady_time: Option<SteadyTime>,
     pub(super) background: Option<Arc<dyn Background>>,
     pub(super) disk: Option<Disk>,
     pub(super) producers: ProducerStateConfig,
@@ -65,6 +66,7 @@ impl LogOptions {
             recovery_budget_bytes: Some(BrokerConfig::RECOVERY_BUDGET_BYTES),
             keeper: None,
             clock: Arc::new(SystemClock),
+            steady_time: None,
             background: None,
             disk: None,
             producers: ProducerStateConfig::new(),
@@ -182,9 +184,11 @@ impl LogOptions {
     }
 
     /// Sets the keys that `config` names. The others keep the values that the
-    /// [`Node`](alluvium_node::Node) resolves. A choice about deletion is stored.
+    /// [`Node`](alluvium_node::Node) resolves. The keys are stored.
     ///
-    /// Outside a manager's directory, an empty config lifts the retention limits set earlier.
+    /// Outside a manager's directory, this also lifts each stored retention limit that `config`
+    /// does not name. To keep the limits of [`alter_config`](crate::Log::alter_config), pass no
+    /// config.
     pub fn config(mut self, config: LogConfig) -> Self {
         self.config = Some(config);
         self
@@ -202,6 +206,13 @@ impl LogOptions {
     /// Sets the clock. Defaults to the system clock.
     pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = clock;
+        self
+    }
+
+    /// Sets the time by which an only copy ages its records. Defaults to one that starts at the
+    /// open. A host that opens logs later passes its own, so that no step of the clock reaches them.
+    pub fn steady_time(mut self, time: SteadyTime) -> Self {
+        self.steady_time = Some(time);
         self
     }
 
@@ -232,6 +243,7 @@ impl LogOptions {
 
     /// Declares that a [host](crate::hosting) owns the log directory. The host has replayed its
     /// journal, and writes its checkpoints, so a missing entry means that nothing was flushed.
+    /// It has also decided the [`config`](Self::config), and stores it.
     ///
     /// With a `journal`, pass the logs to [`start_logs`](crate::hosting::SharedSync::start_logs).
     pub fn managed(mut self, journal: Option<Arc<dyn CommitJournal>>) -> Self {

@@ -2,6 +2,7 @@
 
 pub(super) mod async_tail;
 pub(super) mod buffers;
+pub(super) mod deletes;
 pub(super) mod fetch;
 pub(super) mod lookup;
 pub(super) mod loss_check;

@@ -43,6 +43,8 @@ pub(crate) struct Writer {
     segments: Arc<SegmentList>,
     /// The list that opening the log found, unless it ran recovery.
     segments_at_clean_open: Weak<SegmentList>,
+    /// The segment and the wall clock time of the last append.
+    last_append: Option<(Offset, Timestamp)>,
     producers: ProducerState,
     /// The progress of the search for retried batches. Its lock precedes the writer lock, so the
     /// writer discards a search by dropping this reference.
@@ -92,6 +94,7 @@ impl Writer {
             segments,
             producers: loaded.producers,
             retry_search: None,
+            last_append: None,
             snapshots: loaded.snapshots,
             unsynced_snapshots: Vec::new(),
             epochs: loaded.epochs,

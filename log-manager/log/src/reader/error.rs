@@ -32,6 +32,19 @@ pub enum ReadError {
         /// The reader's position.
         offset: Offset,
     },
+    /// Compaction has removed tombstones that the reader has not seen, so its copy of the table may
+    /// hold deleted keys. See [`ReadOptions::skip_deletes`](crate::ReadOptions::skip_deletes).
+    #[error(
+        "compaction has removed tombstones between the read position {offset} and offset {below}; \
+         discard the copy of the table and read from the start, or set `skip_deletes`"
+    )]
+    #[non_exhaustive]
+    MissedDeletes {
+        /// The reader's position.
+        offset: Offset,
+        /// The offset after the last removed tombstone.
+        below: Offset,
+    },
     /// A batch is corrupt or exceeds the decompression limit. Seek to the
     /// [`resume_offset`](Self::resume_offset) to continue after it.
     #[error(

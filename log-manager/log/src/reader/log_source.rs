@@ -12,7 +12,7 @@ use super::markers::{Batches, Markers};
 use super::options::after;
 use super::record::BatchMeta;
 use super::source::{Chunk, FetchRequest, RecordSource};
-use crate::log::{Gap, Sign};
+use crate::log::{Gap, Sign, TableRead};
 use crate::read::MissingOffsets;
 use crate::{Fetched, Isolation, Log, LogError, OffsetQuery};
 
@@ -22,6 +22,7 @@ pub struct LogSource {
     log: Log,
     outcomes: Option<Outcomes>,
     markers: Option<Box<Markers>>,
+    read: TableRead,
 }
 
 impl std::fmt::Debug for LogSource {
@@ -42,8 +43,8 @@ struct Outcomes {
 impl LogSource {
     /// Creates a source that keeps `log` open.
     #[must_use]
-    pub const fn new(log: Log) -> Self {
-        Self { log, outcomes: None, markers: None }
+    pub fn new(log: Log) -> Self {
+        Self { log, outcomes: None, markers: None, read: TableRead::default() }
     }
 
     /// Returns the loss that a committed read at `offset` cannot reach, because a transaction is
@@ -270,6 +271,7 @@ impl RecordSource for LogSource {
     }
 
     fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {
+        self.read = self.log.serving().fresh_read();
         let (start, end) = (self.log.local_log_start_offset(), self.log.log_end_offset());
         if time.get() <= 0 {
             return Ok(start);
@@ -294,6 +296,14 @@ impl RecordSource for LogSource {
 
     fn is_accepted(&mut self, offsets: Range<Offset>) -> Result<bool, ReadError> {
         Local(&self.log).is_accepted(offsets)
+    }
+
+    fn check_deletes(&mut self, offset: Offset) -> Result<(), ReadError> {
+        self.log.serving().check_deletes(&mut self.read, offset)
+    }
+
+    fn stop_at(&mut self, offset: Offset) {
+        self.read.stop_at(offset);
     }
 
     fn truncation_count(&self) -> u64 {

@@ -29,6 +29,7 @@ pub struct ReadOptions {
     pub(super) control_records: bool,
     pub(super) uncached: bool,
     pub(super) skip_missing: bool,
+    pub(super) skip_deletes: bool,
     pub(super) synced: bool,
     pub(super) fetch_bytes: u32,
     pub(super) max_decompressed_bytes: usize,
@@ -46,6 +47,7 @@ impl ReadOptions {
             control_records: false,
             uncached: false,
             skip_missing: false,
+            skip_deletes: false,
             synced: false,
             fetch_bytes: 1 << 20,
             max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
@@ -87,6 +89,14 @@ impl ReadOptions {
     /// may be lost.
     pub const fn skip_missing(self, skip_missing: bool) -> Self {
         Self { skip_missing, ..self }
+    }
+
+    /// Skips the tombstones that compaction has removed, as a Kafka consumer does, instead of
+    /// returning [`ReadError::MissedDeletes`](crate::ReadError::MissedDeletes).
+    ///
+    /// This suits a reader that keeps no copy of the table, and starts at an arbitrary offset.
+    pub const fn skip_deletes(self, skip_deletes: bool) -> Self {
+        Self { skip_deletes, ..self }
     }
 
     /// Reads batches without populating the page cache.

@@ -23,6 +23,8 @@ pub struct OwnedRecords {
     /// The error that follows the queued records.
     error: Option<ReadError>,
     failed: bool,
+    /// The offset of the last record returned.
+    last: Option<Offset>,
 }
 
 impl std::fmt::Debug for OwnedRecords {
@@ -96,7 +98,7 @@ impl Iterator for OwnedRecords {
         if self.queue.is_empty() && self.error.is_none() && !self.failed {
             self.error = self.refill().err();
         }
-        self.queue.pop_front().map(Ok).or_else(|| {
+        self.queue.pop_front().inspect(|it| self.last = Some(it.offset)).map(Ok).or_else(|| {
             self.failed = self.error.is_some();
             self.error.take().map(Err)
         })
@@ -108,6 +110,25 @@ impl IntoIterator for RecordReader {
     type IntoIter = OwnedRecords;
 
     fn into_iter(self) -> OwnedRecords {
-        OwnedRecords { reader: self, queue: VecDeque::new(), error: None, failed: false }
+        OwnedRecords {
+            reader: self,
+            queue: VecDeque::new(),
+            error: None,
+            failed: false,
+            last: None,
+        }
+    }
+}
+
+impl Drop for RecordReader {
+    fn drop(&mut self) {
+        self.position.inspect(|it| self.source.stop_at(*it));
+    }
+}
+
+impl Drop for OwnedRecords {
+    fn drop(&mut self) {
+        // The reader itself is past the records that are still queued.
+        self.last.inspect(|it| self.reader.source.stop_at(super::after(*it)));
     }
 }

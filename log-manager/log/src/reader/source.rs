@@ -82,6 +82,22 @@ pub trait RecordSource: Debug + Send {
         Ok(false)
     }
 
+    /// Checks that compaction has removed no tombstone that a reader at `offset` needs. Called
+    /// after each fetch. The default reports none.
+    ///
+    /// # Errors
+    ///
+    /// Returns `MissedDeletes`.
+    fn check_deletes(&mut self, offset: Offset) -> Result<(), ReadError> {
+        let _ = offset;
+        Ok(())
+    }
+
+    /// Learns that the reader is dropped, and that its caller may continue at `offset`.
+    fn stop_at(&mut self, offset: Offset) {
+        let _ = offset;
+    }
+
     /// Returns a number that changes with each truncation. The default is 0.
     fn truncation_count(&self) -> u64 {
         0

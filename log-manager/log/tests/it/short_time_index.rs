@@ -14,7 +14,7 @@ const EXPIRED: i64 = NOW.get() - 10_000;
 
 /// Returns a log with one batch for each time, whose time index has only its first entry.
 fn shortened(times: &[i64], is_sealed: bool) -> (Disk, Log) {
-    let disk = Disk::with(|config| config.retention_ms(Some(1000)));
+    let disk = Disk::with(|config| config.retention_ms(Some(1000)).segment_ms(u64::MAX >> 1));
     let log = disk.open_clean();
     for time in times {
         append(&log, &batch(&[(Some(&[7; 5000]), *time)]));

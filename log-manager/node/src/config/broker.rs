@@ -69,8 +69,8 @@ settings! {
     producer_id_check_interval_ms: u64 = 600_000, "producer.id.expiration.check.interval.ms",
         Bounds::Int(1, I32_MAX);
 
-    /// The maximum transaction timeout in milliseconds. At least 1. An older open transaction
-    /// counts as hanging.
+    /// The maximum transaction timeout in milliseconds. At least 1. The value is validated, and
+    /// is for a broker's transaction coordinator.
     transaction_max_timeout_ms: u64 = 900_000, "transaction.max.timeout.ms",
         Bounds::Int(1, I32_MAX);
 
@@ -123,9 +123,8 @@ impl BrokerConfigBuilder {
     /// # Errors
     ///
     /// Returns [`ConfigError::Value`] for an out-of-range value.
-    pub fn build(mut self) -> Result<BrokerConfig, ConfigError> {
+    pub fn build(self) -> Result<BrokerConfig, ConfigError> {
         self.check()?;
-        self.0.log_defaults = self.0.log_defaults.as_defaults();
         // Kafka checks this even when the cleaner is disabled.
         let least = u64::from(self.0.cleaner_threads) * LEAST_DEDUPE_BYTES;
         let bounds = Bounds::Int(i64::try_from(least).unwrap_or(i64::MAX), i64::MAX);
@@ -152,8 +151,18 @@ impl BrokerConfig {
     ///
     /// Returns [`ConfigError::Value`] for a malformed or out-of-range value, and
     /// [`ConfigError::Conflict`] if the minimum compaction lag exceeds the maximum. Both name the
-    /// keys as given.
+    /// keys as given. Returns [`ConfigError::Misspelled`] for an unknown key that nearly spells a
+    /// key about deletion or flushing.
     pub fn from_properties<'a>(
+        properties: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<(Self, Vec<UnknownKey>), ConfigError> {
+        let (config, unknown) = Self::ignoring_unknown(properties)?;
+        unknown.iter().try_for_each(UnknownKey::check)?;
+        Ok((config, unknown))
+    }
+
+    /// Like [`from_properties`](Self::from_properties), but ignores every unknown key as Kafka does.
+    pub(crate) fn ignoring_unknown<'a>(
         properties: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<(Self, Vec<UnknownKey>), ConfigError> {
         let (mut broker, mut log) = (Self::builder(), LogConfig::builder());
@@ -372,9 +381,7 @@ mod tests {
         for (given, meant) in [
             ("log.segment.ms", "log.roll.ms"),
             ("log.segment.hours", "log.roll.hours"),
-            ("log.local.retention.byte", "log.local.retention.bytes"),
             ("log.segment.index.bytes", "log.index.size.max.bytes"),
-            ("log.delete.retention.ms", "log.cleaner.delete.retention.ms"),
         ] {
             let (_, unknown) = BrokerConfig::from_properties([(given, "1")]).unwrap();
             assert_eq!(unknown[0].nearest, Some(meant));
@@ -422,8 +429,10 @@ mod tests {
     fn every_misspelled_key_is_reported() {
         for key in all_keys() {
             let misspelled = format!("{key}x");
-            let (_, unknown) = BrokerConfig::from_properties([(misspelled.as_str(), "1")]).unwrap();
-            assert_eq!(unknown.len(), 1, "{misspelled}");
+            match BrokerConfig::from_properties([(misspelled.as_str(), "1")]) {
+                Ok((_, unknown)) => assert_eq!(unknown.len(), 1, "{misspelled}"),
+                Err(error) => assert!(error.to_string().contains(&misspelled), "{error}"),
+            }
         }
     }
 

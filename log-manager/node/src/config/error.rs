@@ -15,6 +15,15 @@ pub enum ConfigError {
         /// The closest known key, if one is similar.
         nearest: Option<&'static str>,
     },
+    /// An unknown broker key nearly spells one that decides what is deleted or synced.
+    #[error("unknown key `{key}`, did you mean `{intended}`? Correct or remove it")]
+    #[non_exhaustive]
+    Misspelled {
+        /// The key as given.
+        key: String,
+        /// The key that it resembles.
+        intended: &'static str,
+    },
     /// The value is malformed or out of range.
     #[error("`{key}` is {}, expected {expected}", shown(value))]
     #[non_exhaustive]
@@ -41,6 +50,24 @@ pub enum ConfigError {
          `cleanup.policy` includes `compact`"
     )]
     TieredCompaction,
+}
+
+impl ConfigError {
+    pub(super) fn unknown(key: &str) -> Self {
+        Self::Unknown {
+            key: key.into(),
+            nearest: super::keys::nearest(key, super::LogConfig::KEYS),
+        }
+    }
+
+    pub(crate) fn is_about(&self, name: &str) -> bool {
+        match self {
+            Self::Unknown { key, .. } | Self::Misspelled { key, .. } => key == name,
+            Self::Value { key, .. } => *key == name,
+            Self::Conflict { key, other } => [*key, *other].contains(&name),
+            Self::TieredCompaction => name == "cleanup.policy",
+        }
+    }
 }
 
 /// The values that a setting accepts.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::ConfigError;
 use crate::config_def::Key;
 
 /// Kafka's topic keys for groups, replication and tiered storage.
@@ -57,6 +58,16 @@ impl UnknownKey {
         Self { key: key.to_owned(), nearest, may_be_secret }
     }
 
+    /// Checks that ignoring the key can lose no record.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::Misspelled`] if it nearly spells a key about deletion or flushing.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let misspelled = |intended| ConfigError::Misspelled { key: self.key.clone(), intended };
+        vital_misspelling(&self.key, self.nearest).map(misspelled).map_or(Ok(()), Err)
+    }
+
     /// Returns whether a plugin could read this key: it has a dot, and resembles no known key.
     #[must_use]
     pub fn may_belong_to_plugin(&self) -> bool {
@@ -107,9 +118,78 @@ pub(super) fn is_typo(key: &str, known: &str) -> bool {
     strsim::levenshtein(key, known) <= 2
 }
 
+/// The broker keys whose absence can lose records.
+const VITAL: [&str; 12] = [
+    "log.retention.ms",
+    "log.retention.minutes",
+    "log.retention.hours",
+    "log.retention.bytes",
+    "log.local.retention.ms",
+    "log.local.retention.bytes",
+    "log.cleanup.policy",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.min.compaction.lag.ms",
+    "log.flush.interval.messages",
+    "log.flush.interval.ms",
+    "alluvium.acks.durability",
+];
+
+/// Returns the vital key that an unknown `key` nearly spells: with a slip, a prefix, another unit
+/// or other separators, or as its topic key. `suggested` is the known key that is most like it.
+fn vital_misspelling(key: &str, suggested: Option<&'static str>) -> Option<&'static str> {
+    let key = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    let stem = |key: &str| key.rsplit_once('.').map_or("", |it| it.0).to_owned();
+    let is_topic_key = super::LogConfig::is_topic_key(key.strip_prefix("log.").unwrap_or(&key));
+    let is_near = |vital: &&str| {
+        let is_measure = !vital.ends_with("policy");
+        let is_prefixed = key.strip_suffix(vital).is_some_and(|it| it.ends_with('.'));
+        let is_near = key.len() < 64
+            && (is_typo(&key, vital) || (is_measure && is_typo(&stem(&key), &stem(vital))));
+        is_near || is_prefixed || vital.strip_prefix("log.") == Some(&key)
+    };
+    let suggested = suggested.filter(|it| VITAL.contains(it) && (is_topic_key || is_near(it)));
+    suggested.or_else(|| VITAL.into_iter().filter(is_near).min_by_key(|it| distance(&key, it)))
+}
+
+fn distance(key: &str, known: &str) -> usize {
+    // A prefixed key can have any length.
+    if key.ends_with(known) { 0 } else { strsim::levenshtein(key, known) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::BrokerConfig;
+
+    #[test]
+    fn a_key_that_nearly_spells_a_deletion_or_flush_key_is_refused() {
+        for (given, meant) in [
+            ("log.retension.ms", "log.retention.ms"),
+            ("log.retention.msec", "log.retention.ms"),
+            ("log.retention.hour", "log.retention.hours"),
+            ("log.retention.days", "log.retention.ms"),
+            ("retention.ms", "log.retention.ms"),
+            ("retention.hours", "log.retention.hours"),
+            ("kafka.server.log.retention.ms", "log.retention.ms"),
+            ("KAFKA_LOG_RETENTION_HOURS", "log.retention.hours"),
+            ("log.cleanup.polcy", "log.cleanup.policy"),
+            ("cleanup.policy", "log.cleanup.policy"),
+            ("log.delete.retention.ms", "log.cleaner.delete.retention.ms"),
+            ("log.local.retention.byte", "log.local.retention.bytes"),
+            ("flush.messages", "log.flush.interval.messages"),
+            ("alluvium.ack.durability", "alluvium.acks.durability"),
+        ] {
+            let refused = BrokerConfig::from_properties([(given, "1")]).map(drop);
+            assert_eq!(
+                refused,
+                Err(ConfigError::Misspelled { key: given.into(), intended: meant })
+            );
+        }
+        for other in ["confluent.metrics.reporter.topic.retention.ms", "log.cleanup.interval.mins"]
+        {
+            assert_eq!(BrokerConfig::from_properties([(other, "1")]).unwrap().1.len(), 1);
+        }
+    }
 
     #[test]
     fn a_misspelled_key_finds_its_neighbour() {

@@ -30,7 +30,7 @@ macro_rules! settings {
             /// The Kafka keys that this config reads.
             pub const KEYS: &'static [&'static str] = &[$($key,)*];
 
-            /// Returns a builder with Kafka's defaults.
+            /// Returns a builder that names no key.
             pub fn builder() -> $builder {
                 $builder::default()
             }
@@ -45,16 +45,6 @@ macro_rules! settings {
             pub fn value(&self, key: &str) -> Option<String> {
                 match key {
                     $($key => self.0.$name.text(&$bounds),)*
-                    _ => None,
-                }
-            }
-
-            /// Compares the values of one of `KEYS`, without formatting them.
-            #[expect(clippy::allow_attributes, reason = "one config does not use this")]
-            #[allow(dead_code, clippy::float_cmp, reason = "depends on the settings")]
-            fn has_same_value(&self, other: &Self, key: &str) -> Option<bool> {
-                match key {
-                    $($key => Some(self.0.$name == other.0.$name),)*
                     _ => None,
                 }
             }

@@ -1,28 +1,25 @@
-//! Tracks which keys of a config its caller has named.
+//! Tracks which keys of a config are named, and by which layer.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::LogConfig;
+use super::{ConfigError, LogConfig, REMOTE_STORAGE, Settings};
 
-/// Distinguishes a value that the caller set from an equal default. Ignored in comparisons.
-#[derive(Clone, Debug, Default)]
+pub(crate) const POLICY: &str = "cleanup.policy";
+pub(crate) const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
+pub(crate) const COMPACTION_TIMES: [&str; 2] = ["delete.retention.ms", "min.compaction.lag.ms"];
+
+/// The topic keys that decide which records retention and compaction delete.
+pub(crate) const DELETION_KEYS: [&str; 5] =
+    [POLICY, LIMITS[0], LIMITS[1], COMPACTION_TIMES[0], COMPACTION_TIMES[1]];
+
+/// Distinguishes a named value from an equal default, with one bit for each of [`topic_keys`].
+/// Ignored in comparisons.
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Named {
-    /// One bit for each of [`topic_keys`].
     keys: u64,
-    /// Whether the other keys return to their defaults instead of keeping a log's values.
-    pub(super) resets_others: bool,
-    /// The keys whose value is a copy of a default, which no caller has named for the topic.
+    /// The named keys that are defaults of a manager or broker, and not the topic's own.
     inherited: u64,
-    /// The keys that take their value from the defaults of the log to which the config is applied.
-    unset: u64,
-    /// The keys that were set on an open log, rather than passed to open it.
-    altered: u64,
-    /// The values below which inherited keys do not follow their defaults.
-    pub(super) floors: BTreeMap<&'static str, String>,
-    /// The defaults below the overrides, if this is the config of a log.
-    pub(super) defaults: Option<LogConfig>,
-    /// Whether these are the defaults of a topic that keeps no policy of its log directory.
-    pub(super) is_detached: bool,
 }
 
 const _: () = assert!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len() < 64);
@@ -30,81 +27,12 @@ const _: () = assert!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len() < 64);
 impl Named {
     /// Names a topic key, and ignores any other key.
     pub(super) fn record(&mut self, key: &str) {
-        let bit = bit(key);
-        self.keys |= bit;
-        self.inherited &= !bit;
-        self.unset &= !bit;
-        self.altered &= !bit;
-        self.floors.remove(key);
+        self.keys |= bit(key);
+        self.inherited &= !bit(key);
     }
 
-    /// Takes what `from` knows about a key that was just [recorded](Self::record).
-    pub(super) fn copy(&mut self, key: &str, from: &Self) {
-        let bit = bit(key);
-        self.inherited |= from.inherited & bit;
-        self.unset |= from.unset & bit;
-        self.altered |= from.altered & bit;
-        self.floors.extend(from.floors.get_key_value(key).map(|it| (*it.0, it.1.clone())));
-    }
-
-    pub(super) fn alter(&mut self, key: &str) {
-        self.altered |= bit(key);
-    }
-
-    pub(super) fn is_altered(&self, key: &str) -> bool {
-        self.altered & bit(key) != 0
-    }
-
-    pub(super) fn inherit(&mut self, key: &str) {
-        self.inherited |= bit(key);
-    }
-
-    pub(super) fn inherit_where(&mut self, is_inherited: impl Fn(&str) -> bool) {
-        for (index, key) in topic_keys().enumerate() {
-            self.inherited |= u64::from(is_inherited(key)) << index;
-        }
-    }
-
-    pub(super) fn inherits(&self, key: &str) -> bool {
-        self.inherited != 0 && self.inherited & bit(key) != 0
-    }
-
-    pub(super) fn unset(&mut self, key: &str) {
-        self.inherit(key);
-        self.unset |= bit(key);
-    }
-
-    pub(super) fn is_unset(&self, key: &str) -> bool {
-        self.unset != 0 && self.unset & bit(key) != 0
-    }
-
-    /// Names every key as an override.
-    pub(super) fn record_all(&mut self) {
-        *self = Self { keys: u64::MAX, ..Self::default() };
-    }
-
-    /// Makes the unset keys keep the values that they have.
-    pub(super) const fn clear_unset(&mut self) {
-        self.unset = 0;
-    }
-
-    /// Names every key. Those that had no name are inherited from `defaults`.
-    pub(super) fn set_defaults(&mut self, defaults: &LogConfig) {
-        let (inherited, defaults) = (self.inherited | !self.keys, Some(defaults.clone()));
-        let (altered, floors) = (self.altered, std::mem::take(&mut self.floors));
-        *self = Self { keys: u64::MAX, inherited, altered, floors, defaults, ..Self::default() };
-    }
-
-    pub(super) fn has(&self, key: &str) -> bool {
+    pub(super) fn has(self, key: &str) -> bool {
         self.keys & bit(key) != 0
-    }
-
-    pub(super) const fn has_all(&self) -> bool {
-        self.keys == u64::MAX
-    }
-
-    pub(super) const fn is_empty(&self) -> bool {
-        self.keys == 0
     }
 }
 
@@ -114,8 +42,99 @@ impl PartialEq for Named {
     }
 }
 
+impl LogConfig {
+    /// Returns whether `key` is set, even to its default.
+    #[must_use]
+    pub fn names(&self, key: &str) -> bool {
+        self.0.named.has(key)
+    }
+
+    /// Returns whether no key is set.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.named.keys == 0
+    }
+
+    /// Returns the keys that are set for the topic, with their values. The others follow defaults.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_node::{ConfigError, LogConfig};
+    /// let defaults = LogConfig::from_properties([("flush.messages", "1")])?;
+    /// let keys = LogConfig::from_properties([("retention.ms", "-1")])?;
+    /// let config = keys.layered_over(&defaults.without_overrides())?;
+    /// assert_eq!(config.overrides(), [("retention.ms", "-1".into())].into());
+    /// assert_eq!(config.flush_messages(), 1);
+    /// # Ok::<(), ConfigError>(())
+    /// ```
+    #[must_use]
+    pub fn overrides(&self) -> BTreeMap<&'static str, String> {
+        self.own_keys().filter_map(|key| Some((key, self.text_of(key)?))).collect()
+    }
+
+    /// Returns the config of a log that has these values as its defaults, and overrides none.
+    #[must_use]
+    pub fn without_overrides(&self) -> Self {
+        self.inheriting(|_| true)
+    }
+
+    /// Returns `base` with the [overrides](Self::overrides) of this config.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::Conflict`] if an override contradicts a value of `base`.
+    pub fn layered_over(&self, base: &Self) -> Result<Self, ConfigError> {
+        let keys = self.overrides();
+        base.to_builder().properties(keys.iter().map(|(key, it)| (*key, it.as_str())))?.build()
+    }
+
+    /// Returns a copy that names every key, and therefore replaces a log's whole config.
+    #[must_use]
+    pub fn complete(&self) -> Self {
+        self.edited(|it| it.named = Named { keys: u64::MAX, inherited: 0 })
+    }
+
+    /// Returns whether the config is [complete](Self::complete).
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.0.named.keys == u64::MAX
+    }
+
+    pub(super) fn own_keys(&self) -> impl Iterator<Item = &'static str> {
+        keys_of(self.0.named.keys & !self.0.named.inherited)
+    }
+
+    /// Returns the named keys of every layer, with their values.
+    pub(crate) fn named_values(&self) -> impl Iterator<Item = (&'static str, String)> {
+        keys_of(self.0.named.keys).filter_map(|key| Some((key, self.text_of(key)?)))
+    }
+
+    pub(crate) fn inheriting(&self, is_inherited: impl Fn(&str) -> bool) -> Self {
+        let keys = keys_of(self.0.named.keys).filter(|key| is_inherited(key));
+        self.edited(|it| it.named.inherited = keys.map(bit).sum())
+    }
+
+    /// Returns the value of any key that has an effect, in text form.
+    pub(super) fn text_of(&self, key: &str) -> Option<String> {
+        let remote = || (key == REMOTE_STORAGE).then(|| self.remote_storage().to_string());
+        let tiering = || Some(self.tiering().values().into_iter().find(|it| it.0 == key)?.1);
+        self.value(key).or_else(remote).or_else(tiering)
+    }
+
+    pub(super) fn edited(&self, edit: impl FnOnce(&mut Settings)) -> Self {
+        let mut settings = Settings::clone(&self.0);
+        edit(&mut settings);
+        Self(Arc::new(settings))
+    }
+}
+
 pub(super) fn topic_keys() -> impl Iterator<Item = &'static str> {
     LogConfig::KEYS.iter().chain(LogConfig::OTHER_KEYS).copied()
+}
+
+fn keys_of(bits: u64) -> impl Iterator<Item = &'static str> {
+    topic_keys().enumerate().filter(move |(index, _)| bits >> index & 1 == 1).map(|it| it.1)
 }
 
 fn bit(key: &str) -> u64 {

@@ -7,7 +7,8 @@ use super::{ConfigError, LogConfig, REMOTE_STORAGE};
 
 impl LogConfig {
     /// Returns every topic key with its value, as [`from_properties`](Self::from_properties)
-    /// reads them. Omits the [`tiering`](Self::tiering) settings that have their defaults.
+    /// reads them. Omits the [`tiering`](Self::tiering) settings that have their defaults, and
+    /// Alluvium's own key unless it is enabled, because Kafka would refuse it.
     ///
     /// # Examples
     ///
@@ -17,7 +18,10 @@ impl LogConfig {
     /// ```
     #[must_use]
     pub fn to_properties(&self) -> BTreeMap<&'static str, String> {
-        let values = Self::KEYS.iter().filter_map(|key| Some((*key, self.value(key)?)));
+        let is_listed =
+            |key: &&&str| !key.starts_with("alluvium.") || self.retention_by_timestamp();
+        let values =
+            Self::KEYS.iter().filter(is_listed).filter_map(|key| Some((*key, self.value(key)?)));
         let values = values.chain(self.tiering().overrides());
         values.chain([(REMOTE_STORAGE, self.remote_storage().to_string())]).collect()
     }

@@ -124,6 +124,7 @@ pub(super) const SYNONYMS: &[(&[(&str, Unit)], Target)] = &[
         ],
         Target::Log("retention.ms"),
     ),
+    (&[same("alluvium.retention.by.timestamp")], Target::Log("alluvium.retention.by.timestamp")),
     (&[same("message.max.bytes")], Target::Log("max.message.bytes")),
     (&[same("max.decompressed.message.bytes")], Target::Log("max.decompressed.message.bytes")),
     (&[same("log.cleaner.delete.retention.ms")], Target::Log("delete.retention.ms")),

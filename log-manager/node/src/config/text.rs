@@ -121,7 +121,7 @@ mod tests {
             assert_eq!(serde_json::to_string(&config).unwrap(), text);
             let log = config.log_defaults();
             let copy: LogConfig = serde_json::from_value(serde_json::json!(log)).unwrap();
-            assert_eq!((copy.has_explicit_retention(), copy), (text.contains("retention"), log));
+            assert_eq!((copy.names("retention.ms"), copy), (text.contains("retention"), log));
         }
     }
 

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     fn tiered(key: &str, text: &str) -> Result<LogConfig, ConfigError> {
-        LogConfig::from_properties([(key, text), ("remote.storage.enable", "true")])
+        LogConfig::kafka().to_builder().remote_storage(true).properties([(key, text)])?.build()
     }
 
     #[test]

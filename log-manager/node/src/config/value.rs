@@ -34,10 +34,6 @@ impl CleanupPolicy {
     pub const fn deletes(self) -> bool {
         self.deletes
     }
-
-    pub(super) const fn intersection(self, other: Self) -> Self {
-        Self { compacts: self.compacts && other.compacts, deletes: self.deletes && other.deletes }
-    }
 }
 
 /// The codec that a leader stores: `compression.type`.

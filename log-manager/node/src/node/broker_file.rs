@@ -9,9 +9,10 @@ use alluvium_recovery::{FileAction, FileError, Properties, replace_file, sync_di
 use alluvium_segment::{Io, files};
 
 use super::probe::Probe;
-use super::{LogDir, NodeError};
+use super::{LogDir, NodeError, checksum};
 
-/// The first and last keys of a copy. No topic is named `.`.
+/// The first two keys and the last key of a copy. No topic is named `.`.
+const CHECKSUM: &str = "./checksum";
 const VERSION: &str = "./version";
 const END: &str = "./end";
 const OWN_PREFIX: &str = "./";
@@ -31,6 +32,7 @@ pub struct BrokerFile {
 struct Copy {
     version: BTreeMap<String, u64>,
     entries: BTreeMap<String, String>,
+    has_checksum: bool,
 }
 
 impl BrokerFile {
@@ -39,7 +41,7 @@ impl BrokerFile {
     ///
     /// # Errors
     ///
-    /// Fails if a copy is unreadable or is not a properties file.
+    /// Fails if a copy is unreadable, is not a properties file or fails its checksum.
     pub fn read(io: &Io, name: &'static str, log_dirs: &[PathBuf]) -> Result<Self, NodeError> {
         let read = |dir: &PathBuf| Ok((dir.clone(), Copy::read(io, dir, name)?));
         Ok(Self { name, copies: log_dirs.iter().map(read).collect::<Result<_, NodeError>>()? })
@@ -79,11 +81,11 @@ impl BrokerFile {
     /// Fails if no copy could be written. Nothing is deleted then.
     pub fn write(&mut self, io: &Io, entries: BTreeMap<String, String>) -> Result<(), FileError> {
         let first = self.copies().next();
-        let is_current = first.is_some_and(|it| it.entries == entries && !it.version.is_empty());
+        let is_current = first.is_some_and(|it| it.entries == entries && it.has_checksum);
         if is_current && self.copies.iter().all(|(_, copy)| copy.as_ref() == first) {
             return Ok(());
         }
-        let next = Copy { version: self.next_version(), entries };
+        let next = Copy { version: self.next_version(), entries, has_checksum: true };
         let (text, mut failure) = (next.to_text(), None);
         for (dir, copy) in &mut self.copies {
             match replace_file(io, &dir.join(self.name), text.as_bytes()) {
@@ -156,12 +158,13 @@ impl Copy {
         if !own.is_empty() && file.value(END).is_none() {
             return Ok(None);
         }
+        let has_checksum = checksum::verify(CHECKSUM, &file, &path)?;
         let counters = file.value(VERSION).unwrap_or_default().split(',').filter_map(|counter| {
             let (key, count) = counter.split_once('/')?;
             Some((key.to_owned(), count.parse().ok()?))
         });
         let entries = entries.into_iter().map(|(key, value)| (key.into(), value.into()));
-        Ok(Some(Self { version: counters.collect(), entries: entries.collect() }))
+        Ok(Some(Self { version: counters.collect(), entries: entries.collect(), has_checksum }))
     }
 
     fn supersedes(&self, other: &Self) -> bool {
@@ -172,13 +175,9 @@ impl Copy {
 
     fn to_text(&self) -> String {
         let counters: Vec<_> = self.version.iter().map(|(key, it)| format!("{key}/{it}")).collect();
-        let line = |(key, value): (&str, &str)| {
-            let mut line = Properties::new();
-            line.set(key, value);
-            line.to_text()
-        };
+        let counters = counters.join(",");
         let entries = self.entries.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        line((VERSION, &counters.join(",")))
-            + &entries.chain([(END, "")]).map(line).collect::<String>()
+        let lines = [(VERSION, &*counters)].into_iter().chain(entries).chain([(END, "")]);
+        checksum::encode(CHECKSUM, &lines.collect::<Vec<_>>())
     }
 }

@@ -60,8 +60,18 @@ pub enum NodeError {
         /// The key, the value and what was expected.
         source: ConfigError,
     },
-    /// A stored config file is truncated, or lacks a key that controls deletion.
-    #[error("{} is incomplete; set the topic's config again to rewrite it", path.display())]
+    /// A stored config was changed by corruption, or by a person who left its checksum.
+    #[error(
+        "{} fails its checksum; restore the file, or check its values and delete the checksum line",
+        path.display()
+    )]
+    #[non_exhaustive]
+    Checksum {
+        /// The file.
+        path: PathBuf,
+    },
+    /// A stored config file is truncated, or has an unknown version.
+    #[error("{} is incomplete, or has an unknown version", path.display())]
     #[non_exhaustive]
     IncompleteConfig {
         /// The file.

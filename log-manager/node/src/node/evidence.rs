@@ -10,17 +10,18 @@ use alluvium_recovery::{
     CheckpointKind, CleanShutdown, FileError, MetaProperties, MetaVersion, OffsetCheckpoint,
 };
 use alluvium_segment::{Io, files};
+use parking_lot::Mutex;
 
 use super::broker_topics::ByTopic;
 use super::error::with_causes;
 use super::probe::Probe;
-use super::resolve::internal;
+use super::topic_defaults::internal;
 use super::{BrokerLogDirs, LogDir, NodeError, NodeKind, PartitionPath};
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     /// The topics that have an entry in a cleaner checkpoint.
-    pub(super) compacted: BTreeSet<String>,
+    pub(super) compacted: Mutex<BTreeSet<String>>,
     /// The topics that have an entry in a log start checkpoint. Kafka always writes one for a
     /// tiered partition, and otherwise only if the log starts inside a segment.
     pub(super) with_log_start: BTreeSet<String>,
@@ -46,7 +47,7 @@ impl Evidence {
     pub(super) fn add(&mut self, probe: &Probe, dir: &LogDir) -> Result<(), NodeError> {
         let (io, dir) = (Io::new(), dir.path());
         for (kind, topics) in [
-            (CheckpointKind::Cleaner, &mut self.compacted),
+            (CheckpointKind::Cleaner, self.compacted.get_mut()),
             (CheckpointKind::LogStart, &mut self.with_log_start),
         ] {
             let checkpoint = match OffsetCheckpoint::read(&io, kind, dir) {

@@ -10,7 +10,7 @@ use super::probe::Probe;
 use super::values::Values;
 use super::{
     BrokerFile, BrokerTopics, ClusterMarker, ConfigSource, LogDir, MetadataLog, Node, NodeError,
-    NodeKind, ServerProperties, TopicDefaults,
+    NodeKind, ServerProperties, StoredConfig, TopicDefaults,
 };
 use crate::LogConfig;
 use crate::config::is_log_synonym;
@@ -24,6 +24,7 @@ pub struct NodeOptions {
     defaults: Option<LogConfig>,
     overrides: Vec<(String, String)>,
     formats_dirs: bool,
+    passes_configs: bool,
     log_dirs: Vec<PathBuf>,
 }
 
@@ -47,7 +48,7 @@ impl NodeOptions {
         self
     }
 
-    /// Replaces Kafka's topic defaults.
+    /// Sets the topic defaults of the program that owns the disk.
     pub fn defaults(mut self, defaults: LogConfig) -> Self {
         self.defaults = Some(defaults);
         self
@@ -57,6 +58,12 @@ impl NodeOptions {
     /// own.
     pub fn formats_dirs(self) -> Self {
         Self { formats_dirs: true, ..self }
+    }
+
+    /// Sets whether the caller stores topic configs in the partition directories, so that a missing
+    /// file is a loss. Defaults to `true`.
+    pub fn store_configs(self, store: bool) -> Self {
+        Self { passes_configs: !store, ..self }
     }
 
     /// Overrides a value for every topic. Takes a topic key or its broker synonym.
@@ -116,9 +123,16 @@ impl NodeOptions {
         let is_kraft = metadata.is_some() || marker.is_some();
 
         let kind = if is_kraft { NodeKind::Kraft } else { kind(&probe, &server, &log_dirs) };
-        let mut defaults =
-            TopicDefaults::read(&self.defaults.clone().unwrap_or_default(), &log_dirs, &probe);
+        let mut given = self.defaults.clone().unwrap_or_default();
+        if kind != NodeKind::Standalone {
+            given = given.on_kafka_node(self.server.is_some());
+        }
+        let mut defaults = TopicDefaults::new(&given);
         let unknown_keys = defaults.apply_server(&server, kind != NodeKind::Standalone);
+        let has_static_config = self.server.is_some() || self.defaults.is_some();
+        if kind == NodeKind::Standalone {
+            defaults.read_recorded(&log_dirs, has_static_config, &probe);
+        }
         if let Some(log) = &metadata {
             defaults = defaults.dynamic(log.image(), node_id);
         }
@@ -137,9 +151,11 @@ impl NodeOptions {
             is_cluster_member,
             kind,
             has_own_defaults: self.defaults.is_some() && !self.formats_dirs,
-            has_static_config: self.server.is_some() || self.defaults.is_some(),
-            has_retention_time: self.server.is_some()
-                || self.defaults.as_ref().is_some_and(|it| it.names("retention.ms")),
+            has_static_config,
+            has_manager: has_static_config
+                || paths.iter().any(|it| files::is_managed(it) || StoredConfig::exists(it)),
+            stores_configs: !self.passes_configs,
+            siblings: parking_lot::Mutex::default(),
             id: node_id,
             log_dirs,
             missing_log_dirs: server.missing_log_dirs(),

@@ -1,19 +1,25 @@
-//! The topic config that Alluvium stores in a partition directory.
+//! The file with a partition's own keys, or with a manager's defaults.
+
+mod version1;
 
 use std::path::Path;
 
 use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::{Io, files};
 
-use super::{ConfigSource, NodeError, PartitionPath};
-use crate::config::{DELETION_KEYS, LIMITS};
-use crate::{CleanupPolicy, ConfigError, LogConfig};
+use super::{ConfigSource, NodeError, checksum};
+use crate::config::{COMPACTION_TIMES, DELETION_KEYS, POLICY};
+use crate::{ConfigError, LogConfig};
+
+const CHECKSUM: &str = "checksum";
+const UNNAMED: &str = "unnamed";
+/// Written last, so that a truncated file is detected.
+const VERSION: &str = "version";
 
 /// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
 ///
-/// The file has every value in effect, the keys that are overrides, and the defaults below them:
-/// `docs/format/stored-config.md`. In a log directory, it holds a manager's defaults. Kafka ignores
-/// it.
+/// The file has the log's own keys and a checksum: `docs/format/stored-config.md`. In a log
+/// directory, it has a manager's defaults. Kafka ignores it.
 ///
 /// # Examples
 ///
@@ -22,7 +28,7 @@ use crate::{CleanupPolicy, ConfigError, LogConfig};
 /// use alluvium_segment::Io;
 ///
 /// let dir = tempfile::tempdir()?;
-/// let config = LogConfig::builder().retention_ms(None).build()?;
+/// let config = LogConfig::builder().retention_ms(Some(3_600_000)).build()?;
 /// StoredConfig::write(&Io::new(), dir.path(), &config)?;
 /// assert_eq!(StoredConfig::read(&Io::new(), dir.path())?, Some(config));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -30,6 +36,16 @@ use crate::{CleanupPolicy, ConfigError, LogConfig};
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct StoredConfig;
+
+/// The content of the file in a log directory.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RecordedDefaults {
+    pub(super) keys: LogConfig,
+    /// The keys that an earlier manager named, and whose default would delete other records.
+    pub(super) unnamed: Vec<&'static str>,
+    /// Whether `keys` were all named, and every partition has a file. Version 1 shows neither.
+    pub(super) is_current: bool,
+}
 
 impl StoredConfig {
     /// The name of the file in a partition directory.
@@ -41,150 +57,123 @@ impl StoredConfig {
         dir.join(Self::FILE_NAME).exists()
     }
 
-    /// Returns whether `given` makes a choice about deletion or tiering, which must outlast its
-    /// caller. A complete copy of Kafka's defaults makes none.
-    #[must_use]
-    pub fn is_needed_for(given: &LogConfig) -> bool {
-        let defaults = LogConfig::default();
-        let is_chosen = |key: &str| {
-            if given.is_complete() {
-                given.value(key) != defaults.value(key)
-            } else {
-                given.names(key)
+    /// Reads the own keys of a partition, or returns `None` if it has no such file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable or truncated, fails its checksum or has an invalid key.
+    pub fn read(io: &Io, partition_dir: &Path) -> Result<Option<LogConfig>, NodeError> {
+        let keys = match read(io, partition_dir)? {
+            None => return Ok(None),
+            Some(file) if is_current(&file) => parse(&file),
+            Some(file) => {
+                let log_dir = partition_dir.parent().unwrap_or(partition_dir);
+                // The node reports an unreadable record. Without one, more keys keep their values.
+                let recorded = RecordedDefaults::read(io, log_dir).ok().flatten();
+                let has_state = partition_dir.join(files::LOG_STATE).exists();
+                version1::migrate(&file, &recorded.unwrap_or_default().keys, has_state)
             }
         };
-        given.remote_storage() || DELETION_KEYS.into_iter().any(is_chosen)
+        keys.map(Some).map_err(invalid)
     }
 
-    /// Reads the config of a partition, or returns `None` if it has no such file.
-    ///
-    /// Keys added by later releases are ignored.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file is unreadable, truncated or has an invalid value. Defaults never replace
-    /// a missing value that controls deletion.
-    pub fn read(io: &Io, partition_dir: &Path) -> Result<Option<LogConfig>, NodeError> {
-        let path = partition_dir.join(Self::FILE_NAME);
-        let Some(stored) = Properties::read_optional(io, &path).map_err(NodeError::file)? else {
-            return Ok(None);
-        };
-        if DELETION_KEYS.iter().chain(&[LAST_KEY]).any(|key| stored.value(key).is_none()) {
-            return Err(NodeError::IncompleteConfig { path });
-        }
-        parse(&stored, partition_dir)
-            .map(Some)
-            .map_err(|source| NodeError::Config { origin: ConfigSource::Stored, source })
-    }
-
-    /// Reads the config of another partition of the same topic and log directory.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`read`](Self::read), or if the log directory cannot be listed.
-    pub fn of_sibling(io: &Io, partition: &PartitionPath) -> Result<Option<LogConfig>, NodeError> {
-        let siblings = partition.siblings_in(partition.log_dir())?;
-        siblings.iter().find_map(|dir| Self::read(io, dir).transpose()).transpose()
-    }
-
-    /// Replaces the file atomically and durably, unless it already holds `config`.
+    /// Atomically and durably stores the [overrides](LogConfig::overrides) of `config`, unless the
+    /// file already holds them.
     ///
     /// # Errors
     ///
     /// Returns [`FileError::Io`] if the file cannot be written.
     pub fn write(io: &Io, partition_dir: &Path, config: &LogConfig) -> Result<(), FileError> {
-        match Self::read(io, partition_dir) {
-            Ok(Some(stored)) if Self::text(&stored) == Self::text(config) => return Ok(()),
-            Err(NodeError::File { source }) if source.damage().is_none() => return Err(source),
-            _ => {}
-        }
-        replace_file(io, &partition_dir.join(Self::FILE_NAME), Self::text(config).as_bytes())
+        write(io, partition_dir, &Self::text(config))
     }
 
     /// Returns the content of the file.
     #[must_use]
     pub fn text(config: &LogConfig) -> String {
-        let mut properties = Properties::new();
-        for (key, value) in config.to_properties() {
-            properties.set(key, value);
-        }
-        for key in config.inherited_limits() {
-            properties.set(&inherited(key), "true");
-        }
-        let altered: Vec<_> = LIMITS.into_iter().filter(|key| config.is_altered(key)).collect();
-        if !altered.is_empty() || config.followed_defaults().is_some() {
-            properties.set(ALTERED, altered.join(","));
-        }
-        if let Some(defaults) = config.followed_defaults() {
-            let keys: Vec<_> = config.overrides().into_keys().collect();
-            properties.set(OVERRIDES, keys.join(","));
-            properties.set(DETACHED, config.is_detached().to_string());
-            for (key, value) in defaults.to_properties() {
-                properties.set(&format!("{key}{DEFAULT}"), value);
-                if let Some(floor) = config.floor(key) {
-                    properties.set(&format!("{key}{FLOOR}"), floor);
-                }
-            }
-        }
-        properties.set(LAST_KEY, "1");
-        properties.to_text()
+        encode(config, &[])
     }
 }
 
-fn parse(stored: &Properties, dir: &Path) -> Result<LogConfig, ConfigError> {
-    let with_suffix = |suffix: &str| {
-        let pairs = stored.iter().filter_map(|(key, it)| Some((key.strip_suffix(suffix)?, it)));
-        LogConfig::from_properties(pairs.filter(|(key, _)| LogConfig::is_topic_key(key)))
-    };
-    let lists =
-        |list, key: &str| Some(stored.value(list)?.split([',', ' ', '\t']).any(|it| it == key));
-    let has_overrides = stored.value(OVERRIDES).is_some();
-    // Format 6 keeps every limit across an open with an empty config, and format 5 keeps none.
-    let is_altered = |key: &str| lists(ALTERED, key).unwrap_or(has_overrides);
-    let config = with_suffix("")?.complete().altering(is_altered);
-    if !has_overrides {
-        let is_marked =
-            |key: &str| LIMITS.contains(&key) && stored.value(&inherited(key)).is_some();
-        let floor = |key: &str| config.value(key).filter(|_| is_marked(key));
-        return Ok(config.inheriting(is_marked).with_floors(floor));
+impl RecordedDefaults {
+    pub(super) fn read(io: &Io, log_dir: &Path) -> Result<Option<Self>, NodeError> {
+        let Some(file) = read(io, log_dir)? else { return Ok(None) };
+        let is_current = is_current(&file);
+        let keys = if is_current { parse(&file) } else { version1::values(&file, "") };
+        let listed = file.value(UNNAMED).unwrap_or_default();
+        let unnamed = DELETION_KEYS.into_iter().filter(|key| listed.contains(key)).collect();
+        Ok(Some(Self { keys: keys.map_err(invalid)?, unnamed, is_current }))
     }
-    let defaults = with_suffix(DEFAULT)?.complete();
-    let is_detached = stored.value(DETACHED) == Some("true");
-    let floors = if stored.value(ALTERED).is_none() && may_be_standalone(&defaults, dir) {
-        // Both releases give a detached log the policy that a manager names.
-        let policy =
-            if is_detached { CleanupPolicy::COMPACT_AND_DELETE } else { defaults.cleanup_policy() };
-        defaults.with_deletion(policy, defaults.retention_ms(), defaults.retention_bytes())
+
+    pub(super) fn write(&self, io: &Io, log_dir: &Path) -> Result<(), FileError> {
+        write(io, log_dir, &encode(&self.keys, &self.unnamed))
+    }
+
+    /// Returns the keys that a manager must go on naming. A retention limit is not among them,
+    /// because its default deletes nothing.
+    pub(super) fn required_keys(&self) -> impl Iterator<Item = &'static str> {
+        protective_keys(&self.keys).chain(self.unnamed.iter().copied())
+    }
+}
+
+/// Returns the keys whose default would delete a record that `config` keeps, or stop compaction.
+fn protective_keys(config: &LogConfig) -> impl Iterator<Item = &'static str> + use<> {
+    let default = LogConfig::default();
+    let [tombstones, lag] = COMPACTION_TIMES;
+    let keys = [
+        (config.cleanup_policy() != default.cleanup_policy()).then_some(POLICY),
+        (config.delete_retention_ms() > default.delete_retention_ms()).then_some(tombstones),
+        (config.min_compaction_lag_ms() > default.min_compaction_lag_ms()).then_some(lag),
+    ];
+    keys.into_iter().flatten()
+}
+
+/// Reads a whole file of a known version.
+fn read(io: &Io, dir: &Path) -> Result<Option<Properties>, NodeError> {
+    let path = dir.join(StoredConfig::FILE_NAME);
+    let Some(file) = Properties::read_optional(io, &path).map_err(NodeError::file)? else {
+        return Ok(None);
+    };
+    checksum::verify(CHECKSUM, &file, &path)?;
+    let is_version1 = file.value(VERSION).map(str::trim) == Some("1")
+        && DELETION_KEYS.iter().all(|key| file.value(key).is_some());
+    if is_version1 || is_current(&file) {
+        Ok(Some(file))
     } else {
-        with_suffix(FLOOR)?
+        Err(NodeError::IncompleteConfig { path })
+    }
+}
+
+fn is_current(file: &Properties) -> bool {
+    file.value(VERSION).map(str::trim) == Some("2")
+}
+
+fn parse(file: &Properties) -> Result<LogConfig, ConfigError> {
+    // Under a valid checksum, an unknown key is a later release's. Otherwise it is a typo.
+    let is_read = |key: &str| match file.value(CHECKSUM) {
+        Some(_) => LogConfig::is_topic_key(key),
+        None => key != VERSION && key != UNNAMED,
     };
-    Ok(config
-        .inheriting(|key| lists(OVERRIDES, key) == Some(false))
-        .with_defaults(&defaults)
-        .with_floors(|key| floors.value(key).filter(|_| floors.names(key)))
-        .detached_if(is_detached))
+    LogConfig::from_properties(file.iter().filter(|it| is_read(it.0)))
 }
 
-/// Returns whether a standalone log can have written a format 6 file, which has no floors. Such a
-/// log has a state file, and Kafka's defaults apart from those that it keeps.
-fn may_be_standalone(defaults: &LogConfig, dir: &Path) -> bool {
-    LogConfig::default().keeping(defaults) == defaults.keeping(defaults)
-        && dir.join(files::LOG_STATE).exists()
+fn encode(config: &LogConfig, unnamed: &[&str]) -> String {
+    let keys = config.overrides();
+    let unnamed = unnamed.join(",");
+    let mut entries: Vec<_> = keys.iter().map(|(key, value)| (*key, value.as_str())).collect();
+    entries.extend((!unnamed.is_empty()).then_some((UNNAMED, &*unnamed)));
+    entries.push((VERSION, "2"));
+    checksum::encode(CHECKSUM, &entries)
 }
 
-const OVERRIDES: &str = "overrides";
-const ALTERED: &str = "altered";
-const DETACHED: &str = "detached";
-
-/// The suffix of the key that holds a default.
-const DEFAULT: &str = ".default";
-/// The suffix of the key that holds a floor.
-const FLOOR: &str = ".floor";
-
-/// Returns the key that marks a limit as a copy of a default in format 5.
-fn inherited(key: &str) -> String {
-    format!("{key}.inherited")
+fn write(io: &Io, dir: &Path, text: &str) -> Result<(), FileError> {
+    let path = dir.join(StoredConfig::FILE_NAME);
+    match Properties::read_optional(io, &path) {
+        Ok(Some(stored)) if stored.to_text() == text => Ok(()),
+        Err(error) if error.damage().is_none() => Err(error),
+        _ => replace_file(io, &path, text.as_bytes()),
+    }
 }
 
-/// Written last, so that a truncated file is detected.
-const LAST_KEY: &str = "version";
+const fn invalid(source: ConfigError) -> NodeError {
+    NodeError::Config { origin: ConfigSource::Stored, source }
+}

@@ -8,27 +8,21 @@ use alluvium_recovery::{FileAction, FileError};
 
 use super::values::Values;
 use super::{ConfigSource, ConfigValue, NodeError, TieringEvidence};
-use crate::config::DELETION_KEYS;
-use crate::{CleanupPolicy, ConfigError, LogConfig};
+use crate::config::{DELETION_KEYS, POLICY};
+use crate::{CleanupPolicy, LogConfig};
 
 /// The effective config of a topic, with the source of each value. See [`Node`](crate::Node).
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct TopicConfig {
     pub(super) config: LogConfig,
     pub(super) values: Values,
+    pub(super) keys: Option<LogConfig>,
     pub(super) unknown: Option<UnknownConfig>,
     pub(super) looks_compacted: bool,
-    /// Whether the topic looks compacted, or that could not be checked.
-    pub(super) may_be_compacted: bool,
     /// Values from this source and from those of lower precedence are assumptions.
     pub(super) assumed_from: Option<ConfigSource>,
     pub(super) tiering: TieringEvidence,
-    /// Whether only Alluvium keeps the node's topic configs.
-    pub(super) is_standalone: bool,
-    /// Whether `retention.ms` is Kafka's default, which an unseen `server.properties` may replace.
-    pub(super) guesses_retention_time: bool,
-    pub(super) is_outdated: bool,
+    pub(super) stays_tiered: bool,
     pub(super) errors: Vec<NodeError>,
     /// The shortage that kept a source from being read.
     pub(super) shortage: Option<Shortage>,
@@ -43,35 +37,25 @@ impl TopicConfig {
         &self.config
     }
 
-    /// Returns a config under which retention and compaction delete nothing on a guess.
-    ///
-    /// Equals [`config`](Self::config) unless the config is [unknown](Self::unknown). In that case
-    /// only overrides delete: overriding `retention.bytes` does not enable the default
-    /// `retention.ms`. Internal topics keep the cleanup policy that Kafka gives them.
-    /// The default `retention.ms` also does not apply if the node
-    /// [lacks its retention time](crate::Node::lacks_retention_time).
+    /// Returns [`config`](Self::config), or one that deletes nothing if that is
+    /// [unknown](Self::unknown). Internal topics keep the cleanup policy that Kafka gives them.
     #[must_use]
     pub fn deletion_config(&self) -> LogConfig {
-        let config = &self.config;
         if self.unknown.is_none() {
-            if !self.guesses_retention_time {
-                return config.clone();
-            }
-            return config.with_deletion(config.cleanup_policy(), None, config.retention_bytes());
+            return self.config.clone();
         }
-        let is_set = |key| self.values.source(key) == ConfigSource::Override;
-        let has_limit = is_set("retention.ms") || is_set("retention.bytes");
-        let policy = match self.values.source("cleanup.policy") {
-            ConfigSource::Override | ConfigSource::InternalTopic => config.cleanup_policy(),
-            _ if self.may_be_compacted => CleanupPolicy::NONE,
-            _ if has_limit && config.cleanup_policy().deletes() => CleanupPolicy::DELETE,
-            _ => CleanupPolicy::NONE,
-        };
-        config.with_deletion(
-            policy,
-            config.retention_ms().filter(|_| is_set("retention.ms")),
-            config.retention_bytes().filter(|_| is_set("retention.bytes")),
-        )
+        let is_internal = self.values.source(POLICY) == ConfigSource::InternalTopic;
+        let policy = if is_internal { self.config.cleanup_policy() } else { CleanupPolicy::NONE };
+        self.config.with_deletion(policy, None, None)
+    }
+
+    /// Returns the keys that belong in the partition's [`StoredConfig`](crate::StoredConfig).
+    ///
+    /// Returns `None` if the topic's config is kept elsewhere, or if a new file would hide that a
+    /// source is missing.
+    #[must_use]
+    pub const fn keys_to_store(&self) -> Option<&LogConfig> {
+        self.keys.as_ref()
     }
 
     /// Returns the config to open a log with, if the caller replaces the topic's config by `given`.
@@ -80,35 +64,7 @@ impl TopicConfig {
     /// would raise the log start offset, and its remote segments would be deleted.
     #[must_use]
     pub fn replaced_by(&self, given: &LogConfig) -> LogConfig {
-        let TieringEvidence { stated_by, has_catalog, .. } = self.tiering;
-        let is_callers = self.is_standalone && stated_by == Some(ConfigSource::Stored);
-        if has_catalog || (self.is_tiered() && !is_callers) {
-            given.tiered()
-        } else {
-            given.clone()
-        }
-    }
-
-    /// Applies the keys that `given` names as overrides. The result's [`config`](Self::config) is
-    /// the one to open the log with: it deletes nothing on a guess.
-    ///
-    /// An unknown config becomes known if the keys decide its cleanup policy.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`LogConfig::layered_over`].
-    pub fn with_keys(mut self, given: &LogConfig) -> Result<Self, ConfigError> {
-        for (key, value) in given.to_properties().into_iter().filter(|it| given.names(it.0)) {
-            self.values.set(ConfigSource::Override, key, value);
-        }
-        // The defaults of an unknown config are guesses too.
-        let keys = if self.unknown.is_some() { &given.without_unset() } else { given };
-        self.config = self.replaced_by(&keys.layered_over(&self.deletion_config())?.complete());
-        self.guesses_retention_time = false;
-        let has_policy =
-            given.names("cleanup.policy") || self.config.cleanup_policy() != CleanupPolicy::NONE;
-        self.unknown.take_if(|_| given.has_explicit_retention() && has_policy);
-        Ok(self)
+        if self.stays_tiered { given.tiered() } else { given.clone() }
     }
 
     /// Fails if a shortage kept a source from being read. Another attempt may find the config.
@@ -125,12 +81,6 @@ impl TopicConfig {
     #[must_use]
     pub const fn unknown(&self) -> Option<&UnknownConfig> {
         self.unknown.as_ref()
-    }
-
-    /// Returns whether the partition's stored config was written with other defaults.
-    #[must_use]
-    pub const fn is_outdated(&self) -> bool {
-        self.is_outdated
     }
 
     /// Returns whether the cleaner has compacted this topic although the assumed policy deletes.
@@ -214,8 +164,25 @@ pub enum UnknownConfig {
         /// The first key that differs.
         key: &'static str,
     },
-    /// No topic config is available, and the cleaner has compacted this topic before.
-    #[error("no topic config is available, and cleaner-offset-checkpoint shows a compacted topic")]
+    /// The log has lost its stored config, or predates the release that stores one for every log.
+    #[error("the log has no alluvium-config.properties")]
+    Lost,
+    /// The stored configs of a topic's partitions differ.
+    #[error("the partitions of the topic disagree on `{key}`")]
+    #[non_exhaustive]
+    PartitionsDisagree {
+        /// The first key that differs.
+        key: &'static str,
+    },
+    /// The log follows a default that an earlier manager named, and the current one does not.
+    #[error("an earlier manager had a default for `{key}`, which is no longer named")]
+    #[non_exhaustive]
+    UnnamedDefault {
+        /// The topic key.
+        key: &'static str,
+    },
+    /// The log has been compacted, and would now follow a default policy that deletes.
+    #[error("the topic has been compacted, but would follow a default policy of `delete`")]
     LooksCompacted,
     /// A [`ClusterMarker`](crate::ClusterMarker) shows that the disk has no current metadata log.
     #[error("this disk was used in cluster mode, and no current metadata log was found on it")]
@@ -231,4 +198,25 @@ pub enum UnknownConfig {
     /// The standalone broker has used the disk, but no log directory has its topic configs.
     #[error("every copy of alluvium-topics.properties is missing")]
     CopiesLost,
+}
+
+impl UnknownConfig {
+    /// Returns the topic key that makes the config known, once a caller sets it.
+    #[must_use]
+    pub const fn key_to_set(&self) -> &'static str {
+        match self {
+            Self::StoredConflict { key }
+            | Self::PartitionsDisagree { key }
+            | Self::UnnamedDefault { key } => key,
+            _ => POLICY,
+        }
+    }
+
+    /// Returns the cause, its effect and the remedy, for a warning or a health report.
+    #[must_use]
+    pub fn advice(&self) -> String {
+        let key = self.key_to_set();
+        let or = if matches!(self, Self::Invalid { .. }) { "that is corrected, or " } else { "" };
+        format!("{self}; nothing is deleted or compacted until {or}`{key}` is set for the topic")
+    }
 }

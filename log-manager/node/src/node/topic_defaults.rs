@@ -1,17 +1,23 @@
 //! The broker-level layers of a topic's config.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_metadata::{Configs, MetadataImage};
+use alluvium_platform::Shortage;
+use alluvium_recovery::FileError;
 use alluvium_segment::Io;
 
+use super::decide::Sources;
 use super::probe::Probe;
-use super::resolve::Facts;
+use super::stored_config::RecordedDefaults;
 use super::values::Values;
-use super::{ConfigSource, LogDir, NodeError, ServerProperties, StoredConfig, TopicConfig};
-use crate::config::is_static_only;
-use crate::{BrokerConfig, LogConfig, UnknownKey};
+use super::{
+    ConfigSource, LogDir, Node, NodeError, NodeKind, ServerProperties, StoredConfig, TopicConfig,
+    with_causes,
+};
+use crate::config::{COMPACTION_TIMES, POLICY, is_static_only};
+use crate::{BrokerConfig, KeyChanges, LogConfig, UnknownKey};
 
 /// The topic defaults of one broker: its static config, and then the dynamic configs of the cluster
 /// and of the broker.
@@ -26,7 +32,7 @@ use crate::{BrokerConfig, LogConfig, UnknownKey};
 /// use alluvium_node::{LogConfig, TopicDefaults};
 ///
 /// let image = MetadataImage::default();
-/// let defaults = TopicDefaults::new(&LogConfig::default()).dynamic(&image, Some(1));
+/// let defaults = TopicDefaults::new(&LogConfig::kafka()).dynamic(&image, Some(1));
 /// let offsets = defaults.topic_config(&image, "__consumer_offsets");
 /// assert!(offsets.deletion_config().cleanup_policy().compacts());
 /// ```
@@ -35,10 +41,10 @@ use crate::{BrokerConfig, LogConfig, UnknownKey};
 pub struct TopicDefaults {
     pub(super) values: Values,
     pub(super) errors: Vec<NodeError>,
-    /// The defaults that the program has passed.
-    pub(super) given: LogConfig,
-    /// The defaults that an earlier manager has stored in each log directory.
-    pub(super) stored: Vec<(PathBuf, LogConfig)>,
+    /// The recorded defaults that the program no longer names.
+    unnamed: Vec<&'static str>,
+    /// The log directories in which a manager has recorded its defaults.
+    pub(super) recorded_in: Vec<PathBuf>,
 }
 
 impl TopicDefaults {
@@ -47,23 +53,41 @@ impl TopicDefaults {
     pub fn new(defaults: &LogConfig) -> Self {
         let mut values = Values::default();
         values.apply_config(ConfigSource::Default, defaults);
-        Self { values, errors: Vec::new(), given: defaults.clone(), stored: Vec::new() }
+        Self { values, errors: Vec::new(), unnamed: Vec::new(), recorded_in: Vec::new() }
     }
 
-    /// Like [`new`](Self::new), and reads the defaults that a manager has stored in `dirs`.
-    pub(super) fn read(given: &LogConfig, dirs: &[LogDir], probe: &Probe) -> Self {
-        let mut defaults = Self::new(given);
-        // The logs of an unreadable directory are offline, and must not affect the others.
+    /// Reads the defaults that a manager has recorded in `dirs`. They apply to a program that has
+    /// none of its own.
+    pub(super) fn read_recorded(&mut self, dirs: &[LogDir], has_own: bool, probe: &Probe) {
+        // A corrupt record can hold nothing that such a program has stopped naming.
+        let names_all =
+            COMPACTION_TIMES.iter().chain(&[POLICY]).all(|it| self.values.0.contains_key(it));
         for dir in dirs.iter().map(LogDir::path) {
-            match StoredConfig::read(&Io::new(), dir) {
-                Ok(stored) => defaults.stored.extend(stored.map(|it| (dir.into(), it))),
-                Err(error) => {
-                    let error = probe.failure(error).filter(|_| StoredConfig::exists(dir));
-                    defaults.errors.extend(error);
-                }
+            let recorded = RecordedDefaults::read(&Io::new(), dir).unwrap_or_else(|error| {
+                // The logs of an unreadable directory are offline, and must not affect the others.
+                let error = probe.failure(error).filter(|_| StoredConfig::exists(dir));
+                self.errors.extend(error.filter(|_| !names_all));
+                None
+            });
+            let Some(recorded) = recorded else { continue };
+            if recorded.is_current && !has_own && self.recorded_in.is_empty() {
+                self.values.apply_config(ConfigSource::Recorded, &recorded.keys);
             }
+            self.recorded_in.extend(recorded.is_current.then(|| dir.into()));
+            self.unnamed.extend(recorded.required_keys());
         }
-        defaults
+        self.unnamed.retain(|key| !self.values.0.contains_key(key));
+        self.unnamed.sort_unstable();
+        self.unnamed.dedup();
+    }
+
+    /// Returns the sources of a topic without a config of its own.
+    pub(super) fn sources(&self, topic: &str) -> Sources {
+        let mut values = self.values.clone();
+        let errors = values.apply(ConfigSource::InternalTopic, internal(topic).iter().copied());
+        let shortage = self.errors.iter().find_map(|it| Shortage::of(it));
+        let node_error = (self.errors.first().map(|it| with_causes(it)), shortage);
+        Sources { values, errors, node_error, unnamed: self.unnamed.clone(), ..Sources::default() }
     }
 
     /// Applies the cluster's dynamic configs, and then those of the broker `node_id`.
@@ -79,9 +103,11 @@ impl TopicDefaults {
     /// Returns the effective config of a topic according to `image`, which must be current.
     #[must_use]
     pub fn topic_config(&self, image: &MetadataImage, topic: &str) -> TopicConfig {
-        let (mut values, mut errors) = self.for_topic(topic);
-        errors.extend(values.apply(ConfigSource::Topic, image.topic_configs(topic)));
-        self.conclude(values, errors, Facts { is_confirmed: true, ..Facts::default() })
+        let mut sources = self.sources(topic);
+        sources
+            .errors
+            .extend(sources.values.apply(ConfigSource::Topic, image.topic_configs(topic)));
+        sources.decide(&KeyChanges::default(), || Ok(None))
     }
 
     fn apply_dynamic(&mut self, source: ConfigSource, configs: &Configs) {
@@ -113,7 +139,7 @@ impl TopicDefaults {
             topic.remove(key);
         }
         let unknown_keys = loop {
-            match BrokerConfig::from_properties(broker.clone()) {
+            match BrokerConfig::ignoring_unknown(broker.clone()) {
                 Ok((_, unknown_keys)) => break unknown_keys,
                 Err(source) => {
                     let count = broker.len();
@@ -127,5 +153,35 @@ impl TopicDefaults {
         };
         self.errors.extend(self.values.apply(origin, broker.into_iter().chain(topic)));
         unknown_keys
+    }
+}
+
+impl Node {
+    /// Records a manager's defaults in a log directory, for tools and for its next startup. Call
+    /// this with the directory's lock, after storing the keys of each of its partitions.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`StoredConfig::write`].
+    pub fn record_defaults(&self, io: &Io, log_dir: &Path) -> Result<(), FileError> {
+        // An error may be caused by a corrupt record, which must stay.
+        if self.kind != NodeKind::Standalone || !self.errors().is_empty() {
+            return Ok(());
+        }
+        let keys = self.defaults.values.clone().build(&mut Vec::new()).inheriting(|_| false);
+        let unnamed = self.defaults.unnamed.clone();
+        RecordedDefaults { keys, unnamed, is_current: true }.write(io, log_dir)
+    }
+}
+
+/// Returns the cleanup config with which Kafka creates an internal topic.
+pub(super) fn internal(topic: &str) -> &'static [(&'static str, &'static str)] {
+    match topic {
+        "__consumer_offsets" | "__transaction_state" => &[("cleanup.policy", "compact")],
+        // Kafka trims these by offset, if at all, and never by age or size.
+        "__share_group_state" | "__remote_log_metadata" | "__cluster_metadata" => {
+            &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")]
+        }
+        _ => &[],
     }
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::NodeError;
-use crate::config::DELETION_KEYS;
-use crate::{ConfigError, LogConfig};
+use crate::LogConfig;
 
 /// Where a config value was set. The variants are in order of precedence, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,7 +25,9 @@ pub enum ConfigSource {
     DynamicCluster,
     /// `server.properties`.
     ServerProperties,
-    /// Kafka's default, or [`NodeOptions::defaults`](crate::NodeOptions::defaults).
+    /// The defaults that the last manager has recorded in the log directory.
+    Recorded,
+    /// The built-in default, or [`NodeOptions::defaults`](crate::NodeOptions::defaults).
     Default,
 }
 
@@ -40,6 +41,7 @@ impl fmt::Display for ConfigSource {
             Self::DynamicBroker => "dynamic broker config",
             Self::DynamicCluster => "dynamic cluster config",
             Self::ServerProperties => "server.properties",
+            Self::Recorded => "recorded default",
             Self::Default => "default",
         })
     }
@@ -55,7 +57,7 @@ pub struct ConfigValue {
     pub source: ConfigSource,
 }
 
-/// Topic keys with their values. Each layer overrides those applied before it.
+/// The named topic keys with their values. Each layer overrides those applied before it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Values(pub(super) BTreeMap<&'static str, ConfigValue>);
 
@@ -69,10 +71,9 @@ impl Values {
         self.0.insert(key, ConfigValue { value: value.into(), source });
     }
 
-    /// Applies every value of `config`.
+    /// Applies the values that `config` names.
     pub(super) fn apply_config(&mut self, source: ConfigSource, config: &LogConfig) {
-        self.0.retain(|key, _| !LogConfig::KEYS.contains(key));
-        for (key, value) in config.to_properties() {
+        for (key, value) in config.named_values() {
             self.set(source, key, value);
         }
     }
@@ -102,7 +103,9 @@ impl Values {
         loop {
             let pairs = self.0.iter().map(|(key, value)| (*key, value.value.as_str()));
             let source = match LogConfig::from_properties(pairs) {
-                Ok(config) => return config.complete(),
+                Ok(config) => {
+                    return config.inheriting(|key| self.source(key) > ConfigSource::InternalTopic);
+                }
                 Err(source) => source,
             };
             let blamed = self.0.iter().filter(|(key, _)| source.is_about(key));
@@ -116,23 +119,5 @@ impl Values {
 
     pub(super) fn source(&self, key: &str) -> ConfigSource {
         self.0.get(key).map_or(ConfigSource::Default, |value| value.source)
-    }
-}
-
-impl LogConfig {
-    /// Returns whether retention and compaction delete the same records under both configs.
-    pub(crate) fn deletes_like(&self, other: &Self) -> bool {
-        DELETION_KEYS.iter().all(|key| self.value(key) == other.value(key))
-    }
-}
-
-impl ConfigError {
-    pub(super) fn is_about(&self, name: &str) -> bool {
-        match self {
-            Self::Unknown { key, .. } => key == name,
-            Self::Value { key, .. } => *key == name,
-            Self::Conflict { key, other } => [*key, *other].contains(&name),
-            Self::TieredCompaction => name == "cleanup.policy",
-        }
     }
 }

@@ -101,7 +101,9 @@ fn each_value_comes_from_the_source_of_highest_precedence() {
 fn without_the_metadata_log_only_overrides_delete() {
     let node = Jbod::retained_forever();
     assert_eq!(node.unknown(Node::options()), UnknownConfig::NoMetadataLog);
-    let by_size = node.config(Node::options().set("retention.bytes", "5")).deletion_config();
+    let by_size = Node::options().set("retention.bytes", "5");
+    assert_eq!(node.unknown(by_size.clone()), UnknownConfig::NoMetadataLog);
+    let by_size = node.config(by_size.set("cleanup.policy", "delete")).deletion_config();
     assert!(by_size.cleanup_policy().deletes());
     assert_eq!((by_size.retention_bytes(), by_size.retention_ms()), (Some(5), None));
     for dir in ["d1", "d1/__cluster_metadata-0"] {
@@ -196,13 +198,13 @@ fn a_zookeeper_disk_lists_its_assumptions_and_protects_compacted_topics() {
 #[test]
 fn a_stored_config_that_is_truncated_or_contradicts_kafka_deletes_nothing() {
     let node = Jbod::retained_forever();
-    StoredConfig::write(&Io::new(), &node.path("d2/t-0"), &LogConfig::default()).unwrap();
+    StoredConfig::write(&Io::new(), &node.path("d2/t-0"), &LogConfig::kafka()).unwrap();
     let conflict = node.unknown(node.with_server());
     assert!(matches!(conflict, UnknownConfig::StoredConflict { key: "retention.ms", .. }));
     fs::remove_file(node.path("d2/meta.properties")).unwrap();
     let file = format!("d2/t-0/{}", StoredConfig::FILE_NAME);
     let text = fs::read_to_string(node.path(&file)).unwrap();
-    assert_eq!(node.config(Node::options()).deletion_config(), LogConfig::default());
+    assert_eq!(node.config(Node::options()).deletion_config(), LogConfig::kafka());
     for len in 0..text.find("version").unwrap() {
         node.write(&file, &text[..len]);
         assert!(matches!(node.unknown(Node::options()), UnknownConfig::Invalid { .. }), "{len}");

@@ -94,7 +94,7 @@ fn a_line_in_another_syntax_is_reported_and_sets_nothing() {
         let server = ServerProperties::read(&root.join("server.properties")).unwrap();
         Node::options().server_properties(server).open(root.join("d")).unwrap()
     };
-    let unset = open("").topic_defaults("t");
+    let unset = open("").topic_config("t").deletion_config();
     for (text, key) in [
         ("export log.retention.hours=720", "export"),
         ("export\t\"log.retention.hours=720\"", "export"),
@@ -116,7 +116,7 @@ fn a_line_in_another_syntax_is_reported_and_sets_nothing() {
         let found: Vec<_> =
             node.unknown_keys().iter().map(|it| (&*it.key, it.may_belong_to_plugin())).collect();
         assert_eq!(found, [(key, false)], "{text}");
-        assert_eq!(node.topic_defaults("t"), unset, "{text}");
+        assert_eq!(node.topic_config("t").deletion_config(), unset, "{text}");
     }
     for text in ["log.retention.hours 720", "# export log.retention.hours=720"] {
         assert_eq!(open(text).unknown_keys(), [], "{text}");

@@ -70,7 +70,10 @@ fn each_default_matches_kafka() {
             assert_eq!((default, BrokerConfig::default().log_dirs()), ("/tmp/kafka-logs", vec![]));
         } else if default != "null" {
             let read = read(kind, key, default).unwrap();
-            assert_eq!(read, BrokerConfig::default(), "{key}={default}");
+            let of_node = |it: BrokerConfig| {
+                it.to_builder().log_defaults(it.log_defaults().on_kafka_node(true)).build()
+            };
+            assert_eq!(of_node(read), of_node(BrokerConfig::default()), "{key}={default}");
         }
     }
 }
@@ -81,7 +84,7 @@ fn each_setting_of_a_log_and_of_a_broker_is_in_the_table() {
     let is_there = |key: &&str| rows.iter().any(|row| row.key == *key);
     // Kafka's log ignores this key, so its table has no row.
     let unlisted: Vec<_> = LogConfig::KEYS.iter().filter(|key| !is_there(key)).collect();
-    assert_eq!(unlisted, [&"min.insync.replicas"]);
+    assert_eq!(unlisted, [&"alluvium.retention.by.timestamp", &"min.insync.replicas"]);
     let own: Vec<_> = BrokerConfig::KEYS.iter().copied().filter(|key| !is_there(key)).collect();
     assert_eq!(own, ["alluvium.recovery.budget.bytes", "alluvium.recovery.full.scan"]);
     assert_eq!(rows.len(), 75);
@@ -99,7 +102,8 @@ fn topic_keys_of_other_parts_of_a_broker_are_accepted() {
         assert_eq!(read, Ok(expected.tiering(tiering).build().unwrap()), "{key}");
     }
     // The number of keys in Kafka 4.4.0's `LogConfig.configDef`.
-    assert_eq!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len(), 38);
+    let keys = LogConfig::KEYS.iter().chain(LogConfig::OTHER_KEYS);
+    assert_eq!(keys.filter(|it| !it.starts_with("alluvium.")).count(), 38);
 }
 
 /// Kafka runs a task once if its period is not positive.

@@ -134,7 +134,7 @@ impl Installer {
         let Some(lock) = self.lock_of(dir.path()) else { return Ok(false) };
         UnfinishedRestore::new(dir.path()).write_checkpoints()?;
         let state = LogState::read(&io, &location, &dir.checkpoints(&io)?)?;
-        let options = Log::options().config(self.node.config(&location).config().clone());
+        let options = Log::options().config(self.node.config(&location).config().complete());
         let options = options.assuming(location.copies()?.unwrap_or(Copies::Undeclared));
         let options = options.durability(Durability::PageCache).state(state).lock(lock.clone());
         let options =

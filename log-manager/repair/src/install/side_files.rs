@@ -31,6 +31,7 @@ side_files! {
     ResumePoint = RESUME_POINT,
     OnlyCopy = ONLY_COPY,
     Removal = REMOVAL,
+    TopicDeletion = TOPIC_DELETION,
     Catalog = REMOTE_CATALOG,
     KeyMarker = KEY_INDEX,
     Corruption = CORRUPT_PREFIX,
@@ -76,7 +77,8 @@ impl SideFile {
             // refuses to drop a catalog that is the only way to some records.
             Self::Catalog | Self::QuorumState => Fate::Dropped,
             // These describe what happened to the old directory.
-            Self::Removal | Self::Corruption | Self::Quarantine => Fate::Dropped,
+            Self::Removal | Self::TopicDeletion => Fate::Dropped,
+            Self::Corruption | Self::Quarantine => Fate::Dropped,
         }
     }
 }
@@ -108,7 +110,11 @@ pub(super) fn old_config(plan: &Plan) -> Option<LogConfig> {
 fn write_config(incoming: &Incoming, plan: &Plan, staged: &Path) -> Result<(), InstallError> {
     let old = old_config(plan);
     let kept = old.as_ref().filter(|_| !StoredConfig::exists(staged));
-    let Some(config) = incoming.config.as_ref().or(kept) else { return Ok(()) };
+    // Next to a manager's record, a partition without a file has lost its config.
+    let is_expected = plan.path.parent().is_some_and(StoredConfig::exists);
+    let none = (is_expected && plan.existing.is_none() && !StoredConfig::exists(staged))
+        .then(LogConfig::default);
+    let Some(config) = incoming.config.as_ref().or(kept).or(none.as_ref()) else { return Ok(()) };
     // The tiering settings also keep a capped log local. A store tiers any other log again.
     let local = old.as_ref().and_then(|old| {
         config.to_builder().remote_storage(false).tiering(old.tiering()).build().ok()

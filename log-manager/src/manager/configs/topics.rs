@@ -1,65 +1,73 @@
-//! The config state of each topic.
+//! The keys that the caller has given each topic since startup.
 
 use std::collections::HashMap;
 
-use alluvium_node::LogConfig;
+use alluvium_node::{KeyChanges, LogConfig};
 
-/// What the manager knows about each topic's config, besides the configs of its logs.
-#[derive(Debug)]
-pub(crate) struct Topics(HashMap<String, Topic>);
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct Topic {
-    /// The keys of the options, which every startup applies again.
-    declared: Option<LogConfig>,
-    /// The keys that the caller has set or unset, including the declared ones.
-    pub(super) named: Option<LogConfig>,
-    /// The config found in a partition directory. New partitions inherit it.
-    pub(super) stored: Option<LogConfig>,
-    /// Whether a partition's file was written with other defaults.
-    pub(super) is_outdated: bool,
+/// What the caller has said about a topic's config.
+#[derive(Clone, Debug)]
+pub(crate) enum TopicKeys {
+    /// Changes to the stored keys. Applying them twice has no further effect.
+    Changed(KeyChanges),
+    /// A host has decided the whole config, including its defaults.
+    Replaced(LogConfig),
 }
 
-impl Topic {
-    fn new(declared: Option<LogConfig>, stored: Option<LogConfig>) -> Self {
-        Self { named: declared.clone(), declared, stored, is_outdated: false }
+impl TopicKeys {
+    pub(crate) fn then(self, later: KeyChanges) -> Self {
+        Self::Changed(match self {
+            Self::Changed(changes) => changes.then(later),
+            Self::Replaced(config) => KeyChanges::replacing(&config).then(later),
+        })
     }
+}
+
+#[derive(Debug)]
+pub(crate) struct Topics {
+    /// The keys of the options, which outlast a topic's last partition.
+    declared: HashMap<String, TopicKeys>,
+    /// These include the declared keys.
+    changed: HashMap<String, TopicKeys>,
 }
 
 impl Topics {
-    pub(crate) fn declared(configs: HashMap<String, LogConfig>) -> Self {
-        Self(configs.into_iter().map(|(name, it)| (name, Topic::new(Some(it), None))).collect())
+    pub(crate) fn new(declared: HashMap<String, TopicKeys>) -> Self {
+        Self { declared, changed: HashMap::new() }
     }
 
-    pub(crate) fn named(&self, topic: &str) -> Option<&LogConfig> {
-        self.0.get(topic)?.named.as_ref()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.declared.is_empty()
     }
 
-    pub(crate) fn set_named(&mut self, topic: &str, config: Option<LogConfig>) {
-        self.entry(topic).named = config;
+    pub(crate) fn named(&self, topic: &str) -> Option<&TopicKeys> {
+        self.changed.get(topic).or_else(|| self.declared.get(topic))
     }
 
-    pub(crate) fn declares(&self, topic: &str, key: &str) -> bool {
-        self.0.get(topic).and_then(|it| it.declared.as_ref()).is_some_and(|it| it.names(key))
+    pub(crate) fn keys(&self, topic: &str) -> TopicKeys {
+        self.named(topic).cloned().unwrap_or_else(|| TopicKeys::Changed(KeyChanges::default()))
     }
 
-    pub(crate) fn remove(&mut self, topic: &str) {
-        self.0.remove(topic);
-    }
-
-    /// Forgets all but the declared keys of a topic. Its next partition inherits `stored`.
-    pub(super) fn reset(&mut self, topic: &str, stored: Option<LogConfig>) {
-        let declared = self.0.remove(topic).and_then(|it| it.declared);
-        if declared.is_some() || stored.is_some() {
-            *self.entry(topic) = Topic::new(declared, stored);
+    /// Returns the keys that a new topic starts with, in place of any that its partitions have.
+    pub(crate) fn initial(&self, topic: &str) -> KeyChanges {
+        let unset = KeyChanges::replacing(&LogConfig::default());
+        match self.declared.get(topic) {
+            Some(TopicKeys::Changed(changes)) => unset.then(changes.clone()),
+            Some(TopicKeys::Replaced(config)) => KeyChanges::replacing(config),
+            None => unset,
         }
     }
 
-    pub(super) fn get(&self, topic: &str) -> Option<Topic> {
-        self.0.get(topic).cloned()
+    pub(crate) fn set(&mut self, topic: &str, keys: TopicKeys) {
+        self.changed.insert(topic.into(), keys);
     }
 
-    pub(super) fn entry(&mut self, topic: &str) -> &mut Topic {
-        self.0.entry(topic.to_owned()).or_default()
+    /// Forgets all but the declared keys of a topic.
+    pub(crate) fn reset(&mut self, topic: &str) {
+        self.changed.remove(topic);
+    }
+
+    pub(crate) fn remove(&mut self, topic: &str) {
+        self.changed.remove(topic);
+        self.declared.remove(topic);
     }
 }

@@ -31,6 +31,9 @@ const FREE_SPACE_DIVISOR: u64 = 16;
 /// The pause after a failure to make room.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The longest time for which the files keep an entry. Clearing them syncs the logs that have one.
+const CLEAR_INTERVAL_MS: u64 = 3_600_000;
+
 impl Journal {
     /// Releases the sealed lap in the background. The caller holds no lock of a log.
     pub(super) fn schedule_checkpoint(&self) {
@@ -94,6 +97,36 @@ impl Journal {
         self.release_locked(lap)
     }
 
+    /// Releases every lap and zeroes the files, so that they keep no record that a log deletes.
+    /// Does so once in [`CLEAR_INTERVAL_MS`].
+    pub(crate) fn clear_if_due(&self, now_ms: i64) -> Result<(), LogError> {
+        let cleared_ms = *self.cleared_ms.lock().get_or_insert(now_ms);
+        if now_ms.abs_diff(cleared_ms) < CLEAR_INTERVAL_MS {
+            return Ok(());
+        }
+        *self.cleared_ms.lock() = Some(now_ms);
+        let _checkpointing = self.checkpointing.lock();
+        // An append that finds no spare file waits for the lock.
+        let (last, spare) = {
+            let state = &mut *self.state.lock();
+            (state.lap_count, mem::take(&mut state.spare))
+        };
+        let cleared = spare.iter().try_for_each(|slot| self.clear(slot));
+        self.state.lock().spare.extend(spare);
+        self.is_clearing.store(true, Ordering::Relaxed);
+        let released = self.release_locked(last);
+        self.is_clearing.store(false, Ordering::Relaxed);
+        cleared.and(released)
+    }
+
+    fn clear(&self, slot: &Slot) -> Result<(), LogError> {
+        match slot.file.lock().clear() {
+            // A copy-on-write file system needs space to overwrite a block.
+            Err(error) if self.disk.health().tolerates(&error) => Ok(()),
+            cleared => cleared.map_err(|it| self.failed(it)),
+        }
+    }
+
     fn release_locked(&self, lap: u64) -> Result<(), LogError> {
         let (board, subject) = (self.disk.health().tasks(), files::JOURNAL[0]);
         while self.released.load(Ordering::Acquire) < lap {
@@ -126,7 +159,9 @@ impl Journal {
         // A log that is gone was deleted, or its creation failed.
         self.disk.sync_logs(&members)?;
         let is_reusable = self.erase(&slot).map_err(|it| self.failed(it))?;
-        if is_reusable && is_too_small {
+        if is_reusable && self.is_clearing.load(Ordering::Relaxed) {
+            self.clear(&slot)?;
+        } else if is_reusable && is_too_small {
             self.grow(&mut slot, members.len());
         }
         let mut state = self.state.lock();

@@ -26,6 +26,8 @@ pub(super) struct JournalFile {
     len: usize,
     /// The number of bytes in the current lap.
     used: usize,
+    /// The number of bytes that any lap has used since the file was last all zeros.
+    written: usize,
     /// Starts, after its alignment padding, with the used part of the last block.
     buffer: Vec<u8>,
     /// The content of the file's first block, which a release writes again.
@@ -40,7 +42,8 @@ impl JournalFile {
         let direct = io.open_direct(&path).map_err(failed)?;
         let (is_direct, file) = (direct.is_some(), direct.unwrap_or(buffered));
         let (io, buffer, first_block) = (io.clone(), Vec::new(), vec![0; BLOCK_BYTES]);
-        let mut created = Self { io, path, file, is_direct, len: 0, used: 0, buffer, first_block };
+        let mut created =
+            Self { io, path, file, is_direct, len: 0, used: 0, written: 0, buffer, first_block };
         created.grow(len)?;
         Ok(created)
     }
@@ -66,6 +69,7 @@ impl JournalFile {
         for chunk in bytes.chunks(CHUNK_BYTES) {
             let kept = self.used % BLOCK_BYTES;
             let end = kept + chunk.len();
+            self.written = self.written.max(self.used + chunk.len());
             let blocks = self.aligned(kept, end.next_multiple_of(BLOCK_BYTES));
             blocks[kept..end].copy_from_slice(chunk);
             blocks[end..].fill(0);
@@ -90,6 +94,20 @@ impl JournalFile {
         let (start, sector) = (padding(&self.buffer), SECTOR_BYTES);
         self.buffer[start..][sector..BLOCK_BYTES].copy_from_slice(&self.first_block[sector..]);
         self.write(BLOCK_BYTES, 0).map(|()| true)
+    }
+
+    /// Overwrites the entries of the released laps with zeros.
+    pub(super) fn clear(&mut self) -> Result<(), FileError> {
+        debug_assert_eq!(self.used, 0, "the file holds a lap");
+        let end = self.written.next_multiple_of(BLOCK_BYTES).min(self.len);
+        for position in (0..end).step_by(CHUNK_BYTES) {
+            let count = (end - position).min(CHUNK_BYTES);
+            self.aligned(0, count).fill(0);
+            self.write(count, position)?;
+        }
+        self.first_block.fill(0);
+        self.written = 0;
+        Ok(())
     }
 
     /// Records that the caller has deleted the file.

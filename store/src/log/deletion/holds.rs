@@ -2,10 +2,11 @@
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use alluvium_log_manager::Isolation;
-use alluvium_log_manager::hosting::CompactionGuard;
+use alluvium_log_manager::Log as RawLog;
+use alluvium_log_manager::hosting::{CompactionGuard, TableRead};
 use alluvium_platform::file::disk_space;
 use alluvium_record_format::{Offset, Timestamp};
 use parking_lot::Mutex;
@@ -28,12 +29,37 @@ pub(crate) struct Hold {
     /// A tombstone below this offset deletes no value that the reader can have seen.
     first_tombstone: AtomicU64,
     is_revoked: AtomicBool,
+    /// Set once the start of the read is checked.
+    read: OnceLock<TableRead>,
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.read.get().inspect(|it| it.stop_at(to_offset(self.position.load(Ordering::Relaxed))));
+    }
 }
 
 impl Hold {
     #[inline]
     pub(crate) fn advance(&self, position: u64) {
         self.position.store(position, Ordering::Relaxed);
+    }
+
+    /// Checks once that a read of `offsets` has missed no tombstone before it was registered.
+    pub(crate) fn check_start(
+        &self,
+        log: &RawLog,
+        from: Option<u64>,
+        end: Option<u64>,
+    ) -> Result<()> {
+        if self.read.get().is_none() {
+            let mut read = TableRead::default();
+            log.serving().check_deletes(&mut read, to_offset(from.unwrap_or(0)))?;
+            // The next page can also start at the end of the range.
+            end.inspect(|it| read.stop_at(to_offset(*it)));
+            self.read.get_or_init(|| read);
+        }
+        Ok(())
     }
 
     /// Records that the reader continues an earlier read.
@@ -146,6 +172,7 @@ impl OpenLog {
             position: from.unwrap_or(0).into(),
             first_tombstone: if is_fresh { state.first_dirty } else { 0 }.into(),
             is_revoked: false.into(),
+            read: OnceLock::new(),
         });
         if state.readers.len() == state.readers.capacity() {
             state.readers.retain(|it| it.strong_count() > 0);

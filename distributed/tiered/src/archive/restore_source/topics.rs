@@ -113,7 +113,8 @@ impl RestoreSource {
             config.extend(stated.map(|(key, it)| (key.to_owned(), it.value.clone())));
             known.push(config.clone());
         }
-        let (defaults, settings) = (LogConfig::default().to_properties(), &self.options.settings);
+        let (defaults, settings) =
+            (crate::archive::topic::kafka_defaults(), &self.options.settings);
         let is_open = |key: &&str| settings.iter().all(|it| it.0 != *key);
         for key in retention::KEYS.into_iter().filter(is_open) {
             let values = known.iter().map(|it| it.get(key).unwrap_or(&defaults[key]));

@@ -284,7 +284,11 @@ impl Job {
             // A blocking append also commits after a concurrent close.
             let appender = waiter.appender.as_ref().filter(|_| !std::thread::panicking());
             let committed = appender.map(|it| it.log.shared.commit(offset_after(waiter.last, 1)));
-            (waiter, committed.unwrap_or_else(|| Err(LogError::Closed { path: self.path.clone() })))
+            let closed = || match self.log.upgrade() {
+                Some(shared) => shared.closed(),
+                None => LogError::Closed { path: self.path.clone(), is_deleted: false },
+            };
+            (waiter, committed.unwrap_or_else(|| Err(closed())))
         });
         resolve(finished.collect());
     }

@@ -66,7 +66,7 @@ impl Shared {
         let (io, path) = (self.dir.io(), self.segments().active().path(FileKind::Log));
         let cleared = io
             .open(&path, true)
-            .and_then(|file| io.set_len(&file, &|| path.clone(), file.metadata()?.len()));
+            .and_then(|file| io.set_spare_len(&file, &|| path.clone(), file.metadata()?.len()));
         match cleared {
             Ok(()) => self.flusher.lock().push(path),
             // A full disk must not prevent startup.

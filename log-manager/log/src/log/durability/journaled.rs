@@ -184,7 +184,7 @@ impl Hosting<'_> {
     /// Fails like a [`flush`](crate::Log::flush).
     pub fn prepare_config_change(self, config: &LogConfig) -> Result<bool, LogError> {
         let Some(member) = &self.log.shared.flusher.journal else { return Ok(true) };
-        let is_equal = |it: &LogConfig| it == config && it.overrides() == config.overrides();
+        let is_equal = |it: &LogConfig| it.overrides() == config.overrides();
         let is_same = member.created_with.lock().as_ref().map(is_equal);
         if is_same == Some(false) {
             // A replay would recreate a lost directory with the first config.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use alluvium_record_format::{Batch, Entry, Offset, Position, ProducerId};
 use alluvium_segment::replace::{Replacement, remove_cleaned, restrict_cleaned};
-use alluvium_segment::{ActiveSegment, Birth, Segment, SegmentError, Suffix};
+use alluvium_segment::{ActiveSegment, Birth, Segment, Suffix};
 
 use crate::hosting::Cleaning;
 use crate::log::{Log, LogError};
@@ -84,8 +84,12 @@ impl CleaningPass<'_> {
                 || keep(batch)
         };
         for pair in view.segments.windows(2).take_while(|pair| pair[1].base_offset() <= end) {
-            let discard = |_: &SegmentError| drop(remove_cleaned(log.dir(), pair[0].base_offset()));
-            let new = self.filtered(&pair[0], &mut stays).inspect_err(discard)?;
+            let new = rewritten(log, (&pair[0], Position::new(0)), |entry, new| {
+                if !matches!(entry, Entry::Batch(batch) if !stays(batch)) {
+                    new.append_trusting_crc(entry.bytes())?;
+                }
+                Ok(())
+            })?;
             cleaning.replace_segments(Replacement::new(
                 log.dir(),
                 vec![new],
@@ -94,31 +98,35 @@ impl CleaningPass<'_> {
         }
         Ok(())
     }
+}
 
-    /// Writes the durable `.cleaned` copy of `old`.
-    fn filtered(
-        &self,
-        old: &Arc<Segment>,
-        stays: &mut impl FnMut(&Batch<'_>) -> bool,
-    ) -> Result<Arc<Segment>, SegmentError> {
-        let (dir, base, config) = (self.log.dir(), old.base_offset(), self.log.config().segment());
+/// Writes the durable `.cleaned` copy of `old`. `copy` appends what stays of each entry from
+/// `position` on.
+pub(super) fn rewritten(
+    log: &Log,
+    (old, position): (&Arc<Segment>, Position),
+    mut copy: impl FnMut(&Entry<'_>, &mut ActiveSegment) -> Result<(), LogError>,
+) -> Result<Arc<Segment>, LogError> {
+    let (dir, base, config) = (log.dir(), old.base_offset(), log.config().segment());
+    let mut write = || {
         remove_cleaned(dir, base)?;
         let mut new =
             ActiveSegment::create_suffixed(dir, base, Suffix::Cleaned, config, Birth::default())?;
         restrict_cleaned(new.segment(), std::slice::from_ref(old))?;
-        let mut walker = old.walk(Position::new(0))?.verifying();
+        let mut walker = old.walk(position)?.verifying();
         while let Some(entry) = walker.next_entry()? {
-            if !matches!(&entry, Entry::Batch(batch) if !stays(batch)) {
-                new.append_trusting_crc(entry.bytes())?;
-            }
+            copy(&entry, &mut new)?;
         }
         // Without these entries, consumers would see the aborted records.
-        old.aborted()?.into_iter().try_for_each(|txn| new.segment().append_aborted(txn))?;
+        let aborted = old.aborted()?.into_iter();
+        let mut aborted = aborted.filter(|it| it.last_offset >= log.log_start_offset());
+        aborted.try_for_each(|txn| new.segment().append_aborted(txn))?;
         let new = new.seal()?;
-        // Retention takes this as the age of records without a timestamp.
+        // Retention takes this as the arrival of the records.
         new.set_modified(old.modified()?)?;
-        new.flush().map(|()| new)
-    }
+        Ok(new.flush().map(|()| new)?)
+    };
+    write().inspect_err(|_: &LogError| drop(remove_cleaned(dir, base)))
 }
 
 impl Drop for CleaningPass<'_> {

@@ -36,6 +36,16 @@ pub struct CleaningView {
     pub config: Arc<LogConfig>,
 }
 
+/// What a replacement has removed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Purpose {
+    Compaction,
+    /// The records of the first segment that precede the log start offset.
+    Erasure {
+        below: Offset,
+    },
+}
+
 /// The progress of a segment replacement.
 #[derive(Debug)]
 pub(crate) struct Swap {
@@ -103,7 +113,7 @@ impl Cleaning<'_> {
         let shared = &self.log.shared;
         let (old, new) = (replacement.old_segments().len(), replacement.new_segments().len());
         let mut effects = Effects::default();
-        let replaced = shared.replace(replacement, &mut effects);
+        let replaced = shared.replace(replacement, Purpose::Compaction, &mut effects);
         effects.run(shared);
         replaced.inspect(|()| trace::info!(log = shared.name(), old, new, "replaced segments"))
     }
@@ -120,7 +130,7 @@ impl Cleaning<'_> {
         let noted = shared.lock_layout(&mut effects).and_then(|_layout| {
             shared.check_open()?;
             shared.flush_all()?;
-            shared.note_cleaned(shared.begin_cleaning(kept)?.end);
+            shared.note_cleaned(shared.begin_cleaning(kept, Offset::default())?.end);
             shared.list_segments(shared.flusher.flushed());
             shared.try_save_gaps().map_err(|source| shared.failed(LogError::File { source }))
         });
@@ -132,18 +142,45 @@ impl Cleaning<'_> {
 impl Shared {
     /// Checks that no loss would be hidden, and allows gaps in the sealed segments. Returns the
     /// offsets that `old` covers.
-    fn begin_cleaning(&self, old: &[Arc<Segment>]) -> Result<Range<Offset>, LogError> {
+    fn begin_cleaning(
+        &self,
+        old: &[Arc<Segment>],
+        removed_below: Offset,
+    ) -> Result<Range<Offset>, LogError> {
         let (end, last) = (self.active_base(), old.iter().map(|it| it.base_offset()).max());
         let first = old.first().map_or(end, |it| it.base_offset());
         let after = self.segments().base_after(last.unwrap_or(Offset::new(i64::MIN)));
         let offsets = first..after.unwrap_or(end);
         self.find_mismatches(offsets.clone())?;
         self.refuse_missing_below(end)?;
-        self.note_compaction(end).map_err(|source| self.failed(LogError::File { source }))?;
+        self.note_compaction(end, removed_below)
+            .map_err(|source| self.failed(LogError::File { source }))?;
         Ok(offsets)
     }
 
-    fn replace(&self, mut replacement: Replacement, effects: &mut Effects) -> Result<(), LogError> {
+    /// Durably allows the gaps that the swap leaves.
+    fn allow_gaps(&self, replacement: &Replacement, purpose: Purpose) -> Result<(), LogError> {
+        let old = replacement.old_segments();
+        let noted = match purpose {
+            Purpose::Compaction => {
+                self.note_swap(self.begin_cleaning(old, replacement.tombstones_removed_below())?)
+            }
+            Purpose::Erasure { below } => {
+                let base = old.first().map_or(below, |it| it.base_offset());
+                let end = self.segments().base_after(base).unwrap_or(below);
+                self.find_mismatches(base..end)?;
+                self.note_erasure(base..below, end)
+            }
+        };
+        noted.map_err(|source| self.failed(LogError::File { source }))
+    }
+
+    pub(super) fn replace(
+        &self,
+        mut replacement: Replacement,
+        purpose: Purpose,
+        effects: &mut Effects,
+    ) -> Result<(), LogError> {
         let ready = self.lock_layout(effects).and_then(|layout| {
             self.check_open()?;
             let list = replaced(self, &replacement)?;
@@ -160,8 +197,11 @@ impl Shared {
             self.flush_all()?;
             let last = replacement.old_segments().iter().map(|it| it.base_offset()).max();
             self.release_journal(last.unwrap_or_default())?;
-            let offsets = self.begin_cleaning(replacement.old_segments())?;
-            self.note_swap(offsets).map_err(|source| self.failed(LogError::File { source }))?;
+            self.allow_gaps(&replacement, purpose)?;
+            let arrival = replacement.old_segments().iter().map(|it| it.observed_arrival()).max();
+            if let Some(time) = arrival.flatten() {
+                replacement.new_segments().iter().for_each(|it| it.note_arrival(time));
+            }
             Ok(layout)
         });
         let mut layout = ready.inspect_err(|error| {

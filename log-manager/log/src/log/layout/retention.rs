@@ -25,6 +25,10 @@ impl Log {
     /// `file.delete.delay.ms`, and reads in progress continue. A compact-only log loses only
     /// segments below the log start offset.
     ///
+    /// An only copy counts a record's age from its arrival, if that is later than its timestamp,
+    /// and keeps a transaction until all of it has expired. Within a week, it also erases trimmed
+    /// records from its first segment. Quarantine files expire with the log's records.
+    ///
     /// A tiered log also loses only segments below the log start offset, because the others may not
     /// have been uploaded.
     ///
@@ -46,7 +50,16 @@ impl Log {
     /// Segments already deleted stay deleted.
     pub fn delete_old_segments(&self) -> Result<usize, LogError> {
         let config = self.config();
-        self.apply_retention(RetentionRule::of(&config), &config, None)
+        if self.shared.check_open().is_ok() {
+            self.shared.store_arrivals_after_step();
+        }
+        let deleted = self.apply_retention(RetentionRule::of(&config), &config, None)?;
+        // These follow the deletions, which can free the space that they need.
+        if let Err(error) = self.roll_for_retention() {
+            self.shared.record_failure(TaskKind::Retention, &error);
+        }
+        self.erase_deleted_records();
+        Ok(deleted)
     }
 
     /// Applies `rules`. With `uploaded`, deletes only below it and keeps the log start offset.
@@ -241,7 +254,7 @@ impl Shared {
         state: RetentionState,
     ) -> Result<usize, LogError> {
         let mut count = 0;
-        for found in RuleEvaluator::new(rule, config, state, segments.all()).take(DELETE_CHUNK) {
+        for found in RuleEvaluator::new(rule, config, state, segments.all())?.take(DELETE_CHUNK) {
             let found = found?;
             warn_of_future(self, found);
             if !found.lets_go() {
@@ -303,8 +316,13 @@ impl Shared {
     }
 
     pub(super) fn retention_state(&self, uploaded: Option<Offset>) -> RetentionState {
-        RetentionState::new(self.log_start(), self.log_end(), self.clock.now())
-            .high_watermark(self.high_watermark().min(uploaded.unwrap_or(Offset::MAX)))
+        let state = RetentionState::new(self.log_start(), self.log_end(), self.clock.now())
+            .high_watermark(self.high_watermark().min(uploaded.unwrap_or(Offset::MAX)));
+        if self.copies.is_sole() {
+            state.only_copy(self.steady_now(), self.last_stable_offset())
+        } else {
+            state
+        }
     }
 }
 

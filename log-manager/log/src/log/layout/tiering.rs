@@ -7,7 +7,6 @@ use alluvium_recovery::{EpochEntry, ProducerSnapshot};
 use crate::hosting::Tiering;
 use crate::log::{Goal, Log, LogError};
 use crate::retention::RetentionRule;
-use crate::tasks::TaskKind;
 
 const LOCAL_RULES: &[RetentionRule] = &[RetentionRule::Size, RetentionRule::Time];
 
@@ -64,8 +63,8 @@ impl Tiering<'_> {
     ///
     /// Fails like [`increment_log_start_offset`](Log::increment_log_start_offset).
     pub fn disable_tiering(self) -> Result<(), LogError> {
-        self.log.shared.config.make_local();
-        drop(self.log.shared.defer(TaskKind::Checkpoint, self.log.shared.store_config()));
+        // The log records and retries a failure to store the config.
+        drop(self.log.make_local());
         let start = self.log.local_log_start_offset();
         self.log.hosting().raise_high_watermark(start)?;
         self.log.increment_log_start_offset(start).map(drop)

@@ -74,6 +74,7 @@ impl Log {
             writer.seal_for_close(shared)
         };
         shared.settle_layout();
+        shared.store_arrivals();
         shared.note_log_start();
         shared.tasks.release_deletions();
         shared.commit_async_appends();
@@ -141,6 +142,7 @@ impl Hosting<'_> {
         let unjournaled = self.log.shared.leave_journal()?;
         let writer = self.log.shared.writer.lock();
         let is_renamed = self.log.shared.rename_or_record(name)?;
+        self.log.shared.lifecycle.is_removed.store(true, Ordering::Release);
         self.log.shared.lifecycle.is_closed.store(true, Ordering::Release);
         drop(writer);
         unjournaled.forever();
@@ -261,6 +263,9 @@ impl Drop for DropGuard {
             // A failure is logged when it takes the directory offline.
             drop(self.0.save_state());
             self.0.save_gaps_of_only_copy();
+            if self.0.check_open().is_ok() {
+                self.0.store_arrivals();
+            }
             if let Err(error) = self.0.store_config() {
                 let error: &dyn std::error::Error = &error;
                 trace::warn!(log = self.0.name(), error, "cannot store the config");

@@ -18,7 +18,9 @@ use alluvium_segment::{
 use super::Lifecycle;
 use super::close::DropGuard;
 use super::health::DirHealth;
+use crate::log::age::Ages;
 use crate::log::compaction_lag::LagStart;
+use crate::log::layout::erasure::Erasure;
 use crate::log::tasks::offer_untracked;
 use crate::log::{
     Config, Effects, Flusher, Gaps, Layout, Log, LogError, LogOptions, LogState, OffsetStore,
@@ -100,7 +102,7 @@ impl Log {
         // Any other log must open on a full disk, so that retention can free it.
         let is_new = || shared.log_end().get() == 0 && !StoredConfig::exists(&shared.dir.path());
         match shared.store_config() {
-            // After a crash, the default retention would apply to the first records.
+            // After a crash, the first records would have no config.
             Err(error) if is_new() => return shared.health.check().and(Err(error)),
             stored => drop(shared.defer(TaskKind::Checkpoint, stored)),
         }
@@ -168,7 +170,7 @@ impl LogOptions {
         // These can have created or deleted the directory.
         let is_new = !dir.exists();
         if !dir.is_dir() {
-            ownership::create_dir_all(dir).map_err(directory)?;
+            ownership::create_dir(dir).map_err(directory)?;
             // Flushing a log does not sync its own directory entry.
             sync_directory(pool.io(), path.log_dir())?;
         }
@@ -176,7 +178,7 @@ impl LogOptions {
         let _deleted_files = offer_untracked(pool.io(), path.path());
         DirKind::check_partition(path.path()).map_err(|it| LogError::directory(path.path(), it))?;
         self.resolve_copies(pool.io(), &path)?;
-        let config = self.resolve_config(pool.io(), &path)?;
+        let config = self.resolve_config(&path)?;
         let (state, offsets) = OffsetStore::open(pool.io(), &path, &lock, &mut self, is_new)?;
         let (mut gaps, evidence) = Gaps::read(pool.io(), &path, state, &self)?;
         let load_config = self.load_config(&config.load(), state).evidence(&evidence);
@@ -303,6 +305,8 @@ impl LogOptions {
         let flusher = Flusher::new(&self, &loaded, &dir);
         let load_report = std::mem::take(&mut loaded.report);
         let lag_start = LagStart::at_open(&loaded, &settings, self.clock.now());
+        let ages = Ages::new(self.steady_time, &*self.clock, loaded.log_end_offset);
+        let erasure = Erasure::new(loaded.log_start_offset);
         let (writer, view) =
             Writer::open(loaded, (&dir, &owner), (&settings, self.clock.now()), state.clean)?;
         let shared = Arc::new_cyclic(|this| Shared {
@@ -326,6 +330,9 @@ impl LogOptions {
             view,
             gaps,
             lag_start,
+            ages,
+            erasure,
+            removals: Arc::default(),
         });
         Ok(Log::publish(&shared, state, effects))
     }

@@ -183,7 +183,11 @@ impl Shared {
 
     /// Records that the segments below `end` may be compacted. The record is durable after the next
     /// directory fsync, which a swap performs before it deletes a segment.
-    pub(crate) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
+    pub(crate) fn note_compaction(
+        &self,
+        end: Offset,
+        removed_below: Offset,
+    ) -> Result<(), FileError> {
         let removed = self.compaction_guard().and_then(|it| it.tombstones_removed_below());
         let kept = removed.map(|it| it.max(self.tombstones_kept_from()));
         let saved = self.gaps.saved.lock();
@@ -191,7 +195,13 @@ impl Shared {
         current.ledger.allow_compaction(end);
         current.ledger.tombstones_from = kept;
         current.known = None;
-        let is_changed = saved.ledger.compacted_below < end || saved.ledger.tombstones_from != kept;
+        if removed_below > current.ledger.tombstones_removed_below {
+            self.removals.note(self.clock.monotonic_ms());
+            current.ledger.tombstones_removed_below = removed_below;
+        }
+        let is_changed = saved.ledger.compacted_below < end
+            || saved.ledger.tombstones_from != kept
+            || saved.ledger.tombstones_removed_below < removed_below;
         let ledger = is_changed.then(|| current.ledger.clone());
         drop(current);
         ledger.map_or(Ok(()), |ledger| ledger.stage(self.dir.io(), &self.dir.path()))
@@ -207,6 +217,20 @@ impl Shared {
             current.ledger.tombstones_from = Some(kept);
             current.known = None;
         }
+    }
+
+    pub(crate) fn tombstones_removed_below(&self) -> Offset {
+        self.gaps.current.lock().ledger.tombstones_removed_below
+    }
+
+    /// Durably allows a swap to remove the records of `erased`, from a segment that ends at `end`.
+    pub(crate) fn note_erasure(&self, erased: Range<Offset>, end: Offset) -> Result<(), FileError> {
+        let mut current = self.gaps.current.lock();
+        current.ledger.accept(erased.clone());
+        current.ledger.manifest.remove(erased.start..end);
+        current.known = None;
+        drop(current);
+        self.try_save_gaps()
     }
 
     pub(crate) fn tombstones_kept_from(&self) -> Offset {

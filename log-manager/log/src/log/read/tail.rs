@@ -30,9 +30,10 @@ impl Log {
     /// |---|---|
     /// | `OutOfRange` | The next record is deleted or only remote, or `from` is past the log end |
     /// | `Truncated` | A truncation has deleted a record that the iterator has fetched |
+    /// | `MissedDeletes` | Compaction has removed a tombstone that the caller may need |
     /// | `Missing`, `Corrupt` | The next record is lost; see [`ReadError::resume_offset`] |
-    /// | `Log` | A segment cannot be read, or the log was deleted with unread records |
-    /// | `Log(Closed)` | A manager has moved the log to another disk; get the new log from it |
+    /// | `Log` | A segment cannot be read |
+    /// | `Log(Closed)` | A manager has deleted the log, or has moved it to another disk |
     ///
     /// # Examples
     ///
@@ -106,11 +107,16 @@ impl Tail {
         let is_final = self.log.shared.lifecycle.has_ended();
         match self.records.next() {
             Some(Ok(record)) => TailStep::Record(record),
-            Some(Err(ReadError::Log(LogError::Closed { .. }))) if self.is_at_end() => {
+            Some(Err(ReadError::Log(LogError::Closed { is_deleted: false, .. })))
+                if self.is_at_end() =>
+            {
                 TailStep::End(None)
             }
             Some(Err(error)) => TailStep::End(Some(error)),
-            None if is_final => TailStep::End(None),
+            None if is_final => {
+                let shared = &self.log.shared;
+                TailStep::End(shared.lifecycle.is_deleted().then(|| shared.closed().into()))
+            }
             None => {
                 self.records.shrink();
                 TailStep::Wait(seen)

@@ -94,8 +94,13 @@ impl Cleaning<'_> {
         // Deleting the segments of a compaction would cancel it, and a long one would never finish.
         let Some(no_compaction) = self.log.shared.layout.try_lock_cleaning() else { return Ok(0) };
         // The lock also makes a truncation wait, so only a log that can be compacted keeps it.
-        let _no_compaction = self.log.config().cleanup_policy().compacts().then_some(no_compaction);
-        self.log.run_due_retention()
+        let no_compaction = self.log.config().cleanup_policy().compacts().then_some(no_compaction);
+        let deleted = self.log.run_due_retention()?;
+        if no_compaction.map(drop).is_some() {
+            // A rewrite takes that lock itself.
+            self.log.erase_deleted_records();
+        }
+        Ok(deleted)
     }
 }
 

@@ -24,8 +24,7 @@ impl Log {
     ///
     /// The passes also do the log's other [periodic work](PeriodicWork), such as producer expiry.
     ///
-    /// **Kafka's default `retention.ms` is seven days**, and it also applies with a size limit.
-    /// Retention deletes whole segments, so `segment.bytes` and `segment.ms` set its precision.
+    /// Without a named limit, nothing expires. Retention deletes whole segments, so `segment.bytes` and `segment.ms` set its precision.
     ///
     /// The passes run on the log's [`Background`] executor, or after each roll if that has no
     /// timers. Retention that meets the log's compaction runs when that ends. The next pass retries
@@ -38,9 +37,7 @@ impl Log {
     /// use alluvium_log::{Log, LogConfig};
     ///
     /// let disk = tempfile::tempdir()?;
-    /// // Retention deletes whole segments, and by default a segment spans up to seven days.
-    /// let keys = [("retention.ms", "3600000"), ("segment.ms", "600000")];
-    /// let config = LogConfig::from_properties(keys)?;
+    /// let config = LogConfig::from_properties([("retention.ms", "3600000")])?;
     /// let log = Log::options().config(config).open(disk.path().join("a-0"))?;
     /// log.retain_in_background(60_000);
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -232,6 +232,12 @@ impl Writer {
         let place = (self.segments.active().base_offset(), self.write(shared, incoming)?);
         let next_offset = offset_after(incoming.last_offset, 1);
         shared.note_append(place, (incoming.bytes, next_offset), effects);
+        // This reads the monotonic clock at most once in a millisecond.
+        let appended = Some((place.0, incoming.now));
+        if shared.copies.is_sole() && std::mem::replace(&mut self.last_append, appended) != appended
+        {
+            self.segments.active().note_arrival(shared.steady_now());
+        }
         let old_end = shared.log_end();
         let flush_due = shared.flusher.note_end(config, next_offset, incoming.defers_sync);
         shared.view.log_end.store(next_offset.get(), Ordering::Release);

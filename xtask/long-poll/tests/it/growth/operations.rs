@@ -6,6 +6,7 @@ use std::task::Waker;
 use std::time::Instant;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
+use alluvium_log_manager::config::KeyChanges;
 use alluvium_log_manager::hosting::{CompactionGuard, LogHost, PeriodicWork};
 use alluvium_log_manager::lifecycle::{CleaningGate, NoCleaner};
 use alluvium_log_manager::tasks::Lane;
@@ -100,6 +101,7 @@ fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
             log.serving().check_replica(),
             log.serving().lead_alone(),
         );
+        log.serving().check_deletes(&mut log.serving().fresh_read(), 1.into()).unwrap();
         let _ =
             (log.serving().acknowledgeable_offset(), log.serving().visible_end_offset(COMMITTED));
         (
@@ -288,7 +290,8 @@ fn maintain(fixture: &Fixture, log: &Log, meter: &mut Meter) {
     });
     let config = |call| LogConfig::from_properties(change(call).map(|it| (it.0, it.1.unwrap())));
     meter.repeat("Log::alter_config", |call| {
-        let config = log.hosting().effective_config(config(call).unwrap());
+        let config = config(call).unwrap();
+        log.hosting().put_config(log.config(), log.unknown_config());
         log.hosting().prepare_config_change(&config).unwrap();
         log.alter_config(config).unwrap();
     });
@@ -465,7 +468,7 @@ fn restart(fixture: Fixture, meter: &mut Meter) {
 struct Unused;
 
 impl LogHost for Unused {
-    fn set_config(&self, _: &Log, _: LogConfig) -> Result<(), LogError> {
+    fn alter_config(&self, _: &Log, _: KeyChanges) -> Result<(), LogError> {
         unreachable!()
     }
 

@@ -1,0 +1,329 @@
+//! Nothing is deleted unless a caller asked, and what it asked to delete leaves the disk.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use alluvium_log_manager::append::ErrorCode;
+use alluvium_log_manager::node::{StoredConfig, UnknownConfig};
+use alluvium_log_manager::record_format::{
+    Codec, EndTxnMarker, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, TxnOutcome,
+};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{
+    BatchBuilder, BatchSettings, BrokerConfig, Copies, LeaderRequest, Log, LogConfig, LogError,
+    LogManager, ManagerError, NewLog, Offset, ReadError, ReadOptions, SimpleRecord, Timestamp,
+};
+use alluvium_recovery::VerificationRequest;
+use alluvium_segment::files;
+
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+const ONE_HOUR: (&str, &str) = ("retention.ms", "3600000");
+
+/// A clock that can also step, which moves only its wall clock time.
+#[derive(Debug)]
+struct SteppingClock {
+    wall_ms: AtomicI64,
+    monotonic_ms: AtomicI64,
+}
+
+impl SteppingClock {
+    fn new() -> Arc<Self> {
+        Arc::new(Self { wall_ms: SystemClock.now().get().into(), monotonic_ms: 0.into() })
+    }
+
+    fn step(&self, ms: i64) {
+        self.wall_ms.fetch_add(ms, Ordering::SeqCst);
+    }
+
+    fn pass(&self, ms: i64) {
+        self.step(ms);
+        self.monotonic_ms.fetch_add(ms, Ordering::SeqCst);
+    }
+}
+
+impl Clock for SteppingClock {
+    fn now(&self) -> Timestamp {
+        self.wall_ms.load(Ordering::SeqCst).into()
+    }
+
+    fn monotonic_ms(&self) -> i64 {
+        self.monotonic_ms.load(Ordering::SeqCst)
+    }
+}
+
+fn open(dir: &Path, clock: &Arc<SteppingClock>, keys: &[(&str, &str)]) -> Log {
+    let keys = keys.iter().copied().chain([("file.delete.delay.ms", "0")]);
+    let options = Log::options().config(LogConfig::from_properties(keys).unwrap());
+    options.clock(clock.clone()).open(dir.join("t-0")).unwrap()
+}
+
+fn start(dirs: &[&Path], keys: &[(&str, &str)]) -> LogManager {
+    let config = BrokerConfig::builder().log_dirs(dirs.iter().map(Into::into).collect());
+    let defaults = LogConfig::from_properties(keys.iter().copied()).unwrap();
+    LogManager::start(config.log_defaults(defaults).build().unwrap()).unwrap()
+}
+
+fn append(log: &Log, value: &str, time: Option<i64>) {
+    let time = time.map_or_else(|| log.now(), Timestamp::new);
+    log.append_records(&[SimpleRecord::new().value(value.as_bytes()).timestamp(time)]).unwrap();
+}
+
+/// Applies retention, and returns the values that remain.
+fn retained(log: &Log) -> Vec<String> {
+    log.delete_old_segments().unwrap();
+    log.hosting().delete_pending_files().unwrap();
+    let records = log.reader(ReadOptions::new()).into_iter();
+    records.map(|it| String::from_utf8(it.unwrap().value.unwrap()).unwrap()).collect()
+}
+
+fn is_on_disk(dir: &Path, text: &str) -> bool {
+    let has = |bytes: Vec<u8>| bytes.windows(text.len()).any(|it| it == text.as_bytes());
+    fs::read_dir(dir.join("t-0")).unwrap().any(|it| has(fs::read(it.unwrap().path()).unwrap()))
+}
+
+#[test]
+fn only_kafkas_defaults_expire_records_without_a_named_time() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    let log = open(dir.path(), &clock, &[("retention.bytes", "10000000000")]);
+    append(&log, "a", None);
+    clock.pass(800 * DAY_MS);
+    assert_eq!(retained(&log), ["a"]);
+    log.alter_config(LogConfig::kafka()).unwrap();
+    assert!(retained(&log).is_empty());
+}
+
+#[test]
+fn an_only_copy_counts_from_the_arrival_also_after_a_restart() {
+    for time in [0, SystemClock.now().get() / 1000] {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+        clock.pass(100 * DAY_MS);
+        let keys = [ONE_HOUR, ("preallocate", "true"), ("segment.bytes", "1048576")];
+        append(&open(dir.path(), &clock, &keys), "a", Some(time));
+        for expected in [1, 1, 0] {
+            clock.pass(HOUR_MS * 2 / 5);
+            assert_eq!(retained(&open(dir.path(), &clock, &keys)).len(), expected);
+        }
+    }
+}
+
+#[test]
+fn a_replica_and_a_named_rule_count_from_the_timestamp() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    let log = open(dir.path(), &clock, &[ONE_HOUR, ("alluvium.retention.by.timestamp", "true")]);
+    append(&log, "a", Some(5));
+    assert!(retained(&log).is_empty());
+
+    let options = Log::options().config(LogConfig::from_properties([ONE_HOUR]).unwrap());
+    let replica = options.copies(Copies::Replicated).open(dir.path().join("u-0")).unwrap();
+    let mut batch = BatchBuilder::new(BatchSettings::default());
+    batch.append(&SimpleRecord::new().timestamp(Timestamp::new(5))).unwrap();
+    let request = LeaderRequest::new(LeaderEpoch::new(0));
+    replica.append_as_leader(batch.finish_mut().unwrap(), request).unwrap();
+    replica.advance_high_watermark().unwrap();
+    assert_eq!(replica.delete_old_segments().unwrap(), 1);
+}
+
+#[test]
+fn a_step_of_the_clock_expires_nothing() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    // The machine boots in 1970, sets its clock, and loses power.
+    let now = clock.now().get();
+    clock.step(60_000 - now);
+    let log = open(dir.path(), &clock, &[ONE_HOUR]);
+    append(&log, "a", None);
+    clock.step(now);
+    assert_eq!(retained(&log), ["a"]);
+    log.hosting().abandon();
+    drop(log);
+
+    let log = open(dir.path(), &clock, &[ONE_HOUR]);
+    clock.step(365 * DAY_MS);
+    assert_eq!(retained(&log), ["a"]);
+    clock.step(-365 * DAY_MS);
+    clock.pass(2 * HOUR_MS);
+    assert!(retained(&log).is_empty());
+}
+
+#[test]
+fn steady_appends_keep_no_expired_record_for_long() {
+    for (time, most) in [(None, 5), (Some(0), 8)] {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+        let log = open(dir.path(), &clock, &[ONE_HOUR]);
+        for round in 0..48 {
+            clock.pass(HOUR_MS / 2);
+            append(&log, "a", time);
+            let count = retained(&log).len();
+            assert!((3.min(round)..=most).contains(&count), "{count} in round {round}");
+        }
+    }
+}
+
+#[test]
+fn retention_keeps_a_transaction_until_all_of_it_has_expired() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    let log = open(dir.path(), &clock, &[ONE_HOUR]);
+    let (id, epoch) = (ProducerId::new(7), ProducerEpoch::new(0));
+    let leader = LeaderRequest::new(LeaderEpoch::new(0));
+    let send = |sequence, value: &str| {
+        let settings = BatchSettings::default().producer(id, epoch, Some(Sequence::new(sequence)));
+        let mut batch = BatchBuilder::new(settings.transactional(true));
+        batch.append(&SimpleRecord::new().value(value.as_bytes()).timestamp(log.now())).unwrap();
+        let pending = VerificationRequest::new(id, epoch, Sequence::new(sequence));
+        let guard = log.start_verification(&pending).unwrap();
+        let request = guard.map_or(leader, |guard| leader.verification_guard(guard));
+        log.append_as_leader(batch.finish_mut().unwrap(), request).unwrap();
+    };
+    send(0, "debit");
+    clock.pass(2 * HOUR_MS);
+    assert_eq!(log.delete_old_segments().unwrap(), 0);
+    send(1, "credit");
+    commit(&log, id);
+    assert_eq!((log.segment_count(), retained(&log)), (2, vec!["debit".into(), "credit".into()]));
+    clock.pass(2 * HOUR_MS);
+    assert!(retained(&log).is_empty());
+}
+
+fn commit(log: &Log, id: ProducerId) {
+    let settings = BatchSettings::end_txn(Offset::new(0), id, ProducerEpoch::new(0));
+    let mut batch = BatchBuilder::new(settings);
+    batch
+        .append_control(Some(log.now()), &EndTxnMarker::new(TxnOutcome::Commit, 0).into())
+        .unwrap();
+    let request = LeaderRequest::new(LeaderEpoch::new(0)).coordinator(1);
+    log.append_as_leader(batch.finish_mut().unwrap(), request).unwrap();
+}
+
+#[test]
+fn trimmed_records_leave_an_idle_log_even_from_inside_a_batch() {
+    for codec in [Codec::None, Codec::Zstd] {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+        let keys = [("compression.type", if codec == Codec::None { "producer" } else { "zstd" })];
+        let log = open(dir.path(), &clock, &keys);
+        append(&log, "first secret", None);
+        log.append_records(
+            &["second secret", "b"].map(|it| SimpleRecord::new().value(it.as_bytes())),
+        )
+        .unwrap();
+        append(&log, "c", None);
+        log.delete_records(Some(Offset::new(2))).unwrap();
+        clock.pass(8 * DAY_MS);
+        assert_eq!(retained(&log), ["b", "c"]);
+        assert!(!is_on_disk(dir.path(), "secret"));
+        append(&log, "d", None);
+        log.hosting().abandon();
+        drop(log);
+
+        let log = open(dir.path(), &clock, &keys);
+        assert_eq!(
+            (retained(&log), log.log_start_offset().get()),
+            (vec!["b".into(), "c".into(), "d".into()], 2)
+        );
+        assert_eq!((log.missing_offsets().unwrap(), log.unknown_config()), (vec![], None));
+    }
+}
+
+#[test]
+fn a_quarantine_file_expires_only_under_a_limit() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    append(&open(dir.path(), &clock, &[]), "a", None);
+    fs::write(dir.path().join("t-0/quarantine-00000000000000000000-70-0.bin"), "secret").unwrap();
+    for (keys, ms, is_kept) in
+        [(&[ONE_HOUR][..], 60_000, true), (&[], 400 * DAY_MS, true), (&[ONE_HOUR], 0, false)]
+    {
+        let log = open(dir.path(), &clock, keys);
+        clock.pass(ms);
+        retained(&log);
+        assert_eq!(is_on_disk(dir.path(), "secret"), is_kept);
+    }
+}
+
+#[test]
+fn every_flipped_bit_and_a_lost_file_suspend_deletion_or_change_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = start(&[dir.path()], &[("retention.ms", "1")]);
+    let log =
+        manager.create_topic("t", 1, [("retention.ms", "-1")], &NewLog::new()).unwrap().remove(0);
+    append(&log, "a", Some(0));
+    drop((log, manager));
+    let (partition, io) = (dir.path().join("t-0"), alluvium_segment::Io::new());
+    let path = partition.join(StoredConfig::FILE_NAME);
+    let intact = fs::read_to_string(&path).unwrap();
+    assert_eq!(intact.split_once('\n').unwrap().1, "retention.ms=-1\nversion=2\n");
+    for bit in 0..intact.len() * 8 {
+        let mut bytes = intact.clone().into_bytes();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        fs::write(&path, bytes).unwrap();
+        if let Ok(keys) = StoredConfig::read(&io, &partition) {
+            assert_eq!(keys.unwrap().overrides(), [("retention.ms", "-1".into())].into(), "{bit}");
+        }
+    }
+    fs::remove_file(&path).unwrap();
+    for _ in 0..2 {
+        let manager = start(&[dir.path()], &[("retention.ms", "1")]);
+        let log = manager.topic("t").unwrap().remove(0);
+        assert_eq!((log.unknown_config(), retained(&log).len()), (Some(UnknownConfig::Lost), 1));
+    }
+    let manager = start(&[dir.path()], &[("retention.ms", "1")]);
+    manager.alter_topic_config("t", [("cleanup.policy", Some("delete"))]).unwrap();
+    let log = manager.topic("t").unwrap().remove(0);
+    assert_eq!((log.unknown_config(), log.config().retention_ms()), (None, None));
+}
+
+#[test]
+fn a_standalone_log_reports_its_lost_config() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    append(&open(dir.path(), &clock, &[ONE_HOUR]), "a", None);
+    fs::remove_file(dir.path().join("t-0").join(StoredConfig::FILE_NAME)).unwrap();
+    let log = Log::options().open(dir.path().join("t-0")).unwrap();
+    assert_eq!(log.unknown_config(), Some(UnknownConfig::Lost));
+    drop(log);
+    assert_eq!(open(dir.path(), &clock, &[ONE_HOUR]).unknown_config(), None);
+}
+
+#[test]
+fn a_change_fails_while_a_disk_is_offline() {
+    let root = tempfile::tempdir().unwrap();
+    let [a, b] = ["a", "b"].map(|it| root.path().join(it));
+    start(&[&a, &b], &[]).create_topic("t", 2, [ONE_HOUR], &NewLog::new()).unwrap();
+    fs::rename(&b, root.path().join("away")).unwrap();
+    std::os::unix::fs::symlink(&b, &b).unwrap();
+    let manager = start(&[&a, &b], &[]);
+    let refused = manager.alter_topic_config("t", [("retention.ms", Some("-1"))]);
+    assert!(matches!(refused, Err(ManagerError::Offline { .. })), "{refused:?}");
+    assert!(matches!(manager.delete_topic("t"), Err(ManagerError::Offline { .. })));
+    let online = manager.log(&manager.partitions()[0]).unwrap();
+    assert_eq!(online.config().retention_ms(), Some(3_600_000));
+}
+
+#[test]
+fn startup_completes_the_deletion_of_a_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = start(&[dir.path()], &[]);
+    manager.create_topic("t", 4, [], &NewLog::new()).unwrap();
+    manager.create_topic("u", 2, [], &NewLog::new()).unwrap();
+    // This is the state after the mark and the first rename.
+    fs::write(dir.path().join("t-0").join(files::TOPIC_DELETION), "").unwrap();
+    manager.delete(&crate::cluster::t(3)).unwrap();
+    manager.topic("t").unwrap_err();
+    drop(manager);
+    assert_eq!(start(&[dir.path()], &[]).topics(), [("u".into(), vec![0, 1])].into());
+}
+
+#[test]
+fn the_handles_of_a_deleted_topic_say_so() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = start(&[dir.path()], &[]);
+    let log = manager.create_topic("t", 2, [], &NewLog::new()).unwrap().remove(0);
+    let mut tail = log.tail_from_start();
+    manager.delete_topic("t").unwrap();
+    let refused = log.append_records(&[SimpleRecord::new()]).unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::UnknownTopicOrPartition, "{refused}");
+    let end = tail.next();
+    assert!(
+        matches!(end, Some(Err(ReadError::Log(LogError::Closed { is_deleted: true, .. })))),
+        "{end:?}"
+    );
+}
