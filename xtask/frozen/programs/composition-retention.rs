@@ -7,7 +7,7 @@ use alluvium_log_manager::{Copies, Log, LogConfig, SimpleRecord, Timestamp};
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let disk = tempfile::tempdir()?;
     // Retention deletes whole segments, and by default a segment spans up to seven days.
-    let keys = [("retention.ms", "3600000"), ("segment.ms", "600000")];
+    let keys = [("retention.ms", "3600000"), ("segment.ms", "600000"), ("alluvium.retention.by.timestamp", "true")];
     let options = Log::options().config(LogConfig::from_properties(keys)?).copies(Copies::Sole);
     let log = options.open(disk.path().join("readings-0"))?;
     for age_minutes in [120, 90, 30] {

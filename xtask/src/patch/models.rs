@@ -71,13 +71,25 @@ pub const MUTANTS: &[ModelMutant] = &[
     },
     ModelMutant {
         fault: Fault {
-            name: "ignored-floor",
-            description: "a new default deletes the records that a topic's floor keeps",
-            file: "log-manager/node/src/config/floors.rs",
-            old: "fn raised(key: &str, value: &str, floor: &str) -> String {",
-            new: "$old if $on { return value.into(); }",
+            name: "unnamed-limit",
+            description: "a log without a named retention time expires after seven days",
+            file: "log-manager/node/src/node/decide.rs",
+            old: "let known_errors = self.errors.len();",
+            new: r#"if $on && !values.0.contains_key("retention.ms") {
+                values.set(ConfigSource::Default, "retention.ms", "604800000");
+            } $old"#,
         },
-        symptoms: &[(Checker::Configs, " ignores the "), (Checker::Upgrades, "the baseline keeps")],
+        symptoms: &[(Checker::Configs, "which no key allows")],
+    },
+    ModelMutant {
+        fault: Fault {
+            name: "unpinned-keys",
+            description: "a manager's default deletes the records of a standalone log",
+            file: "log-manager/node/src/node/decide.rs",
+            old: "if self.is_independent && doubt.is_none()",
+            new: "$old && !$on",
+        },
+        symptoms: &[(Checker::Upgrades, "the baseline keeps")],
     },
     ModelMutant {
         fault: Fault {

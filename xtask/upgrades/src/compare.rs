@@ -23,12 +23,11 @@ impl Builds<'_> {
 
     fn loss(&self, program: &Program) -> Result<Option<String>> {
         let expected = self.execute(program, program.runs.len())?;
-        // The subject runs the whole program, and then takes over halfway from the baseline.
-        for upgrade_at in [0, program.runs.len() / 2] {
+        for &upgrade_at in &program.upgrades_at {
             let Some(loss) = first_loss(&self.execute(program, upgrade_at)?, &expected) else {
                 continue;
             };
-            let Program { name, age_ms, runs } = program;
+            let Program { name, age_ms, runs, .. } = program;
             let mut text = format!("{name}: {loss}");
             write!(text, "\n    age {age_ms} ms; the first {upgrade_at} runs use the baseline")?;
             for run in runs {

@@ -1,8 +1,10 @@
 //! Executes a run with the crates of this build.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, clean_log};
 use alluvium_log_manager::record_format::{BatchBuilder, BatchSettings};
@@ -30,15 +32,20 @@ pub struct Remaining {
 
 pub fn run(dir: &Path, program: &Program, index: u8) -> Result<Logs> {
     let (run, time) = (&program.runs[usize::from(index)], START_MS - program.age_ms);
+    // Records arrive at their timestamp. Otherwise their arrival alone would keep them.
+    set_arrivals(dir, time)?;
+    let clock = Arc::new(ManualClock::new(Timestamp::new(time)));
     // Each run is late enough to remove the tombstones that have a short retention.
-    let clock = Arc::new(ManualClock::new(Timestamp::new(START_MS + 5000 * i64::from(index))));
+    let wait = || clock.advance_ms(program.age_ms + 5000 * i64::from(index));
     match &run.owner {
         Owner::Log(keys) => {
-            let options = Log::options().clock(clock).background(Arc::new(Inline::default()));
+            let options =
+                Log::options().clock(clock.clone()).background(Arc::new(Inline::default()));
             let config = keys.as_ref().map(config).transpose()?;
             let options = config.into_iter().fold(options, LogOptions::config);
             let log = options.open(dir.join(&run.partition))?;
             write(&log, run, time)?;
+            wait();
             let remaining = clean(&log)?;
             log.close()?;
             Ok([remaining].into())
@@ -54,6 +61,7 @@ pub fn run(dir: &Path, program: &Program, index: u8) -> Result<Logs> {
             let (topic, number) = run.partition.split_once('-').context("invalid partition")?;
             let partition = TopicPartition::new(topic, number.parse()?);
             write(&manager.get_or_create(&partition, &NewLog::new())?, run, time)?;
+            wait();
             // This writes the cleaner checkpoint, which later runs take as evidence.
             let settings = LogCleanerConfig::of(manager.config());
             LogCleaner::with_clock(manager.clone(), CleanerGate::new(), settings, clock).tick();
@@ -62,6 +70,20 @@ pub fn run(dir: &Path, program: &Program, index: u8) -> Result<Logs> {
             logs
         }
     }
+}
+
+/// Sets the modification time of every segment, which the baseline does not maintain.
+fn set_arrivals(dir: &Path, time_ms: i64) -> Result<()> {
+    let time = UNIX_EPOCH + Duration::from_millis(time_ms.try_into()?);
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            set_arrivals(&path, time_ms)?;
+        } else if path.extension().is_some_and(|it| it == "log") {
+            fs::File::open(path)?.set_modified(time)?;
+        }
+    }
+    Ok(())
 }
 
 fn write(log: &Log, run: &Run, time: i64) -> Result<()> {

@@ -31,6 +31,8 @@ pub struct Program {
     /// The age of every record. With mixed ages, merging segments would postpone retention.
     pub age_ms: i64,
     pub runs: Vec<Run>,
+    /// Each number of runs after which the subject takes over from the baseline.
+    pub upgrades_at: Vec<usize>,
 }
 
 /// Opens or creates a partition, changes its config, appends to it, and cleans all open logs.
@@ -66,7 +68,7 @@ impl Program {
         let declared = if rng.u8(..4) == 0 { keys(rng, 2) } else { Keys::new() };
         let configs = [Some(keys(rng, 2)), Some(keys(rng, 2)), Some(Keys::new()), None];
         let mut runs = Vec::new();
-        for _ in 0..rng.usize(2..=7) {
+        for _ in 0..rng.usize(1..=6) {
             let owner = if rng.u8(..5) < 2 {
                 let defaults = std::mem::replace(&mut defaults, service.clone());
                 Owner::Manager { defaults, declared: declared.clone() }
@@ -81,8 +83,20 @@ impl Program {
             };
             runs.push(Run { owner, partition: pick(rng, &PARTITIONS).into(), change });
         }
+        // The last program is upgraded, and keeps its settings.
+        let (upgrade_at, last) = (runs.len(), runs[runs.len() - 1].owner.clone());
+        let is_manager = |owner: &Owner| matches!(owner, Owner::Manager { .. });
+        let own = runs[upgrade_at - 1].partition.clone();
+        for _ in 0..2 {
+            let partition = if is_manager(&last) { pick(rng, &PARTITIONS) } else { &own };
+            runs.push(Run { owner: last.clone(), partition: partition.into(), change: None });
+        }
+        // Release 8 has other rules for a handover between a manager and a standalone log, which
+        // `prop_handover` checks against a model.
+        let has_handover = runs.iter().any(|it| is_manager(&it.owner) != is_manager(&last));
+        let upgrades_at = if has_handover { vec![upgrade_at] } else { vec![upgrade_at, 0] };
         let age_ms = pick(rng, &[60_000, 2 * HOUR_MS, 2 * HOUR_MS, 240 * HOUR_MS, 960 * HOUR_MS]);
-        Self { name: format!("seed {seed}"), age_ms, runs }
+        Self { name: format!("seed {seed}"), age_ms, runs, upgrades_at }
     }
 }
 

@@ -18,7 +18,8 @@ pub fn all() -> [Program; 4] {
 }
 
 fn program(name: &str, age_hours: i64, runs: Vec<Run>) -> Program {
-    Program { name: name.into(), age_ms: age_hours * HOUR_MS, runs }
+    let upgrades_at = vec![0, runs.len() / 2];
+    Program { name: name.into(), age_ms: age_hours * HOUR_MS, runs, upgrades_at }
 }
 
 fn log(config: &[(&str, &str)]) -> Run {

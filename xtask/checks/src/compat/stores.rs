@@ -57,6 +57,7 @@ pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut ReleaseTally) 
     for bucket in ["backup-bucket", TIERED_BUCKET] {
         tally.check(bucket, cli::verify_bucket(alluvium, &work.join(bucket)));
     }
+    tally.check("the recorded result of a restore", expect_store_defaults(work));
     for (name, bucket, options) in RESTORES {
         let result = restore(work, alluvium, name, bucket, options)
             .and_then(|dir| check_store(&dir, alluvium));
@@ -67,6 +68,19 @@ pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut ReleaseTally) 
         tally.check(name, check_store(&work.join(name), alluvium));
     }
     tally.check("new backup generation", check_new_generation(work, alluvium));
+}
+
+/// A restore from the tier stored every key up to format 8. Now the log follows the store's defaults.
+fn expect_store_defaults(work: &Path) -> Result<()> {
+    let path = work.join("restored-tiered.txt");
+    let mut text = fs::read_to_string(&path)?;
+    let of_store = open(&work.join("new-store"))?.log("new")?.raw().config().to_properties();
+    for (key, of_kafka) in alluvium_log_manager::LogConfig::kafka().to_properties() {
+        let Some(of_store) = of_store.get(key) else { continue };
+        let [old, new] = [&of_kafka, of_store].map(|it| format!(" config {key}={it}\n"));
+        text = text.replace(&old, &new);
+    }
+    Ok(fs::write(path, text)?)
 }
 
 /// Opens and compares a store, runs its maintenance, backs it up, appends to it and reopens it.

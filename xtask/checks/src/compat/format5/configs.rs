@@ -1,6 +1,7 @@
 //! The effective values of stored manager defaults and stored topic configs.
 //!
 //! The checks compare what a log uses, so a later release can store its configs in another form.
+//! A key that the log names keeps its value. Any other may change only so that it deletes less.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +18,7 @@ use xtask::workspace;
 
 use crate::compat::format3::copy_out;
 use crate::compat::format3::workload::STATE;
-use crate::compat::format6::configs::{DETACHED, STANDALONE};
+use crate::compat::format6::configs::LOGS;
 use crate::compat::read;
 use crate::compat::store_workload::open;
 use crate::compat::tally::ReleaseTally;
@@ -74,35 +75,6 @@ const CASES: [Case; 8] = [
     (STATE, "configs", read_store),
 ];
 
-/// The format, directory, case and partitions for which a release recorded wrong values, and the
-/// right values.
-const CORRECTED: &[(u8, &str, &str, &[&str], Properties)] = &[
-    // A new topic was compacted by a default that was no longer named.
-    (5, COMPACTING, "no-defaults", &["new-0"], &[("cleanup.policy", "delete")]),
-    // The others deleted records that the release before them kept.
-    (6, RETAINING, "no-defaults", &["new-0"], &[("retention.ms", "2592000000"), TOMBSTONES, LAG]),
-    (6, RETAINING, "lower-defaults", &["new-0"], &[LAG]),
-    (6, RETAINING, "higher-defaults", &["new-0"], &[TOMBSTONES, LAG]),
-    (6, COMPACTING, "no-defaults", WITHOUT_TIME, &[("retention.ms", "-1")]),
-    (6, DETACHED, "no-defaults", WITHOUT_TIME, &[("retention.ms", "-1")]),
-    (6, DETACHED, "standalone", WITHOUT_TIME, &[("retention.ms", "-1")]),
-    (6, STANDALONE, "compacting", WITHOUT_POLICY, &[("cleanup.policy", "")]),
-    (6, STANDALONE, "lower-defaults", WITHOUT_POLICY, &[ONE_DAY]),
-    (6, STANDALONE, "lower-defaults", &["opened-compacted-0"], &[ONE_DAY, ONE_WEEK]),
-    (6, STANDALONE, "lower-defaults", WITHOUT_SIZE, &[("retention.bytes", "-1")]),
-    (6, STANDALONE, "higher-defaults", WITHOUT_SIZE, &[("retention.bytes", "-1")]),
-];
-const TOMBSTONES: (&str, &str) = ("delete.retention.ms", "259200000");
-const LAG: (&str, &str) = ("min.compaction.lag.ms", "60000");
-const ONE_DAY: (&str, &str) = ("delete.retention.ms", "86400000");
-const ONE_WEEK: (&str, &str) = ("retention.ms", "604800000");
-// The partitions that do not override a key.
-const WITHOUT_TIME: &[&str] =
-    &["capped-0", "capped-1", "compacted-0", "inherited-0", "new-0", "tuned-0"];
-const WITHOUT_SIZE: &[&str] = &["opened-compacted-0", "opened-unlimited-0"];
-const WITHOUT_POLICY: &[&str] =
-    &["altered-0", "opened-and-altered-0", "opened-limited-0", "opened-unlimited-0"];
-
 /// The time on the manager's clock. Kafka's default retention has expired every record by then.
 const TEN_DAYS_LATER: i64 = NOW + 10 * 86_400_000;
 
@@ -122,38 +94,78 @@ pub(crate) fn check_cases(work: &Path, cases: &[Case], tally: &mut ReleaseTally)
 
 /// Compares every recorded key. The second open reads any file that the first one has migrated.
 fn check_values(work: &Path, format: u8, (name, case, reader): Case) -> Result<()> {
-    let mut recorded: Values =
-        serde_json::from_str(&read(&work.join(format!("{name}.{case}.json")))?)?;
+    let recorded: Values = serde_json::from_str(&read(&work.join(format!("{name}.{case}.json")))?)?;
     ensure!(!recorded.is_empty(), "the fixture has no values");
-    let corrected = CORRECTED.iter().filter(|it| (it.0, it.1, it.2) == (format, name, case));
-    for &(.., partitions, values) in corrected {
-        for (key, value) in values {
-            recorded.extend(partitions.iter().map(|it| (format!("{it} {key}"), (*value).into())));
-        }
-    }
     let copy = copy_out(work, name)?;
-    for open in ["first", "second"] {
-        let values = reader(&copy)?;
-        for (key, expected) in &recorded {
-            let found = values.get(key).with_context(|| format!("{key} is missing"))?;
-            ensure!(found == expected, "{key} is {found} at the {open} open, expected {expected}");
+    let found = reader(&copy)?;
+    ensure!(reader(&copy)? == found, "the second open has other values");
+    // Format 5 does not show which limits a manager has named.
+    let is_unchanged = case == "same-defaults" && format > 5;
+    let mut wrong = Vec::new();
+    for (entry, old) in &recorded {
+        let (partition, key) = entry.split_once(' ').context("invalid entry")?;
+        let value = |key: &str| found.get(&format!("{partition} {key}"));
+        let new = value(key).with_context(|| format!("{entry} is missing"))?;
+        let policy = value("cleanup.policy").context("no policy")?;
+        // An open with a config lifts the limits that it does not name.
+        let is_lifted = case == "empty-config" && key.starts_with("retention.");
+        let is_suspended = policy.is_empty() && case != "same-defaults";
+        let is_free = !is_unchanged && (is_suspended || is_lifted || !is_named(partition, key));
+        let is_derived = !is_named(partition, key) && DERIVED.contains(&key);
+        // A standalone log keeps its policy and its limits under a manager that compacts.
+        let is_own = case == "compacting" && key == "cleanup.policy" && new == "delete";
+        if new != old
+            && !is_derived
+            && !is_own
+            && !(is_free && deletes_no_more(key, [old, new], policy)?)
+        {
+            wrong.push(format!("{entry} is {new}, expected {old}"));
         }
     }
+    ensure!(wrong.is_empty(), "{}", wrong.join("; "));
     Ok(())
 }
 
-/// Checks that only the stored defaults keep a manager that names none from deleting records.
+/// The keys whose default bounds how long deleted records stay on disk.
+const DERIVED: [&str; 2] = ["segment.ms", "max.compaction.lag.ms"];
+
+fn is_named(partition: &str, key: &str) -> bool {
+    let topic = partition.rsplit_once('-').map_or(partition, |it| it.0);
+    let of_topic = TOPICS.iter().filter(|it| it.0 == topic).flat_map(|it| it.1);
+    let of_log = LOGS.iter().filter(|it| it.0 == partition).flat_map(|it| it.1.iter().chain(it.2));
+    of_topic.chain(of_log).any(|it| it.0 == key)
+}
+
+/// Returns whether a log with `policy` keeps under the new value what it kept under the old one.
+fn deletes_no_more(key: &str, [old, new]: [&String; 2], policy: &str) -> Result<bool> {
+    Ok(match key {
+        "cleanup.policy" => new.is_empty(),
+        "retention.ms" | "retention.bytes" => new == "-1" || !policy.contains("delete"),
+        "delete.retention.ms" | "min.compaction.lag.ms" => {
+            !policy.contains("compact") || new.parse::<u64>()? > old.parse()?
+        }
+        // No manager's default is recorded for a standalone log.
+        _ => key == "segment.bytes" && *new == LogConfig::default().segment_bytes().to_string(),
+    })
+}
+
+/// Checks that a manager that names no defaults deletes nothing, with or without the stored ones.
 fn check_retention(work: &Path, name: &str) -> Result<()> {
-    let delete_expired = |dir: &Path| {
-        let manager = start(dir, &[])?;
-        let count = manager.log(&TopicPartition::new("inherited", 0))?.delete_old_segments()?;
+    let delete_expired = |dir: &Path, defaults| {
+        let manager = start(dir, defaults)?;
+        let count = manager.log(&TopicPartition::new("like-kafka", 0))?.delete_old_segments()?;
+        let unnamed = manager.log(&TopicPartition::new("inherited", 0))?.delete_old_segments()?;
         manager.stop(None)?;
-        anyhow::Ok(count)
+        anyhow::Ok([count.min(1), unnamed])
     };
-    ensure!(delete_expired(&copy_out(work, name)?)? == 0, "retention ignored the stored defaults");
-    let copy = copy_out(work, name)?;
-    fs::remove_file(copy.join(STORED_CONFIG))?;
-    ensure!(delete_expired(&copy)? > 0, "the records also remain without the stored defaults");
+    for has_defaults in [true, false] {
+        let copy = copy_out(work, name)?;
+        if !has_defaults {
+            fs::remove_file(copy.join(STORED_CONFIG))?;
+        }
+        let deleted = delete_expired(&copy, &[("alluvium.retention.by.timestamp", "true")])?;
+        ensure!(deleted == [1, 0], "a named and an unnamed limit delete {deleted:?} segments");
+    }
     Ok(())
 }
 

@@ -9,8 +9,8 @@ use xtask_rig::kafka::copy_tree;
 use super::edit;
 use crate::compat::format3::copy_out;
 use crate::compat::format5::configs::{
-    COMPACTING, Case, HIGHER, LOWER, Properties, RETAINING, Reader, Values, check_cases,
-    open_standalone, read_managed, read_standalone, record_cases,
+    COMPACTING, Case, HIGHER, LOWER, Properties, RETAINING, Reader, check_cases, open_standalone,
+    read_managed, read_standalone, record_cases,
 };
 use crate::compat::tally::ReleaseTally;
 use crate::compat::workload::check_append;
@@ -22,7 +22,7 @@ pub(crate) const DETACHED: &str = "defaults-detached";
 
 const LIMITS: Properties = &[("retention.ms", "7200000"), ("retention.bytes", "1000000")];
 /// Each standalone log, the keys that it is opened with, and those that `alter_config` then sets.
-const LOGS: [(&str, Properties, Properties); 6] = [
+pub(crate) const LOGS: [(&str, Properties, Properties); 6] = [
     ("opened-empty-0", &[], &[]),
     ("opened-limited-0", LIMITS, &[]),
     ("opened-unlimited-0", &[("retention.ms", "-1"), ("segment.bytes", "4194304")], &[]),
@@ -65,13 +65,14 @@ const EFFECTS: [Effect; 3] = [
         key: "segment.bytes",
         expected: ["4194304", "2097152"],
     },
+    // A value that differs from its stored default has been edited.
     Effect {
         dir: RETAINING,
-        partition: "like-manager-0",
+        partition: "capped-0",
         edit: ("segment.bytes.default", Some("8388608")),
-        reader: unset_segment_bytes,
+        reader: |dir| read_managed(dir, LOWER),
         key: "segment.bytes",
-        expected: ["4194304", "8388608"],
+        expected: ["2097152", "4194304"],
     },
     Effect {
         dir: DETACHED,
@@ -79,7 +80,7 @@ const EFFECTS: [Effect; 3] = [
         edit: ("detached", None),
         reader: |dir| read_managed(dir, &[]),
         key: "cleanup.policy",
-        expected: ["delete", "compact"],
+        expected: ["delete", ""],
     },
 ];
 
@@ -106,14 +107,6 @@ fn check_effect(work: &Path, effect: &Effect) -> Result<()> {
     let found = [before, read(&copy)?];
     ensure!(found == expected, "{key} is {found:?} around the edit, expected {expected:?}");
     Ok(())
-}
-
-fn unset_segment_bytes(dir: &Path) -> Result<Values> {
-    let log = open_standalone(&dir.join("like-manager-0"), None)?;
-    log.alter_config([("segment.bytes", None)])?;
-    log.close()?;
-    drop(log);
-    read_standalone(dir, None)
 }
 
 pub(super) fn write(work: &Path) -> Result<()> {

@@ -1,4 +1,4 @@
-//! The floors and altered limits of a stored config.
+//! The floors of a stored config.
 
 use std::path::Path;
 
@@ -36,14 +36,14 @@ const CASES: [Case; 11] = [
     (BOTH_POLICIES, "no-defaults", |dir| read_managed(dir, &[])),
 ];
 
-const EFFECTS: [Effect; 8] = [
+const EFFECTS: [Effect; 5] = [
     Effect {
         dir: STANDALONE,
         partition: "opened-limited-0",
         edit: ("cleanup.policy.floor", None),
         reader: |dir| read_managed(dir, COMPACT),
         key: "cleanup.policy",
-        expected: ["", "compact"],
+        expected: ["delete", "compact"],
     },
     Effect {
         dir: STANDALONE,
@@ -51,7 +51,7 @@ const EFFECTS: [Effect; 8] = [
         edit: ("retention.ms.floor", None),
         reader: |dir| read_managed(dir, LOWER),
         key: "retention.ms",
-        expected: ["604800000", "3600000"],
+        expected: ["-1", "3600000"],
     },
     Effect {
         dir: STANDALONE,
@@ -76,32 +76,7 @@ const EFFECTS: [Effect; 8] = [
         edit: ("retention.ms.floor", None),
         reader: |dir| read_managed(dir, HIGHER),
         key: "retention.ms",
-        expected: ["7776000000", "604800000"],
-    },
-    Effect {
-        dir: STANDALONE,
-        partition: "altered-0",
-        edit: ("altered", Some("retention.bytes")),
-        reader: |dir| read_standalone(dir, Some(&[])),
-        key: "retention.ms",
-        expected: ["7200000", "604800000"],
-    },
-    Effect {
-        dir: STANDALONE,
-        partition: "opened-and-altered-0",
-        edit: ("altered", Some("retention.ms,retention.bytes")),
-        reader: |dir| read_standalone(dir, Some(&[])),
-        key: "retention.bytes",
-        expected: ["-1", "1000000"],
-    },
-    // An empty list differs from a missing one, which marks a file of format 6.
-    Effect {
-        dir: STANDALONE,
-        partition: "opened-limited-0",
-        edit: ("altered", None),
-        reader: |dir| read_standalone(dir, Some(&[])),
-        key: "retention.ms",
-        expected: ["604800000", "7200000"],
+        expected: ["-1", "604800000"],
     },
 ];
 
