@@ -33,7 +33,7 @@ impl Segment {
             self.log().truncations().record(end.get());
             // After a power loss, even a sealed segment can have preallocated blocks.
             if stat.len() != len || has_blocks_ahead(&stat) {
-                let cut = self.dir().io().set_len(&file, &path, len);
+                let cut = self.dir().io().set_spare_len(&file, &path, len);
                 cut.map_err(|source| SegmentError::file(IoOp::SetLen, &path(), source))?;
             }
             self.log().mark_unsynced(end);

@@ -111,7 +111,7 @@ impl TopicConfigs {
             effective.entry(topic).or_default().extend(keep);
         }
         let tiered = settings.static_config().iter().filter(|_| settings.tiered.is_some());
-        let defaults = with_broker_defaults(&defaults(&node), tiered)
+        let defaults = with_broker_defaults(&defaults(&node)?, tiered)
             .map(|it| it.without_overrides())
             .map_err(|error| DiskError::InvalidConfig(error.to_string()))?;
         let (effective, stored) = (RwLock::new(effective), Mutex::new((file, stored)));
@@ -267,12 +267,15 @@ fn overrides_of(config: &TopicConfig) -> Overrides {
 /// Returns the topic defaults, including dynamic broker configs.
 ///
 /// Kafka's `server.properties` is not on its disks. Without it, seven days would be a guess.
-fn defaults(node: &Node) -> LogConfig {
-    if node.lacks_retention_time() {
-        tracing::warn!(
-            "topics without `retention.ms` do not expire, because Kafka's default for this disk \
-             is unknown; pass its server.properties with --config, or set `log.retention.ms`"
-        );
+fn defaults(node: &Node) -> Result<LogConfig, DiskError> {
+    let defaults = node.topic_config("");
+    if !node.lacks_retention_time() {
+        return Ok(defaults.config().clone());
     }
-    node.topic_config("").config().clone()
+    tracing::warn!(
+        "topics without `retention.ms` do not expire, because Kafka's default for this disk is \
+         unknown; pass its server.properties with --config, or set `log.retention.ms`"
+    );
+    let unlimited = defaults.config().to_builder().retention_ms(None).build();
+    unlimited.map_err(|error| DiskError::InvalidConfig(error.to_string()))
 }

@@ -154,3 +154,17 @@ fn corrupt_config_file_stops_startup() {
         disk.assert_refused("d1,d2", &[], "alluvium-topics.properties");
     }
 }
+
+#[test]
+fn a_changed_config_file_stops_the_startup_until_its_checksum_is_deleted() {
+    let disk = own_disk();
+    let broker = disk.start("d1,d2", &[]);
+    assert_eq!(broker.client().set_config("plain", "retention.ms", "9000000"), 0);
+    assert!(broker.stop());
+    let edited =
+        std::fs::read_to_string(disk.path(CONFIGS)).unwrap().replace("=9000000", "=1000000");
+    disk.write(CONFIGS, &edited);
+    disk.assert_refused("d1,d2", &[], "delete the checksum line");
+    disk.write(CONFIGS, edited.split_once('\n').unwrap().1);
+    assert_intact(&mut disk.start("d1,d2", &[]).client(), &["forever", "plain"]);
+}

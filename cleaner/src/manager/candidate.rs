@@ -92,15 +92,18 @@ impl DirtyRange {
         if let Some(young) = lags.first_young {
             bound = bound.min(young);
         }
-        let mut overdue_ms = lags.overdue_ms;
-        if let Some(guard) = open.cleaning().compaction_guard() {
+        let guard = open.cleaning().compaction_guard();
+        if let Some(guard) = &guard {
             bound = bound.min(guard.compactable_below(first_dirty));
-            if let Some(since) = guard.appended_since(first_dirty) {
-                let age_ms = now.get().abs_diff(since.get());
-                overdue_ms =
-                    overdue_ms.min(age_ms.saturating_sub(view.config.max_compaction_lag_ms()));
-            }
         }
+        // An import with old timestamps must not force a pass per segment, unless a caller asked.
+        let is_unnamed = !view.config.names("max.compaction.lag.ms");
+        let since = open.cleaning().appended_since(first_dirty).filter(|_| is_unnamed);
+        let since = since.max(guard.and_then(|it| it.appended_since(first_dirty)));
+        let overdue_ms = since.map_or(lags.overdue_ms, |since| {
+            let age_ms = now.get().abs_diff(since.get());
+            lags.overdue_ms.min(age_ms.saturating_sub(view.config.max_compaction_lag_ms()))
+        });
         let sizes: Vec<_> =
             segments.iter().map(|it| (it.base_offset(), u64::from(it.size_bytes()))).collect();
         let overdue_ms = i64::try_from(overdue_ms).unwrap_or(i64::MAX);

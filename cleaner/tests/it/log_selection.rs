@@ -140,6 +140,8 @@ fn a_log_start_in_the_active_segment_leaves_nothing_to_clean() {
 #[test]
 fn a_checkpoint_in_the_active_segment_leaves_nothing_to_clean() {
     let (broker, log) = Broker::with_dirty_log(2);
+    // The records are old, so a maximum lag would roll the segment.
+    log.alter_config([("max.compaction.lag.ms", Some(&*i64::MAX.to_string()))]).unwrap();
     append(&log, &[("k", Some("2"))]);
     append(&log, &[("k", Some("3"))]);
     drop(log);

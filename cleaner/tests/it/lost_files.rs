@@ -162,9 +162,7 @@ fn without_evidence(policy: &str, ending: Ending, lost: &[PathBuf]) -> &'static 
     let has_segment =
         |base| has(&SegmentFileName::new(Offset::new(base), FileKind::Log).to_string());
     let compacts = policy != "delete";
-    if has(files::STORED_CONFIG) && (!compacts || has(files::GAP_LEDGER)) {
-        &["retention"]
-    } else if (has_segment(ACTIVE_BASE) && has(files::DURABLE_OFFSET) && ending != Ending::Close)
+    if (has_segment(ACTIVE_BASE) && has(files::DURABLE_OFFSET) && ending != Ending::Close)
         || (has_segment(DIRTY_BASE)
             && compacts
             && (has(files::GAP_LEDGER) || has(files::FIRST_SEGMENT)))

@@ -29,6 +29,7 @@ mod prop_times;
 mod recorded;
 mod retention;
 mod shortages;
+mod slow_readers;
 mod stale_handles;
 mod stalled_disk;
 mod support;

@@ -1,7 +1,6 @@
 //! Hands one directory between a manager, a standalone log, `load` and `clean`.
 //!
-//! A record may disappear only by a rule that a caller named, or by the defaults that its log was
-//! created with.
+//! A record may disappear only by a rule that a caller named.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -52,7 +51,7 @@ struct Model {
     records: BTreeMap<i64, (u8, i64)>,
     end: i64,
     named: BTreeMap<&'static str, &'static str>,
-    /// The shortest of the default retention at creation and those that a manager has named since.
+    /// The default retention of the last manager.
     default_ms: i64,
     last_change: String,
     /// Whether `clean` has made the config unknown. It stores no limit until it has a policy.
@@ -108,6 +107,7 @@ struct World {
     disk: TempDir,
     clock: Arc<ManualClock>,
     is_sole: bool,
+    has_had_manager: bool,
     model: Model,
     steps: Vec<String>,
 }
@@ -116,7 +116,16 @@ impl World {
     fn new(seed: u64) -> Self {
         let (mut rng, disk) = (Rng::with_seed(seed), tempfile::tempdir().unwrap());
         let clock = Arc::new(ManualClock::new(Timestamp::new(1_700_000_000_000)));
-        Self { is_sole: rng.bool(), rng, disk, clock, model: Model::default(), steps: Vec::new() }
+        let model = Model { default_ms: i64::MAX, ..Model::default() };
+        Self {
+            is_sole: rng.bool(),
+            has_had_manager: false,
+            rng,
+            disk,
+            clock,
+            model,
+            steps: Vec::new(),
+        }
     }
 
     fn run(&mut self) -> Outcome {
@@ -143,11 +152,11 @@ impl World {
         let keys = dirs.into_iter().chain(default.map(|it| ("log.retention.ms", it)));
         let options = LogManager::options(BrokerConfig::from_properties(keys)?.0);
         let mut options = options.clock(self.clock.clone()).background(Arc::new(Inline::default()));
-        let default_ms = default.map_or(7 * DAY_MS, limit_ms);
-        if self.creates(default_ms) && self.is_sole {
+        let default_ms = default.map_or(i64::MAX, limit_ms);
+        if self.is_new() && self.is_sole {
             options = options.copies(Copies::Sole);
         }
-        self.model.default_ms = self.model.default_ms.min(default.map_or(i64::MAX, limit_ms));
+        (self.model.default_ms, self.has_had_manager) = (default_ms, true);
         let is_declared = self.rng.u8(..4) == 0;
         if is_declared {
             options = options.topic("t", self.config("a manager"));
@@ -171,10 +180,11 @@ impl World {
     fn standalone(&mut self) -> Outcome {
         self.steps.push("standalone".into());
         let mut options = self.options();
-        if self.creates(7 * DAY_MS) && self.is_sole {
+        if self.is_new() && self.is_sole {
             options = options.copies(Copies::Sole);
         }
         if self.rng.bool() {
+            self.model.named.retain(|key, _| self.has_had_manager || !key.starts_with("retention"));
             options = options.config(self.config("a log"));
         }
         let log = options.open(partition(self.disk.path()))?;
@@ -182,13 +192,8 @@ impl World {
         self.end_session(|| Ok(log.close().map(drop)?))
     }
 
-    /// Returns whether the log is new, and then notes its default retention.
-    fn creates(&mut self, default_ms: i64) -> bool {
-        let is_new = !partition(self.disk.path()).exists();
-        if is_new {
-            self.model.default_ms = default_ms;
-        }
-        is_new
+    fn is_new(&self) -> bool {
+        !partition(self.disk.path()).exists()
     }
 
     /// Returns a config that names one or two keys.

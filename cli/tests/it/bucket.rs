@@ -260,3 +260,14 @@ fn mistakes_are_refused_without_echoing_credentials() {
     let install = "cargo install --path cli --features gcs";
     host.refuses("stat gs://", if cfg!(feature = "gcs") { "bucket name" } else { install });
 }
+
+#[test]
+fn a_restore_keeps_the_log_start_offset_in_a_manifest() {
+    let host = Host::new();
+    let manifest = FIRST.upload(&host, 0..4) + ".rsm-manifest";
+    Leader { value: "b", ..FIRST }.upload(&host, 4..6);
+    let mut json: serde_json::Value = serde_json::from_str(&host.text(&manifest)).unwrap();
+    json["remoteLogSegmentMetadata"]["logStartOffset"] = 3.into();
+    host.write(&manifest, json.to_string());
+    assert_eq!(restored(&host, ""), "abb");
+}

@@ -25,7 +25,7 @@ pub(crate) const REPAIRS: [&str; 5] = [
     "reindex --set index.interval.bytes=1 d/t-0",
     "compact --set cleanup.policy=compact d/t-0",
     "truncate d/t-0 --to 4",
-    "retain --set retention.bytes=1 d/t-0",
+    "retain --set cleanup.policy=delete --set retention.bytes=1 d/t-0",
 ];
 
 /// Returns the path of a segment file of `d/t-0`.

@@ -178,3 +178,11 @@ fn a_loss_inside_a_transaction_warns_that_its_outcome_may_change() {
     assert_eq!(reasons.len(), 1);
     assert!(reasons[0].contains("if this ended the transaction at offset 0"), "{reasons:?}");
 }
+
+#[test]
+fn deleted_records_do_not_return() {
+    let host = crate::fixture::Host::new();
+    host.write(crate::fixture::STARTS, "0\n1\nt 0 4\n");
+    host.exits(0, "salvage d/t-0 rescue/t-0");
+    assert_eq!(host.offsets("rescue/t-0"), [4, 5, 6, 7, 8]);
+}

@@ -8,8 +8,15 @@ use crate::process::run_unprivileged;
 
 #[test]
 fn retention_deletes_nothing_while_a_file_that_could_forbid_it_is_unreadable() {
-    let in_partition = ["d/t-0/alluvium-remote-segments", "d/t-0/alluvium-config.properties"];
-    for name in ["d/cleaner-offset-checkpoint", STARTS].into_iter().chain(in_partition) {
+    let named = "retain --set cleanup.policy=delete --set retention.ms=1 d/t-0";
+    let cases = [
+        (STARTS, named),
+        ("d/t-0/alluvium-remote-segments", named),
+        // A named policy would make these two irrelevant.
+        ("d/cleaner-offset-checkpoint", "retain --set retention.ms=1 d/t-0"),
+        ("d/t-0/alluvium-config.properties", "retain --set retention.ms=1 d/t-0"),
+    ];
+    for (name, line) in cases {
         for is_dangling in [false, true] {
             let host = Host::new();
             host.write(name, "x");
@@ -17,7 +24,7 @@ fn retention_deletes_nothing_while_a_file_that_could_forbid_it_is_unreadable() {
                 host.remove(name);
                 symlink("unmounted", host.path(name)).unwrap();
             }
-            let run = host.run("retain --set cleanup.policy=delete --set retention.ms=1 d/t-0");
+            let run = host.run(line);
             assert!(host.path(&file(0, "log")).exists(), "{name} {is_dangling}: {}", run.text());
         }
     }

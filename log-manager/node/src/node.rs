@@ -162,7 +162,7 @@ impl Node {
     /// `server.properties` that the caller did not supply. Only a stated `retention.ms` deletes.
     #[must_use]
     pub fn lacks_retention_time(&self) -> bool {
-        self.kind != NodeKind::Standalone && !self.defaults.values.0.contains_key("retention.ms")
+        self.defaults.guesses_retention()
     }
 
     /// Returns whether a manager or a broker owns the log directories. Otherwise each log is

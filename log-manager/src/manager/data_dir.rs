@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use alluvium_log::hosting::{CommitJournal, DirHealth, LogState, OffsetKeeper, SharedSync};
 use alluvium_log::tasks::{Background, Disk};
 use alluvium_log::{Copies, LogError};
-use alluvium_node::with_causes;
+use alluvium_node::{StoredConfig, with_causes};
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::evidence::StoredOffsets;
@@ -276,6 +276,10 @@ impl DataDir {
             // An entry for log start offset 0 would make the partition look tiered.
             let offset = state.entry(kind).filter(|offset| offset.get() > 0);
             checkpoint.change(io, self.path(), partition, |old| offset.or(old))?;
+        }
+        // The state file decides how a format 6 config converts. The node reports an invalid one.
+        if let Ok(Some(keys)) = StoredConfig::read(io, path) {
+            StoredConfig::write(io, path, &keys)?;
         }
         io.remove(&file).map_err(|error| FileError::io(&file, FileAction::Remove, error))?;
         sync_directory(io, path)?;

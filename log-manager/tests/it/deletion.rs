@@ -327,3 +327,17 @@ fn the_handles_of_a_deleted_topic_say_so() {
         "{end:?}"
     );
 }
+
+#[test]
+fn a_stop_during_a_removal_is_no_disk_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = start(&[dir.path()], &[("file.delete.delay.ms", "0")]);
+    append(&manager.create_topic("t", 2, [], &NewLog::new()).unwrap()[0], "a", None);
+    manager.delete_topic("t").unwrap();
+    std::thread::scope(|scope| {
+        // The removal succeeds, or finds the manager stopped.
+        scope.spawn(|| drop(manager.hosting().remove_deleted_logs()));
+        assert!(manager.stop(None).unwrap().dirs[0].is_clean);
+    });
+    assert!(manager.offline_dirs().is_empty());
+}

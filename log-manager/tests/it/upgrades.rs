@@ -74,7 +74,8 @@ fn a_version_1_file_keeps_its_named_limits_and_follows_no_shorter_default() {
         }
         write_old(&dir, lines.contains("overrides"), lines);
         for _ in 0..2 {
-            assert_eq!(cleanup(&serve(disk.path(), defaults).1), expected, "{lines}");
+            let (_manager, log) = serve(disk.path(), defaults);
+            assert_eq!(cleanup(&log), expected, "{lines}: {:?}", log.unknown_config());
         }
         let text = fs::read_to_string(dir.join(StoredConfig::FILE_NAME)).unwrap();
         assert!(text.starts_with("checksum=") && !text.contains(".default"), "{text}");

@@ -2,7 +2,7 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use alluvium_store::{Config, Durability, Error, ErrorKind, Log, Record, Store, TaskKind};
 
@@ -84,10 +84,9 @@ fn retention_deletes_the_active_segment_on_a_full_disk() {
     }
     let store = open();
     let log = store.log("events").unwrap();
-    let old = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000);
-    log.append([Record::unkeyed(vec![1; 2 << 20]).timestamp(old)]).unwrap();
+    log.append([Record::unkeyed(vec![1; 2 << 20])]).unwrap();
     fill_disk(0);
-    store.log_with("events", Config::new().retention(Duration::from_secs(60))).unwrap();
+    store.log_with("events", Config::new().retention(Duration::from_secs(1))).unwrap();
     eventually(|| store.health().disk.free_bytes.unwrap() > MIB);
     assert_eq!((log.start_offset(), put(&log, 1).unwrap()), (1, 1));
 }

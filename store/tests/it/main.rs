@@ -11,6 +11,7 @@ mod consumers;
 mod corruption;
 mod deferred;
 mod draining;
+mod erasure;
 mod examples;
 mod file_sweep;
 mod footprint;

@@ -46,10 +46,10 @@ impl ArchivedLog {
     }
 }
 
-/// Returns a config that has only the [`KEYS`] among `values`.
+/// Returns a config that has only the [`KEYS`] among `values`, over Kafka's defaults.
 pub(super) fn retention_config(values: &BTreeMap<String, String>) -> Result<LogConfig> {
     let stated = KEYS.into_iter().filter_map(|key| Some((key, values.get(key)?.as_str())));
-    Ok(LogConfig::from_properties(stated)?)
+    Ok(LogConfig::from_properties(stated)?.on_kafka_node(true))
 }
 
 fn oldest_kept(config: &LogConfig) -> Option<Timestamp> {

@@ -153,3 +153,12 @@ fn retention_tolerates_a_growing_active_segment() {
     });
     assert_eq!(it.log.log_start_offset().get(), 0);
 }
+
+#[test]
+fn a_log_start_inside_a_remote_segment_is_stored_in_its_manifest() {
+    let fixture = Fixture::remote(2);
+    fixture.log.delete_records(Some(Offset::new(14))).unwrap();
+    fixture.run();
+    let manifest = std::fs::read_to_string(fixture.path(0, alluvium_tiered::ObjectKind::Manifest));
+    assert!(manifest.unwrap().contains(r#""logStartOffset":14"#));
+}

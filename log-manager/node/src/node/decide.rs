@@ -34,6 +34,7 @@ pub(super) struct Sources {
     /// The first error in the node's defaults, and the shortage among them.
     pub(super) node_error: (Option<String>, Option<Shortage>),
     pub(super) assumed_from: Option<ConfigSource>,
+    pub(super) guesses_retention: bool,
     pub(super) tiering: TieringEvidence,
     /// Whether only Alluvium keeps the node's topic configs.
     pub(super) is_standalone: bool,
@@ -115,6 +116,8 @@ impl Sources {
                 .or_else(|| self.errors.iter().find_map(|it| Shortage::of(it))),
             unknown: missing.or(doubt),
             assumed_from: self.assumed_from,
+            guesses_retention: self.guesses_retention
+                && values.source("retention.ms") == ConfigSource::Default,
             tiering: self.tiering,
             errors: self.errors,
             config,

@@ -124,13 +124,16 @@ impl NodeOptions {
 
         let kind = if is_kraft { NodeKind::Kraft } else { kind(&probe, &server, &log_dirs) };
         let mut given = self.defaults.clone().unwrap_or_default();
-        if kind != NodeKind::Standalone {
-            given = given.on_kafka_node(self.server.is_some());
+        let is_kafka = kind != NodeKind::Standalone;
+        let has_kafka_retention = is_kafka && self.server.is_none() && !given.names("retention.ms");
+        if is_kafka {
+            given = given.on_kafka_node(true);
         }
         let mut defaults = TopicDefaults::new(&given);
-        let unknown_keys = defaults.apply_server(&server, kind != NodeKind::Standalone);
+        defaults.has_kafka_retention = has_kafka_retention;
+        let unknown_keys = defaults.apply_server(&server, is_kafka);
         let has_static_config = self.server.is_some() || self.defaults.is_some();
-        if kind == NodeKind::Standalone {
+        if !is_kafka {
             defaults.read_recorded(&log_dirs, has_static_config, &probe);
         }
         if let Some(log) = &metadata {

@@ -21,6 +21,8 @@ pub struct TopicConfig {
     pub(super) looks_compacted: bool,
     /// Values from this source and from those of lower precedence are assumptions.
     pub(super) assumed_from: Option<ConfigSource>,
+    /// Whether `retention.ms` is Kafka's default, which an unread `server.properties` can override.
+    pub(super) guesses_retention: bool,
     pub(super) tiering: TieringEvidence,
     pub(super) stays_tiered: bool,
     pub(super) errors: Vec<NodeError>,
@@ -39,14 +41,20 @@ impl TopicConfig {
 
     /// Returns [`config`](Self::config), or one that deletes nothing if that is
     /// [unknown](Self::unknown). Internal topics keep the cleanup policy that Kafka gives them.
+    ///
+    /// Kafka's default retention time applies only if the node's `server.properties` was read.
     #[must_use]
     pub fn deletion_config(&self) -> LogConfig {
-        if self.unknown.is_none() {
-            return self.config.clone();
-        }
+        let (config, policy) = (&self.config, self.config.cleanup_policy());
         let is_internal = self.values.source(POLICY) == ConfigSource::InternalTopic;
-        let policy = if is_internal { self.config.cleanup_policy() } else { CleanupPolicy::NONE };
-        self.config.with_deletion(policy, None, None)
+        match self.unknown {
+            Some(_) if is_internal => config.with_deletion(policy, None, None),
+            Some(_) => config.with_deletion(CleanupPolicy::NONE, None, None),
+            None if self.guesses_retention => {
+                config.with_deletion(policy, None, config.retention_bytes())
+            }
+            None => config.clone(),
+        }
     }
 
     /// Returns the keys that belong in the partition's [`StoredConfig`](crate::StoredConfig).

@@ -36,7 +36,7 @@ use crate::{BrokerConfig, KeyChanges, LogConfig, UnknownKey};
 /// let offsets = defaults.topic_config(&image, "__consumer_offsets");
 /// assert!(offsets.deletion_config().cleanup_policy().compacts());
 /// ```
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[doc(alias = "DynamicBrokerConfig")]
 pub struct TopicDefaults {
     pub(super) values: Values,
@@ -45,6 +45,8 @@ pub struct TopicDefaults {
     unnamed: Vec<&'static str>,
     /// The log directories in which a manager has recorded its defaults.
     pub(super) recorded_in: Vec<PathBuf>,
+    /// Whether Kafka's `retention.ms` stands in for an unread `server.properties`.
+    pub(super) has_kafka_retention: bool,
 }
 
 impl TopicDefaults {
@@ -53,7 +55,7 @@ impl TopicDefaults {
     pub fn new(defaults: &LogConfig) -> Self {
         let mut values = Values::default();
         values.apply_config(ConfigSource::Default, defaults);
-        Self { values, errors: Vec::new(), unnamed: Vec::new(), recorded_in: Vec::new() }
+        Self { values, ..Self::default() }
     }
 
     /// Reads the defaults that a manager has recorded in `dirs`. They apply to a program that has
@@ -81,13 +83,18 @@ impl TopicDefaults {
         self.unnamed.dedup();
     }
 
+    pub(super) fn guesses_retention(&self) -> bool {
+        self.has_kafka_retention && self.values.source("retention.ms") == ConfigSource::Default
+    }
+
     /// Returns the sources of a topic without a config of its own.
     pub(super) fn sources(&self, topic: &str) -> Sources {
         let mut values = self.values.clone();
         let errors = values.apply(ConfigSource::InternalTopic, internal(topic).iter().copied());
         let shortage = self.errors.iter().find_map(|it| Shortage::of(it));
         let node_error = (self.errors.first().map(|it| with_causes(it)), shortage);
-        Sources { values, errors, node_error, unnamed: self.unnamed.clone(), ..Sources::default() }
+        let (unnamed, guesses_retention) = (self.unnamed.clone(), self.guesses_retention());
+        Sources { values, unnamed, errors, node_error, guesses_retention, ..Sources::default() }
     }
 
     /// Applies the cluster's dynamic configs, and then those of the broker `node_id`.
