@@ -148,7 +148,7 @@ pub(crate) fn sync_file(io: &Io, path: &Path) -> Result<(), FileError> {
         .map_err(|e| FileError::io(path, FileAction::Sync, e))
 }
 
-/// Truncates or extends a file to `len` bytes. No record arrives, so it keeps its modification time.
+/// Truncates or extends a file to `len` bytes. No record arrives, so its modification time stays.
 pub(crate) fn set_len(io: &Io, path: &Path, len: u64) -> Result<(), FileError> {
     let file = io.open(path, true).map_err(|e| FileError::io(path, FileAction::Open, e))?;
     io.set_spare_len(&file, &|| path.to_path_buf(), len)

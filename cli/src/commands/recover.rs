@@ -161,7 +161,7 @@ fn recover(
     (config, copies): (&LogConfig, Copies),
     lock: &DirLock,
 ) -> Result<(LoadReport, Changes), CliError> {
-    let mut options = data.options(partition, &config)?.lock(lock.clone()).assuming(copies);
+    let mut options = data.options(partition, config)?.lock(lock.clone()).assuming(copies);
     if args.all {
         let stored = data.open_state(partition)?;
         options =

@@ -234,7 +234,7 @@ impl<'a> Salvage<'a> {
     }
 }
 
-/// Returns whether the sources have records up to `offset`. A log start offset past them is corrupt.
+/// Returns whether the sources have records up to `offset`. A later log start offset is corrupt.
 fn reaches(sources: &[(Offset, FileInfo)], offset: Offset) -> bool {
     let Some((base, last)) = sources.last() else { return false };
     let has_batch = || {

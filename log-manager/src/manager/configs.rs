@@ -80,7 +80,9 @@ impl ManagerHosting<'_> {
             }
         }
         shared.topics.write().set(topic, keys);
-        updates.iter().for_each(|(partition, log, it)| shared.put_in_effect(partition, log, it));
+        for (partition, log, decided) in &updates {
+            shared.put_in_effect(partition, log, decided);
+        }
         Ok(())
     }
 }
@@ -129,7 +131,9 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let updates = self.plan(topic, &keys)?;
         self.topics.write().set(topic, keys);
-        updates.iter().for_each(|(partition, log, it)| self.put_in_effect(partition, log, it));
+        for (partition, log, decided) in &updates {
+            self.put_in_effect(partition, log, decided);
+        }
         // The partitions on other disks can be created and deleted while one disk is written.
         drop(configuring);
         let stored = updates.iter().map(|(partition, log, _)| self.store_latest(partition, log));

@@ -142,7 +142,7 @@ impl LogManager {
         shared.check_running()?;
         let partitions = shared.check_whole(topic)?;
         let partitions: Vec<_> = partitions.iter().rev().collect();
-        // One rename deletes a single partition. Otherwise the lowest carries a mark, and goes last.
+        // One rename deletes a single partition. Otherwise the lowest is marked and renamed last.
         let lowest = partitions.last().copied().filter(|_| partitions.len() > 1);
         let marked = lowest.map(|it| shared.hosted(it)).transpose()?.map(|it| it.log);
         let new_mark = marked.filter(|it| !is_marked(it));
@@ -150,8 +150,9 @@ impl LogManager {
         self.remove_locked(&changing, &partitions, lowest, Shared::unregister).inspect_err(
             |_| {
                 // A refused deletion must not take effect at the next startup.
-                if partitions.iter().all(|it| shared.logs.contains_key(it)) {
-                    new_mark.iter().for_each(|it| shared.unmark(it));
+                let is_whole = partitions.iter().all(|it| shared.logs.contains_key(it));
+                if let Some(log) = new_mark.as_ref().filter(|_| is_whole) {
+                    shared.unmark(log);
                 }
             },
         )?;

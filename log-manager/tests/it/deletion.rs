@@ -288,7 +288,7 @@ fn a_change_fails_while_a_disk_is_offline() {
     let root = tempfile::tempdir().unwrap();
     let [a, b] = ["a", "b"].map(|it| root.path().join(it));
     start(&[&a, &b], &[]).create_topic("t", 2, [ONE_HOUR], &NewLog::new()).unwrap();
-    fs::rename(&b, root.path().join("away")).unwrap();
+    fs::remove_dir_all(&b).unwrap();
     std::os::unix::fs::symlink(&b, &b).unwrap();
     let manager = start(&[&a, &b], &[]);
     let refused = manager.alter_topic_config("t", [("retention.ms", Some("-1"))]);

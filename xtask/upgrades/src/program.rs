@@ -84,9 +84,9 @@ impl Program {
             runs.push(Run { owner, partition: pick(rng, &PARTITIONS).into(), change });
         }
         // The last program is upgraded, and keeps its settings.
-        let (upgrade_at, last) = (runs.len(), runs[runs.len() - 1].owner.clone());
+        let (old_runs, last) = (runs.len(), runs[runs.len() - 1].owner.clone());
         let is_manager = |owner: &Owner| matches!(owner, Owner::Manager { .. });
-        let own = runs[upgrade_at - 1].partition.clone();
+        let own = runs[old_runs - 1].partition.clone();
         for _ in 0..2 {
             let partition = if is_manager(&last) { pick(rng, &PARTITIONS) } else { &own };
             runs.push(Run { owner: last.clone(), partition: partition.into(), change: None });
@@ -94,7 +94,7 @@ impl Program {
         // Release 8 has other rules for a handover between a manager and a standalone log, which
         // `prop_handover` checks against a model.
         let has_handover = runs.iter().any(|it| is_manager(&it.owner) != is_manager(&last));
-        let upgrades_at = if has_handover { vec![upgrade_at] } else { vec![upgrade_at, 0] };
+        let upgrades_at = if has_handover { vec![old_runs] } else { vec![old_runs, 0] };
         let age_ms = pick(rng, &[60_000, 2 * HOUR_MS, 2 * HOUR_MS, 240 * HOUR_MS, 960 * HOUR_MS]);
         Self { name: format!("seed {seed}"), age_ms, runs, upgrades_at }
     }

@@ -117,7 +117,7 @@ impl ArchivedLog {
             return Err(TieredError::corrupt(url, "it has no `remoteLogSegmentMetadata`").into());
         };
         let (time, end) = (segment.event_timestamp, segment.next_offset().min(limit));
-        Ok((Upload { time, end, segment }, manifest.log_start))
+        Ok((Upload { segment, time, end }, manifest.log_start))
     }
 
     /// Sets the epoch history from `segments`, newest first. Returns the start of the newest epoch

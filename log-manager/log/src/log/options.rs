@@ -210,7 +210,7 @@ impl LogOptions {
     }
 
     /// Sets the time by which an only copy ages its records. Defaults to one that starts at the
-    /// open. A host that opens logs later passes its own, so that no step of the clock reaches them.
+    /// open. A host that opens logs later passes its own, so that no clock step reaches them.
     pub fn steady_time(mut self, time: SteadyTime) -> Self {
         self.steady_time = Some(time);
         self

@@ -161,7 +161,7 @@ impl BrokerConfig {
         Ok((config, unknown))
     }
 
-    /// Like [`from_properties`](Self::from_properties), but ignores every unknown key as Kafka does.
+    /// Like [`from_properties`](Self::from_properties), but ignores unknown keys as Kafka does.
     pub(crate) fn ignoring_unknown<'a>(
         properties: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<(Self, Vec<UnknownKey>), ConfigError> {

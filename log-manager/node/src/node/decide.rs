@@ -13,6 +13,7 @@ pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Everything that is known about the config of one log.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one log")]
 pub(super) struct Sources {
     /// The layers below the partition's own keys.
     pub(super) values: Values,
@@ -65,7 +66,7 @@ impl Sources {
             self.node_error.0.clone().or_else(|| self.errors.first().map(|it| with_causes(it)));
         let mut missing =
             invalid.map(|reason| UnknownConfig::Invalid { reason }).or(self.missing.take());
-        // A sibling has the keys that were lost. Any other missing source could have lifted a limit.
+        // A sibling has the lost keys. Any other missing source could have lifted a limit.
         let is_restored = self.is_restored && self.node_error.0.is_none();
         // An override is never stored, so `delete` alone would only hide why nothing expires.
         let lacks_limit = self.overrides.0.get(POLICY).is_some_and(|it| it.value == "delete")

@@ -70,7 +70,7 @@ pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut ReleaseTally) 
     tally.check("new backup generation", check_new_generation(work, alluvium));
 }
 
-/// A restore from the tier stored every key up to format 8. Now the log follows the store's defaults.
+/// A restore from the tier stored every key up to format 8. Now the store's defaults apply.
 fn expect_store_defaults(work: &Path) -> Result<()> {
     let path = work.join("restored-tiered.txt");
     let mut text = fs::read_to_string(&path)?;

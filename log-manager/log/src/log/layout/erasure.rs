@@ -135,7 +135,7 @@ impl Shared {
                     return Err(FileError::io(&file.path, FileAction::Remove, error).into());
                 }
                 _ => {
-                    trace::info!(path = %file.path.display(), "deleted an expired quarantine file")
+                    trace::info!(path = %file.path.display(), "deleted an expired quarantine file");
                 }
             }
             let mut files = self.erasure.quarantined.lock();

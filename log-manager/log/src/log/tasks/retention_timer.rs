@@ -24,7 +24,8 @@ impl Log {
     ///
     /// The passes also do the log's other [periodic work](PeriodicWork), such as producer expiry.
     ///
-    /// Without a named limit, nothing expires. Retention deletes whole segments, so `segment.bytes` and `segment.ms` set its precision.
+    /// Without a named limit, nothing expires. Retention deletes whole segments, so
+    /// `segment.bytes` and `segment.ms` set its precision.
     ///
     /// The passes run on the log's [`Background`] executor, or after each roll if that has no
     /// timers. Retention that meets the log's compaction runs when that ends. The next pass retries

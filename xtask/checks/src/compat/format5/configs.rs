@@ -114,11 +114,8 @@ fn check_values(work: &Path, format: u8, (name, case, reader): Case) -> Result<(
         let is_derived = !is_named(partition, key) && DERIVED.contains(&key);
         // A standalone log keeps its policy and its limits under a manager that compacts.
         let is_own = case == "compacting" && key == "cleanup.policy" && new == "delete";
-        if new != old
-            && !is_derived
-            && !is_own
-            && !(is_free && deletes_no_more(key, [old, new], policy)?)
-        {
+        let is_safe = is_free && deletes_no_more(key, [old, new], policy)?;
+        if !(new == old || is_derived || is_own || is_safe) {
             wrong.push(format!("{entry} is {new}, expected {old}"));
         }
     }
