@@ -98,6 +98,9 @@ impl Bit {
     pub fn flip(&self) -> io::Result<()> {
         let mut byte = [0];
         self.file.read_exact_at(&mut byte, self.index / 8)?;
-        self.file.write_all_at(&[byte[0] ^ (1 << (self.index % 8))], self.index / 8)
+        // A failing disk does not change the time that stores the segment's arrival.
+        let modified = self.file.metadata()?.modified()?;
+        self.file.write_all_at(&[byte[0] ^ (1 << (self.index % 8))], self.index / 8)?;
+        self.file.set_modified(modified)
     }
 }

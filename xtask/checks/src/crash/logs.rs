@@ -197,7 +197,9 @@ fn broker_config(root: &Path, full_scan: bool) -> Result<BrokerConfig> {
 
 /// Returns the topic config: small segments, small indexes and an index entry every few batches.
 pub(super) fn topic_config(retention_bytes: Option<u64>) -> Result<LogConfig> {
+    // The workload compacts these logs, so they would not follow the default policy.
     let config = LogConfig::builder()
+        .properties([("cleanup.policy", "delete")])?
         .internal_segment_bytes(Some(2500))
         .segment_index_bytes(1024)
         .index_interval_bytes(300)

@@ -292,7 +292,8 @@ fn open(
 
 /// Builds a trace's config without `flush.ms`, because the recorded log had no flush scheduler.
 fn trace_config<'a>(settings: impl Iterator<Item = (&'a str, &'a str)>) -> Result<LogConfig> {
-    Ok(LogConfig::from_properties(settings.filter(|(key, _)| *key != "flush.ms"))?.complete())
+    let settings = settings.filter(|(key, _)| *key != "flush.ms");
+    Ok(LogConfig::kafka().to_builder().properties(settings)?.build()?.complete())
 }
 
 fn perform_simple(log: &Log, operation: &Operation) -> Result<Value, Failure> {
