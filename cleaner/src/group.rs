@@ -43,10 +43,12 @@ pub(crate) fn group<'a>(
     while let Some(first) = rest.first() {
         let base = first.base_offset();
         let mut sizes = sizes(first)?;
+        let first_period = period(first, options)?;
         let mut len = 1;
         while let Some(next) = rest.get(len) {
             let more = sizes.plus(next)?;
-            if !more.fit(options) || !offsets_fit(base, rest, len, options) {
+            let fits = more.fit(options) && offsets_fit(base, rest, len, options);
+            if !fits || period(next, options)? != first_period {
                 break;
             }
             sizes = more;
@@ -57,6 +59,13 @@ pub(crate) fn group<'a>(
         rest = after;
     }
     Ok(groups)
+}
+
+/// Returns the number of the period in which a segment got its last record, if that matters.
+fn period(segment: &Segment, options: &CleanOptions) -> Result<Option<u64>, CleanError> {
+    let Some(period_ms) = options.merge_period_ms else { return Ok(None) };
+    let arrival = segment.observed_arrival().map_or_else(|| segment.modified(), Ok);
+    Ok(Some(arrival.map_err(CleanError::segment)?.get().unsigned_abs() / period_ms))
 }
 
 /// Returns `true` if the last offset of `segments[index]` can be stored relative to `base`.

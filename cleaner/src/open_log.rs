@@ -1,5 +1,6 @@
 //! Compaction of a log that is serving reads and appends.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use alluvium_log_manager::Log;
@@ -74,7 +75,13 @@ impl CleanOptions {
             .topic(&view.config)
             .high_watermark(view.high_watermark)
             .active_producers(producers.iter().collect());
-        Ok(Self { is_for_open_log: true, ..options })
+        // A merge renews the age of the older records, and could keep them from ever expiring.
+        let config = &view.config;
+        let ages_by_arrival = log.copies().is_sole() && !config.retention_by_timestamp();
+        let keep_ms = config.retention_ms().filter(|_| config.cleanup_policy().deletes());
+        let period = |ms: u64| NonZeroU64::MIN.saturating_add(ms / 2);
+        let merge_period_ms = keep_ms.filter(|_| ages_by_arrival).map(period);
+        Ok(Self { is_for_open_log: true, merge_period_ms, ..options })
     }
 }
 

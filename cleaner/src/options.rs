@@ -1,6 +1,7 @@
 //! Options for a compaction run.
 
 use std::collections::HashMap;
+use std::num::NonZeroU64;
 
 use alluvium_log_manager::LogConfig;
 use alluvium_record_format::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -101,6 +102,8 @@ pub struct CleanOptions {
     /// Whether an open log chose the segments and the range, which then ends at or below the last
     /// stable offset.
     pub(crate) is_for_open_log: bool,
+    /// If set, only segments that arrived in the same period of this length are merged.
+    pub(crate) merge_period_ms: Option<NonZeroU64>,
 }
 
 const RETENTION: u8 = 1;
@@ -140,6 +143,7 @@ impl CleanOptions {
             compacts: None,
             named: 0,
             is_for_open_log: false,
+            merge_period_ms: None,
         }
     }
 

@@ -89,3 +89,24 @@ fn batch_count(log: &Log) -> usize {
     log.serving().segment_list().1.iter().for_each(|segment| each_batch(segment, |_| count += 1));
     count
 }
+
+#[test]
+fn merges_do_not_keep_the_old_record_of_an_only_copy_from_expiring() {
+    use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
+    use alluvium_log_manager::{Log, LogConfig, ReadOptions, SimpleRecord};
+
+    let dir = tempfile::tempdir().unwrap();
+    let clock = std::sync::Arc::new(ManualClock::new(SystemClock.now()));
+    let keys = [("cleanup.policy", "compact,delete"), ("retention.ms", "4000")];
+    let options = Log::options().config(LogConfig::from_properties(keys).unwrap());
+    let log = options.clock(clock.clone()).open(dir.path().join("t-0")).unwrap();
+    for key in ["old"].into_iter().chain(["hot"; 8]) {
+        log.append_records(&[SimpleRecord::new().key(key.as_bytes()).value(b"v")]).unwrap();
+        log.roll().unwrap();
+        alluvium_cleaner::clean_log(&log).unwrap();
+        clock.advance_ms(1000);
+        log.delete_old_segments().unwrap();
+    }
+    let keys = log.reader(ReadOptions::new()).into_iter().map(|it| it.unwrap().key.unwrap());
+    assert_eq!(keys.collect::<Vec<_>>(), [b"hot"]);
+}

@@ -11,7 +11,7 @@ use alluvium_segment::{FileKind, Segment};
 use super::{Log, LogError, Shared};
 use crate::hosting::{Hosting, Tiering};
 use crate::retention::arrival_at;
-use crate::tasks::{Clock, SteadyTime};
+use crate::tasks::{Clock, SteadyTime, SystemClock};
 
 /// A smaller difference between two clocks is no step.
 const TOLERANCE_MS: u64 = 1_000;
@@ -61,10 +61,12 @@ impl Shared {
         birth.or_else(of_file).unwrap_or(opened_at)
     }
 
-    /// Stores the arrivals after a step of the clock, which has outdated the modification times.
+    /// Stores the arrivals if the modification times that the kernel has set are wrong: after a
+    /// step of the clock, or if the log has a clock of its own.
     pub(super) fn store_arrivals_after_step(&self) {
         let skew_ms = self.skew_ms();
-        if self.ages.skew_ms.swap(skew_ms, Ordering::Relaxed).abs_diff(skew_ms) > TOLERANCE_MS {
+        let step_ms = self.ages.skew_ms.swap(skew_ms, Ordering::Relaxed).abs_diff(skew_ms);
+        if step_ms.max(self.clock.now().get().abs_diff(SystemClock.now().get())) > TOLERANCE_MS {
             self.store_arrivals();
         }
     }

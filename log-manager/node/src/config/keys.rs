@@ -145,7 +145,7 @@ fn vital_misspelling(key: &str, suggested: Option<&'static str>) -> Option<&'sta
         let is_prefixed = key.strip_suffix(vital).is_some_and(|it| it.ends_with('.'));
         let is_near = key.len() < 64
             && (is_typo(&key, vital) || (is_measure && is_typo(&stem(&key), &stem(vital))));
-        is_near || is_prefixed || vital.strip_prefix("log.") == Some(&key)
+        is_near || is_prefixed || stem(vital) == key || vital.strip_prefix("log.") == Some(&key)
     };
     let suggested = suggested.filter(|it| VITAL.contains(it) && (is_topic_key || is_near(it)));
     suggested.or_else(|| VITAL.into_iter().filter(is_near).min_by_key(|it| distance(&key, it)))
@@ -173,6 +173,7 @@ mod tests {
             ("kafka.server.log.retention.ms", "log.retention.ms"),
             ("KAFKA_LOG_RETENTION_HOURS", "log.retention.hours"),
             ("log.cleanup.polcy", "log.cleanup.policy"),
+            ("log.cleanup", "log.cleanup.policy"),
             ("cleanup.policy", "log.cleanup.policy"),
             ("log.delete.retention.ms", "log.cleaner.delete.retention.ms"),
             ("log.local.retention.byte", "log.local.retention.bytes"),
