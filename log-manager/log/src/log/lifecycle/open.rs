@@ -170,7 +170,7 @@ impl LogOptions {
         // These can have created or deleted the directory.
         let is_new = !dir.exists();
         if !dir.is_dir() {
-            ownership::create_dir(dir).map_err(directory)?;
+            ownership::create_dir_all(dir).map_err(directory)?;
             // Flushing a log does not sync its own directory entry.
             sync_directory(pool.io(), path.log_dir())?;
         }
