@@ -69,7 +69,7 @@ impl<'a> Node<'a> {
         (1..=count).map(|number| self.root.join(format!("d{number}"))).collect()
     }
 
-    fn metadata_dir(&self) -> Option<PathBuf> {
+    pub(super) fn metadata_dir(&self) -> Option<PathBuf> {
         self.layouts.contains(&Layout::SeparateMetadata).then(|| self.root.join("metadata"))
     }
 

@@ -117,7 +117,9 @@ fn store_config(node: &Node<'_>, topic: &Topic, dir: &Path) -> Result<()> {
     let pairs = properties.lines().filter_map(|line| line.split_once('='));
     let options =
         LogManager::options(BrokerConfig::from_properties(pairs)?.0).copies(Copies::Replicated);
-    let (manager, _report) = options.topic(&topic.name, log_config(topic)?).start()?;
+    // Without the metadata log, only a config with a policy is known, and thus stored.
+    let config = log_config(topic)?.to_builder().properties([("cleanup.policy", "delete")])?;
+    let (manager, _report) = options.topic(&topic.name, config.build()?).start()?;
     manager.stop(None)?;
     expect_file(dir, "alluvium-config.properties")
 }
@@ -137,7 +139,12 @@ fn retain(node: &Node<'_>, topic: &mut Topic, dir: &Path) -> Result<()> {
         topic.start = 9 * BATCH_RECORDS;
     }
     let now = (BASE_TIME + RETENTION_MS + 10 * BATCH_RECORDS).to_string();
-    node.run("retain", dir.parent().context("no log directory")?, &["--now", &now], &[0])
+    let mut args = vec!["--now", &now];
+    if node.metadata_dir().is_some() {
+        // Only this file states the default policy.
+        args.extend(["--config", "before.properties"]);
+    }
+    node.run("retain", dir.parent().context("no log directory")?, &args, &[0])
 }
 
 fn compact(node: &Node<'_>, topic: &mut Topic, dir: &Path) -> Result<()> {
