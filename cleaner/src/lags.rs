@@ -7,6 +7,7 @@ use alluvium_log_manager::{Log, LogConfig};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{Segment, SegmentError};
 
+use crate::CleanError;
 use crate::group::overlapping;
 
 /// The default of `max.compaction.lag.ms`.
@@ -94,6 +95,25 @@ pub(crate) fn first_young(
     let oldest = before(now, lag_ms);
     for segment in dirty {
         if newest(segment)?.get() > oldest {
+            return Ok(Some(segment.base_offset()));
+        }
+    }
+    Ok(None)
+}
+
+/// Like [`first_young`], by the arrivals of a log that counts age from them.
+pub(crate) fn first_young_by_arrival(
+    log: &Log,
+    view: &CleaningView,
+    first_dirty: Offset,
+    now: Timestamp,
+) -> Result<Option<Offset>, CleanError> {
+    let lag_ms = view.config.min_compaction_lag_ms();
+    let Some(active) = view.segments.last().filter(|_| lag_ms > 0) else { return Ok(None) };
+    for segment in overlapping(&view.segments, first_dirty, active.base_offset()) {
+        let arrival = log.tiering().arrival(Some(segment), now);
+        if arrival.map_err(|source| CleanError::Log { source })? > Some(before(now, lag_ms).into())
+        {
             return Ok(Some(segment.base_offset()));
         }
     }

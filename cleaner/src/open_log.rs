@@ -81,7 +81,8 @@ impl CleanOptions {
         let keep_ms = config.retention_ms().filter(|_| config.cleanup_policy().deletes());
         let period = |ms: u64| NonZeroU64::MIN.saturating_add(ms / 2);
         let merge_period_ms = keep_ms.filter(|_| ages_by_arrival).map(period);
-        Ok(Self { is_for_open_log: true, merge_period_ms, ..options })
+        let expiry_time = log.cleaning().expiry_time(now);
+        Ok(Self { expiry_time, is_for_open_log: true, merge_period_ms, ..options })
     }
 }
 

@@ -86,6 +86,8 @@ pub struct CleanOptions {
     pub(crate) first_dirty: Offset,
     pub(crate) first_uncleanable: Offset,
     pub(crate) now: Timestamp,
+    /// The time that a delete horizon must have reached. It is not after `now`.
+    pub(crate) expiry_time: Timestamp,
     pub(crate) delete_retention_ms: i64,
     pub(crate) segment_bytes: u32,
     pub(crate) max_record_bytes: usize,
@@ -131,6 +133,7 @@ impl CleanOptions {
             first_dirty,
             first_uncleanable,
             now,
+            expiry_time: now,
             delete_retention_ms: 86_400_000,
             segment_bytes: 1 << 30,
             max_record_bytes: 2_147_483_639,

@@ -74,7 +74,7 @@ impl Rules<'_> {
 
     /// Returns `true` if the batch has reached its delete horizon, and every copy has it.
     fn is_expired(&self, header: &BatchHeader) -> bool {
-        header.delete_horizon().is_some_and(|horizon| horizon <= self.options.now)
+        header.delete_horizon().is_some_and(|horizon| horizon <= self.options.expiry_time)
             && !self.is_held(header.last_offset())
     }
 

@@ -8,7 +8,7 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 
 use crate::error::CleanError;
-use crate::lags::CompactionLags;
+use crate::lags::{CompactionLags, first_young_by_arrival};
 
 /// A log under consideration for compaction.
 ///
@@ -92,6 +92,8 @@ impl DirtyRange {
         if let Some(young) = lags.first_young {
             bound = bound.min(young);
         }
+        let arrived = first_young_by_arrival(open, view, first_dirty, now)?;
+        bound = arrived.map_or(bound, |young| bound.min(young));
         let guard = open.cleaning().compaction_guard();
         if let Some(guard) = &guard {
             bound = bound.min(guard.compactable_below(first_dirty));

@@ -1,6 +1,7 @@
 //! Integration tests for log compaction.
 
 mod broker;
+mod clock_steps;
 mod codec_thread;
 mod concurrency;
 mod crash;

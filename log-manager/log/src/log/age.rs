@@ -3,14 +3,13 @@
 //! Arrivals are in [`SteadyTime`], so that no step of the clock ages a record. A segment's
 //! modification time carries its arrival to the next open.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{FileKind, Segment};
 
 use super::{Log, LogError, Shared};
-use crate::hosting::{Hosting, Tiering};
+use crate::hosting::{Cleaning, Hosting, Tiering};
 use crate::retention::arrival_at;
+use crate::sync::Mutex;
 use crate::tasks::{Clock, SteadyTime, SystemClock};
 
 /// A smaller difference between two clocks is no step.
@@ -21,16 +20,22 @@ pub(super) struct Ages {
     steady: SteadyTime,
     opened_at: Timestamp,
     end_at_open: Offset,
-    /// How far the wall clock was ahead of the steady time at the last check.
-    skew_ms: AtomicI64,
+    skew: Mutex<Skew>,
+}
+
+/// How far the wall clock is ahead of the steady time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Skew {
+    last_ms: i64,
+    /// The steady time of the last step, and the least skew before the recent ones.
+    stepped: Option<(Timestamp, i64)>,
 }
 
 impl Ages {
     pub(super) fn new(steady: Option<SteadyTime>, clock: &dyn Clock, end_at_open: Offset) -> Self {
         let steady = steady.unwrap_or_else(|| SteadyTime::start(clock));
         let opened_at = steady.now(clock);
-        let skew_ms = clock.now().get().saturating_sub(opened_at.get()).into();
-        Self { steady, opened_at, end_at_open, skew_ms }
+        Self { steady, opened_at, end_at_open, skew: Mutex::default() }
     }
 }
 
@@ -61,12 +66,31 @@ impl Shared {
         birth.or_else(of_file).unwrap_or(opened_at)
     }
 
+    /// Notices a step of the clock, and returns the least skew before the steps of the last
+    /// `delete.retention.ms`. Older steps are older than any tombstone that must stay.
+    fn observe_clock(&self) -> Option<i64> {
+        let (now, skew_ms) = (self.steady_now(), self.skew_ms());
+        let keep_ms = self.config.load().delete_retention_ms();
+        let mut skew = self.ages.skew.lock();
+        let before_ms = std::mem::replace(&mut skew.last_ms, skew_ms);
+        skew.stepped.take_if(|it| later(it.0, keep_ms) < now);
+        let has_stepped = before_ms.abs_diff(skew_ms) > TOLERANCE_MS;
+        if has_stepped {
+            skew.stepped = Some((now, skew.stepped.map_or(before_ms, |it| it.1.min(before_ms))));
+        }
+        let least_ms = skew.stepped.map(|it| it.1);
+        drop(skew);
+        if has_stepped {
+            self.store_arrivals();
+        }
+        least_ms
+    }
+
     /// Stores the arrivals if the modification times that the kernel has set are wrong: after a
     /// step of the clock, or if the log has a clock of its own.
     pub(super) fn store_arrivals_after_step(&self) {
-        let skew_ms = self.skew_ms();
-        let step_ms = self.ages.skew_ms.swap(skew_ms, Ordering::Relaxed).abs_diff(skew_ms);
-        if step_ms.max(self.clock.now().get().abs_diff(SystemClock.now().get())) > TOLERANCE_MS {
+        self.observe_clock();
+        if self.clock.now().get().abs_diff(SystemClock.now().get()) > TOLERANCE_MS {
             self.store_arrivals();
         }
     }
@@ -126,6 +150,17 @@ impl Hosting<'_> {
         }
         let steady = [shared.roll_deadline(), shared.erasure_deadline()].into_iter().flatten();
         Ok(steady.map(|it| it.get().saturating_add(shared.skew_ms()).into()).chain(expiry).min())
+    }
+}
+
+impl Cleaning<'_> {
+    /// Returns the time to compare delete horizons with: `now`, but for an only copy without the
+    /// recent forward steps of the clock.
+    #[must_use]
+    pub fn expiry_time(self, now: Timestamp) -> Timestamp {
+        let shared = &self.log.shared;
+        let skew_ms = shared.counts_from_arrival().then(|| shared.observe_clock()).flatten();
+        skew_ms.map_or(now, |it| now.min(shared.steady_now().get().saturating_add(it).into()))
     }
 }
 
