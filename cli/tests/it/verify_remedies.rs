@@ -13,6 +13,7 @@ use crate::fixture::{
 
 type Action = fn(&Host);
 
+const CONFIG: &str = "d/t-0/alluvium-config.properties";
 const METADATA_LOG: &str = "d/__cluster_metadata-0";
 
 /// Replaces the batch at offset 4.
@@ -72,6 +73,7 @@ const CASES: &[(&str, Action, usize)] = &[
     ("metadata", |host| host.write("d/meta.properties", "# only a comment\n"), 9),
     ("metadata", |host| host.write("d/meta.properties", [0; 90]), 9),
     ("metadata", |host| host.write("d/t-0/partition.metadata", ""), 9),
+    ("stored-config", |host| host.write(CONFIG, "checksum=00000000\nversion=2\n"), 9),
     (
         "metadata-log",
         |host| {
@@ -125,6 +127,8 @@ fn apply(host: &Host, path: &str, advice: &str) {
         host.write(path, if path.ends_with("meta.properties") { KRAFT } else { topic_id });
     } else if advice.contains("log-start-offset-checkpoint to 0") {
         host.write(path, "0\n1\nt 0 0\n");
+    } else if advice.contains("delete its checksum line") {
+        host.write(CONFIG, host.text(CONFIG).split_once('\n').unwrap().1);
     } else if advice.contains("from another controller") {
         host.remove(METADATA_LOG);
         host.metadata("d", &[]);

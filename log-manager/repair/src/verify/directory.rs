@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log::hosting::DirGaps;
 use alluvium_log::read::MissingOffsets;
-use alluvium_node::MetadataLog;
+use alluvium_node::{MetadataLog, NodeError, StoredConfig, with_causes};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
     CheckpointKind, FileError, MetaProperties, OffsetCheckpoint, PartitionMetadata, TopicPartition,
@@ -64,7 +64,21 @@ pub(super) fn partition(
     }
     let metadata = PartitionMetadata::read(&Io::new(), dir);
     checked = checked.and(or_report(metadata, FindingKind::Metadata, findings).map(drop));
-    checked.and(epochs(dir, end, findings))
+    checked.and(stored_config(dir, findings)).and(epochs(dir, end, findings))
+}
+
+fn stored_config(dir: &Path, findings: &mut Findings) -> Result<(), RepairError> {
+    match StoredConfig::read(&Io::new(), dir) {
+        Err(NodeError::File { source, .. }) if source.damage().is_none() => {
+            Err(RepairError::File(source))
+        }
+        Err(error) => {
+            let path = dir.join(StoredConfig::FILE_NAME);
+            findings.add(FindingKind::StoredConfig, &path, None, with_causes(&error));
+            Ok(())
+        }
+        Ok(_) => Ok(()),
+    }
 }
 
 /// Reports the lost offsets before the first unreadable segment.

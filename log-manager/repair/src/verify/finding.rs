@@ -169,6 +169,9 @@ kinds! {
          start."
         "Rewrite the file. kafka-topics.sh --describe shows topic IDs; the node's other log \
          directories have the cluster ID and node ID."
+    StoredConfig "stored-config" Damage
+        "alluvium-config.properties is corrupt or invalid. Nothing is deleted or compacted."
+        "Correct its values and delete its checksum line, or set the topic's config again."
     MetadataLog "metadata-log" Damage
         "The KRaft metadata cannot be loaded: a snapshot is missing or corrupt, or the log has a \
          gap. The node does not start."
