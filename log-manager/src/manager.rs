@@ -95,12 +95,12 @@ use unmade::Unmade;
 /// let ledger = TopicPartition::new("ledger", 0);
 ///
 /// let manager = LogManager::start(config.clone())?;
-/// manager.alter_topic_config("ledger", [("retention.ms", Some("-1"))])?;
 /// manager.get_or_create(&ledger, &NewLog::new())?;
+/// manager.alter_topic_config("ledger", [("retention.ms", Some("60000"))])?;
 /// manager.stop(None)?;
 ///
 /// let manager = LogManager::start(config)?;
-/// assert_eq!(manager.log(&ledger)?.config().retention_ms(), None);
+/// assert_eq!(manager.log(&ledger)?.config().retention_ms(), Some(60_000));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]

@@ -55,8 +55,8 @@ const FIRST_FETCH_BYTES: u32 = 16 << 10;
 /// and compaction are transparent. If retention deletes unread records, the next fetch returns
 /// [`ReadError::OutOfRange`]. If records already read are truncated, it returns
 /// [`ReadError::Truncated`]. If a lost or truncated segment file has left a gap, it returns
-/// [`ReadError::Missing`]. If compaction has removed a tombstone that it needs from an open log,
-/// it returns [`ReadError::MissedDeletes`]. It skips lost and corrupt batches only once they are
+/// [`ReadError::Missing`]. If compaction has removed a tombstone that it needs, it
+/// returns [`ReadError::MissedDeletes`]. It skips lost and corrupt batches only once they are
 /// [accepted](Log::accept_missing).
 ///
 /// # Examples

@@ -9,8 +9,8 @@ use alluvium_log_manager::ReadOptions;
 
 use super::log::Log;
 use crate::disk::source::Source;
-use crate::log::cursor::Cursor;
 use crate::log::cursor::scan::Scan;
+use crate::log::cursor::{Cursor, DeleteCheck};
 use crate::services::engine::Engine;
 use crate::values::error::{Error, ErrorKind, Result};
 use crate::values::stored_record::{RecordRef, StoredRecord};
@@ -67,7 +67,7 @@ impl Records {
     /// By default, such a read fails with [`OutOfRange`](crate::ErrorKind::OutOfRange), because a
     /// copy of the table would keep the deleted keys. A read that continues a recent one does not.
     pub const fn skip_deletes(mut self) -> Self {
-        self.scan.cursor.skips_deletes = true;
+        self.scan.cursor.delete_check = DeleteCheck::Never;
         self
     }
 }

@@ -238,7 +238,7 @@ impl ReadOnlyLog {
     /// Follows the log from `offset`, checking for new records every 10 ms.
     ///
     /// The tail continues while the writer restarts. It fails if the log is deleted, or truncated
-    /// in or before the last batch read.
+    /// in or before the last batch read, or if compaction has removed a tombstone that it needs.
     pub fn tail(&self, offset: u64) -> Tail {
         Tail {
             cursor: Cursor::new(self.source.clone(), Some(offset), None).anchored(),

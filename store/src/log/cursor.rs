@@ -38,8 +38,17 @@ pub(crate) struct Cursor {
     /// The consumer's record of what its readers have returned.
     pub(crate) delivered: Option<Delivery>,
     skips_corrupt: bool,
-    pub(crate) skips_deletes: bool,
+    pub(crate) delete_check: DeleteCheck,
     is_finished: bool,
+}
+
+/// When a cursor checks that compaction has removed no tombstone that it needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeleteCheck {
+    /// Before the first read, if the cursor has a hold. That then keeps the tombstones.
+    AtStart,
+    EachFetch,
+    Never,
 }
 
 impl Cursor {
@@ -58,7 +67,7 @@ impl Cursor {
             epoch,
             delivered,
             skips_corrupt,
-            skips_deletes: false,
+            delete_check: DeleteCheck::AtStart,
             is_finished,
         }
     }
@@ -96,12 +105,18 @@ impl Cursor {
     /// Reads the batch before the cursor's offset, so that the reader of a directory notices if
     /// it is replaced. A failure is left for the first read.
     pub(crate) fn anchored(self) -> Self {
-        let anchored = || {
-            let mut reader = self.source.reader(committed(&(self.next?.checked_sub(1)?..))).ok()?;
+        let after_batch_at = |offset: u64| {
+            let mut reader = self.source.reader(committed(&(offset..)).skip_deletes(false)).ok()?;
             reader.next_batch().ok()?;
+            Some(reader)
+        };
+        let anchored = || {
+            // A reader that begins at the log start would not notice a missed tombstone.
+            after_batch_at(self.next?)?;
+            let reader = after_batch_at(self.next?.checked_sub(1)?)?;
             (reader.position().map(from_offset) == self.next).then(|| reader.into_iter())
         };
-        Self { records: anchored(), ..self }
+        Self { records: anchored(), delete_check: DeleteCheck::EachFetch, ..self }
     }
 
     pub(crate) const fn skip_corrupt(&mut self) {
@@ -214,13 +229,15 @@ impl Cursor {
             return Ok(None);
         }
         // A consumer has its own record of the deletes that it has missed.
-        let hold = self.hold.as_ref().filter(|_| !self.skips_deletes && self.delivered.is_none());
+        let checks_start = self.delete_check == DeleteCheck::AtStart && self.delivered.is_none();
+        let hold = self.hold.as_ref().filter(|_| checks_start);
         if let Some((hold, log)) = hold.zip(self.log.as_ref()) {
             hold.check_start(&log.raw, self.next, self.end)?;
         }
         let start = self.next.map_or(Bound::Unbounded, Bound::Included);
         let end = self.end.map_or(Bound::Unbounded, Bound::Excluded);
-        self.source.reader(committed(&(start, end))).map(Some)
+        let skips = self.delete_check != DeleteCheck::EachFetch;
+        self.source.reader(committed(&(start, end)).skip_deletes(skips)).map(Some)
     }
 
     #[inline]

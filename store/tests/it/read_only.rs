@@ -189,3 +189,29 @@ fn a_log_whose_removal_was_interrupted_is_deleted_for_readers_too() {
     assert_eq!(reader.log_names().unwrap(), [""; 0]);
     assert!(reader.log("old").unwrap_err().to_string().contains("does not exist"));
 }
+
+#[test]
+fn a_tail_fails_if_it_has_missed_a_tombstone() {
+    use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
+    use alluvium_store::Record;
+
+    let dir = tempfile::tempdir().unwrap();
+    let clock = std::sync::Arc::new(ManualClock::new(SystemClock.now()));
+    let store = Store::options().clock(clock.clone()).open(&dir).unwrap();
+    let users = store.log_with("users", Config::compacted()).unwrap();
+    users.append([Record::new("ada", "v")]).unwrap();
+    let mirrored = Store::open_read_only(&dir).unwrap().log("users").unwrap();
+    let mut paused = mirrored.tail(0);
+    paused.next().unwrap().unwrap();
+    users.raw().roll().unwrap();
+    users.append([Record::tombstone("ada")]).unwrap();
+    for _ in 0..3 {
+        users.append([Record::new("bob", "v")]).unwrap();
+        clock.advance_ms(8 * 86_400_000);
+        store.run_maintenance().unwrap();
+    }
+    for mut tail in [paused, mirrored.tail(1)] {
+        assert_eq!(tail.next().unwrap().unwrap_err().kind(), ErrorKind::OutOfRange);
+    }
+    assert_eq!(mirrored.tail(0).next().unwrap().unwrap().key_str(), Some("bob"));
+}

@@ -36,6 +36,7 @@ impl Tail {
             .offsets(start..filter.offsets.end)
             .isolation(if is_committed { Isolation::TxnCommitted } else { Isolation::LogEnd })
             .control_records(filter.control_records)
+            .skip_deletes(true)
             .uncached(true);
         let reader = RecordReader::open(path, options)?;
         Ok(Self { path: path.to_path_buf(), reader, filter, is_idle: false })

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use alluvium_node::{DirKind, PartitionPath};
 use alluvium_record_format::{BatchHeader, Entry, Offset, Timestamp};
+use alluvium_segment::Io;
 use segments::Segments;
 use sync::TailSync;
 
@@ -18,8 +19,12 @@ use super::error::ReadError;
 use super::markers::{Batches, Markers};
 use super::options::{ReadOptions, after};
 use super::source::{Chunk, FetchRequest, RecordSource};
+use crate::gaps::Ledger;
 use crate::read::MissingOffsets;
 use crate::{Copies, Isolation};
+
+/// For a larger fetch, reading the ledger is cheaper than looking for a gap.
+const MAX_WALK_BYTES: usize = 64 << 10;
 
 /// Applies the isolation level to the batches in a directory.
 pub(super) struct DirSource {
@@ -28,6 +33,11 @@ pub(super) struct DirSource {
     /// Whether the reader must stop at the high watermark of a log that may have replicas.
     has_bound: bool,
     sync: Option<TailSync>,
+    /// The offset below which compaction had removed the values of all tombstones when the reader
+    /// began at the log start or at a time.
+    fresh_below: Offset,
+    /// Whether the last fetch can lack an offset, and thus a tombstone.
+    may_have_skipped: bool,
 }
 
 impl std::fmt::Debug for DirSource {
@@ -70,7 +80,21 @@ impl DirSource {
         let is_bounded = options.isolation != Isolation::LogEnd;
         let sync = (options.synced && is_bounded).then(TailSync::default);
         let has_bound = is_bounded && Copies::of_partition(segments.path())? != Some(Copies::Sole);
-        Ok(Self { segments, markers: Markers::default(), has_bound, sync })
+        let fresh_below = Offset::default();
+        Ok(Self {
+            segments,
+            markers: Markers::default(),
+            has_bound,
+            sync,
+            fresh_below,
+            may_have_skipped: false,
+        })
+    }
+
+    /// Notes that the reader holds no earlier record.
+    fn begin_fresh(&mut self) -> Result<(), ReadError> {
+        self.fresh_below = Ledger::read(&Io::new(), self.segments.path())?.compacted_below;
+        Ok(())
     }
 
     fn bound(&self) -> Option<Offset> {
@@ -119,6 +143,8 @@ impl RecordSource for DirSource {
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
         self.segments.fetch(request.offset, request.max_bytes, chunk)?;
         self.segments.check(request.offset, chunk)?;
+        self.may_have_skipped =
+            chunk.bytes.len() > MAX_WALK_BYTES || !chunk.is_dense_from(request.offset);
         if chunk.bytes.is_empty() && chunk.loss.is_none() {
             chunk.loss = self.segments.missing_tail(request.offset)?;
         }
@@ -150,7 +176,22 @@ impl RecordSource for DirSource {
     }
 
     fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {
+        self.begin_fresh()?;
         self.segments.offset_before(time)
+    }
+
+    fn check_deletes(&mut self, offset: Offset) -> Result<(), ReadError> {
+        if offset <= self.segments.start_offset() {
+            return self.begin_fresh();
+        }
+        if !self.may_have_skipped {
+            return Ok(());
+        }
+        let below = Ledger::read(&Io::new(), self.segments.path())?.tombstones_removed_below;
+        if below > offset.max(self.fresh_below) {
+            return Err(ReadError::MissedDeletes { offset, below });
+        }
+        Ok(())
     }
 
     fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {

@@ -98,7 +98,9 @@ impl Iterator for OwnedRecords {
         if self.queue.is_empty() && self.error.is_none() && !self.failed {
             self.error = self.refill().err();
         }
-        self.queue.pop_front().inspect(|it| self.last = Some(it.offset)).map(Ok).or_else(|| {
+        // Peeking spares a copy of the record.
+        self.last = self.queue.front().map(|it| it.offset).or(self.last);
+        self.queue.pop_front().map(Ok).or_else(|| {
             self.failed = self.error.is_some();
             self.error.take().map(Err)
         })

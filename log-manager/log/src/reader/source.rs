@@ -180,6 +180,22 @@ impl Chunk {
         entries.map(|entry| after(entry.last_offset())).max()
     }
 
+    /// Returns whether the batches have a record for each offset from `offset` to their end.
+    pub(super) fn is_dense_from(&self, mut offset: Offset) -> bool {
+        let mut index = 0;
+        while let Ok(entry) = self.entry(index) {
+            let Entry::Batch(batch) = entry else { return false };
+            let (base, end) = (batch.header().base_offset(), after(entry.last_offset()));
+            let count = i64::from(batch.header().record_count());
+            if base > offset || end.get().saturating_sub(base.get()) != count {
+                return false;
+            }
+            offset = end;
+            index += entry.bytes().len();
+        }
+        true
+    }
+
     /// Ends the chunk before a batch that overlaps the next segment, and fails if it is the first.
     ///
     /// The CRC does not cover the offset, and a segment's last batch has no successor in the chunk.

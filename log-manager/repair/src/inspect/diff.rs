@@ -55,7 +55,7 @@ pub fn diff(dirs: [&Path; 2], is_compacted: bool) -> Result<ReplicaDiff, Inspect
         .control_records(true)
         .uncached(true);
     // Records that only one replica has lost are a divergence, not an error.
-    let options = options.skip_missing(true);
+    let options = options.skip_missing(true).skip_deletes(true);
     let mut a = RecordReader::open(dirs[0], options.clone())?;
     let mut b = RecordReader::open(dirs[1], options)?;
     let mut result = ReplicaDiff { ranges, common, uncompacted: [0; 2], divergence: None };

@@ -149,7 +149,7 @@ impl Replica {
     ) -> Result<(), InspectError> {
         let options =
             ReadOptions::new().isolation(Isolation::LogEnd).control_records(true).uncached(true);
-        let mut reader = RecordReader::open(&self.path, options)?;
+        let mut reader = RecordReader::open(&self.path, options.skip_deletes(true))?;
         let mut failed = None;
         let mut visit = |record: RecordRef<'_>| {
             if let Err(error) = apply(&record) {
