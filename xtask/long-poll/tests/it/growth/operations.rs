@@ -126,6 +126,7 @@ fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
         let _ = (
             log.cleaning().compaction_roll_deadline().unwrap(),
             log.cleaning().is_compaction_roll_due(NOW).unwrap(),
+            log.cleaning().expiry_time(NOW),
         );
         log.cleaning().roll_for_compaction().unwrap()
     });
