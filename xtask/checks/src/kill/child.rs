@@ -31,14 +31,16 @@ const THREADS: u64 = 3;
 
 /// Starts the logs and appends until the process dies.
 pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
-    let manager =
-        LogManager::options(broker(&dir.join(DISK))?).copies(Copies::Replicated).start()?.0;
+    let mut options = LogManager::options(broker(&dir.join(DISK))?).copies(Copies::Replicated);
+    for partition in partitions() {
+        options = options.topic(partition.topic(), topic(partition.topic())?);
+    }
+    let manager = options.start()?.0;
     manager.tick_in_background(3);
     let acks = dir.join(ACKS);
     fs::create_dir_all(&acks)?;
     let mut logs = Vec::new();
     for partition in partitions() {
-        manager.alter_topic_config(partition.topic(), topic(partition.topic())?)?;
         logs.push(manager.get_or_create(&partition, &NewLog::new())?);
     }
     println!("{READY}");
