@@ -110,3 +110,23 @@ fn merges_do_not_keep_the_old_record_of_an_only_copy_from_expiring() {
     let keys = log.reader(ReadOptions::new()).into_iter().map(|it| it.unwrap().key.unwrap());
     assert_eq!(keys.collect::<Vec<_>>(), [b"hot"]);
 }
+
+#[test]
+fn a_log_with_an_empty_first_segment_has_a_retention_deadline() {
+    use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
+    use alluvium_log_manager::{Log, LogConfig, SimpleRecord};
+
+    let dir = tempfile::tempdir().unwrap();
+    let clock = std::sync::Arc::new(ManualClock::new(SystemClock.now()));
+    let keys = [("cleanup.policy", "compact,delete"), ("retention.ms", "4000")];
+    let options = Log::options().config(LogConfig::from_properties(keys).unwrap());
+    let log = options.clock(clock.clone()).open(dir.path().join("t-0")).unwrap();
+    for _ in 0..2 {
+        log.append_records(&[SimpleRecord::new().key(b"k").value(b"v")]).unwrap();
+        log.roll().unwrap();
+        clock.advance_ms(2000);
+    }
+    alluvium_cleaner::clean_log(&log).unwrap();
+    assert_eq!(log.segments()[0].1, 0);
+    assert!(log.hosting().retention_deadline().unwrap().is_some());
+}

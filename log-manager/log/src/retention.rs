@@ -264,7 +264,10 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         let now = self.state.now;
         let found = RetentionFinding::Ages { largest, is_of_file, keep_ms, now };
         let steady_now = self.state.steady_now.filter(|_| !self.config.retention_by_timestamp());
-        let Some(steady_now) = steady_now.filter(|_| found.lets_go()) else { return Ok(found) };
+        // Without timestamps, the arrival alone decides, because the file's time can be wrong.
+        let Some(steady_now) = steady_now.filter(|_| found.lets_go() || is_of_file) else {
+            return Ok(found);
+        };
         let arrival = match segment.arrival(steady_now) {
             // Retention is the way past a lost segment.
             Err(SegmentError::Gone { .. }) => return Ok(found),
@@ -272,7 +275,7 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         };
         let by_arrival =
             RetentionFinding::Ages { largest: arrival, is_of_file: true, keep_ms, now };
-        Ok(if by_arrival.lets_go() { found } else { by_arrival })
+        Ok(if by_arrival.lets_go() && !is_of_file { found } else { by_arrival })
     }
 }
 

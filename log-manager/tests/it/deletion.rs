@@ -341,3 +341,26 @@ fn a_stop_during_a_removal_is_no_disk_failure() {
     });
     assert!(manager.offline_dirs().is_empty());
 }
+
+#[test]
+fn a_future_modification_time_delays_retention_only_once() {
+    for has_timestamp in [true, false] {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+        let log = open(dir.path(), &clock, &[ONE_HOUR]);
+        let mut batch = BatchBuilder::new(BatchSettings::default());
+        let record = SimpleRecord::new().value(b"a");
+        batch
+            .append(&if has_timestamp { record.timestamp(Timestamp::new(5)) } else { record })
+            .unwrap();
+        log.append_as_leader(batch.finish_mut().unwrap(), LeaderRequest::new(0.into())).unwrap();
+        log.roll().unwrap();
+        drop(log);
+        let future = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1 << 32);
+        let segment = fs::File::open(dir.path().join("t-0/00000000000000000000.log"));
+        segment.unwrap().set_modified(future).unwrap();
+        for expected in [1, 1, 1, 0] {
+            assert_eq!(retained(&open(dir.path(), &clock, &[ONE_HOUR])).len(), expected);
+            clock.pass(HOUR_MS * 2 / 5);
+        }
+    }
+}

@@ -8,7 +8,7 @@ use crate::{Segment, SegmentError};
 pub(super) enum Arrival {
     /// The file's modification time, when it was first read.
     Stored(Timestamp),
-    /// The time of an append by this process.
+    /// The time of an append by this process, or the replacement of a future modification time.
     Observed(Timestamp),
 }
 
@@ -29,8 +29,8 @@ impl Segment {
 
     /// Returns the time of the last append: the observed one, or else the modification time.
     ///
-    /// A modification time after `now` comes from a wrong clock. The age then counts from the first
-    /// call.
+    /// A modification time after `now` comes from a wrong clock. The first call then counts as an
+    /// observed arrival, so that the caller stores it and no rewrite or restart renews it.
     ///
     /// # Errors
     ///
@@ -38,8 +38,9 @@ impl Segment {
     pub fn arrival(&self, now: Timestamp) -> Result<Timestamp, SegmentError> {
         // Appends take the lock, so it is not held during the system call.
         let known = *self.arrival.lock();
-        let stored = || Ok::<_, SegmentError>(Arrival::Stored(self.modified()?.min(now)));
-        let found = known.map_or_else(stored, Ok)?;
+        let of_file =
+            |time| if time > now { Arrival::Observed(now) } else { Arrival::Stored(time) };
+        let found = known.map_or_else(|| self.modified().map(of_file), Ok)?;
         let (Arrival::Stored(time) | Arrival::Observed(time)) =
             *self.arrival.lock().get_or_insert(found);
         Ok(time)

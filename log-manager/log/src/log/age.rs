@@ -143,7 +143,9 @@ impl Hosting<'_> {
         let segments = shared.owned_segments();
         let first = segments.first();
         let mut expiry = None;
-        if let Some(keep_ms) = self.log.config().retention_ms().filter(|_| first.size_bytes() > 0) {
+        // Compaction can leave the first segment empty, and it still expires first.
+        let has_records = self.log.size_bytes() > 0;
+        if let Some(keep_ms) = self.log.config().retention_ms().filter(|_| has_records) {
             let arrival = self.log.tiering().arrival(Some(first), Timestamp::default())?;
             expiry =
                 Some(later(first.largest_timestamp()?.max(arrival.unwrap_or_default()), keep_ms));
