@@ -92,7 +92,8 @@ impl Table {
     pub fn consume(&mut self, log: &Log, count: usize) -> Result<()> {
         let mut options = ReadOptions::new().isolation(Isolation::TxnCommitted).fetch_bytes(4096);
         if let Some(position) = self.position {
-            options = options.offsets(position.max(log.log_start_offset())..);
+            // This is a Kafka consumer, which also resumes after a restart of its broker.
+            options = options.offsets(position.max(log.log_start_offset())..).skip_deletes(true);
         }
         for record in log.reader(options).into_iter().take(count) {
             let record = record.with_context(|| format!("cannot read {}", log.name()))?;

@@ -39,7 +39,9 @@ impl Year<'_> {
                 self.report.violation(Fault::ProducersKept, Some(topic), detail);
             }
             let bytes = log.size_bytes();
-            if topic.retention_bytes.is_some_and(|limit| bytes > limit + SEGMENT_BYTES) {
+            // An only copy keeps one more segment, if a transaction begins in it.
+            let excess = SEGMENT_BYTES * (1 + u64::from(log.copies().is_sole()));
+            if topic.retention_bytes.is_some_and(|limit| bytes > limit + excess) {
                 let detail = format!("node {node} has {bytes} bytes");
                 self.report.violation(Fault::RetentionStopped, Some(topic), detail);
             }
