@@ -47,7 +47,7 @@ impl Replay {
     pub(super) fn read(log: &Log) -> anyhow::Result<Self> {
         let mut replay = Self::default();
         let options = ReadOptions::new().isolation(Isolation::HighWatermark).control_records(true);
-        let mut reader = log.reader(options);
+        let mut reader = log.reader(options.skip_deletes(true));
         while let Some(batch) = reader.next_batch()? {
             for record in batch.records()? {
                 let record = record?;

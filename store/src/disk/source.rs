@@ -63,9 +63,8 @@ impl Source {
         if let Some(log) = self.raw() {
             return Ok(from_offset(log.log_end_offset()));
         }
-        let mut reader = self.reader(
-            ReadOptions::new().isolation(Isolation::LogEnd).control_records(true).fetch_bytes(1),
-        )?;
+        let options = ReadOptions::new().isolation(Isolation::LogEnd).control_records(true);
+        let mut reader = self.reader(options.skip_deletes(true).fetch_bytes(1))?;
         let mut corruption = None;
         let end = first_failing(self.start_offset()?..MAX_OFFSET, |offset| {
             reader.seek(to_offset(offset));

@@ -214,4 +214,8 @@ fn a_tail_fails_if_it_has_missed_a_tombstone() {
         assert_eq!(tail.next().unwrap().unwrap_err().kind(), ErrorKind::OutOfRange);
     }
     assert_eq!(mirrored.tail(0).next().unwrap().unwrap().key_str(), Some("bob"));
+    // The calls that keep no copy of the table start anywhere.
+    assert_eq!((mirrored.end_offset().unwrap(), mirrored.last(9).unwrap().len()), (5, 1));
+    assert_eq!((mirrored.latest("ada").unwrap(), mirrored.verify().unwrap()), (None, vec![]));
+    assert_eq!(users.records(..).rev().map(Result::unwrap).count(), 1);
 }

@@ -175,7 +175,7 @@ fn reader(log: &Target<'_>, offsets: Range<u64>) -> Result<RecordReader> {
     let options = ReadOptions::new()
         .isolation(Isolation::LogEnd)
         .offsets(to_offset(offsets.start)..to_offset(offsets.end));
-    log.source.reader(options.control_records(true))
+    log.source.reader(options.control_records(true).skip_deletes(true))
 }
 
 fn refusal(log: &Target<'_>, offset: u64, reason: &str) -> Error {

@@ -93,7 +93,8 @@ impl Log {
             let offsets = range.start.max(self.local_log_start_offset())..range.end;
             let options = ReadOptions::new().isolation(Isolation::LogEnd).skip_missing(true);
             // The reader notes each range that it skips.
-            let mut reader = self.reader(options.offsets(offsets).fetch_bytes(1));
+            let mut reader =
+                self.reader(options.offsets(offsets).skip_deletes(true).fetch_bytes(1));
             is_complete &= loop {
                 match reader.next_batch() {
                     Ok(Some(_)) => {}

@@ -276,11 +276,15 @@ impl Shared {
             return Ok(Arc::default());
         }
         let search = || {
+            let truncations = self.gaps.current.lock().truncations.count();
             self.with_evidence(Offset::MAX, |evidence, scan| {
                 let between = evidence.missing_from(scan, self.log_start())?;
                 let found: Arc<[_]> = sorted([between, self.known_losses(ALL)].concat()).into();
                 let mut current = self.gaps.current.lock();
-                current.known = (current.ledger == *evidence.ledger).then(|| Arc::clone(&found));
+                // A concurrent truncation looks like a loss, which a later reader must not be told.
+                let is_current = current.truncations.count() == truncations;
+                let is_current = is_current && current.ledger == *evidence.ledger;
+                current.known = is_current.then(|| Arc::clone(&found));
                 Ok(found)
             })
         };

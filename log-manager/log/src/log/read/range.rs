@@ -99,7 +99,8 @@ impl Log {
         Range { start: min, end: max }: Range<Offset>,
     ) -> Result<Vec<Range<Offset>>, LogError> {
         let (mut parts, mut next, mut corrupt) = (Vec::new(), start, None);
-        for gap in self.gaps(start..end, Sign::Unread)? {
+        // Past the log end offset, a running truncation looks like a loss.
+        for gap in self.gaps(start..end.min(self.log_end_offset()), Sign::Unread)? {
             match gap {
                 Gap::Lost(lost) => return Err(LogError::Missing { source: Box::new(lost) }),
                 Gap::Corrupt(offsets) => _ = corrupt.get_or_insert(offsets),
@@ -173,8 +174,8 @@ impl Log {
     /// Returns the error for a corrupt batch in `offsets`. A reader finds where it ends.
     pub(super) fn corrupt_batch_in(&self, segment: &Segment, offsets: Range<Offset>) -> LogError {
         let Range { start, end } = offsets;
-        let mut reader =
-            self.reader(ReadOptions::new().offsets(offsets).isolation(Isolation::LogEnd));
+        let options = ReadOptions::new().isolation(Isolation::LogEnd).skip_deletes(true);
+        let mut reader = self.reader(options.offsets(offsets));
         let failure = reader.visit(|_| ControlFlow::<()>::Continue(())).err();
         let resume = failure.and_then(|it| it.resume_offset()).unwrap_or(end);
         let cause =
