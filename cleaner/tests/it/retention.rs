@@ -1,9 +1,12 @@
 //! A log's periodic work does not depend on its compaction, or on that of other logs.
 
+use std::sync::Arc;
+
 use alluvium_cleaner::{Outcome, clean_log};
 use alluvium_log_manager::config::CleanupPolicy;
 use alluvium_log_manager::hosting::PeriodicWork;
-use alluvium_log_manager::{LeaderRequest, Log};
+use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
+use alluvium_log_manager::{LeaderRequest, Log, LogConfig, ReadOptions, SimpleRecord};
 use alluvium_record_format::LeaderEpoch;
 use alluvium_segment::IoVerdict;
 use testkit::within;
@@ -84,6 +87,16 @@ fn clean_log_keeps_no_empty_batch_of_an_expired_producer() {
     assert_eq!(batch_count(&log), 1);
 }
 
+/// Returns a compacted only copy whose records expire after four seconds.
+fn expiring_only_copy() -> (tempfile::TempDir, Arc<ManualClock>, Log) {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::new(SystemClock.now()));
+    let keys = [("cleanup.policy", "compact,delete"), ("retention.ms", "4000")];
+    let options = Log::options().config(LogConfig::from_properties(keys).unwrap());
+    let log = options.clock(clock.clone()).open(dir.path().join("t-0")).unwrap();
+    (dir, clock, log)
+}
+
 fn batch_count(log: &Log) -> usize {
     let mut count = 0;
     log.serving().segment_list().1.iter().for_each(|segment| each_batch(segment, |_| count += 1));
@@ -92,18 +105,11 @@ fn batch_count(log: &Log) -> usize {
 
 #[test]
 fn merges_do_not_keep_the_old_record_of_an_only_copy_from_expiring() {
-    use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
-    use alluvium_log_manager::{Log, LogConfig, ReadOptions, SimpleRecord};
-
-    let dir = tempfile::tempdir().unwrap();
-    let clock = std::sync::Arc::new(ManualClock::new(SystemClock.now()));
-    let keys = [("cleanup.policy", "compact,delete"), ("retention.ms", "4000")];
-    let options = Log::options().config(LogConfig::from_properties(keys).unwrap());
-    let log = options.clock(clock.clone()).open(dir.path().join("t-0")).unwrap();
+    let (_dir, clock, log) = expiring_only_copy();
     for key in ["old"].into_iter().chain(["hot"; 8]) {
         log.append_records(&[SimpleRecord::new().key(key.as_bytes()).value(b"v")]).unwrap();
         log.roll().unwrap();
-        alluvium_cleaner::clean_log(&log).unwrap();
+        clean_log(&log).unwrap();
         clock.advance_ms(1000);
         log.delete_old_segments().unwrap();
     }
@@ -113,20 +119,13 @@ fn merges_do_not_keep_the_old_record_of_an_only_copy_from_expiring() {
 
 #[test]
 fn a_log_with_an_empty_first_segment_has_a_retention_deadline() {
-    use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
-    use alluvium_log_manager::{Log, LogConfig, SimpleRecord};
-
-    let dir = tempfile::tempdir().unwrap();
-    let clock = std::sync::Arc::new(ManualClock::new(SystemClock.now()));
-    let keys = [("cleanup.policy", "compact,delete"), ("retention.ms", "4000")];
-    let options = Log::options().config(LogConfig::from_properties(keys).unwrap());
-    let log = options.clock(clock.clone()).open(dir.path().join("t-0")).unwrap();
+    let (_dir, clock, log) = expiring_only_copy();
     for _ in 0..2 {
         log.append_records(&[SimpleRecord::new().key(b"k").value(b"v")]).unwrap();
         log.roll().unwrap();
         clock.advance_ms(2000);
     }
-    alluvium_cleaner::clean_log(&log).unwrap();
+    clean_log(&log).unwrap();
     assert_eq!(log.segments()[0].1, 0);
     assert!(log.hosting().retention_deadline().unwrap().is_some());
 }
