@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use alluvium_platform::{Shortage, writeback};
 use alluvium_record_format::Position;
 use alluvium_segment::Io;
+use alluvium_segment::ownership::parent;
 
 use crate::{Damage, DamageKind, FileAction, FileError};
 
@@ -239,13 +240,6 @@ pub(crate) fn temporary_name(path: &Path) -> PathBuf {
 
 /// The suffix of a temporary file.
 pub(crate) const TEMPORARY: &str = alluvium_segment::files::TEMPORARY_SUFFIX;
-
-fn parent(path: &Path) -> &Path {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -51,7 +51,7 @@ use std::path::Path;
 use alluvium_platform::file::{OpenMode, open_without_atime};
 use alluvium_platform::sync::sync_dir;
 
-pub use self::access::FileAccess;
+pub use self::access::{FileAccess, parent};
 
 /// Creates a file and opens it for reading and writing.
 ///
@@ -113,7 +113,7 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
     missing.into_iter().rev().try_for_each(|dir| match create_dir(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists || !dir.is_dir() => Err(error),
         // A power failure would otherwise take the directory, with every synced file in it.
-        _ => sync_dir(&File::open(access::parent(dir))?),
+        _ => sync_dir(&File::open(parent(dir))?),
     })
 }
 

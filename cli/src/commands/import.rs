@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::node::StoredConfig;
-use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, parent};
+use alluvium_log_manager::repair::install::{Incoming, Installer, Locking};
 use alluvium_log_manager::repair::{Import, Partition};
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{DamageKind, MetaProperties};
-use alluvium_segment::ownership::FileAccess;
+use alluvium_segment::ownership::{FileAccess, parent};
 use alluvium_segment::{Io, PartitionDirName};
 use alluvium_store::StoreState;
 use clap::Args;
@@ -64,7 +64,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "ID", value_parser = values::topic_id, allow_hyphen_values = true)]
     topic_id: Option<Uuid>,
 
-    /// Set a topic config, such as segment.bytes=128M (repeatable)
+    /// Write the segments with this config, such as segment.bytes=128M; it is not stored (repeatable)
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = values::setting)]
     settings: Vec<(String, String)>,
 

@@ -5,11 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::node::{Node, PartitionPath};
-use alluvium_log_manager::repair::install::{Incoming, Installer, Locking, parent};
+use alluvium_log_manager::repair::install::{Incoming, Installer, Locking};
 use alluvium_log_manager::repair::{Loss, Partition, Salvage, SalvageEvent, SalvageSummary};
 use alluvium_record_format::LeaderEpoch;
 use alluvium_segment::PartitionDirName;
 use alluvium_segment::files::STORE_STATE_TOPIC;
+use alluvium_segment::ownership::parent;
 use alluvium_store::StoreState;
 use clap::Args;
 use serde_json::json;

@@ -16,11 +16,11 @@ use alluvium_record_format::{
 };
 use alluvium_recovery::Copies;
 use alluvium_recovery::PartitionMetadata;
-use alluvium_segment::ownership::FileAccess;
+use alluvium_segment::ownership::{FileAccess, parent};
 use alluvium_segment::{DirLock, Io, LockError};
 
 use crate::RepairError;
-use crate::install::{Incoming, InstallError, Installer, Locking, Plan, Staging, parent};
+use crate::install::{Incoming, InstallError, Installer, Locking, Plan, Staging};
 
 /// The size of batches that the import forms itself: the producer's default `batch.size`.
 const BATCH_BYTES: usize = 16 << 10;

@@ -20,7 +20,8 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{
     CheckpointKind, CleanShutdown, OffsetCheckpoint, PartitionMetadata, read_epochs, sync_directory,
 };
-use alluvium_segment::{DirLock, Io, PartitionDirState, files, ownership};
+use alluvium_segment::ownership::{self, parent};
+use alluvium_segment::{DirLock, Io, PartitionDirState, files};
 
 pub(crate) use self::adapt::{append_abort, prepend_epochs};
 pub use self::commits::CommitChange;
@@ -256,10 +257,4 @@ fn set_aside(plan: &Plan) -> Result<Option<PathBuf>, InstallError> {
 /// Creates a directory and its ancestors durably.
 pub fn create_dir_all(dir: &Path) -> Result<(), RepairError> {
     ownership::create_dir_all(dir).map_err(RepairError::io("create", dir))
-}
-
-/// Returns the directory that contains `path`.
-#[must_use]
-pub fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

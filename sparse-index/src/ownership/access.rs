@@ -225,7 +225,9 @@ fn user_of(dir: &Metadata) -> Option<u32> {
     needed.filter(|_| rustix::process::geteuid().is_root())
 }
 
-pub(super) fn parent(path: &Path) -> &Path {
+/// Returns the directory that contains `path`, which is `.` for a bare name.
+#[must_use]
+pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

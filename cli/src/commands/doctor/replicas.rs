@@ -5,11 +5,11 @@ use std::path::Path;
 
 use alluvium_log_manager::inspect::{Inventory, Replica};
 use alluvium_log_manager::node::{LogDir, MetadataLog, NodeKind};
-use alluvium_log_manager::repair::install::parent;
 use alluvium_log_manager::repair::{LogFile, Partition, RepairError, ScanStep, is_live};
 use alluvium_metadata::MetadataImage;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{CheckpointKind, CleanShutdown, PartitionMetadata, read_epochs};
+use alluvium_segment::ownership::parent;
 use alluvium_segment::{Io, PartitionDirState, files};
 
 use super::Finding;

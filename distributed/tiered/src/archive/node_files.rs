@@ -9,13 +9,13 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::node::{LogDir, MetadataLog, Node};
-use alluvium_log_manager::repair::install::{Staging, create_dir_all, parent};
+use alluvium_log_manager::repair::install::{Staging, create_dir_all};
 use alluvium_log_manager::repair::{Partition, rechecks};
 use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_platform::sync::sync_all;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{MetaProperties, sync_directory};
-use alluvium_segment::ownership::FileAccess;
+use alluvium_segment::ownership::{FileAccess, parent};
 use alluvium_segment::{Io, files};
 use serde::{Deserialize, Serialize};
 

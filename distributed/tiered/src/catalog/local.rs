@@ -11,6 +11,7 @@ use alluvium_platform::file::allocate;
 use alluvium_platform::sync::sync_data;
 use alluvium_platform::writeback::repeat_lost_writes;
 use alluvium_recovery::{replace_file, sync_directory};
+use alluvium_segment::ownership::parent;
 use alluvium_segment::platform::Shortage;
 use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
@@ -376,10 +377,6 @@ fn expired_by(change: &RemoteSegment, before: &SegmentSet) -> Offset {
     } else {
         Offset::default()
     }
-}
-
-fn parent(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Returns `None` if the file does not exist.
