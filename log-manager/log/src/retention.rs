@@ -10,6 +10,9 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::read_snapshot;
 use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 
+/// The longest chain of overlapping transactions that retention waits for. Each can keep a segment.
+const MAX_OVERLAPS: usize = 8;
+
 /// A reason to delete a segment.
 ///
 /// Source: `UnifiedLog.deleteOldSegments` in Kafka.
@@ -190,20 +193,18 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         if rule == RetentionRule::LogStart || config.remote_storage() {
             state.held_from = None;
         }
-        if state.held_from.is_some() {
-            let mut first_kept = None;
+        if let Some(open_from) = state.held_from {
+            let mut reached = Vec::new();
             for (segment, found) in
                 segments.clone().zip(Self::with(rule, config, state, segments.clone()))
             {
+                reached.push(&**segment);
                 if !found?.lets_go() {
-                    first_kept =
-                        Some(segment).filter(|it| it.base_offset() > state.log_start_offset);
+                    let kept_from = transactions_kept_from(&reached, state.log_start_offset);
+                    state.held_from = Some(kept_from.map_or(open_from, |it| it.min(open_from)));
                     break;
                 }
             }
-            // One step back suffices. A transaction that is open there has expired as a whole.
-            let split = first_kept.and_then(|it| open_transaction_at(it));
-            state.held_from = state.held_from.min(split.or(state.held_from));
         }
         Ok(Self::with(rule, config, state, segments))
     }
@@ -260,23 +261,43 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         if u64::try_from(age).is_ok_and(|age| age > keep_ms) {
             largest = segment.confirmed_timestamp()?;
         }
-        let is_of_file = segment.max_timestamp()?.is_none_or(|it| it.timestamp.get() < 0);
+        let is_of_file = !has_timestamps(segment)?;
         let now = self.state.now;
         let found = RetentionFinding::Ages { largest, is_of_file, keep_ms, now };
-        let steady_now = self.state.steady_now.filter(|_| !self.config.retention_by_timestamp());
-        // Without timestamps, the arrival alone decides, because the file's time can be wrong.
-        let Some(steady_now) = steady_now.filter(|_| found.lets_go() || is_of_file) else {
+        // The arrival costs a system call, and can only make a timestamped segment younger.
+        if !found.lets_go() && !is_of_file {
             return Ok(found);
-        };
-        let arrival = match segment.arrival(steady_now) {
-            // Retention is the way past a lost segment.
-            Err(SegmentError::Gone { .. }) => return Ok(found),
-            arrival => arrival_at(arrival?, steady_now, now),
+        }
+        let Some(arrival) = later_arrival(segment, largest, self.config, self.state)? else {
+            return Ok(found);
         };
         let by_arrival =
             RetentionFinding::Ages { largest: arrival, is_of_file: true, keep_ms, now };
         Ok(if by_arrival.lets_go() && !is_of_file { found } else { by_arrival })
     }
+}
+
+fn has_timestamps(segment: &Segment) -> Result<bool, SegmentError> {
+    Ok(segment.max_timestamp()?.is_some_and(|it| it.timestamp.get() >= 0))
+}
+
+/// Returns the arrival of a segment, if its age counts from there instead of from `largest`.
+pub(crate) fn later_arrival(
+    segment: &Segment,
+    largest: Timestamp,
+    config: &LogConfig,
+    state: RetentionState,
+) -> Result<Option<Timestamp>, SegmentError> {
+    let Some(steady_now) = state.steady_now.filter(|_| !config.retention_by_timestamp()) else {
+        return Ok(None);
+    };
+    let arrival = match segment.arrival(steady_now) {
+        // Retention is the way past a lost segment.
+        Err(SegmentError::Gone { .. }) => return Ok(None),
+        arrival => arrival_at(arrival?, steady_now, state.now),
+    };
+    // Without timestamps, `largest` is the file's time, which can be wrong.
+    Ok((arrival > largest || !has_timestamps(segment)?).then_some(arrival))
 }
 
 /// Converts an arrival from steady time to that of the wall clock, which is at `now`.
@@ -286,6 +307,27 @@ pub(crate) const fn arrival_at(
     now: Timestamp,
 ) -> Timestamp {
     Timestamp::new(now.get().saturating_sub(steady_now.get().saturating_sub(arrival.get())))
+}
+
+/// Returns the offset from which segments must stay, so that deleting those before the last of
+/// `segments` splits no transaction.
+///
+/// Keeping the start of one transaction can keep the end of another. If they overlap without a
+/// pause, every boundary splits one, and waiting would stop retention for ever. Then only those
+/// stay whole that reach the last segment. The others have expired entirely.
+fn transactions_kept_from(segments: &[&Segment], log_start: Offset) -> Option<Offset> {
+    let last = segments.last().filter(|it| it.base_offset() > log_start)?;
+    let unexpired = open_transaction_at(last)?;
+    let mut kept_from = unexpired;
+    for _ in 0..MAX_OVERLAPS {
+        // An earlier deletion has split this transaction already.
+        let Some(first) = segments.iter().rfind(|it| it.base_offset() <= kept_from) else { break };
+        match open_transaction_at(first) {
+            Some(earlier) => kept_from = earlier,
+            None => return Some(kept_from),
+        }
+    }
+    Some(unexpired)
 }
 
 /// Returns the first offset of the oldest transaction that was open when `segment` was rolled.

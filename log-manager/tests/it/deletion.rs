@@ -165,25 +165,69 @@ fn steady_appends_keep_no_expired_record_for_long() {
 fn retention_keeps_a_transaction_until_all_of_it_has_expired() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
     let log = open(dir.path(), &clock, &[ONE_HOUR]);
-    let (id, epoch) = (ProducerId::new(7), ProducerEpoch::new(0));
-    let leader = LeaderRequest::new(LeaderEpoch::new(0));
-    let send = |sequence, value: &str| {
-        let settings = BatchSettings::default().producer(id, epoch, Some(Sequence::new(sequence)));
-        let mut batch = BatchBuilder::new(settings.transactional(true));
-        batch.append(&SimpleRecord::new().value(value.as_bytes()).timestamp(log.now())).unwrap();
-        let pending = VerificationRequest::new(id, epoch, Sequence::new(sequence));
-        let guard = log.start_verification(&pending).unwrap();
-        let request = guard.map_or(leader, |guard| leader.verification_guard(guard));
-        log.append_as_leader(batch.finish_mut().unwrap(), request).unwrap();
-    };
-    send(0, "debit");
+    let id = ProducerId::new(7);
+    send(&log, id, 0, "debit");
     clock.pass(2 * HOUR_MS);
     assert_eq!(log.delete_old_segments().unwrap(), 0);
-    send(1, "credit");
+    send(&log, id, 1, "credit");
     commit(&log, id);
     assert_eq!((log.segment_count(), retained(&log)), (2, vec!["debit".into(), "credit".into()]));
     clock.pass(2 * HOUR_MS);
     assert!(retained(&log).is_empty());
+}
+
+#[test]
+fn retention_splits_no_transaction_that_overlaps_a_kept_one() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    let log = open(dir.path(), &clock, &[ONE_HOUR]);
+    append(&log, "earlier", None);
+    log.roll().unwrap();
+    overlap(&log, 0..3);
+    clock.pass(2 * HOUR_MS);
+    finish(&log, 2);
+    assert_eq!(retained(&log), ["debit", "debit", "credit", "debit", "credit", "credit"]);
+    clock.pass(2 * HOUR_MS);
+    assert!(retained(&log).is_empty());
+}
+
+#[test]
+fn transactions_that_overlap_without_a_pause_do_not_stop_retention() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    let log = open(dir.path(), &clock, &[ONE_HOUR]);
+    for round in 0..3 {
+        overlap(&log, round * 20..round * 20 + 20);
+        clock.pass(2 * HOUR_MS);
+        log.delete_old_segments().unwrap();
+        // The open transaction, the one that ends in its segment, and the active segment.
+        assert_eq!(log.segment_count(), 3);
+    }
+}
+
+/// Writes one segment for each producer, which begins its transaction and ends the previous one.
+fn overlap(log: &Log, producers: std::ops::Range<i64>) {
+    for id in producers {
+        send(log, ProducerId::new(id), 0, "debit");
+        if id > 0 {
+            finish(log, id - 1);
+        }
+        log.roll().unwrap();
+    }
+}
+
+fn finish(log: &Log, id: i64) {
+    send(log, ProducerId::new(id), 1, "credit");
+    commit(log, ProducerId::new(id));
+}
+
+fn send(log: &Log, id: ProducerId, sequence: i32, value: &str) {
+    let (epoch, sequence) = (ProducerEpoch::new(0), Sequence::new(sequence));
+    let settings = BatchSettings::default().producer(id, epoch, Some(sequence));
+    let mut batch = BatchBuilder::new(settings.transactional(true));
+    batch.append(&SimpleRecord::new().value(value.as_bytes()).timestamp(log.now())).unwrap();
+    let guard = log.start_verification(&VerificationRequest::new(id, epoch, sequence)).unwrap();
+    let leader = LeaderRequest::new(LeaderEpoch::new(0));
+    let request = guard.map_or(leader, |guard| leader.verification_guard(guard));
+    log.append_as_leader(batch.finish_mut().unwrap(), request).unwrap();
 }
 
 fn commit(log: &Log, id: ProducerId) {

@@ -8,7 +8,7 @@ use alluvium_segment::{FileKind, Segment};
 
 use super::{Log, LogError, Shared};
 use crate::hosting::{Cleaning, Hosting, Tiering};
-use crate::retention::arrival_at;
+use crate::retention::{arrival_at, later_arrival};
 use crate::sync::Mutex;
 use crate::tasks::{Clock, SteadyTime, SystemClock};
 
@@ -145,10 +145,11 @@ impl Hosting<'_> {
         let mut expiry = None;
         // Compaction can leave the first segment empty, and it still expires first.
         let has_records = self.log.size_bytes() > 0;
-        if let Some(keep_ms) = self.log.config().retention_ms().filter(|_| has_records) {
-            let arrival = self.log.tiering().arrival(Some(first), Timestamp::default())?;
-            expiry =
-                Some(later(first.largest_timestamp()?.max(arrival.unwrap_or_default()), keep_ms));
+        let config = shared.config.load();
+        if let Some(keep_ms) = config.retention_ms().filter(|_| has_records) {
+            let largest = first.largest_timestamp()?;
+            let arrival = later_arrival(first, largest, &config, shared.retention_state(None))?;
+            expiry = Some(later(arrival.unwrap_or(largest), keep_ms));
         }
         let steady = [shared.roll_deadline(), shared.erasure_deadline()].into_iter().flatten();
         Ok(steady.map(|it| it.get().saturating_add(shared.skew_ms()).into()).chain(expiry).min())

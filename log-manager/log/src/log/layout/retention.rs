@@ -315,7 +315,7 @@ impl Shared {
         Ok(())
     }
 
-    pub(super) fn retention_state(&self, uploaded: Option<Offset>) -> RetentionState {
+    pub(in crate::log) fn retention_state(&self, uploaded: Option<Offset>) -> RetentionState {
         let state = RetentionState::new(self.log_start(), self.log_end(), self.clock.now())
             .high_watermark(self.high_watermark().min(uploaded.unwrap_or(Offset::MAX)));
         if self.copies.is_sole() {
