@@ -3,11 +3,14 @@
 use std::iter::FusedIterator;
 use std::ops::Range;
 
+use alluvium_log_manager::hosting::TableRead;
+
 use super::log::Log;
 use super::read::Records;
 use crate::log::keys::search::Search;
 use crate::values::error::{Error, ErrorKind, Result, truncated};
 use crate::values::stored_record::StoredRecord;
+use crate::values::units::to_offset;
 
 /// The older records of a longer stream are read a second time.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
@@ -84,8 +87,8 @@ impl Log {
     /// Use it to bring a snapshot up to date. The iterator returns `OutOfRange` if `offset` is
     /// below the start offset or past the end offset, because the log lacks records then.
     ///
-    /// Compaction removes a tombstone after `delete.retention.ms`. In a compacted log, rebuild an
-    /// older snapshot from [`key_records`](Self::key_records).
+    /// It also does if the key has no record, and compaction has removed a tombstone at or after
+    /// `offset`. Rebuild the snapshot from [`key_records`](Self::key_records) then.
     pub fn key_records_from(&self, key: impl AsRef<[u8]>, offset: u64) -> KeyRecords {
         KeyRecords::new(self, key.as_ref(), Some(offset))
     }
@@ -104,7 +107,14 @@ impl KeyRecords {
         let found = found.and_then(|it| {
             let is_outside =
                 |from: &u64| *from < it.start || (*from > it.end && *from > log.end_offset());
-            let Some(from) = from.filter(is_outside) else { return Ok(it) };
+            let Some(from) = from else { return Ok(it) };
+            if !is_outside(&from) {
+                // This follows the search, so that it also covers a concurrent compaction.
+                if it.value.newest.is_empty() {
+                    check_not_deleted(log, key, from)?;
+                }
+                return Ok(it);
+            }
             let (name, start, end) = (log.name(), it.start, it.end);
             let message =
                 format!("offset {from} of log `{name}` is out of range ({start}..={end})");
@@ -130,6 +140,15 @@ impl KeyRecords {
             };
             self.scan = Some(self.log.records(range).into());
         }
+    }
+}
+
+/// Fails if a tombstone that compaction has removed at or after `from` can have deleted `key`.
+fn check_not_deleted(log: &Log, key: &[u8], from: u64) -> Result<()> {
+    match log.open.raw.serving().check_deletes(&mut TableRead::default(), to_offset(from)) {
+        // The tombstone would have removed every earlier record of its key.
+        Err(missed) if log.latest(key)?.is_none() => Err(missed.into()),
+        _ => Ok(()),
     }
 }
 

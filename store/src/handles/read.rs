@@ -9,8 +9,8 @@ use alluvium_log_manager::ReadOptions;
 
 use super::log::Log;
 use crate::disk::source::Source;
+use crate::log::cursor::Cursor;
 use crate::log::cursor::scan::Scan;
-use crate::log::cursor::{Cursor, DeleteCheck};
 use crate::services::engine::Engine;
 use crate::values::error::{Error, ErrorKind, Result};
 use crate::values::stored_record::{RecordRef, StoredRecord};
@@ -66,8 +66,8 @@ impl Records {
     ///
     /// By default, such a read fails with [`OutOfRange`](crate::ErrorKind::OutOfRange), because a
     /// copy of the table would keep the deleted keys. A read that continues a recent one does not.
-    pub const fn skip_deletes(mut self) -> Self {
-        self.scan.cursor.delete_check = DeleteCheck::Never;
+    pub fn skip_deletes(mut self) -> Self {
+        self.scan.cursor.skip_deletes();
         self
     }
 }
@@ -261,7 +261,7 @@ pub fn read_partition(dir: impl AsRef<Path>, offsets: impl RangeBounds<u64>) -> 
         // An empty range opens no reader.
         source.reader(ReadOptions::new())?;
     }
-    Ok(Records::new(Cursor::new(source, start, end).opened()?, None))
+    Ok(Records::new(Cursor::unheld(source, start, end).opened()?, None))
 }
 
 /// Searches `records` backwards for `key`, and then the records that were appended meanwhile.

@@ -230,9 +230,12 @@ impl ReadOnlyLog {
 
     /// Iterates over the committed records in `offsets`. Forward, it stops at an open transaction.
     /// Backward, it skips that transaction's records.
+    ///
+    /// A forward read returns `OutOfRange` if compaction has removed a tombstone that it needs; see
+    /// [`Records::skip_deletes`].
     pub fn records(&self, offsets: impl RangeBounds<u64>) -> Records {
         let (start, end) = bounds(&offsets);
-        Records::new(Cursor::new(self.source.clone(), start, end), None)
+        Records::new(Cursor::unheld(self.source.clone(), start, end), None)
     }
 
     /// Follows the log from `offset`, checking for new records every 10 ms.
@@ -241,7 +244,7 @@ impl ReadOnlyLog {
     /// in or before the last batch read, or if compaction has removed a tombstone that it needs.
     pub fn tail(&self, offset: u64) -> Tail {
         Tail {
-            cursor: Cursor::new(self.source.clone(), Some(offset), None).anchored(),
+            cursor: Cursor::unheld(self.source.clone(), Some(offset), None).anchored(),
             store: None,
         }
     }
@@ -272,7 +275,7 @@ impl ReadOnlyLog {
     ///
     /// Fails if the log cannot be read for another reason.
     pub fn verify(&self) -> Result<Vec<Range<u64>>> {
-        self.records(..).scan.unreadable()
+        self.records(..).skip_deletes().scan.unreadable()
     }
 
     /// Returns the names and positions of the log's consumers, sorted by name.

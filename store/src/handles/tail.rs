@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::log::Log;
 use crate::log::cursor::Cursor;
 use crate::services::engine::Engine;
-use crate::values::error::{ErrorKind, Result};
+use crate::values::error::Result;
 use crate::values::stored_record::StoredRecord;
 use crate::values::units::from_offset;
 
@@ -17,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An iterator that blocks until the next record is committed.
 ///
-/// It ends after an error, on [`Store::close`](crate::Store::close), or when the log is deleted. In
-/// the last two cases it first returns `Closed` if it had not caught up.
+/// It ends after an error, or on [`Store::close`](crate::Store::close) once it has caught up. It
+/// returns `Closed` if the store closes earlier, or if the log is deleted.
 ///
 /// # Examples
 ///
@@ -112,9 +112,7 @@ impl Tail {
         };
         match item {
             None if !self.is_finished() => Poll::Pending,
-            Some(Err(error)) if error.kind() == ErrorKind::Closed && is_complete() => {
-                Poll::Ready(None)
-            }
+            Some(Err(error)) if error.is_store_closed() && is_complete() => Poll::Ready(None),
             item => Poll::Ready(item),
         }
     }

@@ -38,13 +38,13 @@ pub(crate) struct Cursor {
     /// The consumer's record of what its readers have returned.
     pub(crate) delivered: Option<Delivery>,
     skips_corrupt: bool,
-    pub(crate) delete_check: DeleteCheck,
+    delete_check: DeleteCheck,
     is_finished: bool,
 }
 
 /// When a cursor checks that compaction has removed no tombstone that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DeleteCheck {
+enum DeleteCheck {
     /// Before the first read, if the cursor has a hold. That then keeps the tombstones.
     AtStart,
     EachFetch,
@@ -70,6 +70,11 @@ impl Cursor {
             delete_check: DeleteCheck::AtStart,
             is_finished,
         }
+    }
+
+    /// Creates a cursor for a caller who reads a directory, where no hold keeps the tombstones.
+    pub(crate) fn unheld(source: Source, next: Option<u64>, end: Option<u64>) -> Self {
+        Self { delete_check: DeleteCheck::EachFetch, ..Self::new(source, next, end) }
     }
 
     /// Creates a cursor that notices the truncations of `log`.
@@ -116,11 +121,16 @@ impl Cursor {
             let reader = after_batch_at(self.next?.checked_sub(1)?)?;
             (reader.position().map(from_offset) == self.next).then(|| reader.into_iter())
         };
-        Self { records: anchored(), delete_check: DeleteCheck::EachFetch, ..self }
+        Self { records: anchored(), ..self }
     }
 
     pub(crate) const fn skip_corrupt(&mut self) {
         self.skips_corrupt = true;
+    }
+
+    pub(crate) fn skip_deletes(&mut self) {
+        // An open reader has the earlier choice.
+        (self.delete_check, self.records) = (DeleteCheck::Never, None);
     }
 
     pub(crate) const fn is_finished(&self) -> bool {

@@ -143,6 +143,13 @@ impl Error {
         self.shortage().map(drop).ok_or(self)
     }
 
+    /// Returns whether this is `Closed`, and not because the log was deleted.
+    pub(crate) fn is_store_closed(&self) -> bool {
+        let is_deleted =
+            matches!(self.inner.downcast_ref(), Some(LogError::Closed { is_deleted: true, .. }));
+        self.kind == ErrorKind::Closed && !is_deleted
+    }
+
     pub(crate) fn at_offsets(self, offsets: Range<u64>) -> Self {
         Self { offsets: Some(Box::new(offsets)), ..self }
     }

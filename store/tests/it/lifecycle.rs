@@ -124,3 +124,16 @@ fn deleting_a_symlinked_log_leaves_its_target() {
     store.delete_log("log").unwrap();
     assert!(notes.exists());
 }
+
+#[test]
+fn a_tail_that_has_caught_up_reports_the_deletion_of_its_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir).unwrap();
+    let [mut deleted, mut closed] = ["deleted", "closed"].map(|it| store.log(it).unwrap().tail(0));
+    store.delete_log("deleted").unwrap();
+    let error = deleted.next().unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Closed);
+    assert!(error.to_string().ends_with("was deleted"), "{error}");
+    store.close().unwrap();
+    assert!(closed.next().is_none());
+}

@@ -191,7 +191,7 @@ fn a_log_whose_removal_was_interrupted_is_deleted_for_readers_too() {
 }
 
 #[test]
-fn a_tail_fails_if_it_has_missed_a_tombstone() {
+fn a_read_fails_if_it_has_missed_a_tombstone() {
     use alluvium_log_manager::tasks::{Clock, ManualClock, SystemClock};
     use alluvium_store::Record;
 
@@ -214,6 +214,15 @@ fn a_tail_fails_if_it_has_missed_a_tombstone() {
         assert_eq!(tail.next().unwrap().unwrap_err().kind(), ErrorKind::OutOfRange);
     }
     assert_eq!(mirrored.tail(0).next().unwrap().unwrap().key_str(), Some("bob"));
+    let of_partition = || alluvium_store::read_partition(dir.path().join("users-0"), 1..).unwrap();
+    for mut records in [mirrored.records(1..), of_partition()] {
+        assert_eq!(kind(records.next().unwrap()), ErrorKind::OutOfRange);
+    }
+    for records in [mirrored.records(..), of_partition().skip_deletes()] {
+        assert_eq!(offsets(records), [4]);
+    }
+    assert_eq!(kind(users.key_records_from("ada", 1).next().unwrap()), ErrorKind::OutOfRange);
+    assert_eq!(users.key_records_from("bob", 1).map(Result::unwrap).count(), 1);
     // The calls that keep no copy of the table start anywhere.
     assert_eq!((mirrored.end_offset().unwrap(), mirrored.last(9).unwrap().len()), (5, 1));
     assert_eq!((mirrored.latest("ada").unwrap(), mirrored.verify().unwrap()), (None, vec![]));
