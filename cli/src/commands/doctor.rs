@@ -18,7 +18,7 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::node::{DirKind, LogDir};
+use alluvium_log_manager::node::{DirKind, LogDir, UnknownConfig};
 use alluvium_log_manager::repair::{FileInfo, Partition, default_jobs, is_live, run_ordered};
 use alluvium_record_format::Timestamp;
 use alluvium_segment::{DirLock, LockHolder};
@@ -247,6 +247,11 @@ fn check_dir(
         *found = Vec::from_iter(files::quarantine(partition)?);
         found.extend(files::missing(partition, node)?);
         found.extend(logs::check(partition, &times, &context, console)?);
+        if let Some(reason @ (UnknownConfig::Invalid { .. } | UnknownConfig::Lost)) =
+            node.config(&partition.location).unknown()
+        {
+            console.note(&partition.path, None, format_args!("{}", reason.advice()))?;
+        }
         Ok(())
     })?;
     found.extend(checked.iter().filter_map(|it| by_partition.remove(&it.path)).flatten());

@@ -137,3 +137,12 @@ fn the_hint_for_log_segment_ms_is_the_brokers_time_limit() {
     patient.setting("log.segment.ms=43200000");
     assert!(patient.examine().text().contains("did you mean log.roll.ms?"));
 }
+
+#[test]
+fn a_corrupt_stored_config_is_named() {
+    let host = Host::new();
+    host.partition("d/t-0");
+    host.write("d/t-0/alluvium-config.properties", "checksum=00000000\nversion=2\n");
+    let stderr = host.run("doctor d").stderr;
+    assert!(stderr.contains("alluvium-config.properties") && stderr.contains("checksum"));
+}

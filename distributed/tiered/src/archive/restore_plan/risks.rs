@@ -77,6 +77,10 @@ impl<'a> Risks<'a> {
         if is_new && found.unknown().is_none() {
             self.check_new_topic(log, node, &found, findings)?;
         }
+        // The age of an only copy's records counts from the restore.
+        if !installer.is_kafka() && log.backup.as_ref().is_some_and(|it| it.is_only_copy) {
+            return Ok(());
+        }
         let is_seen = found.unknown().is_none() && !is_assumed(&found, "retention.ms");
         // A node keeps its `server.properties`, and gets its other configs back.
         let saved = log.retention().filter(|_| is_node && log.knows_config("retention.ms"));
