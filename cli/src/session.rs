@@ -29,12 +29,23 @@ impl Session {
         is_dry_run: bool,
         console: &mut Console,
     ) -> Result<Self, CliError> {
+        Self::open_among(dir, &[], topic, is_dry_run, console)
+    }
+
+    /// Like [`open`](Self::open), for a command that deletes by the configs in `given`.
+    pub(crate) fn open_among(
+        dir: &Path,
+        given: &[PathBuf],
+        topic: &TopicArgs,
+        is_dry_run: bool,
+        console: &mut Console,
+    ) -> Result<Self, CliError> {
         let dir = listed_path(dir, topic)?;
         if !is_dry_run {
             refuse_if_open(&dir)?;
         }
         let (data, lock) = DataDir::locked(&dir, is_dry_run, console)?;
-        let node = topic.open_checked(&dir, console)?;
+        let node = topic.checked(topic.open_among(&dir, given)?, console)?;
         Ok(Self { dir, node, data, lock })
     }
 }

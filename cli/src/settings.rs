@@ -1,5 +1,6 @@
 //! The flags that locate and override topic configs, and the policy for unknown configs.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -151,8 +152,15 @@ impl TopicArgs {
 
     /// Opens the node that `dir` belongs to. Invalid values stay in [`Node::errors`].
     pub(crate) fn open(&self, dir: &Path) -> Result<Node, CliError> {
+        self.open_among(dir, &[])
+    }
+
+    /// Like [`open`](Self::open), for one of the directories on the command line.
+    pub(crate) fn open_among(&self, dir: &Path, given: &[PathBuf]) -> Result<Node, CliError> {
         crate::bucket::refuse_bucket(dir)?;
-        self.options()?.open(dir).map_err(|it| self.explain(it))
+        let disks = given.iter().flat_map(|it| LogDir::find(it).unwrap_or_default());
+        let disks: BTreeSet<PathBuf> = disks.map(|it| it.path().into()).collect();
+        self.options()?.other_disks(disks).open(dir).map_err(|it| self.explain(it))
     }
 
     /// Like [`open`](Self::open), for log directories that may be missing or contradict each other.
@@ -178,7 +186,11 @@ impl TopicArgs {
 
     /// Opens the node, rejects an invalid `--config` file and warns about unknown keys in it.
     pub(crate) fn open_checked(&self, dir: &Path, console: &mut Console) -> Result<Node, CliError> {
-        let node = self.open(dir)?;
+        self.checked(self.open(dir)?, console)
+    }
+
+    /// Makes the checks of [`open_checked`](Self::open_checked) on an open node.
+    pub(crate) fn checked(&self, node: Node, console: &mut Console) -> Result<Node, CliError> {
         let Some(path) = &self.node.file else { return Ok(node) };
         let is_in_file = |error: &&NodeError| {
             matches!(error, NodeError::Config { origin: ConfigSource::ServerProperties, .. })

@@ -103,7 +103,7 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
 
 fn run_in(args: &CompactArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
     must_be_partition(dir)?;
-    let session = Session::open(dir, &args.topic, args.dry_run, console)?;
+    let session = Session::open_among(dir, &args.dirs, &args.topic, args.dry_run, console)?;
     let paths = std::slice::from_ref(&session.dir);
     each(paths, console, |partition, console| compact(args, &session, partition, console))
 }

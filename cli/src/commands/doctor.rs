@@ -247,8 +247,11 @@ fn check_dir(
         *found = Vec::from_iter(files::quarantine(partition)?);
         found.extend(files::missing(partition, node)?);
         found.extend(logs::check(partition, &times, &context, console)?);
-        if let Some(reason @ (UnknownConfig::Invalid { .. } | UnknownConfig::Lost)) =
-            node.config(&partition.location).unknown()
+        if let Some(
+            reason @ (UnknownConfig::Invalid { .. }
+            | UnknownConfig::Lost
+            | UnknownConfig::PartitionsDisagree { .. }),
+        ) = node.config(&partition.location).unknown()
         {
             console.note(&partition.path, None, format_args!("{}", reason.advice()))?;
         }

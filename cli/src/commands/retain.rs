@@ -81,7 +81,7 @@ pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliErr
 }
 
 fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
-    let session = Session::open(dir, &args.topic, args.dry_run, console)?;
+    let session = Session::open_among(dir, &args.dirs, &args.topic, args.dry_run, console)?;
     let partitions = readable(&session.dir, console)?;
     let keys: &[&[&str]] = &[&["cleanup.policy"], &["retention.ms", "retention.bytes"]];
     check_metadata_log(&session.node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;

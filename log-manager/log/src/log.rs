@@ -223,6 +223,7 @@ pub(crate) struct Shared {
     lag_start: compaction_lag::LagStart,
     ages: age::Ages,
     erasure: layout::erasure::Erasure,
+    pauses: crate::retention::LastPauses,
     removals: Arc<read::deletes::Removals>,
 }
 

@@ -1,5 +1,7 @@
 //! Retention decisions, shared by logs and tools. Nothing here modifies a file.
 
+mod transactions;
+
 use std::iter::Peekable;
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,11 +9,10 @@ use std::sync::Arc;
 use alluvium_node::LogConfig;
 use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::read_snapshot;
-use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
+use alluvium_segment::{Segment, SegmentError};
 
-/// The longest chain of overlapping transactions that retention waits for. Each can keep a segment.
-const MAX_OVERLAPS: usize = 8;
+use self::transactions::Stop;
+pub(crate) use self::transactions::{LastPauses, pause_after};
 
 /// A reason to delete a segment.
 ///
@@ -180,6 +181,7 @@ pub(crate) struct RuleEvaluator<'a, S: Iterator<Item = &'a Arc<Segment>>> {
     state: RetentionState,
     rest: Peekable<S>,
     rest_bytes: u64,
+    stop: Option<Stop>,
 }
 
 impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
@@ -188,7 +190,9 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         config: &'a LogConfig,
         mut state: RetentionState,
         segments: S,
+        pauses: &LastPauses,
     ) -> Result<Self, SegmentError> {
+        let mut stop = None;
         // A trim is the caller's request, and local retention deletes no record.
         if rule == RetentionRule::LogStart || config.remote_storage() {
             state.held_from = None;
@@ -200,13 +204,20 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
             {
                 reached.push(&**segment);
                 if !found?.lets_go() {
-                    let kept_from = transactions_kept_from(&reached, state.log_start_offset);
-                    state.held_from = Some(kept_from.map_or(open_from, |it| it.min(open_from)));
+                    stop = pauses.stop(&reached, state.log_start_offset);
+                    state.held_from = Some(stop.map_or(open_from, |it| it.offset().min(open_from)));
                     break;
                 }
             }
         }
-        Ok(Self::with(rule, config, state, segments))
+        Ok(Self { stop, ..Self::with(rule, config, state, segments) })
+    }
+
+    /// Returns the offset to which the log start offset must rise before a segment is deleted. The
+    /// segment that has it begins with the rest of an expired transaction.
+    pub(crate) fn new_start(&self) -> Option<Offset> {
+        let Some(Stop::Pause(pause)) = self.stop else { return None };
+        (pause > self.state.log_start_offset).then_some(pause)
     }
 
     fn with(
@@ -218,7 +229,7 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
         // Only the size rule needs the total.
         let sized = (rule == RetentionRule::Size).then(|| segments.clone());
         let sizes = sized.into_iter().flatten().map(|segment| u64::from(segment.size_bytes()));
-        Self { rule, config, state, rest_bytes: sizes.sum(), rest: segments.peekable() }
+        Self { rule, config, state, rest_bytes: sizes.sum(), rest: segments.peekable(), stop: None }
     }
 
     fn evaluate(
@@ -309,35 +320,6 @@ pub(crate) const fn arrival_at(
     Timestamp::new(now.get().saturating_sub(steady_now.get().saturating_sub(arrival.get())))
 }
 
-/// Returns the offset from which segments must stay, so that deleting those before the last of
-/// `segments` splits no transaction.
-///
-/// Keeping the start of one transaction can keep the end of another. If they overlap without a
-/// pause, every boundary splits one, and waiting would stop retention for ever. Then only those
-/// stay whole that reach the last segment. The others have expired entirely.
-fn transactions_kept_from(segments: &[&Segment], log_start: Offset) -> Option<Offset> {
-    let last = segments.last().filter(|it| it.base_offset() > log_start)?;
-    let unexpired = open_transaction_at(last)?;
-    let mut kept_from = unexpired;
-    for _ in 0..MAX_OVERLAPS {
-        // An earlier deletion has split this transaction already.
-        let Some(first) = segments.iter().rfind(|it| it.base_offset() <= kept_from) else { break };
-        match open_transaction_at(first) {
-            Some(earlier) => kept_from = earlier,
-            None => return Some(kept_from),
-        }
-    }
-    Some(unexpired)
-}
-
-/// Returns the first offset of the oldest transaction that was open when `segment` was rolled.
-fn open_transaction_at(segment: &Segment) -> Option<Offset> {
-    let name = SegmentFileName::new(segment.base_offset(), FileKind::Snapshot);
-    // Retention must free a full disk even without the snapshot.
-    let producers = read_snapshot(segment.dir().io(), &segment.dir().file_path(name)).ok()?;
-    producers.iter().filter_map(|it| it.current_txn_first_offset).min()
-}
-
 /// Returns `next`, the base offset after `segment`, unless it hides records in the `live` range.
 pub(crate) fn end_of(
     segment: &Segment,
@@ -396,6 +378,9 @@ impl RetentionVerdict {
 pub struct SegmentFate {
     /// The segment's base offset.
     pub base_offset: Offset,
+    /// The offset at which the log starts if this is its first segment. It is past the base offset
+    /// if the segment has expired, and begins with the rest of a transaction.
+    pub kept_from: Offset,
     /// Size of the segment's `.log` file.
     pub size_bytes: u32,
     /// The decision of each rule in order, up to the first that deletes the segment.
@@ -449,14 +434,21 @@ impl RetentionPlan {
             .iter()
             .map(|segment| SegmentFate {
                 base_offset: segment.base_offset(),
+                kept_from: segment.base_offset(),
                 size_bytes: segment.size_bytes(),
                 verdicts: Vec::new(),
             })
             .collect();
-        let mut first = 0;
+        let (mut first, pauses) = (0, LastPauses::default());
         for &rule in RetentionRule::of(config) {
             let mut behind = None;
-            let findings = RuleEvaluator::new(rule, config, state, segments[first..].iter())?;
+            let findings =
+                RuleEvaluator::new(rule, config, state, segments[first..].iter(), &pauses)?;
+            if let Some(start) = findings.new_start()
+                && let Some(fate) = fates.iter_mut().rfind(|it| it.base_offset <= start)
+            {
+                fate.kept_from = fate.kept_from.max(start);
+            }
             for (fate, finding) in fates[first..].iter_mut().zip(findings) {
                 let verdict = RetentionVerdict { rule, finding: finding?, behind };
                 fate.verdicts.push(verdict);

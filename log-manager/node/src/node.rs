@@ -76,6 +76,7 @@ pub struct Node {
     id: Option<i32>,
     log_dirs: Vec<LogDir>,
     missing_log_dirs: Vec<PathBuf>,
+    other_disks: Vec<PathBuf>,
     metadata: Option<MetadataLog>,
     is_cluster_member: bool,
     /// The broker-level layers, and the node-level errors.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use alluvium_log_manager::append::ErrorCode;
-use alluvium_log_manager::node::{StoredConfig, UnknownConfig};
+use alluvium_log_manager::node::{Node, PartitionPath, StoredConfig, UnknownConfig};
 use alluvium_log_manager::record_format::{
     Codec, EndTxnMarker, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, TxnOutcome,
 };
@@ -188,6 +188,27 @@ fn retention_splits_no_transaction_that_overlaps_a_kept_one() {
     assert_eq!(retained(&log), ["debit", "debit", "credit", "debit", "credit", "credit"]);
     clock.pass(2 * HOUR_MS);
     assert!(retained(&log).is_empty());
+}
+
+#[test]
+fn transactions_that_span_every_roll_expire_whole_and_in_time() {
+    for writers in [1, 3] {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+        for round in 0..24 {
+            let log = open(dir.path(), &clock, &[ONE_HOUR]);
+            let before = retained(&log);
+            assert!(before.first().is_none_or(|it| it == "debit"), "round {round}: {before:?}");
+            let ids = round * writers..(round + 1) * writers;
+            ids.clone().for_each(|id| send(&log, ProducerId::new(id), 0, "debit"));
+            log.roll().unwrap();
+            ids.for_each(|id| finish(&log, id));
+            clock.pass(HOUR_MS / 2);
+            let kept = retained(&log);
+            let count = |value| kept.iter().filter(|it| *it == value).count() as i64;
+            assert_eq!(count("debit"), count("credit"), "round {round}: {kept:?}");
+            assert!((writers..=4 * writers).contains(&count("debit")), "round {round}: {kept:?}");
+        }
+    }
 }
 
 #[test]
@@ -407,4 +428,35 @@ fn a_future_modification_time_delays_retention_only_once() {
             clock.pass(HOUR_MS * 2 / 5);
         }
     }
+}
+
+#[test]
+fn a_tool_notices_a_disagreement_with_another_disk_but_not_with_another_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let [a, b, other] = ["a", "b", "other"].map(|it| dir.path().join(it));
+    start(&[&a, &b], &[]).create_topic("t", 2, [ONE_HOUR], &NewLog::new()).unwrap();
+    start(&[&other], &[]).create_topic("t", 2, [], &NewLog::new()).unwrap();
+    let [own, sibling] = [&a, &b].map(|disk| {
+        ["t-0", "t-1"].map(|it| disk.join(it)).into_iter().find(|it| it.exists()).unwrap()
+    });
+    let unknown = |disk: &Path| {
+        let node = Node::options().other_disks([a.clone(), disk.into()]).open(&a).unwrap();
+        node.config(&node.partition(&own).unwrap()).unknown().cloned()
+    };
+    assert_eq!((unknown(&b), unknown(&other)), (None, None));
+    let name = StoredConfig::FILE_NAME;
+    fs::copy(other.join("t-0").join(name), sibling.join(name)).unwrap();
+    assert!(matches!(unknown(&b), Some(UnknownConfig::PartitionsDisagree { .. })));
+}
+
+#[test]
+fn a_lost_config_is_noticed_through_another_path_of_the_log_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let [real, link] = ["real", "link"].map(|it| dir.path().join(it));
+    append(&start(&[&real], &[]).create_topic("t", 1, [], &NewLog::new()).unwrap()[0], "a", None);
+    fs::remove_file(real.join("t-0").join(StoredConfig::FILE_NAME)).unwrap();
+    std::os::unix::fs::symlink(&real, &link).unwrap();
+    let node = Node::options().open_dirs(&[link]).unwrap();
+    let partition = PartitionPath::resolve(&real.join("t-0")).unwrap();
+    assert_eq!(node.config(&partition).unknown(), Some(&UnknownConfig::Lost));
 }

@@ -18,7 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// An iterator that blocks until the next record is committed.
 ///
 /// It ends after an error, or on [`Store::close`](crate::Store::close) once it has caught up. It
-/// returns `Closed` if the store closes earlier, or if the log is deleted.
+/// returns `Closed` if the store closes earlier, or if the log is deleted. The tail of a read-only
+/// store returns `Storage` for a deleted log.
 ///
 /// # Examples
 ///

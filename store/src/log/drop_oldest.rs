@@ -17,7 +17,7 @@ use crate::disk::partition::{free_space, second_base, sync};
 use crate::disk::source::Source;
 use crate::values::error::{Error, Result};
 use crate::values::stored_record::RecordRef;
-use crate::values::units::from_offset;
+use crate::values::units::{from_offset, to_offset};
 
 /// How often a write is repeated on a full disk. Concurrent writers can take the freed space first.
 pub(crate) const FULL_DISK_RETRIES: usize = 16;
@@ -53,7 +53,8 @@ impl OpenLog {
             return Ok(());
         }
         let start = from_offset(self.raw.log_start_offset());
-        let end = next.min(permit.below).max(start);
+        let whole = from_offset(self.raw.hosting().end_of_transactions_at(to_offset(next)));
+        let end = whole.min(permit.below).max(start);
         let count = count_records(self, start, end);
         self.note_gap(&permit.start, end)?;
         let trimmed = self.delete_below(&permit, end, u32::MAX);

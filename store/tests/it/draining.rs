@@ -330,3 +330,22 @@ async fn an_async_append_waits_for_a_job_of_its_own_task() {
     tokio::try_join!(queue.append_async(job()), atomic, work).unwrap();
     assert_eq!(worker.records().count(), 2);
 }
+
+#[test]
+fn a_ring_drops_whole_transactions() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let config = Config::new().max_bytes(8 << 20, WhenFull::DropOldest);
+    let ring = store.log_with("log", config).unwrap();
+    for round in 0..120 {
+        let mut transaction = ring.transaction();
+        for key in ["debit", "credit"] {
+            let value = vec![0; 100_000 - round * 7919 % 50_000];
+            transaction.append([Record::new(key, value)]).unwrap();
+        }
+        transaction.commit().unwrap();
+        let first = ring.records(..).next().unwrap().unwrap();
+        assert_eq!(first.key_str(), Some("debit"), "round {round}");
+    }
+    assert!(ring.start_offset() > 0);
+}

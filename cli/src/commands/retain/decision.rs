@@ -109,7 +109,7 @@ impl<'a> Decision<'a> {
             return self.state.log_start_offset;
         }
         let first = self.plan.segments.get(self.count());
-        let base = first.map_or(self.state.log_end_offset, |segment| segment.base_offset);
+        let base = first.map_or(self.state.log_end_offset, |it| it.kept_from);
         base.max(self.state.log_start_offset)
     }
 

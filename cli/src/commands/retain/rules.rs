@@ -53,7 +53,7 @@ impl Rules {
             _ if exemption.is_some() || !topic.config().cleanup_policy().deletes() => None,
             Some(reason) => {
                 let mut overrides = format!("--set {}", remedy(topic, "delete"));
-                if topic.unknown().is_some()
+                if topic.unknown().is_some_and(|it| !LIMITS.contains(&it.key_to_set()))
                     && !LIMITS.iter().any(|it| source_of(topic, it) == ConfigSource::Override)
                 {
                     overrides.push_str(" and --set retention.ms=MS or retention.bytes=BYTES");

@@ -26,6 +26,7 @@ pub struct NodeOptions {
     formats_dirs: bool,
     passes_configs: bool,
     log_dirs: Vec<PathBuf>,
+    other_disks: Vec<PathBuf>,
 }
 
 impl NodeOptions {
@@ -45,6 +46,13 @@ impl NodeOptions {
     /// Adds log directories, as if `log.dirs` listed them.
     pub fn log_dirs(mut self, dirs: impl IntoIterator<Item = PathBuf>) -> Self {
         self.log_dirs.extend(dirs);
+        self
+    }
+
+    /// Adds directories that may belong to the same manager. They are read only to notice that the
+    /// partitions of a topic disagree.
+    pub fn other_disks(mut self, dirs: impl IntoIterator<Item = PathBuf>) -> Self {
+        self.other_disks.extend(dirs);
         self
     }
 
@@ -162,6 +170,7 @@ impl NodeOptions {
             id: node_id,
             log_dirs,
             missing_log_dirs: server.missing_log_dirs(),
+            other_disks: self.other_disks,
             metadata,
             defaults,
             overrides,

@@ -9,6 +9,7 @@ use alluvium_recovery::FileAction;
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState, files};
 
 use super::dir_kind::{names, segment_base};
+use super::partition_path::is_same_dir;
 use super::{Node, NodeError, NodeKind, PartitionPath, StoredConfig};
 use crate::LogConfig;
 
@@ -24,11 +25,13 @@ pub(super) enum OwnKeys {
     Lost,
 }
 
+type Topics = HashMap<Box<str>, Vec<PathBuf>>;
+
 /// The partitions of each topic. Each topic's files are read once, because a manager decides the
 /// config of every partition.
 #[derive(Debug, Default)]
 pub(super) struct Siblings {
-    unread: Option<HashMap<Box<str>, Vec<PathBuf>>>,
+    unread: Option<Topics>,
     /// The distinct sets of keys. `None` is a set that is lost.
     keys: HashMap<Box<str>, Vec<Option<LogConfig>>>,
 }
@@ -62,7 +65,8 @@ impl Node {
         // A manager writes its record after the files of its partitions. A standalone log writes
         // its config when it is created.
         let is_expected = if self.has_manager {
-            self.defaults.recorded_in.iter().any(|it| Some(&**it) == dir.parent())
+            let is_parent = |it: &Path| dir.parent().is_some_and(|dir| is_same_dir(it, dir));
+            self.defaults.recorded_in.iter().any(|it| is_parent(it))
         } else {
             dir.join(files::LOG_STATE).exists()
         };
@@ -105,19 +109,35 @@ impl Node {
         Ok(self.siblings.lock().keys.entry(topic.clone()).or_insert(keys).clone())
     }
 
-    fn list_topics(&self) -> Result<HashMap<Box<str>, Vec<PathBuf>>, NodeError> {
-        let mut topics = HashMap::<_, Vec<_>>::new();
-        for dir in self.log_dirs.iter().map(super::LogDir::path) {
-            // The logs of an unreadable directory are offline.
-            for name in unless_unreadable(names(dir))?.unwrap_or_default() {
-                let parsed = PartitionDirName::parse(&name);
-                if let Some(it) = parsed.filter(|it| it.state == PartitionDirState::Current) {
-                    topics.entry(it.topic).or_default().push(dir.join(name));
+    fn list_topics(&self) -> Result<Topics, NodeError> {
+        let mut topics = topics_in(self.log_dirs.iter().map(super::LogDir::path))?;
+        for disk in &self.other_disks {
+            for (topic, others) in topics_in([&**disk])? {
+                // Two disks of one node never have the same partition.
+                let is_new = |own: &[PathBuf]| {
+                    own.iter().all(|own| others.iter().all(|it| it.file_name() != own.file_name()))
+                };
+                if let Some(own) = topics.get_mut(&topic).filter(|own| is_new(own)) {
+                    own.extend(others);
                 }
             }
         }
         Ok(topics)
     }
+}
+
+fn topics_in<'a>(log_dirs: impl IntoIterator<Item = &'a Path>) -> Result<Topics, NodeError> {
+    let mut topics = Topics::new();
+    for dir in log_dirs {
+        // The logs of an unreadable directory are offline.
+        for name in unless_unreadable(names(dir))?.unwrap_or_default() {
+            let parsed = PartitionDirName::parse(&name);
+            if let Some(it) = parsed.filter(|it| it.state == PartitionDirState::Current) {
+                topics.entry(it.topic).or_default().push(dir.join(name));
+            }
+        }
+    }
+    Ok(topics)
 }
 
 /// Returns whether the log in `dir` has never held a record.

@@ -14,6 +14,7 @@ use crate::hosting::Hosting;
 use crate::log::{Effects, Expired, Log, LogError, SegmentList, Shared, bytes_of};
 use crate::retention::{
     RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RuleEvaluator, end_of,
+    pause_after,
 };
 use crate::tasks::TaskKind;
 use crate::trace;
@@ -109,6 +110,16 @@ impl Hosting<'_> {
         self.log.apply_retention(&[RetentionRule::LogStart], &self.log.config(), None)
     }
 
+    /// Returns the offset below which to delete in place of `base`, the base offset of a segment,
+    /// so that the transactions that are open there go whole.
+    ///
+    /// If they overlap with later ones without a pause, or have not ended, this is `base`.
+    #[must_use]
+    pub fn end_of_transactions_at(self, base: Offset) -> Offset {
+        let shared = &self.log.shared;
+        pause_after(shared.owned_segments().all(), base, shared.log_start()).unwrap_or(base)
+    }
+
     /// Returns whether [`delete_segments_below_start`](Self::delete_segments_below_start) has work.
     #[must_use]
     pub fn has_segment_below_start(self) -> bool {
@@ -120,7 +131,7 @@ impl Shared {
     /// Applies each retention rule in chunks. The writer lock is held only to move the log start
     /// offset, to publish the list, and to re-evaluate a deletion that includes the active segment.
     fn delete_old_segments(
-        &self,
+        self: &Arc<Self>,
         rules: &[RetentionRule],
         config: &LogConfig,
         uploaded: Option<Offset>,
@@ -153,7 +164,7 @@ impl Shared {
 
     /// Deletes and returns up to [`DELETE_CHUNK`] segments that have expired under `rule`.
     fn delete_for(
-        &self,
+        self: &Arc<Self>,
         rule: RetentionRule,
         config: &LogConfig,
         uploaded: Option<Offset>,
@@ -161,7 +172,11 @@ impl Shared {
     ) -> Result<Vec<Arc<Segment>>, LogError> {
         self.check_open()?;
         let (segments, judged_at) = (self.owned_segments(), self.retention_state(uploaded));
-        let mut count = self.count_for(rule, config, &segments, judged_at)?;
+        let findings = RuleEvaluator::new(rule, config, judged_at, segments.all(), &self.pauses)?;
+        if let Some(start) = findings.new_start() {
+            self.expire_below(start, effects)?;
+        }
+        let mut count = self.count_expired(findings)?;
         if count == 0 {
             return Ok(Vec::new());
         }
@@ -253,8 +268,15 @@ impl Shared {
         segments: &SegmentList,
         state: RetentionState,
     ) -> Result<usize, LogError> {
+        self.count_expired(RuleEvaluator::new(rule, config, state, segments.all(), &self.pauses)?)
+    }
+
+    fn count_expired(
+        &self,
+        findings: impl Iterator<Item = Result<RetentionFinding, SegmentError>>,
+    ) -> Result<usize, LogError> {
         let mut count = 0;
-        for found in RuleEvaluator::new(rule, config, state, segments.all())?.take(DELETE_CHUNK) {
+        for found in findings.take(DELETE_CHUNK) {
             let found = found?;
             warn_of_future(self, found);
             if !found.lets_go() {

@@ -332,6 +332,7 @@ impl LogOptions {
             lag_start,
             ages,
             erasure,
+            pauses: crate::retention::LastPauses::default(),
             removals: Arc::default(),
         });
         Ok(Log::publish(&shared, state, effects))

@@ -1,5 +1,6 @@
 //! Raises and lowers the log start offset, and stores it in the order that each change needs.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_platform::Shortage;
@@ -125,6 +126,24 @@ impl Shared {
     /// Returns whether `start` needs a checkpoint entry, because the segments do not imply it.
     pub(super) fn needs_log_start_entry(&self, start: Offset) -> bool {
         self.is_tiered() || start > self.segments().first().base_offset()
+    }
+
+    /// Raises the log start offset into a sealed segment, for retention. A full disk only delays
+    /// storing it. The caller holds the layout lock.
+    pub(crate) fn expire_below(
+        self: &Arc<Self>,
+        start: Offset,
+        effects: &mut Effects,
+    ) -> Result<(), LogError> {
+        // A power failure must not end the log before its start.
+        self.commit(start)?;
+        self.save_gaps_of_only_copy();
+        // The manager can checkpoint the offset at any time. A failure recurs below.
+        drop(self.with_manager(|_| self.confirm_log_start(start)));
+        self.writer.lock().increment_log_start(self, start, effects)?;
+        self.notifier.notify();
+        self.save_state_or_defer()?;
+        self.defer(TaskKind::Checkpoint, self.keep_hosted_start())
     }
 
     fn store_and_raise(&self, offset: Offset, effects: &mut Effects) -> Result<bool, LogError> {

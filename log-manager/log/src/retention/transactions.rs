@@ -1,0 +1,134 @@
+//! Finds the offsets at which a log can start without splitting a transaction.
+//!
+//! A *pause* is an offset at which no transaction is open. The producer snapshots say whether a
+//! segment starts at one, so only the segments that do not are read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use alluvium_record_format::{Offset, Position, ProducerId};
+use alluvium_recovery::read_snapshot;
+use alluvium_segment::{FileKind, Segment, SegmentFileName, WalkStep};
+
+use crate::sync::Mutex;
+
+/// The longest chain of overlapping transactions that retention waits for. Each can keep a segment.
+const MAX_OVERLAPS: usize = 8;
+
+/// Where retention stops, so that a transaction stays whole.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Stop {
+    /// At the start of the segment that has this offset.
+    Segment(Offset),
+    /// Inside a segment, which becomes the first. The log start offset must move here.
+    Pause(Offset),
+}
+
+impl Stop {
+    pub(super) const fn offset(self) -> Offset {
+        let (Self::Segment(offset) | Self::Pause(offset)) = self;
+        offset
+    }
+}
+
+/// The last pause of each segment that has been read, by base offset and size. A size limit is
+/// evaluated every few appends while it waits for a transaction.
+#[derive(Debug, Default)]
+pub(crate) struct LastPauses(Mutex<BTreeMap<(Offset, u32), Option<Offset>>>);
+
+impl LastPauses {
+    /// Returns where to stop if the segments before the last of `segments` have expired, or `None`
+    /// if deleting them splits no transaction.
+    ///
+    /// Keeping the start of one transaction can keep the end of another. If they overlap without a
+    /// pause, every offset splits one, and waiting would stop retention for ever. Then only those
+    /// stay whole that reach the last segment. The others have expired entirely.
+    pub(super) fn stop(&self, segments: &[&Segment], log_start: Offset) -> Option<Stop> {
+        let last = segments.last().filter(|it| it.base_offset() > log_start)?;
+        let unexpired = oldest_open_at(last)?;
+        self.0.lock().retain(|(base, _), _| *base >= segments[0].base_offset());
+        let mut kept_from = unexpired;
+        for _ in 0..MAX_OVERLAPS {
+            // An earlier deletion has split this transaction already.
+            let Some(first) = segments.iter().rfind(|it| it.base_offset() <= kept_from) else {
+                break;
+            };
+            let Some(earlier) = oldest_open_at(first) else {
+                return Some(Stop::Segment(kept_from));
+            };
+            if let Some(pause) = self.of(first, log_start) {
+                return Some(Stop::Pause(pause.min(kept_from)));
+            }
+            kept_from = earlier;
+        }
+        Some(Stop::Segment(unexpired))
+    }
+
+    fn of(&self, segment: &Segment, log_start: Offset) -> Option<Offset> {
+        let key = (segment.base_offset(), segment.size_bytes());
+        let known = self.0.lock().get(&key).copied();
+        known.unwrap_or_else(|| {
+            let last = pauses(segment, log_start).last();
+            self.0.lock().insert(key, last);
+            last
+        })
+    }
+}
+
+/// Returns the first pause after `base`, the base offset of one of `segments`, unless it follows the
+/// segments of the transactions that are open there.
+pub(crate) fn pause_after<'a>(
+    segments: impl Iterator<Item = &'a Arc<Segment>>,
+    base: Offset,
+    log_start: Offset,
+) -> Option<Offset> {
+    let later = segments.skip_while(|it| it.base_offset() < base);
+    let mut reached = later.take_while(|it| oldest_open_at(it).is_some_and(|it| it < base));
+    reached.find_map(|it| pauses(it, log_start).next())
+}
+
+/// Returns the pauses after the start of `segment`. They end at a batch that cannot be read,
+/// because retention is the way past it.
+///
+/// A pause is reported before the markers that lead to it. A consumer that has read every record
+/// stands there, and has lost nothing.
+fn pauses(segment: &Segment, log_start: Offset) -> impl Iterator<Item = Offset> {
+    // The marker of a transaction that began below the log start offset can be erased.
+    let whole = open_at(segment).filter(|(_, first)| *first >= log_start);
+    let mut open: BTreeSet<_> = whole.map(|(producer, _)| producer).collect();
+    let mut walker = segment.walk(Position::new(0)).map(|it| it.headers_only());
+    let mut after_records = segment.base_offset();
+    std::iter::from_fn(move || {
+        while let WalkStep::Entry(head) = walker.as_mut().ok()?.step().ok()? {
+            if head.header.is_none_or(|it| !it.attributes().is_control()) {
+                after_records = head.last_offset.checked_add(1)?;
+            }
+            if let Some(header) = head.header.filter(|it| it.attributes().is_transactional())
+                && let Some(producer) = header.producer_id()
+            {
+                if header.attributes().is_control() {
+                    open.remove(&producer);
+                } else {
+                    open.insert(producer);
+                }
+            }
+            if open.is_empty() {
+                return Some(after_records);
+            }
+        }
+        None
+    })
+}
+
+fn oldest_open_at(segment: &Segment) -> Option<Offset> {
+    open_at(segment).map(|(_, first)| first).min()
+}
+
+/// Returns the transactions that were open when `segment` was rolled, with their first offsets.
+fn open_at(segment: &Segment) -> impl Iterator<Item = (ProducerId, Offset)> + use<> {
+    let name = SegmentFileName::new(segment.base_offset(), FileKind::Snapshot);
+    // Retention must free a full disk even without the snapshot.
+    let producers = read_snapshot(segment.dir().io(), &segment.dir().file_path(name));
+    let producers = producers.into_iter().flatten();
+    producers.filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?)))
+}
