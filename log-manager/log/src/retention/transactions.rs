@@ -1,7 +1,7 @@
 //! Finds the offsets at which a log can start without splitting a transaction.
 //!
 //! A *pause* is an offset at which no transaction is open. The producer snapshots say whether a
-//! segment starts at one, so only the segments that do not are read.
+//! segment starts at one. Only if it does not is the segment before it read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,12 +53,12 @@ impl LastPauses {
             let Some(first) = segments.iter().rfind(|it| it.base_offset() <= kept_from) else {
                 break;
             };
-            let Some(earlier) = oldest_open_at(first) else {
-                return Some(Stop::Segment(kept_from));
-            };
             if let Some(pause) = self.of(first, log_start) {
                 return Some(Stop::Pause(pause.min(kept_from)));
             }
+            let Some(earlier) = oldest_open_at(first) else {
+                return Some(Stop::Segment(kept_from));
+            };
             kept_from = earlier;
         }
         Some(Stop::Segment(unexpired))
