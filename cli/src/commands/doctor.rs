@@ -18,7 +18,7 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::node::{DirKind, LogDir, UnknownConfig};
+use alluvium_log_manager::node::{DirKind, LogDir, NodeError, UnknownConfig};
 use alluvium_log_manager::repair::{FileInfo, Partition, default_jobs, is_live, run_ordered};
 use alluvium_record_format::Timestamp;
 use alluvium_segment::{DirLock, LockHolder};
@@ -247,11 +247,12 @@ fn check_dir(
         *found = Vec::from_iter(files::quarantine(partition)?);
         found.extend(files::missing(partition, node)?);
         found.extend(logs::check(partition, &times, &context, console)?);
-        if let Some(
-            reason @ (UnknownConfig::Invalid { .. }
-            | UnknownConfig::Lost
-            | UnknownConfig::PartitionsDisagree { .. }),
-        ) = node.config(&partition.location).unknown()
+        let config = node.config(&partition.location);
+        // The check of the settings names an invalid value once for all partitions.
+        let is_file = config.errors().iter().any(|it| !matches!(it, NodeError::Config { .. }));
+        if let Some(reason) = config.unknown()
+            && (is_file
+                || matches!(reason, UnknownConfig::Lost | UnknownConfig::PartitionsDisagree { .. }))
         {
             console.note(&partition.path, None, format_args!("{}", reason.advice()))?;
         }
