@@ -49,6 +49,7 @@ const CHECKS: &[Stage] = &[
     stage("inject", "inject --calls 40 --seed 1", &[Strace]),
     // This seed selects standalone logs.
     stage("inject", "inject --calls 40 --seed 2", &[Strace]),
+    stage("damage", "damage --count 100 --seed 1", &[]),
     stage("histories", "histories --count 56 --seed 1", &[]),
     stage("years", "years --seed 1", &[]),
 ];

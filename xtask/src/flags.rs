@@ -362,6 +362,8 @@ xflags::xflags! {
             optional --store
             /// Explores each entry point with no options. Needs Java.
             optional --defaults
+            /// Explores an only copy with gaps, trims, moves and preallocation, in `--traces` runs.
+            optional --only-copy
             /// Internal: makes the workload use this entry point.
             optional --entry json: String
             /// Explores many logs that share their syncs. With `--mutants`: only their mutants.
@@ -376,6 +378,19 @@ xflags::xflags! {
             optional --workload dir: PathBuf
             /// Internal: makes the workload handle injected faults.
             optional --goes-on
+        }
+        /// Flips a bit in each byte of each file, and empties and deletes it. No answer may change.
+        cmd damage {
+            /// Runs only these hosts, separated by commas: log, manager, store, broker.
+            optional --only hosts: String
+            /// Damages only the files whose path has this text.
+            optional --file text: String
+            /// Samples this many faults of each directory, and a tenth of that for the broker.
+            optional --count count: usize
+            /// Selects the bits and the sample; default 1.
+            optional --seed seed: u64
+            /// Uses this `alluvium-broker` executable instead of building one.
+            optional --broker path: PathBuf
         }
         /// Fails each system call of a workload once. No acknowledged record may be lost.
         cmd inject {

@@ -11,7 +11,7 @@ use crate::flags::Xtask;
 const GROUPS: [(&str, &str); 10] = [
     ("Benchmark and fuzz", "bench fuzz demo many-partitions"),
     ("Check a change", "ci campaign test fmt lint"),
-    ("Crashes and faults", "crash inject kill power-cut shortages file-systems years"),
+    ("Crashes and faults", "crash damage inject kill power-cut shortages file-systems years"),
     (
         "Concurrency and models",
         "handover histories schedules simulate load raft-example mutants model-mutants",

@@ -15,6 +15,7 @@ mod logs;
 mod marks;
 mod mutants;
 mod nested;
+mod only_copy;
 mod power_cut;
 mod producers;
 pub(crate) mod resumed;
@@ -73,6 +74,9 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     }
     if let Some(reason) = tools::missing_for_tracing() {
         bail!("{reason}");
+    }
+    if flags.only_copy {
+        return only_copy::run(seed, flags.traces.unwrap_or(1));
     }
     let budget = Duration::from_secs(flags.budget.unwrap_or(60));
     ensure!(flags.traces.is_some() || !flags.twice, "`--twice` requires `--traces`");
@@ -135,6 +139,7 @@ fn run_workload(flags: &flags::Crash, dir: &Path, seed: u64) -> Result<()> {
         return defaults::workload(&serde_json::from_str(entry)?, dir);
     }
     let run = match (flags.store, flags.goes_on) {
+        _ if flags.only_copy => only_copy::workload,
         _ if flags.tables => store::tables::run,
         (true, _) => store::workload,
         (_, true) => workload::run_with_faults,

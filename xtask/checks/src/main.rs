@@ -7,6 +7,7 @@ mod cluster;
 mod compat;
 mod conformance;
 mod crash;
+mod damage;
 mod drills;
 mod entry_points;
 mod file_systems;
@@ -35,6 +36,7 @@ fn main() -> std::process::ExitCode {
         Cmd::Compat(flags) => compat::run(&flags),
         Cmd::Conformance(flags) => conformance::run(&flags.dirs),
         Cmd::Crash(flags) => crash::run(&flags),
+        Cmd::Damage(flags) => damage::run(&flags),
         Cmd::Drills(flags) if flags.doctor => drills::startup::run(),
         Cmd::Drills(flags) => drills::run(flags.only.as_deref()),
         Cmd::FileSystems(flags) => file_systems::run(&flags),
