@@ -10,6 +10,7 @@ mod parallel;
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{OFlags, fcntl_getfl};
@@ -69,6 +70,35 @@ pub fn repeat_lost_writes(file: &File, from: u64) -> io::Result<bool> {
     // Only the owner may do this. Retention uses the time only for records without timestamps.
     drop(before.modified().and_then(|time| file.set_modified(time)));
     Ok(was_lost)
+}
+
+/// Returns whether the disk lacks any of the cached `bytes` of a file that has been synced.
+///
+/// This finds a failed writeback whose error another descriptor has taken. No other thread may use
+/// the open file description of `file`. Where the cache cannot be bypassed, the call evicts the
+/// pages instead, so that the caller's next read shows the disk.
+///
+/// # Errors
+///
+/// Returns the error of a read.
+pub fn has_lost_writes(file: &File, bytes: Range<u64>) -> io::Result<bool> {
+    let (chunk, page) = (chunk_bytes(), page_size());
+    let (mut cached, mut stored) = (Vec::new(), Vec::new());
+    for start in (bytes.start - bytes.start % page_bytes()..bytes.end).step_by(chunk) {
+        let len = usize::try_from(bytes.end - start).map_or(chunk, |it| it.min(chunk));
+        cached.resize(len, 0);
+        stored.resize(len + 2 * page, 0);
+        file.read_exact_at(&mut cached, start)?;
+        match direct::compare(file, start, &cached, &mut stored)? {
+            OnDisk::Equal => {}
+            OnDisk::Different => return Ok(true),
+            OnDisk::Unknown => {
+                let pages = NonZeroU64::new(len.next_multiple_of(page) as u64);
+                drop(advise(file, start, pages, Advice::DontNeed));
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the unit of eviction. The kernel evicts only whole folios. The largest has the pages of

@@ -147,6 +147,10 @@ pub(crate) trait Pooled: Send + Sync {
     fn needs_sync(&self) -> bool {
         false
     }
+    /// The device that a sync waits for, if it is known.
+    fn device(&self) -> Option<u64> {
+        None
+    }
     /// Closes the resource, unless it is in use. Returns whether it may leave the ring.
     fn evict(&self, io: &Io) -> bool;
     /// Closes the resource, unless it is in use or unsynced. Returns whether it did.

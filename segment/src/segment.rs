@@ -2,6 +2,7 @@
 
 mod aborts;
 mod arrival;
+mod checks;
 mod deferred;
 mod files;
 mod idle;
@@ -12,6 +13,7 @@ mod locate;
 mod next_batch;
 mod open_index;
 mod read;
+mod read_back;
 mod rebuild;
 mod residency;
 mod skipping;
@@ -30,6 +32,7 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use self::arrival::Arrival;
+use self::checks::Checked;
 use self::largest::Largest;
 use crate::active::Birth;
 use crate::config::SegmentConfig;
@@ -116,6 +119,7 @@ pub struct Segment {
     maintenance: Mutex<()>,
     largest: Mutex<Largest>,
     first_record: ArcSwapOption<FirstRecord>,
+    checked: Checked,
     /// Set if lookups continue after corruption.
     skipping: ArcSwapOption<Skipping>,
     /// The offset and time indexes, while a shortage prevents writing their files.
@@ -215,6 +219,7 @@ impl Segment {
             maintenance: Mutex::new(()),
             largest: Mutex::new(Largest::Unknown),
             first_record: ArcSwapOption::empty(),
+            checked: Checked::new(size),
             skipping: ArcSwapOption::empty(),
             deferred_indexes: ArcSwapOption::empty(),
             has_deferred_aborts: AtomicBool::new(false),

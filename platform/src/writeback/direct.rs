@@ -40,8 +40,8 @@ pub(super) fn compare(
         let is_from_disk = thread_read_bytes().saturating_sub(before) >= cached.len() as u64;
         fcntl_setfl(file, flags)?;
         Ok(match read {
-            Ok(len) if len != cached.len() => OnDisk::Unknown,
-            Ok(len) if stored[..len] != *cached => OnDisk::Different,
+            Ok(len) if len < cached.len() => OnDisk::Unknown,
+            Ok(_) if stored[..cached.len()] != *cached => OnDisk::Different,
             Ok(_) if is_from_disk => OnDisk::Equal,
             _ => OnDisk::Unknown,
         })

@@ -102,6 +102,10 @@ impl ActiveSegment {
         segment.log().truncations().record(position.get());
         let cut = segment.dir().io().set_len(&file, &path, position.get().into());
         segment.log().mark_unsynced(position);
+        segment.note_rewrite(position);
+        // ext4 and XFS write a truncated file back at its next close. That must not be the pool's,
+        // which can come from an append to another disk. If this fails, an eviction can wait.
+        drop(std::fs::File::options().write(true).open(path()));
         self.has_excess = cut.is_err();
         cut.map_err(|source| {
             if Shortage::of(&source).is_none() {

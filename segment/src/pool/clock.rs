@@ -111,6 +111,9 @@ fn evict(victim: &Arc<dyn Pooled>, new: Option<&Arc<dyn Pooled>>, io: &Io) -> Ev
     // A reader keeps its own handle, and so need not wait for another file's sync.
     if needs_sync && new.is_some_and(|it| it.close_if_synced()) {
         Eviction::Spared
+    } else if needs_sync && new.is_some_and(|it| it.device() != victim.device()) {
+        // That disk can be stalled. The pool exceeds its limit until the file is synced.
+        Eviction::Busy
     } else if new.is_some_and(|it| Arc::ptr_eq(it, victim)) || !victim.evict(io) {
         Eviction::Busy
     } else if needs_sync {

@@ -1,6 +1,7 @@
 //! A file that the pool can close at any time, and the state of its unsynced writes.
 
 use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -41,6 +42,8 @@ pub(crate) struct PooledFile {
     /// Whether the pool has started a sync and not yet recorded its result.
     pool_syncs: AtomicBool,
     truncations: Arc<Truncations>,
+    /// The device of a log file.
+    device: Option<u64>,
 }
 
 /// An open file that other threads cannot close, rename or write to.
@@ -83,7 +86,7 @@ impl FirstUnsynced {
 impl PooledFile {
     /// Creates the closed handle of a log file.
     pub(crate) fn of_log(file: &std::fs::Metadata) -> Self {
-        Self { truncations: Truncations::of(file), ..Self::default() }
+        Self { truncations: Truncations::of(file), device: Some(file.dev()), ..Self::default() }
     }
 
     /// Returns the file. If it is closed, calls `open` while renames are blocked.
@@ -235,8 +238,7 @@ impl PooledFile {
             self.mark_in_doubt();
             SegmentError::io(IoOp::Sync, path(), 0, source)
         })?;
-        // The sync has reported any writeback error, unless the kernel evicted the closed inode.
-        // Its pages went with it, so in that case a read shows what is on the disk.
+        // The error of a writeback while the file was closed may not have reached this descriptor.
         if let Some(from) = first_unsynced.filter(|_| was_closed) {
             read_back(file, from).inspect_err(|error| {
                 self.needs_read_back.store(true, Ordering::Release);
@@ -316,6 +318,10 @@ impl Pooled for PooledFile {
         self.is_unsynced()
             && !self.is_in_doubt()
             && self.file.load().as_ref().is_some_and(|it| !may_close(it))
+    }
+
+    fn device(&self) -> Option<u64> {
+        self.device
     }
 
     fn evict(&self, io: &Io) -> bool {

@@ -15,7 +15,7 @@ use crate::active::has_blocks_ahead;
 use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, SegmentFileName, Suffix};
 use crate::partition_dir::PartitionDir;
-use crate::walk::{BatchWalker, WalkStep, to_usize};
+use crate::walk::to_usize;
 
 impl Segment {
     /// Syncs the log file and all three indexes, making earlier appends durable.
@@ -97,24 +97,6 @@ impl Segment {
         Ok(self.log.pinned(self.log_for_write()?, work))
     }
 
-    /// Fails like a sync unless `file` has valid batches from `from` to the end of the segment.
-    fn read_back(&self, file: &Arc<File>, from: Position) -> Result<(), SegmentError> {
-        let path = self.path(FileKind::Log);
-        loop {
-            let truncations = self.log.truncations().count();
-            let end = self.size_bytes();
-            let range = (from.get().min(end), end);
-            let io = self.dir.io().clone();
-            let mut walker = BatchWalker::new(io, Arc::clone(file), path.clone(), range);
-            let Some(corruption) = first_corruption(&mut walker)? else { return Ok(()) };
-            if self.log.truncations().count() == truncations {
-                let reason = format!("the kernel has lost unsynced writes: {corruption}");
-                let source = io::Error::other(reason);
-                return Err(SegmentError::io(IoOp::Sync, path, from.get(), source));
-            }
-        }
-    }
-
     fn flush_indexes(&self) -> Result<(), SegmentError> {
         self.write_deferred_aborts()?;
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
@@ -135,9 +117,13 @@ impl Segment {
         let dir = self.dir.pin();
         let path = dir.join(self.name(kind).to_string());
         let io = self.dir.io();
+        // Recovery checks the other indexes, and trusts this one below the recovery point.
+        let aborts = (kind == FileKind::TransactionIndex).then(|| self.transaction_index.opened());
+        let aborts = aborts.flatten().map(|it| it.entries()).unwrap_or_default();
         match io.open(&path, true) {
             Ok(file) => alluvium_platform::file::write_back_mappings(&file)
                 .and_then(|()| io.sync(&file, &|| path.clone()))
+                .and_then(|()| super::read_back::check_aborts(&file, &aborts))
                 .map_err(|source| SegmentError::file(IoOp::Sync, &path, source)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(SegmentError::file(IoOp::Open, &path, error)),
@@ -356,20 +342,6 @@ impl Segment {
             }
         }
         Ok(())
-    }
-}
-
-/// Checks the checksum of every remaining batch, in constant memory.
-fn first_corruption(walker: &mut BatchWalker) -> Result<Option<Corruption>, SegmentError> {
-    loop {
-        let checked = match walker.step()? {
-            WalkStep::Entry(head) => walker.check_crc(&head)?,
-            WalkStep::Corrupt(corruption) => Err(corruption),
-            WalkStep::End => return Ok(None),
-        };
-        if let Err(corruption) = checked {
-            return Ok(Some(corruption));
-        }
     }
 }
 

@@ -249,6 +249,13 @@ impl Segment {
         self.time_index.mark_unsynced();
     }
 
+    /// Returns whether an old broker can have written `entry` for an append that `batch` began.
+    pub(super) fn is_old_entry_of(&self, entry: OffsetEntry, batch: &BatchAt) -> bool {
+        entry.offset == batch.base_offset
+            || (entry.offset > batch.base_offset
+                && self.index_style.load(Ordering::Acquire) == style::PER_APPEND)
+    }
+
     /// Returns whether `entry` is consistent with `batch`, the batch at its position.
     pub(crate) fn fits(&self, entry: OffsetEntry, batch: &BatchAt) -> Result<bool, SegmentError> {
         if batch.base_offset > entry.offset {

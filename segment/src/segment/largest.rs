@@ -5,6 +5,7 @@ use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::{TimeEntry, TimeIndex};
 
 use super::Segment;
+use super::time::Verdict;
 use crate::error::SegmentError;
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
@@ -159,6 +160,9 @@ impl Segment {
 
     /// Returns the last time index entry, corrected if one of the last batches exceeds it.
     fn check_recent(&self, indexed: TimeEntry) -> Result<Largest, SegmentError> {
+        if self.checked.is_inherited && self.judge(Some(indexed))? == Verdict::Contradicted {
+            return self.largest_from(None).map(Largest::Known);
+        }
         // Each offset index entry updates the time index, unless that is full.
         let count = self.time_hints()?.as_ref().map_or(0, |hints| hints.len());
         let is_full = (count + 2) * TimeIndex::ENTRY_LEN > self.config().max_index_bytes as usize;
@@ -227,7 +231,7 @@ impl Segment {
     }
 
     /// Like [`batch_of`](Self::batch_of), but returns `None` if corruption hides the batch.
-    fn reachable_batch(&self, offset: Offset) -> Result<Option<BatchAt>, SegmentError> {
+    pub(super) fn reachable_batch(&self, offset: Offset) -> Result<Option<BatchAt>, SegmentError> {
         match self.batch_of(offset) {
             Err(error) if error.is_corruption() => Ok(None),
             found => found,

@@ -1,6 +1,7 @@
 //! Lookups that reach the valid batches after a corrupt one.
 
 use std::fs::File;
+use std::ops::Range;
 use std::sync::Arc;
 
 use alluvium_platform::{Shortage, blocking};
@@ -16,7 +17,7 @@ use crate::names::FileKind;
 use crate::walk::{CorruptRange, SkippingWalker, Span, WalkStep, to_usize};
 
 /// What recovery knows about a segment whose lookups skip corruption.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Skipping {
     /// The base offset of the next segment.
     limit: Option<Offset>,
@@ -45,6 +46,28 @@ impl Segment {
         if self.skips_corruption() {
             self.skipping.store(Some(Arc::default()));
         }
+    }
+
+    /// Adds a corrupt range that a read has found. Returns whether it is new.
+    pub(super) fn note_corruption(&self, start: Position, next_base: Option<Offset>) -> bool {
+        let before = self.skipping.rcu(|known| {
+            let mut known = known.as_deref().cloned().unwrap_or_default();
+            known.limit = next_base.or(known.limit);
+            if let Err(at) = known.corrupt_at.binary_search(&start) {
+                known.corrupt_at.insert(at, start);
+            }
+            Some(Arc::new(known))
+        });
+        before.is_none_or(|it| !it.corrupt_at.contains(&start))
+    }
+
+    /// Forgets the corrupt ranges from `position` on.
+    pub(super) fn forget_corruption(&self, position: Position) {
+        self.skipping.rcu(|known| {
+            let mut known = known.as_deref()?.clone();
+            known.corrupt_at.retain(|it| *it < position);
+            Some(Arc::new(known))
+        });
     }
 
     /// Returns the start of the first known corrupt range after `position`, or `u32::MAX`.
@@ -121,31 +144,44 @@ impl Segment {
     }
 
     /// Starts a walk at the last index entry at or below `target` that points to a valid batch.
-    pub(super) fn walk_skipping(&self, mut target: Offset) -> Result<SkippingWalker, SegmentError> {
-        let (generation, mut walker) =
-            (self.generation(), self.walk(Position::new(0))?.headers_only());
-        let (mut start, mut has_bad_entry) = ((Position::new(0), self.base), false);
-        while let Some(entry) = self.index_entry(target)?.filter(|entry| entry.offset <= target) {
-            walker.seek(entry.position);
-            if let WalkStep::Entry(head) = walker.step()?
-                && head.last_offset == entry.offset
-                && walker.check_crc(&head)?.is_ok()
-            {
-                start = (head.position, head.base_offset);
-                break;
-            }
-            (target, has_bad_entry) = (before(entry.offset), true);
-        }
+    /// Rebuilds the index if a later one does not.
+    pub(super) fn walk_skipping(&self, target: Offset) -> Result<SkippingWalker, SegmentError> {
+        let generation = self.generation();
+        let floor = self.index_entry(target)?.filter(|entry| entry.offset <= target);
+        let (walker, at) = self.walk_from_valid_entry(target)?;
         // The rebuild only speeds up later lookups, so a shortage does not fail this one.
-        if has_bad_entry
+        if floor.is_some_and(|it| it.position.get() != at.start)
             && self.is_current(generation)
             && let Err(error) = blocking::run(|| self.drop_bad_index())
             && Shortage::of(&error).is_none()
         {
             return Err(error);
         }
-        walker.seek(start.0);
-        Ok(SkippingWalker::new(walker, self.base, start.1).limit(self.limit()))
+        Ok(walker.limit(self.limit()))
+    }
+
+    /// Like [`walk_skipping`](Self::walk_skipping), but changes no index. Also returns the empty
+    /// range at the walk's position.
+    pub(super) fn walk_from_valid_entry(
+        &self,
+        mut target: Offset,
+    ) -> Result<(SkippingWalker, Range<u32>), SegmentError> {
+        let mut walker = self.walk(Position::new(0))?.headers_only();
+        let (mut at, mut next_offset) = (Position::new(0), self.base);
+        while let Some(entry) = self.index_entry(target)?.filter(|entry| entry.offset <= target) {
+            walker.seek(entry.position);
+            if let WalkStep::Entry(head) = walker.step()?
+                && (head.last_offset == entry.offset
+                    || (head.last_offset <= target && self.is_old_entry_of(entry, &head.into())))
+                && walker.check_crc(&head)?.is_ok()
+            {
+                (at, next_offset) = (head.position, head.base_offset);
+                break;
+            }
+            target = before(entry.offset);
+        }
+        walker.seek(at);
+        Ok((SkippingWalker::new(walker, self.base, next_offset), at.get()..at.get()))
     }
 
     /// Returns the first batch with a valid CRC.
@@ -178,7 +214,7 @@ impl Segment {
         SegmentError::corrupt(self.path(FileKind::Log), range.corruption)
     }
 
-    fn limit(&self) -> Option<Offset> {
+    pub(super) fn limit(&self) -> Option<Offset> {
         self.skipping.load().as_ref().and_then(|skipping| skipping.limit)
     }
 }

@@ -1,5 +1,6 @@
 //! Timestamp lookups.
 
+mod entries;
 mod search;
 mod skip;
 mod watch;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_sparse_index::TimeEntry;
 
+pub(super) use entries::Verdict;
 use search::Search;
 pub(super) use watch::TimeIndexWatch;
 
@@ -66,10 +68,19 @@ impl Segment {
             return Ok(Some(first));
         }
         let generation = self.generation();
-        let around @ (hint, _) =
-            self.time_hints()?.as_ref().map(|hints| hints.lookup_pair(target)).unwrap_or_default();
-        let from = hint.map_or(start, |entry| entry.offset.max(start));
-        let from = self.skip_older((target, from), around, generation).unwrap_or(from);
+        // A corrupt offset can move an entry to a later batch of the same timestamp, and so match.
+        let is_inherited = self.checked.is_inherited;
+        let probe = Timestamp::new(target.get().saturating_sub(is_inherited.into()));
+        let around = self.time_hints()?.as_ref().map(|it| it.lookup_pair(probe));
+        let (mut hint, next) = around.unwrap_or_default();
+        let mut from = hint.map_or(start, |entry| entry.offset.max(start));
+        if is_inherited && from > start && self.judge(hint)? != Verdict::Confirmed {
+            self.drop_bad_time_entry(hint)?;
+            (hint, from) = (None, start);
+        } else {
+            from =
+                self.skip_older((target, from), (probe, (hint, next)), generation).unwrap_or(from);
+        }
         // The batch at the index entry has no timestamp above the entry's.
         let after = hint.is_some_and(|hint| hint.timestamp < target && hint.offset == from);
         Search {
@@ -94,6 +105,9 @@ impl Segment {
         max_record_bytes: usize,
     ) -> Result<Option<FoundRecord>, SegmentError> {
         let Some(entry) = self.max_timestamp_for_lookup()? else { return Ok(None) };
+        if self.checked.is_inherited {
+            return self.find_by_timestamp(entry.timestamp, self.base, max_record_bytes);
+        }
         Search {
             segment: self,
             max_record_bytes,

@@ -51,12 +51,14 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         let mut work = WORK.try_with(Cell::take).ok().flatten().unwrap_or_default();
         let found = self.segment.log().truncations().retrying(|| {
             // Discard the previous search's data.
-            work.filled = 0;
-            if self.segment.skips_corruption() {
-                self.run_skipping(&file, &mut work, from)
-            } else {
-                self.run_in(&file, &mut work, from, after)
+            (work.filled, work.first) = (0, None);
+            if !self.segment.skips_corruption() {
+                let found = self.run_in(&file, &mut work, from, after)?;
+                if self.is_confirmed(&work, from, found.is_some())? {
+                    return Ok(found);
+                }
             }
+            self.run_skipping(&file, &mut work, from)
         });
         if work.buffer.capacity() <= LARGE_BYTES && work.decompressed.capacity() <= LARGE_BYTES {
             // Fails only while the thread is exiting.
@@ -67,6 +69,13 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             self.segment.cache_first_record(record, generation);
         }
         Ok(found.map(|hit| hit.record))
+    }
+
+    /// Returns whether the batches are valid that the search has passed by their headers.
+    fn is_confirmed(&self, work: &Work, from: Offset, is_hit: bool) -> Result<bool, SegmentError> {
+        let size = Position::new(self.segment.size_bytes());
+        let end = if is_hit { work.at.saturating_add_len(work.filled) } else { size };
+        Ok(self.segment.check(from, work.first.unwrap_or(size)..end, || None)?.is_none())
     }
 
     /// Searches the valid batches. Fails if the first match may be in a corrupt range.
@@ -119,6 +128,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
                 None => return Ok(None),
             },
         };
+        work.first = Some(first.position);
         if let Some(found) = self.search_batch(file, work, &first)? {
             return Ok(Some(found));
         }
@@ -308,6 +318,8 @@ struct Work {
     buffer: Vec<u8>,
     filled: usize,
     at: Position,
+    /// The position of the batch at which the search began.
+    first: Option<Position>,
     decompressed: Vec<u8>,
     decompressor: Decompressor,
 }

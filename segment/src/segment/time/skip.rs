@@ -7,13 +7,13 @@ use crate::{BatchWalker, Segment, WalkStep};
 
 impl Segment {
     /// Returns an offset after `from` below which every batch is older than `target`. `around` has
-    /// the time index entries on each side of `target`, read in `generation`.
+    /// the time index entries on each side of `probe`, read in `generation`.
     ///
     /// Returns `None` after an error, which the longer scan then reports.
     pub(super) fn skip_older(
         &self,
         (target, from): (Timestamp, Offset),
-        around @ (floor, next): (Option<TimeEntry>, Option<TimeEntry>),
+        (probe, around @ (floor, next)): (Timestamp, (Option<TimeEntry>, Option<TimeEntry>)),
         generation: u32,
     ) -> Option<Offset> {
         if self.time_index_watch.has_lost_entries() {
@@ -32,7 +32,7 @@ impl Segment {
             TimeSkip::new(target, (floor, Some(next)), offsets.len(), |it| offsets.entry(it))?;
         let end = self.walk(skip.check_from().position).ok()?.confirm_skip(&skip)?;
         // An append adds its time entries before its offset entries.
-        let is_unchanged = self.time_hints().ok()?.as_ref()?.lookup_pair(target) == around;
+        let is_unchanged = self.time_hints().ok()?.as_ref()?.lookup_pair(probe) == around;
         (is_unchanged && self.is_current(generation) && from < end).then_some(end)
     }
 }
