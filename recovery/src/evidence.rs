@@ -128,11 +128,26 @@ impl Evidence {
         self.start_file.map(|_| self.ledger.gapless_from())
     }
 
+    /// Returns the first offsets from `offset` on that had a synced record.
+    ///
+    /// The synced offset alone does not say that. A truncation into a valid gap leaves it above the
+    /// last batch, and a trim can raise it over batches that were never synced. Whatever follows
+    /// `offset` in a file can be a torn write only if this returns `None`.
+    #[must_use]
+    pub fn synced_records(
+        &self,
+        offset: Offset,
+        log_start: Offset,
+        recovery_point: Offset,
+    ) -> Option<Range<Offset>> {
+        let start = offset.max(log_start);
+        self.ledger.unaccepted(start..self.synced_offset(recovery_point), start)
+    }
+
     /// Returns the synced offsets past the log's `end` whose loss has not been accepted.
     #[must_use]
     pub fn lost_tail(&self, end: Offset, recovery_point: Offset) -> Option<Range<Offset>> {
-        let lost =
-            self.ledger.unaccepted(end..self.synced_offset(recovery_point), Offset::default());
+        let lost = self.synced_records(end, Offset::default(), recovery_point);
         lost.filter(|it| !self.is_being_deleted(it))
     }
 

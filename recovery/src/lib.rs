@@ -9,6 +9,7 @@
     clippy::unwrap_used
 )]
 
+mod aborts;
 pub mod checked_lines;
 mod checkpoint;
 mod clean_shutdown;
@@ -32,6 +33,7 @@ mod snapshot;
 mod text;
 
 // The lower crates, and their types that appear in this API.
+pub use aborts::AbortScan;
 #[doc(no_inline)]
 pub use alluvium_record_format::{
     self as record_format, Batch, BatchHeader, Corruption, LeaderEpoch, Offset, Position,
@@ -55,7 +57,7 @@ pub use error::{FileAction, FileError};
 pub use evidence::{Copies, DurableOffset, ResumePoint};
 pub use loader::{
     Change, LoadConfig, LoadError, LoadPlan, LoadReport, LoadedLog, Progress, Reason,
-    RecoveredSegment, Step, SwapFault, Warning, load, plan,
+    RecoveredSegment, Step, SwapFault, Warning, load, plan, refuse_foreign,
 };
 pub use meta_properties::{MetaConflict, MetaProperties, MetaVersion};
 pub use partition_metadata::PartitionMetadata;

@@ -6,11 +6,11 @@ use std::path::Path;
 use alluvium_record_format::Offset;
 use alluvium_segment::{Io, files};
 
-use super::Manifest;
 use super::checksummed::{self, Stored};
+use super::{Copies, Manifest};
 use crate::{FileError, replace_file, stage_file};
 
-const KEYS: [&str; 8] = [
+const KEYS: [&str; 10] = [
     "compacted.below",
     "accepted",
     "lost.start",
@@ -19,10 +19,14 @@ const KEYS: [&str; 8] = [
     "tombstones.from",
     "copied",
     "tombstones.removed.below",
+    "lost",
+    "deduplicated.below",
 ];
 
 /// Above this number, the two oldest ranges are merged.
 const MAX_RANGES: usize = 256;
+/// Above this number, the oldest accepted loss counts as a valid gap.
+const MAX_LOSSES: usize = 64;
 
 /// What is known about the gaps of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +36,10 @@ pub struct Ledger {
     pub compacted_below: Offset,
     /// Sorted, disjoint ranges in which gaps are valid.
     accepted: Vec<Range<Offset>>,
+    /// The accepted ranges that had records, in order.
+    lost: Vec<Range<Offset>>,
+    /// The end of this program's compactions. Unlike the others, it never adopts a checkpoint.
+    deduplicated_below: Option<Offset>,
     /// The offsets that were lost before the first segment.
     pub lost_start: Option<Range<Offset>>,
     /// The segments below `compacted_below`.
@@ -62,9 +70,19 @@ impl Ledger {
             Stored::Invalid => {
                 tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file");
             }
-            Stored::Values(
-                [compacted_below, accepted, lost_start, cleaned, segments, kept, copied, removed],
-            ) => {
+            Stored::Values([older @ .., lost, deduplicated]) => {
+                let [
+                    compacted_below,
+                    accepted,
+                    lost_start,
+                    cleaned,
+                    segments,
+                    kept,
+                    copied,
+                    removed,
+                ] = older;
+                ledger.lost = lost.split(',').filter_map(parse_range).collect();
+                ledger.deduplicated_below = deduplicated.parse().ok().map(Offset::new);
                 ledger.tombstones_removed_below = Offset::new(removed.parse().unwrap_or(0));
                 ledger.copied = parse_range(&copied);
                 ledger.tombstones_from = kept.parse().ok().map(Offset::new);
@@ -112,9 +130,11 @@ impl Ledger {
         let kept = self.tombstones_from.map(|it| it.to_string()).unwrap_or_default();
         let copied = list(self.copied.as_slice());
         let removed = self.tombstones_removed_below.to_string();
+        let lost = list(&self.lost);
+        let own = self.deduplicated_below.map(|it| it.to_string()).unwrap_or_default();
         checksummed::encode(
             KEYS,
-            &[compacted, accepted, lost_start, cleaned, segments, kept, copied, removed],
+            &[compacted, accepted, lost_start, cleaned, segments, kept, copied, removed, lost, own],
             10,
         )
     }
@@ -150,15 +170,48 @@ impl Ledger {
         }
     }
 
+    /// Like [`accept`](Self::accept), for offsets that had records.
+    pub fn accept_loss(&mut self, range: Range<Offset>) {
+        if !(range.is_empty() || self.lost.contains(&range)) {
+            self.lost.insert(self.lost.partition_point(|it| it.start < range.start), range.clone());
+            self.lost.drain(..self.lost.len().saturating_sub(MAX_LOSSES));
+        }
+        self.accept(range);
+    }
+
+    /// Returns the accepted losses. Unlike a valid gap, each can have held a transaction marker.
+    #[must_use]
+    pub fn lost(&self) -> &[Range<Offset>] {
+        &self.lost
+    }
+
+    /// Records that this program has compacted the segments below `end`.
+    pub fn note_cleaned(&mut self, end: Offset) {
+        self.deduplicated_below = self.deduplicated_below.max(Some(end));
+    }
+
+    /// Returns the cleaner `checkpoint`, or a lower one if no compaction is known to have reached
+    /// it. The checkpoint has no checksum, and one that is too high lets a deleted key return.
+    ///
+    /// Only Kafka may have compacted a replica, so its checkpoint stands until this program has.
+    #[must_use]
+    pub fn confirm_checkpoint(&self, checkpoint: Offset, copies: Copies) -> Offset {
+        let unknown = if copies.is_sole() { Offset::new(0) } else { checkpoint };
+        checkpoint.min(self.deduplicated_below.unwrap_or(unknown))
+    }
+
     /// Forgets the offsets at or after `end`, which new records will reuse.
     pub fn truncate(&mut self, end: Offset) {
         self.compacted_below = self.compacted_below.min(end);
         self.tombstones_from = self.tombstones_from.min(Some(end));
+        self.deduplicated_below = self.deduplicated_below.min(Some(end));
         self.tombstones_removed_below = self.tombstones_removed_below.min(end);
-        self.accepted.retain_mut(|range| {
-            range.end = range.end.min(end);
-            !range.is_empty()
-        });
+        for ranges in [&mut self.accepted, &mut self.lost] {
+            ranges.retain_mut(|range| {
+                range.end = range.end.min(end);
+                !range.is_empty()
+            });
+        }
         self.lost_start.take_if(|lost| lost.end > end);
         self.copied =
             self.copied.take().map(|it| it.start..it.end.min(end)).filter(|it| !it.is_empty());

@@ -161,6 +161,8 @@ pub enum Reason {
     Requested,
     /// Synced records are corrupt or missing, and the log continues after them.
     CorruptionKept,
+    /// A truncation has left the log end offset after a valid gap.
+    ValidGap,
     /// The end of the log file holds no records, as with preallocated space.
     Excess,
 }
@@ -190,6 +192,7 @@ impl fmt::Display for Reason {
             Self::InvalidSwap => f.write_str("a .swap file failed validation"),
             Self::Requested => f.write_str("an index rebuild was requested"),
             Self::CorruptionKept => f.write_str("synced records are corrupt or missing"),
+            Self::ValidGap => f.write_str("the log ends after a valid gap"),
             Self::Excess => f.write_str("the space after the last batch is unused"),
             Self::Order => f.write_str("earlier changes must be durable first"),
         }

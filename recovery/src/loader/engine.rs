@@ -86,6 +86,11 @@ impl<'p> Loader<'p> {
     }
 
     pub(super) fn run(mut self) -> Result<Outcome, LoadError> {
+        let names = self.directory.names();
+        // Most logs are recognized by their listing.
+        if names.iter().all(|it| it.kind != FileKind::TimeIndex) && !names.is_empty() {
+            super::refuse_foreign(self.directory.dir().io(), self.directory.path())?;
+        }
         let foreign = self.directory.take_foreign();
         for name in &foreign {
             tracing::warn!(name, "ignoring unrecognized file");

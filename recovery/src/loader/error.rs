@@ -30,6 +30,13 @@ pub enum LoadError {
         /// The cause.
         source: SegmentError,
     },
+    /// The directory has another program's files. Nothing was changed.
+    #[error("{} is not a Kafka segment: it has no record batch; use another directory", path.display())]
+    #[non_exhaustive]
+    Foreign {
+        /// The first such file.
+        path: PathBuf,
+    },
     /// The progress callback cancelled the load. It is safe to load again.
     #[error("the load of {} was interrupted", dir.display())]
     #[non_exhaustive]

@@ -5,6 +5,7 @@ use std::path::Path;
 use alluvium_segment::{Io, SegmentFileName, ownership};
 
 use super::directory::Directory;
+use super::foreign::starts_like_batch;
 use super::{Change, Reason};
 use crate::durable::{read_range, remove, rename, temporary_name};
 use crate::scan::{LogFile, has_valid_batch};
@@ -14,25 +15,25 @@ use crate::{FileAction, FileError, QuarantineName, QuarantinedFile};
 const BLOCK_BYTES: u16 = 32 << 10;
 
 impl Directory {
-    /// Renames a log file into quarantine if it holds a valid batch, and returns whether it did.
+    /// Renames a log file into quarantine if it is more than a torn write. Returns whether it did.
     pub(super) fn quarantine_file(
         &mut self,
         log: SegmentFileName,
         reason: Reason,
     ) -> Result<bool, FileError> {
-        let is_worth_keeping = match self.open_log(log) {
-            Ok(file) => has_valid_batch(&file, 0, log.offset)?,
+        let is_kept = match self.open_log(log) {
+            Ok(file) => is_worth_keeping(&file, 0, log)?,
             // Too large to scan.
             Err(FileError::Corrupt { .. }) => true,
             Err(error) => return Err(error),
         };
-        if is_worth_keeping {
+        if is_kept {
             self.quarantine(log, self.unused_name(log, 0), false, reason)?;
         }
-        Ok(is_worth_keeping)
+        Ok(is_kept)
     }
 
-    /// Durably copies a log file from `position` onwards, if that range holds a valid batch.
+    /// Durably copies a log file from `position` onwards, if that is more than a torn write.
     pub(super) fn quarantine_tail(
         &mut self,
         log: SegmentFileName,
@@ -40,7 +41,7 @@ impl Directory {
         reason: Reason,
     ) -> Result<(), FileError> {
         let file = self.open_log(log)?;
-        if !has_valid_batch(&file, position, log.offset)? {
+        if !is_worth_keeping(&file, position, log)? {
             return Ok(());
         }
         let mut name = self.unused_name(log, position);
@@ -96,6 +97,16 @@ impl Directory {
         }
         Ok(true)
     }
+}
+
+/// Returns whether the bytes from `position` on have a valid batch, or are another program's file.
+fn is_worth_keeping(
+    file: &LogFile,
+    position: u32,
+    log: SegmentFileName,
+) -> Result<bool, FileError> {
+    Ok(has_valid_batch(file, position, log.offset)?
+        || (position == 0 && !starts_like_batch(file, log.offset)?))
 }
 
 /// Copies `from`, starting at `position`, to `to` through a synced temporary file.

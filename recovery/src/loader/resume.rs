@@ -7,7 +7,7 @@ use super::directory::Directory;
 use super::recover::{OnCorruption, Recovery};
 use super::segment_scan::Found;
 use super::{Change, Loader, Reason, Warning};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, Ledger};
 use crate::scan::{Part, SkippingWalk, has_valid_batch};
 use crate::{DurableOffset, FileError, SnapshotStore};
 
@@ -48,6 +48,17 @@ impl Loader<'_> {
         Ok(())
     }
 
+    /// Returns whether a synced record follows `offset`: [`Evidence::synced_records`].
+    pub(super) fn has_synced_records(&self, offset: Offset) -> Result<bool, FileError> {
+        // Most loads need no ledger.
+        if offset >= self.synced {
+            return Ok(false);
+        }
+        let ledger = Ledger::read(self.directory.dir().io(), self.directory.path())?;
+        let evidence = Evidence { ledger, ..Evidence::default() };
+        Ok(evidence.synced_records(offset, self.log_start_offset, self.synced).is_some())
+    }
+
     /// Returns the offset of the newest producer snapshot, if it was written after a flush.
     ///
     /// A roll writes its snapshot before any flush. That snapshot is at a base offset, unless a
@@ -76,14 +87,15 @@ impl Loader<'_> {
         recovery: Recovery,
         found: &Found,
     ) -> Result<bool, FileError> {
-        let (base, end) = (recovery.base, found.next_offset);
+        // The log can continue after a valid gap, up to the synced offset.
+        let (base, end) = (recovery.base, found.next_offset.max(self.synced));
         if !self.config.keeps_corruption()
             || recovery.policy == OnCorruption::Keep
             || !self.directory.has_durable_offset
             || found.has_gap
-            || end < self.synced
             || self.directory.marked.contains(&base)
             || self.directory.next_base(base).is_none_or(|next| next <= end)
+            || self.has_synced_records(found.next_offset)?
         {
             return Ok(false);
         }
@@ -118,7 +130,7 @@ impl Loader<'_> {
         let Some((base, end)) = self.end.filter(|_| self.config.keeps_corruption()) else {
             return Ok(());
         };
-        if end < self.synced {
+        if self.has_synced_records(end)? {
             self.report.warn(Warning::UnreadableOffsets { from: end, to: self.synced });
             self.corrupt.entry(base).or_default();
             // A later snapshot would hide that a transaction has lost its marker.
@@ -126,8 +138,11 @@ impl Loader<'_> {
         }
         self.update_markers()?;
         let next = end.max(self.synced);
-        if self.corrupt.contains_key(&base) && next > base {
-            self.create_segment(next, Reason::CorruptionKept)?;
+        let is_corrupt = self.corrupt.contains_key(&base);
+        // A log that ends below its start offset is emptied instead.
+        if (is_corrupt || next > end.max(self.log_start_offset)) && next > base {
+            let reason = if is_corrupt { Reason::CorruptionKept } else { Reason::ValidGap };
+            self.create_segment(next, reason)?;
             self.directory.change(Change::SyncNames, Reason::Order)?;
             self.end = Some((next, next));
         }

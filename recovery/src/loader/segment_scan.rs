@@ -312,7 +312,8 @@ impl Scanner<'_, '_> {
             Some(next) => config.keeps_corruption() && end >= next,
             None => {
                 (config.segment.preallocate_bytes.is_some() || config.keeps_corruption())
-                    && end >= config.recovery_point
+                    && (end >= config.recovery_point
+                        || (config.keeps_corruption() && !self.loader.has_synced_records(end)?))
                     && is_zero_from(file, Position::new(position))?
             }
         })

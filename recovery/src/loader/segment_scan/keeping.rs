@@ -25,8 +25,10 @@ impl Scanner<'_, '_> {
         let (next_base, synced) = (self.loader.directory.next_base(base), self.loader.synced);
         self.indexed_aborts = file.indexed_aborts(base)?;
         let start = (self.found.skipped_bytes(), self.found.next_offset);
-        // A log start offset raises the recovery point, and can be inside a batch.
-        let boundary = (synced > self.loader.log_start_offset).then_some(synced);
+        // No batch ends at a synced offset that a gap or a trim has raised.
+        let last = Offset::new(synced.get().saturating_sub(1));
+        let is_boundary = next_base.is_none() && self.loader.has_synced_records(last)?;
+        let boundary = is_boundary.then_some(synced);
         let mut walk = SkippingWalk::at(file, base, start, next_base, boundary);
         let mut valid_bytes = file.len();
         while let Some(part) = walk.next_part()? {
@@ -74,7 +76,7 @@ impl Scanner<'_, '_> {
             !loader.directory.has_durable_offset && loader.config.gapless_from.is_none();
         let is_complete =
             !is_tail || range.header.and_then(|it| it.end).is_some_and(|end| end <= range.end);
-        Ok(range.first_offset < loader.synced
+        Ok(loader.has_synced_records(range.first_offset)?
             || is_marked
             || (loader.config.clean_shutdown && !is_tail)
             || (is_untracked && next_base.is_some() && is_complete)
