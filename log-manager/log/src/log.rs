@@ -224,6 +224,8 @@ pub(crate) struct Shared {
     ages: age::Ages,
     erasure: layout::erasure::Erasure,
     pauses: crate::retention::LastPauses,
+    rebuilt: layout::abort_indexes::Rebuilt,
+    scans: crate::reader::IdleScans,
     removals: Arc<read::deletes::Removals>,
 }
 

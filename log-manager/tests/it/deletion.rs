@@ -204,7 +204,7 @@ fn transactions_that_span_every_roll_expire_whole_and_in_time() {
             ids.for_each(|id| finish(&log, id));
             clock.pass(HOUR_MS / 2);
             let kept = retained(&log);
-            let count = |value| kept.iter().filter(|it| *it == value).count() as i64;
+            let count = |value| kept.iter().map(|it| i64::from(it == value)).sum::<i64>();
             assert_eq!(count("debit"), count("credit"), "round {round}: {kept:?}");
             assert!((writers..=4 * writers).contains(&count("debit")), "round {round}: {kept:?}");
         }

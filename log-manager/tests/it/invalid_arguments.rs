@@ -10,7 +10,6 @@ use alluvium_log_manager::{
 use alluvium_record_format::{
     Entries, Entry, LeaderEpoch, Offset, Position, Timestamp, TxnOutcome,
 };
-use alluvium_segment::SegmentError;
 use testkit::{at_offset, one_record};
 
 use crate::batches::{NOW, batch, l3, marker, patched, sequenced, transactional};
@@ -296,11 +295,10 @@ fn corruption_and_offset_overflow_are_not_storage_errors() {
     fs::write(&path, bytes).unwrap();
     // Reopening after a clean close does not scan flushed segments.
     let log = disk.reopen(log);
-    let error = read(&log, 7).unwrap_err();
-    assert!(
-        matches!(error, LogError::Segment { source: SegmentError::Corrupt { .. }, .. }),
-        "{error:?}"
-    );
+    assert_eq!(read(&log, 7).unwrap(), [(6, 8)]);
+    let error = read(&log, 4).unwrap_err();
+    assert!(matches!(error, LogError::Corrupt { .. }), "{error:?}");
+    assert_eq!(error.resume_offset(), Some(Offset::new(6)));
     assert_eq!(error.code(), ErrorCode::CorruptMessage);
     assert_eq!(AppendError::from(error).code(), ErrorCode::CorruptMessage);
 }

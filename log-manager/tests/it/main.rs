@@ -30,6 +30,7 @@ mod recreated_partitions;
 mod scrubber;
 mod shortages;
 mod shutdown;
+mod single_faults;
 mod standalone;
 mod topic_configs;
 mod topic_creation;

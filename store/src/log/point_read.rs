@@ -2,9 +2,11 @@
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
 
 use alluvium_key_index::BatchReader;
-use alluvium_log_manager::Isolation;
+use alluvium_log_manager::{Isolation, Offset};
+use alluvium_segment::SegmentSlice;
 
 use super::OpenLog;
 use crate::values::stored_record::StoredRecord;
@@ -34,19 +36,29 @@ impl OpenLog {
             return None;
         }
         let fetch = |it: Isolation| self.raw.read(wanted, 1, it.skip_missing(), true).ok();
-        let slice = fetch(Isolation::LogEnd)?.slice?;
+        let slice = self.raw.serving().unverified_batch(wanted).ok()??;
         let found = with_reader(|reader| {
             reader.visit(&**slice.file(), slice.position(), slice.len(), |header, record| {
                 if record.offset() != wanted {
                     return ControlFlow::Continue(());
                 }
-                ControlFlow::Break((header.attributes(), StoredRecord::copy_of(record)))
+                ControlFlow::Break((*header, StoredRecord::copy_of(record)))
             })
         });
-        let (batch, record) = found.ok()??;
+        let (header, record) = found.ok()??;
+        if offset < self.end_at_open && !precedes_next_batch(&slice, header.last_offset()) {
+            return None;
+        }
+        let batch = header.attributes();
         // Like a reader, this trusts only the aborts that this process has indexed.
         let is_committed = !batch.is_transactional()
             || (offset >= self.end_at_open && fetch(Isolation::TxnCommitted)?.aborted?.is_empty());
         (is_committed && !batch.is_control() && self.history.epoch() == epoch).then_some(record)
     }
+}
+
+/// Returns whether the batch after `slice` confirms its `last` offset, which no CRC covers.
+fn precedes_next_batch(slice: &SegmentSlice, last: Offset) -> bool {
+    let (mut next, end) = ([0; 8], u64::from(slice.position().get()) + u64::from(slice.len()));
+    slice.file().read_exact_at(&mut next, end).is_ok() && i64::from_be_bytes(next) > last.get()
 }

@@ -243,7 +243,7 @@ classify! {
     LogError {
         LogError::Closed { .. } => Closed,
         LogError::OffsetOutOfRange { .. } => OutOfRange,
-        LogError::Missing { .. } => Corrupt,
+        LogError::Missing { .. } | LogError::Corrupt { .. } => Corrupt,
         LogError::Segment { source: SegmentError::Corrupt { .. }, .. } => Corrupt,
     }
     ManagerError {

@@ -52,14 +52,9 @@ fn a_lost_or_changed_transaction_index_exposes_no_aborted_record() {
         assert_eq!(values(&log).len(), 19);
 
         store.log_with("log", small_segments(Config::compacted())).unwrap();
-        let error = store.run_maintenance().unwrap_err();
-        assert!(error.to_string().contains("alluvium reindex"), "{error}");
-        assert_eq!(values(&log)[0], "committed");
-
-        // The cleaner's verdict ends with the log.
-        store.delete_log("log").unwrap();
-        fill(&store.log_with("log", small_segments(Config::compacted())).unwrap());
         store.run_maintenance().unwrap();
+        assert_eq!(values(&log)[0], "committed");
+        assert_eq!(log.latest("key").unwrap().unwrap().value_str(), Some("committed"));
     }
 }
 

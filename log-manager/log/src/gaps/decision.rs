@@ -154,7 +154,7 @@ impl StartCheck<'_> {
             && (self.is_tiered || lost.end == self.first)
             && checkpoint <= lost.end
         {
-            let lost = ledger.unaccepted(lost.clone(), lost.start);
+            let lost = ledger.unaccepted(lost.clone(), lost.start).map(|it| it.start..lost.end);
             return Ok(lost.map(|lost| describe(self.partition, lost, Offset::MAX)));
         }
         let recorded = self.evidence.recorded_start();
@@ -167,6 +167,8 @@ impl StartCheck<'_> {
             orphan.or_else(|| self.evidence.expected_start(checkpoint, self.first_epoch));
         let Some(start) = expected else { return Ok(None) };
         let Some(gap) = ledger.unaccepted(start..self.first, start) else { return Ok(None) };
+        // The lost segments can have had valid gaps of their own.
+        let gap = gap.start..self.first;
         let is_lost = match config()? {
             Some(config) if config.remote_storage() => recorded == Some(checkpoint),
             _ if recorded.or(orphan).is_some() => true,

@@ -89,6 +89,7 @@ impl DirGaps {
         ledger.manifest.remove(if is_outdated { ALL } else { first..end });
         ledger.allow_compaction(end);
         ledger.manifest.cleaned_below = ledger.manifest.cleaned_below.max(end);
+        ledger.note_cleaned(end);
         Ok(ledger.write(io, dir)?)
     }
 

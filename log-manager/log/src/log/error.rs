@@ -1,6 +1,7 @@
 //! Errors returned by a log.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -144,6 +145,20 @@ pub enum LogError {
         /// The first lost range.
         source: Box<crate::read::MissingOffsets>,
     },
+    /// A read has reached corrupt batches.
+    ///
+    /// Restore them, or accept the loss. A read at the end of `offsets` continues after them.
+    #[error(
+        "offsets {}..{end} in {} are corrupt; resume at offset {end}",
+        offsets.start, path.display(), end = offsets.end
+    )]
+    #[non_exhaustive]
+    Corrupt {
+        /// The segment's log file.
+        path: PathBuf,
+        /// The offsets that cannot be read.
+        offsets: Range<Offset>,
+    },
     /// A config key is unknown, or its value is invalid.
     #[error(transparent)]
     #[non_exhaustive]
@@ -259,6 +274,16 @@ impl LogError {
         matches!(self, Self::Offline { .. })
     }
 
+    /// Returns the offset at which a read continues after corrupt or lost records.
+    #[must_use]
+    pub fn resume_offset(&self) -> Option<Offset> {
+        match self {
+            Self::Corrupt { offsets, .. } => Some(offsets.end),
+            Self::Missing { source } => Some(source.offsets.end),
+            _ => None,
+        }
+    }
+
     /// Returns the Kafka protocol error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
@@ -267,7 +292,10 @@ impl LogError {
             Self::Config { .. } => ErrorCode::InvalidConfig,
             Self::Closed { is_deleted: true, .. } => ErrorCode::UnknownTopicOrPartition,
             Self::NotDeletable => ErrorCode::PolicyViolation,
-            Self::Segment { source: SegmentError::Corrupt { .. } } => ErrorCode::CorruptMessage,
+            // A client would retry a storage error for ever.
+            Self::Segment { source: SegmentError::Corrupt { .. } }
+            | Self::Corrupt { .. }
+            | Self::Missing { .. } => ErrorCode::CorruptMessage,
             Self::Segment {
                 source:
                     SegmentError::OffsetOverflow { .. }
@@ -286,7 +314,6 @@ impl LogError {
             | Self::Thread { .. }
             | Self::Offline { .. }
             | Self::Segment { .. }
-            | Self::Missing { .. }
             | Self::File { .. } => ErrorCode::KafkaStorageError,
         }
     }

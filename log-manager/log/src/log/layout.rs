@@ -1,5 +1,6 @@
 //! Changes to the sealed segments: retention, compaction swaps and truncation.
 
+pub(super) mod abort_indexes;
 pub(super) mod cleaning_pass;
 pub(super) mod compaction_guard;
 pub(super) mod erasure;

@@ -12,4 +12,5 @@ mod range;
 pub(super) mod segments;
 mod status;
 mod tail;
+mod verify;
 mod wait;

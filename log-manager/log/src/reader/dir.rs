@@ -69,6 +69,10 @@ impl Batches for Segments {
     fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
         Self::missing_at(self, offset)
     }
+
+    fn lost(&self) -> Result<Vec<Range<Offset>>, ReadError> {
+        Ok(Ledger::read(&Io::new(), self.path())?.lost().into())
+    }
 }
 
 impl DirSource {

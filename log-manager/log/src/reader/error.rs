@@ -107,6 +107,7 @@ impl ReadError {
         match self {
             Self::Missing(missing) => Some(missing.offsets.end),
             Self::Corrupt { resume_offset, .. } => *resume_offset,
+            Self::Log(error) => error.resume_offset(),
             _ => None,
         }
     }

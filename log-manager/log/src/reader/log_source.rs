@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use alluvium_record_format::{BatchHeader, Entry, Offset, ProducerId, Timestamp};
 use alluvium_segment::{BatchWalker, FileKind, SegmentFileName, SegmentSlice, WalkStep};
+use alluvium_sparse_index::AbortedTxn;
 
 use super::error::ReadError;
 use super::markers::{Batches, Markers};
 use super::options::after;
+use super::outcomes::corrected;
 use super::record::BatchMeta;
 use super::source::{Chunk, FetchRequest, RecordSource};
 use crate::log::{Gap, Sign, TableRead};
@@ -73,43 +75,47 @@ impl LogSource {
         ))
     }
 
-    /// Hides the batches that their markers abort, in case a transaction index was lost or
-    /// changed. The entries that this process wrote are trusted.
-    fn confirm_aborts(&mut self, offset: Offset, chunk: &mut Chunk) -> Result<(), ReadError> {
-        let (log, mut index, mut is_revalidated) = (&mut Local(&self.log), 0, false);
+    /// Hides the aborted batches of `chunk`. The entries that this process has `listed` are
+    /// trusted, and the markers confirm the others.
+    fn hide_aborted(&mut self, listed: &[AbortedTxn], chunk: &mut Chunk) -> Result<(), ReadError> {
+        let (mut headers, mut index) = (Vec::new(), 0);
         while let Ok(entry) = chunk.entry(index)
-            && entry.last_offset() < self.log.end_offset_at_open()
+            && (index > 0 || entry.last_offset() < self.log.end_offset_at_open())
         {
             index += entry.bytes().len();
-            let Entry::Batch(batch) = entry else { continue };
-            let (header, attributes) = (batch.header(), batch.header().attributes());
-            let is_data = attributes.is_transactional() && !attributes.is_control();
-            let Some(producer) = header.producer_id().filter(|_| is_data) else { continue };
-            let (first, last) = (header.base_offset(), header.last_offset());
-            let markers = self.markers.get_or_insert_default();
-            if !std::mem::replace(&mut is_revalidated, true) {
-                markers.revalidate(log, offset)?;
+            if let Entry::Batch(batch) = entry {
+                headers
+                    .extend(Some(*batch.header()).filter(|it| it.attributes().is_transactional()));
             }
-            match markers.is_aborted(log, producer, last..Offset::MAX) {
-                Ok(Some(true)) => chunk.aborted.insert(producer, first..=last),
-                // The index decides. The reader reports the damage when it is affected.
-                Ok(_) | Err(ReadError::Missing(_) | ReadError::Corrupt { .. }) => {}
-                Err(ReadError::Log(LogError::Segment { source })) if source.is_corruption() => {}
-                Err(_) if self.log.missing_after(last)?.is_some() => {}
-                Err(error) => return Err(error),
-            }
+        }
+        let markers = (!headers.is_empty()).then(|| self.markers.get_or_insert_default());
+        // The reader reports a loss when a transaction depends on it.
+        let corrected = markers.map(|it| corrected(&self.log, it, &headers, listed, true));
+        match corrected.transpose()?.flatten() {
+            Some(derived) => chunk.aborted.extend(derived),
+            None => listed.iter().for_each(|txn| {
+                chunk.aborted.insert(txn.producer_id, txn.first_offset..=Offset::MAX);
+            }),
         }
         Ok(())
     }
 }
 
 /// Reads the local segments of a log.
-struct Local<'a>(&'a Log);
+pub(super) struct Local<'a>(pub(super) &'a Log);
+
+/// The aborted transactions that the index lists for a chunk.
+type Listed = Vec<AbortedTxn>;
 
 impl Local<'_> {
-    fn read(&self, offset: Offset, max: u32, isolation: Isolation) -> Result<Fetched, ReadError> {
-        // The reader checks the gaps itself, because it also sees those inside a chunk.
-        self.0.read(offset, max, isolation.skip_missing(), true).map_err(|error| match error {
+    fn read(
+        &self,
+        offset: Offset,
+        max: u32,
+        isolation: Isolation,
+    ) -> Result<(Fetched, Listed), ReadError> {
+        // The reader checks the batches and gaps itself, because it also sees those inside a chunk.
+        self.0.read_as_indexed(offset, max, isolation).map_err(|error| match error {
             LogError::OffsetOutOfRange { .. } => {
                 ReadError::OutOfRange { offset, start: self.0.local_log_start_offset() }
             }
@@ -118,7 +124,7 @@ impl Local<'_> {
     }
 
     /// Returns a walker over the first `len` bytes of a slice.
-    fn walk(&self, slice: &SegmentSlice, len: u64) -> BatchWalker {
+    pub(super) fn walk(&self, slice: &SegmentSlice, len: u64) -> BatchWalker {
         let (dir, name) = (self.0.dir(), SegmentFileName::new(slice.segment_base(), FileKind::Log));
         let (file, path) = (Arc::clone(slice.file()), dir.path().join(name.to_string()));
         let end = u64::from(slice.position().get()) + len;
@@ -127,11 +133,13 @@ impl Local<'_> {
         walker.headers_only()
     }
 
-    fn try_fetch(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
-        let fetched = self.read(request.offset, request.max_bytes, request.isolation)?;
+    fn try_fetch(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<Listed, ReadError> {
+        let (fetched, listed) = self.read(request.offset, request.max_bytes, request.isolation)?;
         let Some(slice) = fetched.slice else {
             chunk.bytes.clear();
-            return self.check_lengths(request.offset..fetched.position.offset, None);
+            return self
+                .check_lengths(request.offset..fetched.position.offset, None)
+                .map(|()| listed);
         };
         self.check_lengths(request.offset..slice.base_offset(), Some(&slice))?;
         let walker = self.walk(&slice, slice.len().into());
@@ -163,10 +171,7 @@ impl Local<'_> {
                 self.0.hosting().check_segments(request.offset..next)?;
             }
         }
-        for txn in fetched.aborted.into_iter().flatten() {
-            chunk.aborted.insert(txn.producer_id, txn.first_offset..=Offset::MAX);
-        }
-        Ok(())
+        Ok(listed)
     }
 
     /// Fails if a fetch has `skipped` offsets because their segment is shortened or corrupt.
@@ -189,7 +194,7 @@ impl Local<'_> {
         Ok(matches!(self.0.gaps(offsets, Sign::Unreadable)?[..], [Gap::Accepted(_)]))
     }
 
-    fn fetch_visible(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+    fn fetch_visible(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<Listed, ReadError> {
         let fetch = |request, chunk: &mut Chunk| match self.try_fetch(request, chunk) {
             // A concurrent truncation can invalidate the slice before it is read.
             Err(ReadError::Corrupt { .. }) => self.try_fetch(request, chunk),
@@ -211,12 +216,13 @@ impl Batches for Local<'_> {
             FetchRequest { offset, max_bytes: max, isolation, uncached: false },
             chunk,
         )
+        .map(drop)
     }
 
     fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
         let slice = match self.read(offset, 1, Isolation::LogEnd) {
             Err(ReadError::OutOfRange { .. }) => None,
-            fetched => fetched?.slice,
+            fetched => fetched?.0.slice,
         };
         let Some(slice) = slice else { return Ok(None) };
         let (mut walker, at) = (self.walk(&slice, BatchHeader::LEN as u64), slice.position());
@@ -225,6 +231,10 @@ impl Batches for Local<'_> {
 
     fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
         Ok(self.0.gaps(offset..after(offset), Sign::Skipped)?.into_iter().find_map(Gap::lost))
+    }
+
+    fn lost(&self) -> Result<Vec<Range<Offset>>, ReadError> {
+        Ok(self.0.hosting().accepted_losses())
     }
 }
 
@@ -237,7 +247,7 @@ impl RecordSource for LogSource {
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
         let visible = self.log.serving().visible_end_offset(request.isolation);
         let is_continued = !chunk.bytes.is_empty();
-        Local(&self.log).fetch_visible(request, chunk)?;
+        let listed = Local(&self.log).fetch_visible(request, chunk)?;
         chunk.gapless_from = self.log.gapless_from();
         if let Some(gapless_from) = chunk.gapless_from {
             let skipped = chunk.skipped(request.offset).unwrap_or(request.offset..visible);
@@ -258,7 +268,7 @@ impl RecordSource for LogSource {
             chunk.loss = self.log.hosting().known_loss(touched);
         }
         if request.isolation == Isolation::TxnCommitted {
-            self.confirm_aborts(request.offset, chunk)?;
+            self.hide_aborted(&listed, chunk)?;
             if chunk.bytes.is_empty() && chunk.loss.is_none() {
                 chunk.loss = self.loss_past_open_transaction(request.offset)?;
             }

@@ -3,7 +3,7 @@
 //! The transaction index is not enough: a running broker writes it after the marker, a crash can
 //! lose its last entries, and it has no checksum.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
 
 use alluvium_record_format::{BatchHeader, Entry, Offset, ProducerId};
@@ -11,24 +11,31 @@ use alluvium_recovery::{BatchContent, ProducerBatch};
 
 use super::error::ReadError;
 use super::options::after;
+use super::overlap;
 use super::record::BatchMeta;
 use super::source::Chunk;
 use crate::read::MissingOffsets;
 
 const FETCH_BYTES: u32 = 256 << 10;
 
+type Outcomes = HashMap<ProducerId, VecDeque<(Offset, bool)>>;
+
 /// All batches of a log, whatever their isolation. See [`RecordSource`](super::RecordSource).
 pub(super) trait Batches {
     fn fetch(&mut self, offset: Offset, max: u32, chunk: &mut Chunk) -> Result<(), ReadError>;
     fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError>;
     fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError>;
+    /// Returns the accepted losses.
+    fn lost(&self) -> Result<Vec<Range<Offset>>, ReadError>;
 }
 
 /// The transaction outcomes between the reader and the furthest marker that it has needed.
 #[derive(Debug, Default)]
 pub(super) struct Markers {
     /// For each run of equal outcomes, the offset of its last marker and whether it aborts.
-    outcomes: HashMap<ProducerId, VecDeque<(Offset, bool)>>,
+    outcomes: Outcomes,
+    /// The producers that have written data since their last marker.
+    open: HashSet<ProducerId>,
     /// The offsets that `outcomes` covers.
     scanned: Range<Offset>,
     /// The last batch scanned.
@@ -66,6 +73,7 @@ impl Markers {
     }
 
     /// Returns whether the producer's first marker in `offsets` aborts, or `None` without one.
+    /// An accepted loss before that marker counts as an abort, because the outcome is unknown.
     pub(super) fn is_aborted(
         &mut self,
         log: &mut impl Batches,
@@ -89,8 +97,18 @@ impl Markers {
         self.scanned.end
     }
 
+    pub(super) fn has_scanned(&self, offset: Offset) -> bool {
+        self.scanned.contains(&offset)
+    }
+
+    /// Frees the read buffer of a search that is kept for later.
+    pub(super) fn without_buffer(self) -> Self {
+        Self { chunk: Chunk::default(), ..self }
+    }
+
     fn restart(&mut self, offset: Offset) {
         self.outcomes.clear();
+        self.open.clear();
         (self.scanned, self.anchor) = (offset..offset, None);
     }
 
@@ -110,19 +128,24 @@ impl Markers {
         {
             return Err(ReadError::Missing(missing));
         }
-        let mut index = 0;
+        let (mut index, mut lost) = (0, None);
         while let Ok(entry) = self.chunk.verified(index)
             && (self.scanned.end..bound).contains(&entry.last_offset())
         {
             if let Entry::Batch(batch) = entry {
+                let gap = self.scanned.end..batch.header().base_offset();
+                if !(gap.is_empty() || self.open.is_empty()) && is_lost(log, &mut lost, &gap)? {
+                    self.open.drain().for_each(|it| end(&mut self.outcomes, it, gap.start, true));
+                }
                 let read = ProducerBatch::read(&batch);
-                if let Some(read) = read.map_err(ReadError::corrupt(&self.chunk.path))?
-                    && let BatchContent::Marker(marker) = read.content
-                {
-                    let runs = self.outcomes.entry(read.producer_id).or_default();
-                    let extends = runs.back().is_some_and(|run| run.1 == marker.is_abort);
-                    runs.truncate(runs.len() - usize::from(extends));
-                    runs.push_back((read.last_offset, marker.is_abort));
+                let read = read.map_err(ReadError::corrupt(&self.chunk.path))?;
+                match read.filter(|it| it.is_transactional).map(|it| (it.producer_id, it.content)) {
+                    Some((producer, BatchContent::Marker(marker))) => {
+                        self.open.remove(&producer);
+                        end(&mut self.outcomes, producer, entry.last_offset(), marker.is_abort);
+                    }
+                    Some((producer, BatchContent::Data)) => _ = self.open.insert(producer),
+                    _ => {}
                 }
                 self.anchor = Some(*batch.header());
             }
@@ -131,4 +154,22 @@ impl Markers {
         }
         Ok(index > 0)
     }
+}
+
+/// Ends the producer's transaction at `marker`.
+fn end(outcomes: &mut Outcomes, producer: ProducerId, marker: Offset, is_abort: bool) {
+    let runs = outcomes.entry(producer).or_default();
+    let extends = runs.back().is_some_and(|run| run.1 == is_abort);
+    runs.truncate(runs.len() - usize::from(extends));
+    runs.push_back((marker, is_abort));
+}
+
+/// Returns whether `gap` has an accepted loss. `known` caches the list, which can cost a read.
+fn is_lost(
+    log: &impl Batches,
+    known: &mut Option<Vec<Range<Offset>>>,
+    gap: &Range<Offset>,
+) -> Result<bool, ReadError> {
+    let lost = known.take().map_or_else(|| log.lost(), Ok)?;
+    Ok(known.insert(lost).iter().any(|it| overlap(it, gap)))
 }

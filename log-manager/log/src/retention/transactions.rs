@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Position, ProducerId};
 use alluvium_recovery::read_snapshot;
-use alluvium_segment::{FileKind, Segment, SegmentFileName, WalkStep};
+use alluvium_segment::{BatchWalker, FileKind, Segment, SegmentFileName, WalkStep};
 
 use crate::sync::Mutex;
 
@@ -75,8 +75,8 @@ impl LastPauses {
     }
 }
 
-/// Returns the first pause after `base`, the base offset of one of `segments`, unless it follows the
-/// segments of the transactions that are open there.
+/// Returns the first pause after `base`, the base offset of one of `segments`, unless it follows
+/// the segments of the transactions that are open there.
 pub(crate) fn pause_after<'a>(
     segments: impl Iterator<Item = &'a Arc<Segment>>,
     base: Offset,
@@ -96,7 +96,7 @@ fn pauses(segment: &Segment, log_start: Offset) -> impl Iterator<Item = Offset> 
     // The marker of a transaction that began below the log start offset can be erased.
     let whole = open_at(segment).filter(|(_, first)| *first >= log_start);
     let mut open: BTreeSet<_> = whole.map(|(producer, _)| producer).collect();
-    let mut walker = segment.walk(Position::new(0)).map(|it| it.headers_only());
+    let mut walker = segment.walk(Position::new(0)).map(BatchWalker::headers_only);
     let mut after_records = segment.base_offset();
     std::iter::from_fn(move || {
         while let WalkStep::Entry(head) = walker.as_mut().ok()?.step().ok()? {

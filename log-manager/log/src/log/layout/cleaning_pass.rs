@@ -122,6 +122,8 @@ pub(super) fn rewritten(
         let mut aborted = aborted.filter(|it| it.last_offset >= log.log_start_offset());
         aborted.try_for_each(|txn| new.segment().append_aborted(txn))?;
         let new = new.seal()?;
+        // Reads then compare the copied entries with the markers.
+        new.forget_checks(Position::new(0));
         // Retention takes this as the arrival of the records.
         new.set_modified(old.modified()?)?;
         Ok(new.flush().map(|()| new)?)

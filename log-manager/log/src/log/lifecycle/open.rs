@@ -7,7 +7,8 @@ use std::sync::{Arc, OnceLock};
 use alluvium_node::{DirKind, LogConfig, PartitionPath, StoredConfig};
 use alluvium_platform::Shortage;
 use alluvium_recovery::{
-    Copies, LoadConfig, LoadReport, LoadedLog, Progress, journal, load, removal, sync_directory,
+    Copies, LoadConfig, LoadReport, LoadedLog, Progress, journal, load, refuse_foreign, removal,
+    sync_directory,
 };
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{
@@ -20,12 +21,15 @@ use super::close::DropGuard;
 use super::health::DirHealth;
 use crate::log::age::Ages;
 use crate::log::compaction_lag::LagStart;
+use crate::log::layout::abort_indexes::Rebuilt;
 use crate::log::layout::erasure::Erasure;
 use crate::log::tasks::offer_untracked;
 use crate::log::{
     Config, Effects, Flusher, Gaps, Layout, Log, LogError, LogOptions, LogState, OffsetStore,
     Shared, Tasks, Writer,
 };
+use crate::reader::IdleScans;
+use crate::retention::LastPauses;
 use crate::sync::Mutex;
 use crate::tasks::{Disk, TaskKind};
 use crate::trace;
@@ -267,6 +271,7 @@ impl LogOptions {
             self.records_copies
         };
         if records {
+            refuse_foreign(io, partition.path()).map_err(|source| LogError::Load { source })?;
             match self.resolved_copies().record(io, partition.path()) {
                 // A full disk must not prevent startup. The next one tries again.
                 Err(error) if Shortage::of(&error).is_some_and(Shortage::is_storage) => {}
@@ -332,7 +337,9 @@ impl LogOptions {
             lag_start,
             ages,
             erasure,
-            pauses: crate::retention::LastPauses::default(),
+            pauses: LastPauses::default(),
+            rebuilt: Rebuilt::default(),
+            scans: IdleScans::default(),
             removals: Arc::default(),
         });
         Ok(Log::publish(&shared, state, effects))

@@ -71,7 +71,7 @@ impl Shared {
         for missing in &found {
             trace::warn!(log = self.name(), "{missing}");
             if !missing.was_flushed {
-                current.ledger.accept(missing.offsets.clone());
+                current.ledger.accept_loss(missing.offsets.clone());
             }
         }
         drop(current);

@@ -219,6 +219,18 @@ impl Shared {
         }
     }
 
+    /// Takes over what the batches of a moved log do not show.
+    pub(crate) fn inherit_evidence(&self, old: &Self) -> Result<(), FileError> {
+        let old = old.gaps.current.lock().ledger.clone();
+        let mut current = self.gaps.current.lock();
+        let ledger = &mut current.ledger;
+        old.lost().iter().for_each(|it| ledger.accept_loss(it.clone()));
+        ledger.tombstones_removed_below =
+            ledger.tombstones_removed_below.max(old.tombstones_removed_below);
+        drop(current);
+        self.try_save_gaps()
+    }
+
     pub(crate) fn tombstones_removed_below(&self) -> Offset {
         self.gaps.current.lock().ledger.tombstones_removed_below
     }
@@ -251,6 +263,7 @@ impl Shared {
     /// Notes in memory that this program's compaction explains a cleaner checkpoint at `end`.
     pub(crate) fn note_cleaned(&self, end: Offset) {
         let mut current = self.gaps.current.lock();
+        current.ledger.note_cleaned(end);
         if current.gapless_from.is_some() {
             let cleaned = &mut current.ledger.manifest.cleaned_below;
             *cleaned = end.max(*cleaned);

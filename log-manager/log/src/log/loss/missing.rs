@@ -14,7 +14,7 @@ use crate::gaps::{
     ALL, GapCheck, Ledger, Scan, StartFile, has_had_broker, has_sparse_batch,
     read_cleaner_checkpoint, sorted,
 };
-use crate::hosting::{Hosting, Tiering};
+use crate::hosting::{Cleaning, Hosting, Tiering};
 use crate::log::{CleaningView, Log, LogError, Shared};
 use crate::read::MissingOffsets;
 use crate::reader::{after, overlap};
@@ -54,6 +54,8 @@ impl Log {
     /// Durably accepts the loss of any records in `offsets`, so that readers and tools skip them.
     /// Readers also skip a corrupt batch that is entirely in the range.
     ///
+    /// A transaction that was open at a loss counts as aborted, because its outcome is unknown.
+    ///
     /// Deletes nothing. Offsets past the log end offset are ignored.
     ///
     /// # Errors
@@ -63,15 +65,24 @@ impl Log {
         let shared = &*self.shared;
         shared.check_open()?;
         let offsets = offsets.start..offsets.end.min(self.log_end_offset());
+        // The range can also have valid gaps. An unreadable log must still accept its losses.
+        let lost = self.search_losses().unwrap_or_default().into_iter().map(|it| it.offsets);
+        let lost: Vec<_> = lost.chain(self.hosting().corrupt_offsets()).collect();
+        let accept = |ledger: &mut Ledger| {
+            for it in &lost {
+                ledger.accept_loss(it.start.max(offsets.start)..it.end.min(offsets.end));
+            }
+            ledger.accept(offsets.clone());
+        };
         let mut saved = shared.gaps.saved.lock();
         let mut ledger = shared.gaps.current.lock().ledger.clone();
-        ledger.accept(offsets.clone());
+        accept(&mut ledger);
         if ledger != saved.ledger {
             ledger.write(shared.dir.io(), &shared.dir.path())?;
             saved.ledger = ledger;
         }
         let mut current = shared.gaps.current.lock();
-        current.ledger.accept(offsets);
+        accept(&mut current.ledger);
         current.known = None;
         current.has_read_accepted = false;
         Ok(())
@@ -170,10 +181,14 @@ impl<'a> Hosting<'a> {
         let current = self.log.shared.gaps.current.lock();
         let lost = current.ledger.lost_start.clone()?;
         let lost = Some(lost).filter(|lost| lost.end == self.log.log_start_offset())?;
-        Some(MissingOffsets::new(
-            self.log.name(),
-            current.ledger.unaccepted(lost.clone(), lost.start)?,
-        ))
+        let first = current.ledger.unaccepted(lost.clone(), lost.start)?.start;
+        Some(MissingOffsets::new(self.log.name(), first..lost.end))
+    }
+
+    /// Returns the [accepted](Log::accept_missing) ranges that had records.
+    #[must_use]
+    pub fn accepted_losses(self) -> Vec<Range<Offset>> {
+        self.log.shared.gaps.current.lock().ledger.lost().into()
     }
 
     /// Returns whether all of `offsets` has been [accepted](Log::accept_missing) as a gap.
@@ -358,4 +373,20 @@ fn confirmed<T: AsRef<[MissingOffsets]>>(
     search: impl Fn() -> Result<T, LogError>,
 ) -> Result<T, LogError> {
     search().and_then(|found| if found.as_ref().is_empty() { Ok(found) } else { search() })
+}
+
+impl Cleaning<'_> {
+    /// Returns a stored cleaner `checkpoint`, or a lower one if compaction has not reached it.
+    #[must_use]
+    pub fn confirm_checkpoint(self, checkpoint: Offset) -> Offset {
+        let ledger = &self.log.shared.gaps.current.lock().ledger;
+        let start = self.log.log_start_offset().min(checkpoint);
+        ledger.confirm_checkpoint(checkpoint, self.log.copies()).max(start)
+    }
+
+    /// Returns the offset from which this process has written the transaction indexes.
+    #[must_use]
+    pub fn indexed_from(self) -> Offset {
+        self.log.end_offset_at_open()
+    }
 }

@@ -32,8 +32,7 @@ impl Log {
     pub fn increment_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
         let shared = &self.shared;
         let mut effects = Effects::default();
-        // The recovery point rises too, and a gap below it must be in the ledger.
-        shared.save_gaps_of_only_copy();
+        shared.prepare_log_start(offset)?;
         if !self.is_unhosted && offset <= shared.high_watermark() {
             // The manager can checkpoint the offset at any time. A failure recurs below.
             drop(shared.with_manager(|_| shared.confirm_log_start(offset)));
@@ -45,6 +44,11 @@ impl Log {
         if matches!(moved, Ok(true)) {
             shared.notifier.notify();
             shared.save_state_or_defer()?;
+            if !shared.is_hosted() && shared.needs_log_start_entry(offset) {
+                // Without this second copy, a corrupt state file would bring the records back.
+                shared.note_log_start();
+                shared.save_gaps_of_only_copy();
+            }
         }
         // Also if it did not move, because a concurrent call may not have stored it yet.
         moved.and_then(|moved| self.save_hosted_start().map(|()| moved))
@@ -128,6 +132,21 @@ impl Shared {
         self.is_tiered() || start > self.segments().first().base_offset()
     }
 
+    /// Makes the batches and gaps of an only copy durable below `start`. The recovery point rises
+    /// with the log start offset, and recovery takes a torn write below it for corruption.
+    fn prepare_log_start(&self, start: Offset) -> Result<(), LogError> {
+        if self.copies.is_sole() && (self.log_start()..=self.high_watermark()).contains(&start) {
+            self.check_open()?;
+            match self.commit(start) {
+                // A deletion must be able to end a shortage. Recovery allows for that.
+                Err(error) if self.health.tolerates(&error) => {}
+                committed => drop(committed?),
+            }
+        }
+        self.save_gaps_of_only_copy();
+        Ok(())
+    }
+
     /// Raises the log start offset into a sealed segment, for retention. A full disk only delays
     /// storing it. The caller holds the layout lock.
     pub(crate) fn expire_below(
@@ -135,9 +154,7 @@ impl Shared {
         start: Offset,
         effects: &mut Effects,
     ) -> Result<(), LogError> {
-        // A power failure must not end the log before its start.
-        self.commit(start)?;
-        self.save_gaps_of_only_copy();
+        self.prepare_log_start(start)?;
         // The manager can checkpoint the offset at any time. A failure recurs below.
         drop(self.with_manager(|_| self.confirm_log_start(start)));
         self.writer.lock().increment_log_start(self, start, effects)?;

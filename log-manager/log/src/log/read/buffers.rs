@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 use std::io;
+use std::ops::Range;
 
 use alluvium_record_format::{Entries, Entry, Offset, Position};
 use alluvium_recovery::{FileAction, FileError};
@@ -74,23 +75,19 @@ impl Log {
 
     /// Reports a batch past the end of its segment, unless a truncation may be hiding it. The next
     /// read then reports any real corruption.
-    fn corrupt_unless_truncating(&self, base: Offset, cause: String) -> Result<(), LogError> {
+    fn corrupt_unless_truncating(&self, offsets: Range<Offset>) -> Result<(), LogError> {
         // A truncation lowers the log end offset first, and holds this lock until it is counted.
         let layout = &self.shared.layout;
         if layout.try_lock().is_none() || layout.is_interrupted() {
             return Ok(());
         }
-        Err(self.corrupt(Some(base), cause))
-    }
-
-    pub(super) fn corrupt(&self, base: Option<Offset>, cause: String) -> LogError {
-        self.read_failed(base, io::Error::new(io::ErrorKind::InvalidData, cause))
+        Err(self.corrupt(offsets))
     }
 
     /// Returns an error that names the segment at `base`, or the directory if there is none.
-    fn read_failed(&self, base: Option<Offset>, source: io::Error) -> LogError {
+    fn read_failed(&self, base: Offset, source: io::Error) -> LogError {
         let segments = self.shared.segments();
-        let segment = segments.all().find(|it| Some(it.base_offset()) == base);
+        let segment = segments.at(base);
         let path = segment.map_or_else(|| self.shared.public_path(), |it| it.path(FileKind::Log));
         FileError::io(&path, FileAction::Read, source).into()
     }
@@ -119,12 +116,16 @@ impl Copied {
             let Some(slice) = fetched.slice.filter(|it| !it.first_entry_incomplete()) else {
                 return Ok(());
             };
+            // Only a marker ends a listed transaction, and a loss can have taken that marker.
+            if slice.base_offset() > start && !self.aborted.is_empty() {
+                return Ok(());
+            }
             let read = slice.read_to(&mut self.bytes);
             if slice.is_truncated() {
                 self.bytes.truncate(len);
                 continue;
             }
-            read.map_err(|source| log.read_failed(Some(slice.segment_base()), source))?;
+            read.map_err(|source| log.read_failed(slice.segment_base(), source))?;
             self.aborted.extend(fetched.aborted.into_iter().flatten());
             let (log_end, segments) = (log.log_end_offset(), log.shared.segments());
             let end = segments
@@ -145,12 +146,8 @@ impl Copied {
                 }
                 // No CRC covers the base offset. The next read would skip valid records.
                 if entry.last_offset() >= end {
-                    let cause = format!(
-                        "offset {} is corrupt: its segment ends at {end}",
-                        entry.last_offset()
-                    );
                     self.bytes.truncate(len);
-                    return log.corrupt_unless_truncating(slice.segment_base(), cause);
+                    return log.corrupt_unless_truncating(self.next_offset..end);
                 }
                 len += entry.bytes().len();
                 self.next_offset = offset_after(entry.last_offset(), 1);

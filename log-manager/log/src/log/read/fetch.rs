@@ -104,25 +104,84 @@ impl Log {
     /// is excluded. As in Kafka, a bounded read aligns a high watermark inside a batch to the start
     /// of that batch.
     ///
-    /// Takes no log lock. Costs an index lookup and a `pread` of a batch header, which is skipped
-    /// for a previously read batch; see [`Segment::read`].
+    /// The first read of batches that an earlier process wrote verifies their CRCs and offsets, and
+    /// the slice ends before a corrupt one. A committed read of their transactions also reads the
+    /// markers, because the transaction index has no checksum.
+    ///
+    /// Any other read takes no log lock. It costs an index lookup and a `pread` of a batch header,
+    /// which is skipped for a previously read batch; see [`Segment::read`].
     ///
     /// Source: `UnifiedLog.read` in Kafka.
     ///
     /// # Errors
     ///
     /// Returns `OffsetOutOfRange` if `start` is outside the local log, or `Segment` if reading
-    /// fails. Returns `Missing` if the next records are lost, or `File` if corruption hides them,
-    /// unless the loss is [accepted](Self::accept_missing) or [skipped](Isolation::skip_missing).
+    /// fails. Returns `Corrupt` or `Missing` if the next records are corrupt or lost, unless that
+    /// is [accepted](Self::accept_missing), or the loss is [skipped](Isolation::skip_missing).
     pub fn read(
         &self,
-        start: Offset,
+        mut start: Offset,
         max_bytes: u32,
         isolation: impl Into<LossCheck<Isolation>>,
         min_one_message: bool,
     ) -> Result<Fetched, LogError> {
         let LossCheck { request: isolation, skip_missing } = isolation.into();
-        self.fetch(start, Limits { max_bytes, min_one_message, isolation }, skip_missing)
+        let limits = Limits { max_bytes, min_one_message, isolation, verifies: true };
+        loop {
+            match self.fetch(start, limits, skip_missing) {
+                Err(error) => start = self.after_accepted(start, error)?,
+                Ok((fetched, listed)) => {
+                    if let Some(fetched) = self.with_aborts(fetched, listed, skip_missing)? {
+                        return Ok(fetched);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Like [`read`](Self::read), but trusts the files and passes lost records. Also returns the
+    /// entries of the transaction index.
+    pub(crate) fn read_as_indexed(
+        &self,
+        start: Offset,
+        max_bytes: u32,
+        isolation: Isolation,
+    ) -> Result<Indexed, LogError> {
+        self.fetch(
+            start,
+            Limits { max_bytes, min_one_message: true, isolation, verifies: false },
+            true,
+        )
+    }
+
+    /// Lists the aborted transactions. Returns `None` if a truncation has outdated the slice.
+    fn with_aborts(
+        &self,
+        mut fetched: Fetched,
+        mut listed: Vec<AbortedTxn>,
+        skip_missing: bool,
+    ) -> Result<Option<Fetched>, LogError> {
+        let (Some(aborted), Some(slice)) = (&mut fetched.aborted, &fetched.slice) else {
+            return Ok(Some(fetched));
+        };
+        let has_transactions = || {
+            let segments = self.shared.segments();
+            segments.at(slice.segment_base()).is_none_or(|it| it.has_checked_transactions())
+        };
+        if slice.base_offset() < self.end_offset_at_open()
+            && (!listed.is_empty() || has_transactions())
+        {
+            let confirmed = self.shared.scans.confirm(self, slice, listed, skip_missing);
+            if slice.is_truncated() {
+                return Ok(None);
+            }
+            listed = confirmed?;
+        }
+        aborted.extend(listed.into_iter().map(|txn| AbortedTransaction {
+            producer_id: txn.producer_id,
+            first_offset: txn.first_offset,
+        }));
+        Ok(Some(fetched))
     }
 
     fn fetch(
@@ -130,7 +189,7 @@ impl Log {
         start: Offset,
         limits: Limits,
         skip_missing: bool,
-    ) -> Result<Fetched, LogError> {
+    ) -> Result<Indexed, LogError> {
         let shared = &*self.shared;
         if self.reads_after_close { shared.check_not_abandoned() } else { shared.check_open() }?;
         let fetch = |segments: &SegmentList| {
@@ -141,16 +200,16 @@ impl Log {
             }
             shared.check_log_start(start)?;
             let bound = shared.bound(segments, limits.isolation)?;
-            let fetched = shared.read_below(segments, start, bound, limits)?;
+            let (fetched, listed) = shared.read_below(segments, start, bound, limits)?;
             let skipped = start..fetched.position.offset.min(bound.offset);
             if !(skip_missing || skipped.is_empty()) {
                 self.check_skipped(skipped, fetched.slice.as_ref())?;
             }
-            Ok(fetched)
+            Ok((fetched, listed))
         };
         match shared.with_segments(fetch) {
             // A concurrent truncation can make a segment look shortened.
-            Err(LogError::File { .. }) => shared.with_segments(fetch),
+            Err(LogError::Corrupt { .. }) => shared.with_segments(fetch),
             fetched => fetched,
         }
     }
@@ -204,7 +263,11 @@ struct Limits {
     max_bytes: u32,
     min_one_message: bool,
     isolation: Isolation,
+    verifies: bool,
 }
+
+/// A result whose `aborted` is not filled yet, and the entries of the transaction index for it.
+type Indexed = (Fetched, Vec<AbortedTxn>);
 
 impl Shared {
     /// Runs `look` on the segment list, and retries with a newer list if a file was deleted before
@@ -290,14 +353,14 @@ impl Shared {
         start: Offset,
         bound: LogPosition,
         limits: Limits,
-    ) -> Result<Fetched, LogError> {
+    ) -> Result<Indexed, LogError> {
         let rest = self.reachable(segments, start)?;
         if start == bound.offset {
-            return Ok(Fetched::nothing(bound, limits.isolation));
+            return Ok((Fetched::nothing(bound, limits.isolation), Vec::new()));
         }
         if start > bound.offset {
             let position = self.locate_in(segments, start)?;
-            return Ok(Fetched::nothing(position, limits.isolation));
+            return Ok((Fetched::nothing(position, limits.isolation), Vec::new()));
         }
         for segment in rest {
             let end = match bound.place {
@@ -307,16 +370,22 @@ impl Shared {
                 Some(place) if segment.base_offset() == place.segment_base => Some(place.position),
                 _ => None,
             };
-            let found = segment.read(start, limits.max_bytes, end, limits.min_one_message)?;
+            let read = || segment.read(start, limits.max_bytes, end, limits.min_one_message);
+            let found = if limits.verifies {
+                self.verified(segments, segment, start, read)?
+            } else {
+                read()?
+            };
             if let Some(slice) = found {
                 let is_committed = limits.isolation == Isolation::TxnCommitted;
-                let aborted =
+                let listed =
                     is_committed.then(|| self.aborted_in(segments, segment, start, &slice));
-                return Ok(Fetched::of(slice, aborted.transpose()?, bound));
+                let listed = listed.transpose()?.unwrap_or_default();
+                return Ok((Fetched::of(slice, is_committed.then(Vec::new), bound), listed));
             }
         }
         let position = self.log_end_position(segments);
-        Ok(Fetched { aborted: None, ..Fetched::nothing(position, limits.isolation) })
+        Ok((Fetched { aborted: None, ..Fetched::nothing(position, limits.isolation) }, Vec::new()))
     }
 
     /// Returns the aborted transactions that may overlap `slice`, which is part of `segment`.
@@ -326,16 +395,11 @@ impl Shared {
         segment: &Segment,
         start: Offset,
         slice: &SegmentSlice,
-    ) -> Result<Vec<AbortedTransaction>, LogError> {
+    ) -> Result<Vec<AbortedTxn>, LogError> {
         let base = segment.base_offset();
         let next_base = || segments.base_after(base).unwrap_or_else(|| self.log_end());
         let upper =
             segment.upper_bound_offset(slice.position(), slice.len())?.unwrap_or_else(next_base);
-        let found = segments.collect_aborted(base, start..upper)?;
-        let pair = |txn: AbortedTxn| AbortedTransaction {
-            producer_id: txn.producer_id,
-            first_offset: txn.first_offset,
-        };
-        Ok(found.into_iter().map(pair).collect())
+        Ok(segments.collect_aborted(base, start..upper)?)
     }
 }

@@ -81,13 +81,21 @@ impl Log {
     /// `Offline` if the log is out of service.
     ///
     /// A time lookup returns `Missing` if lost records directly precede its result, unless the loss
-    /// is [accepted](Self::accept_missing) or [skipped](OffsetQuery::skip_missing).
+    /// is [accepted](Self::accept_missing) or [skipped](OffsetQuery::skip_missing). `Earliest`
+    /// likewise returns the first lost offset if the first segments are lost, so that a read fails.
     pub fn offset_for(
         &self,
         query: impl Into<LossCheck<OffsetQuery>>,
     ) -> Result<Option<FoundOffset>, LogError> {
         let LossCheck { request: query, skip_missing } = query.into();
         let found = self.look_up(query)?;
+        // A consumer that starts there gets the error.
+        if let Some(lost) = (!skip_missing && query == OffsetQuery::Earliest)
+            .then(|| self.hosting().missing_start())
+            .flatten()
+        {
+            return Ok(Some(FoundOffset::new(lost.offsets.start, None, None)));
+        }
         let is_newest = query == OffsetQuery::MaxTimestamp;
         if !skip_missing && (is_newest || matches!(query, OffsetQuery::AtOrAfter(_))) {
             found.map_or(Ok(()), |found| self.check_preceding(found.offset))?;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, Position};
 use alluvium_segment::SegmentSlice;
 
 use super::fetch::Isolation;
@@ -65,7 +65,7 @@ impl Log {
         let sign = if is_hidden { Sign::Unreadable } else { Sign::Skipped };
         self.gaps(skipped, sign)?.into_iter().try_for_each(|gap| match gap {
             Gap::Lost(lost) => refuse(Some(lost)),
-            Gap::Corrupt(offsets) => Err(self.corrupt_range(offsets)),
+            Gap::Corrupt(offsets) => Err(self.corrupt(offsets)),
             Gap::Accepted(_) | Gap::Truncated => Ok(()),
         })
     }
@@ -81,6 +81,7 @@ impl Log {
             let gaps = self.gaps(previous..found, Sign::Skipped)?;
             refuse(gaps.into_iter().find_map(Gap::lost))?;
         }
+        self.check_preceding_tail(found)?;
         // Compaction can have removed the first records after a loss.
         let known = self.hosting().missing_start().into_iter().chain(self.shared.known_losses(ALL));
         for lost in known.filter(|it| it.offsets.start < found) {
@@ -90,6 +91,25 @@ impl Log {
             }
         }
         Ok(())
+    }
+
+    /// Fails if `found` is in the first batch of its segment, and the previous one ends in
+    /// corruption. Its largest timestamp omits that, so a lookup has passed it.
+    fn check_preceding_tail(&self, found: Offset) -> Result<(), LogError> {
+        let segments = self.shared.segments();
+        let Some(own) = segments.reaching(found).next() else { return Ok(()) };
+        let (base, last) = (own.base_offset(), offset_after(own.base_offset(), -1));
+        let previous = segments.reaching(last).next().filter(|_| base > self.log_start_offset());
+        let Some(previous) = previous.filter(|it| it.skips_corruption()) else { return Ok(()) };
+        if own.first_batch()?.is_some_and(|it| it.last_offset < found) {
+            return Ok(());
+        }
+        let tail =
+            previous.find_corruption(last, Position::new(previous.size_bytes()), Some(base))?;
+        match tail.filter(|it| it.next_offset.is_none() && it.first_offset < base) {
+            Some(it) => self.after_accepted(last, self.corrupt(it.first_offset..base)).map(drop),
+            None => Ok(()),
+        }
     }
 }
 

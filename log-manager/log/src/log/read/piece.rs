@@ -83,7 +83,9 @@ impl Log {
                 let slices = self.slices_in(segments, std::slice::from_ref(&part))?;
                 debug_assert!(slices.len() <= 1, "a window is inside one segment");
                 if let Some(slice) = slices.into_iter().next() {
-                    return self.shortened(segments, slice, part, max_bytes).map(Some);
+                    let start = part.start;
+                    let piece = self.shortened(segments, slice, part, max_bytes)?;
+                    return self.verify_slice(segments, &piece.slice, start).map(|()| Some(piece));
                 }
             }
             if window.end == wanted.end {
@@ -132,6 +134,6 @@ impl Log {
         {
             return Ok(RangePiece { slice, next_offset: next_offset.min(offsets.end) });
         }
-        Err(self.corrupt_batch_in(segment, offsets))
+        Err(self.corrupt_batch_in(offsets))
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::{ControlFlow, Range, RangeBounds};
 
 use alluvium_record_format::{Offset, Position};
-use alluvium_segment::{Segment, SegmentSlice};
+use alluvium_segment::{Segment, SegmentError, SegmentSlice};
 
 use super::segments::SegmentList;
 use crate::log::{Gap, Log, LogError, Sign, offset_after};
@@ -17,7 +17,7 @@ impl Log {
     /// open range starts at the log start offset and ends at the high watermark. Like a
     /// `read_uncommitted` fetch, the result includes aborted transactions and control batches.
     ///
-    /// The call reads only a few headers, so the receiver checks the CRCs. Each slice keeps one
+    /// Like [`read`](Self::read), it verifies what an earlier process wrote. Each slice keeps one
     /// segment file open, and stays readable after retention, compaction or a close. To bound the
     /// bytes and descriptors of a long range, use [`read_piece`](Self::read_piece). For a tiered
     /// log, start at or after the [local log start offset](Self::local_log_start_offset).
@@ -31,7 +31,8 @@ impl Log {
     /// | `OffsetOutOfRange` | The range starts before the log, or ends after the high watermark |
     /// | `IllegalOffset` | The range is reversed |
     /// | `Missing` | Offsets are [lost](Self::missing_offsets), and the loss is not accepted |
-    /// | `File`, `Segment` | A segment is corrupt or cannot be opened |
+    /// | `Corrupt` | Batches are corrupt, and the loss is not accepted |
+    /// | `Segment` | A segment cannot be read |
     ///
     /// The first call reads the end of every sealed segment to find such losses.
     ///
@@ -56,7 +57,12 @@ impl Log {
     ) -> Result<Vec<SegmentSlice>, LogError> {
         let slices = self.read_visible(bounds_of(offsets), |wanted, visible| {
             let parts = self.readable_parts(wanted, visible)?;
-            self.shared.with_segments(|segments| self.slices_in(segments, &parts))
+            self.shared.with_segments(|segments| {
+                let slices = self.slices_in(segments, &parts)?;
+                let start = parts.first().map(|it| it.start).unwrap_or_default();
+                slices.iter().try_for_each(|it| self.verify_slice(segments, it, start))?;
+                Ok(slices)
+            })
         })?;
         for slice in &slices {
             crate::metrics::bytes_read(slice.len());
@@ -81,10 +87,13 @@ impl Log {
             // A log start offset inside a batch is above the aligned high watermark.
             let max = visible_end.max(min);
             let first = self.hosting().missing_start().map_or(min, |lost| lost.offsets.start);
+            let known = self.hosting().corrupt_offsets().len();
             let result = read(start.unwrap_or(first)..end.unwrap_or(max), min..max);
             let is_outdated = visible_end > self.log_end_offset()
                 || truncations != shared.flusher.commits().lower_count()
-                || (result.is_err() && min != self.log_start_offset());
+                || (result.is_err() && min != self.log_start_offset())
+                // The next attempt ends a piece before new corruption, or skips it if accepted.
+                || (result.is_err() && known < self.hosting().corrupt_offsets().len());
             if !is_outdated {
                 return result;
             }
@@ -118,11 +127,24 @@ impl Log {
         if end < start {
             return Err(LogError::IllegalOffset { offset: end, min: start, max });
         }
-        corrupt.map_or(Ok(parts), |offsets| Err(self.corrupt_range(offsets)))
+        corrupt.map_or(Ok(parts), |offsets| Err(self.corrupt(offsets)))
     }
 
-    pub(super) fn corrupt_range(&self, Range { start, end }: Range<Offset>) -> LogError {
-        self.corrupt(None, format!("offsets {start}..{end} are corrupt; resume at offset {end}"))
+    /// Fails if `slice`, of a range from `start`, has a corrupt batch, and notes its offsets.
+    pub(super) fn verify_slice(
+        &self,
+        segments: &SegmentList,
+        slice: &SegmentSlice,
+        start: Offset,
+    ) -> Result<(), LogError> {
+        let segment = segments.at(slice.segment_base()).expect("the slice is from these segments");
+        // A later part of the range starts after accepted corruption.
+        let accepted = self.hosting().corrupt_offsets().into_iter().map(|it| it.end);
+        let start = accepted.filter(|it| *it <= slice.base_offset()).fold(start, Offset::max);
+        let found = self.shared.corruption_in(segments, (segment, slice), start)?;
+        let Some(offsets) = found.filter(|it| !it.is_empty()) else { return Ok(()) };
+        self.hosting().note_corrupt(offsets.clone());
+        Err(self.corrupt(offsets))
     }
 
     pub(super) fn slices_in(
@@ -136,7 +158,7 @@ impl Log {
             while let Some(segment) = rest.next().filter(|it| it.base_offset() < end) {
                 let limit = rest.peek().map(|next| next.base_offset());
                 let offsets = start.max(segment.base_offset())..end.min(limit.unwrap_or(end));
-                slices.extend(self.slice_of(segment, offsets, limit)?);
+                slices.extend(self.slice_of(segments, segment, offsets, limit)?);
             }
         }
         Ok(slices)
@@ -145,13 +167,18 @@ impl Log {
     /// Returns the batches of offsets that are in one segment, which ends before `limit`.
     fn slice_of(
         &self,
+        segments: &SegmentList,
         segment: &Segment,
         Range { start, end }: Range<Offset>,
         limit: Option<Offset>,
     ) -> Result<Option<SegmentSlice>, LogError> {
         let (last, size) = (offset_after(end, -1), Position::new(segment.size_bytes()));
-        let corrupt = || self.corrupt_batch_in(segment, start..end);
-        let until = match segment.batch_of(last)? {
+        let corrupt = || self.corrupt_batch_in(start..end);
+        let failed =
+            |error: SegmentError| if error.is_corruption() { corrupt() } else { error.into() };
+        let until = match segment.batch_of(last).map_err(failed)? {
+            // An append after a valid gap has not raised the log end offset yet.
+            Some(batch) if limit.is_none() && batch.position >= segments.end() => batch.position,
             None if self.hidden_batch(last..end, None)?.is_none() => size,
             // No CRC covers the offset.
             Some(batch) if batch.last_offset < limit.unwrap_or_else(|| self.log_end_offset()) => {
@@ -161,7 +188,7 @@ impl Log {
             }
             _ => return Err(corrupt()),
         };
-        let slice = segment.read(start, u32::MAX, Some(until), true)?;
+        let slice = segment.read(start, u32::MAX, Some(until), true).map_err(failed)?;
         let skipped = start..slice.as_ref().map_or(end, SegmentSlice::base_offset);
         let is_short =
             slice.as_ref().is_some_and(|it| it.position().get() + it.len() < until.get());
@@ -172,14 +199,12 @@ impl Log {
     }
 
     /// Returns the error for a corrupt batch in `offsets`. A reader finds where it ends.
-    pub(super) fn corrupt_batch_in(&self, segment: &Segment, offsets: Range<Offset>) -> LogError {
+    pub(super) fn corrupt_batch_in(&self, offsets: Range<Offset>) -> LogError {
         let Range { start, end } = offsets;
         let options = ReadOptions::new().isolation(Isolation::LogEnd).skip_deletes(true);
         let mut reader = self.reader(options.offsets(offsets));
         let failure = reader.visit(|_| ControlFlow::<()>::Continue(())).err();
         let resume = failure.and_then(|it| it.resume_offset()).unwrap_or(end);
-        let cause =
-            format!("a batch in {start}..{end} is corrupt or lost; resume at offset {resume}");
-        self.corrupt(Some(segment.base_offset()), cause)
+        self.corrupt(reader.position().unwrap_or(start).max(start).min(resume)..resume)
     }
 }

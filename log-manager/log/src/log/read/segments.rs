@@ -129,6 +129,11 @@ impl SegmentList {
         Self::of(chunks)
     }
 
+    /// Returns the same list without the knowledge of which segments have no aborted transaction.
+    pub(crate) fn without_abort_marks(&self) -> Self {
+        Self::of(self.chunks.iter().map(|it| Chunk::new(&it.segments)).collect())
+    }
+
     /// Makes the whole active segment readable.
     pub(crate) fn publish_end(&self) {
         self.readable.store(self.active().size_bytes(), Ordering::Release);

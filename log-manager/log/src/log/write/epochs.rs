@@ -99,6 +99,7 @@ impl Hosting<'_> {
         drop(writer);
         self.log.shared.notifier.notify();
         self.log.shared.write_epochs()?;
+        self.log.shared.inherit_evidence(&old.shared)?;
         self.unhosted().increment_log_start_offset(old.log_start_offset().min(committed)).map(drop)
     }
 }

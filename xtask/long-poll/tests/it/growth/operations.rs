@@ -127,6 +127,8 @@ fn host(fixture: &Fixture, log: &Log, meter: &mut Meter) {
             log.cleaning().compaction_roll_deadline().unwrap(),
             log.cleaning().is_compaction_roll_due(NOW).unwrap(),
             log.cleaning().expiry_time(NOW),
+            log.cleaning().confirm_checkpoint(0.into()),
+            log.cleaning().indexed_from(),
         );
         log.cleaning().roll_for_compaction().unwrap()
     });
@@ -177,6 +179,8 @@ fn read(log: &Log, meter: &mut Meter) {
         meter.repeat(&name("read_range"), |_| log.read_range(offset..=offset).unwrap());
         meter.repeat(&name("read_piece"), |_| log.read_piece(offset.., 100).unwrap().unwrap());
         meter.repeat(&name("tail"), |_| log.tail(offset).next().unwrap().unwrap());
+        meter
+            .repeat(&name("unverified_batch"), |_| log.serving().unverified_batch(offset).unwrap());
         meter.repeat(&name("readable_bytes"), |_| {
             log.serving().readable_bytes(offset, COMMITTED).unwrap()
         });

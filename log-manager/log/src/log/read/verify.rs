@@ -1,0 +1,159 @@
+//! Keeps corrupt batches out of the slices that reads return.
+
+use std::ops::Range;
+
+use alluvium_record_format::{Offset, Position};
+use alluvium_segment::{CorruptRange, FileKind, Segment, SegmentError, SegmentSlice};
+
+use super::fetch::{Fetched, Isolation};
+use super::loss_check::refuse;
+use super::segments::SegmentList;
+use crate::hosting::{Serving, Tiering};
+use crate::log::{Gap, Log, LogError, Shared, Sign};
+
+impl Serving<'_> {
+    /// Like [`Log::read`], but also verifies the batches that are not in the page cache, because
+    /// the disk can have changed them since their last check. That costs one system call.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `Log::read`.
+    pub fn read(
+        self,
+        start: Offset,
+        max_bytes: u32,
+        isolation: Isolation,
+        min_one_message: bool,
+    ) -> Result<Fetched, LogError> {
+        if start < self.visible_end_offset(isolation)
+            && let Some(segment) = self.log.shared.segments().reaching(start).next()
+        {
+            // The read reports a failure.
+            drop(segment.distrust_uncached(start, max_bytes));
+        }
+        self.log.read(start, max_bytes, isolation, min_one_message)
+    }
+
+    /// Returns the first batch that ends at or after `offset`, for a caller that verifies it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OffsetOutOfRange` or `Segment`. Lost records are no error.
+    pub fn unverified_batch(self, offset: Offset) -> Result<Option<SegmentSlice>, LogError> {
+        Ok(self.log.read_as_indexed(offset, 1, Isolation::LogEnd)?.0.slice)
+    }
+}
+
+impl Tiering<'_> {
+    /// Reads a whole segment, which ends before `next`, so that no corrupt batch is uploaded.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Corrupt` unless that is [accepted](Log::accept_missing), or `Segment`.
+    pub fn verify(self, segment: &Segment, next: Offset) -> Result<(), LogError> {
+        let (mut start, size) = (segment.base_offset(), Position::new(segment.size_bytes()));
+        while start < next
+            && let Some(range) = segment.find_corruption(start, size, Some(next))?
+        {
+            let offsets = range.first_offset.max(start)..range.next_offset.unwrap_or(next);
+            if !offsets.is_empty() {
+                start = self.log.after_accepted(start, corrupt(segment, offsets))?;
+            } else if range.next_offset.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Returns the offset at which a read that has failed at `start` continues, if the cause is
+    /// accepted corruption.
+    pub(super) fn after_accepted(
+        &self,
+        start: Offset,
+        error: LogError,
+    ) -> Result<Offset, LogError> {
+        let LogError::Corrupt { offsets, .. } = &error else { return Err(error) };
+        match self.gaps(offsets.clone(), Sign::Unreadable)?.into_iter().next() {
+            Some(Gap::Accepted(it)) if it.end > start => Ok(it.end),
+            Some(Gap::Lost(lost)) => refuse(Some(lost)).and(Err(error)),
+            _ => Err(error),
+        }
+    }
+
+    /// Returns the error for corrupt `offsets`.
+    pub(super) fn corrupt(&self, offsets: Range<Offset>) -> LogError {
+        let segments = self.shared.segments();
+        corrupt(segments.reaching(offsets.start).next().unwrap_or(segments.first()), offsets)
+    }
+}
+
+impl Shared {
+    /// Returns the slice that `read` finds at `start`, once it has only valid batches.
+    pub(super) fn verified(
+        &self,
+        segments: &SegmentList,
+        segment: &Segment,
+        start: Offset,
+        read: impl Fn() -> Result<Option<SegmentSlice>, SegmentError>,
+    ) -> Result<Option<SegmentSlice>, LogError> {
+        let next_base = || segments.base_after(segment.base_offset());
+        let mut previous = None;
+        loop {
+            let (found, size) = (read(), Position::new(segment.size_bytes()));
+            let range = match &found {
+                Ok(Some(slice)) if slice.is_empty() => None,
+                Ok(slice) => {
+                    segment.check(start, to_check(slice.as_ref(), start, size), next_base)?
+                }
+                Err(error) if error.is_corruption() => {
+                    segment.find_corruption(start, size, next_base())?
+                }
+                Err(_) => None,
+            };
+            let Some(range) = range else { return Ok(found?) };
+            let offsets = self.offsets_of(&range, next_base());
+            // The next lookup avoids a range that was not known.
+            let is_known = previous.replace(range.start) == Some(range.start);
+            if offsets.contains(&start) || (is_known && offsets.end > start) {
+                return Err(corrupt(segment, offsets.start.max(start)..offsets.end));
+            }
+            if is_known {
+                // These bytes follow the segment's last offset.
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Returns the corrupt offsets in `slice`, which a read at `start` has found in `segment`.
+    pub(super) fn corruption_in(
+        &self,
+        segments: &SegmentList,
+        (segment, slice): (&Segment, &SegmentSlice),
+        start: Offset,
+    ) -> Result<Option<Range<Offset>>, LogError> {
+        let next_base = || segments.base_after(segment.base_offset());
+        let range =
+            segment.check(start, to_check(Some(slice), start, slice.position()), next_base)?;
+        Ok(range.map(|it| self.offsets_of(&it, next_base())))
+    }
+
+    fn offsets_of(&self, range: &CorruptRange, next_base: Option<Offset>) -> Range<Offset> {
+        range.first_offset..range.next_offset.or(next_base).unwrap_or_else(|| self.log_end())
+    }
+}
+
+/// Returns the bytes on which the result of a lookup at `start` depends.
+fn to_check(slice: Option<&SegmentSlice>, start: Offset, size: Position) -> Range<Position> {
+    let bytes = slice.map_or(size..size, |it| {
+        it.position()..it.position().saturating_add_len(it.len() as usize)
+    });
+    // A lookup takes a batch whose base offset is too low for a gap.
+    let is_after_gap = slice.is_none_or(|it| it.base_offset() > start);
+    Position::new(bytes.start.get().saturating_sub(is_after_gap.into()))..bytes.end
+}
+
+fn corrupt(segment: &Segment, offsets: Range<Offset>) -> LogError {
+    LogError::Corrupt { path: segment.path(FileKind::Log), offsets }
+}
