@@ -1,13 +1,63 @@
 //! Lookup of the aborted transactions in an offset range.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, ProducerId};
+use alluvium_recovery::AbortScan;
+use alluvium_recovery::evidence::Ledger;
 use alluvium_segment::Segment;
 use alluvium_sparse_index::{AbortedList, AbortedTxn};
 
 use crate::error::CleanError;
+use crate::group::overlapping;
+use crate::host::{CleanHost, Progress};
 use crate::options::CleanOptions;
+use crate::recorded::file_error;
+
+/// Replaces the transaction indexes by the markers for this run, if an index could erase a record.
+/// The first pass notices a missing entry, and the caller then sets `is_incomplete`.
+pub(crate) fn confirm(
+    segments: &[Arc<Segment>],
+    options: &mut CleanOptions,
+    is_incomplete: bool,
+    host: &mut dyn CleanHost,
+) -> Result<(), CleanError> {
+    let Some(first) = segments.first().filter(|_| is_incomplete || options.aborted.is_none())
+    else {
+        return Ok(());
+    };
+    let (start, end, dir) = (first.base_offset(), options.first_uncleanable, first.dir());
+    options.aborted = None;
+    let (listed, is_incomplete) = match collect_aborted(segments, options, start, end) {
+        Err(error) if error.is_corruption() => (Vec::new(), true),
+        listed => (listed?, is_incomplete),
+    };
+    let ledger = Ledger::read(dir.io(), &dir.path()).map_err(file_error)?;
+    let has_loss = ledger.lost().iter().any(|it| it.end > options.first_dirty);
+    let is_old = |it: &&AbortedTxn| it.first_offset < options.indexed_from;
+    let oldest = listed.iter().filter(is_old).map(|it| it.first_offset).min();
+    let Some(from) = (is_incomplete || has_loss).then_some(start).or(oldest) else { return Ok(()) };
+    let listed: HashMap<_, _> = listed.iter().map(|it| (extent(it), it)).collect();
+    let later = overlapping(segments, from, Offset::MAX);
+    let mut scan = AbortScan::new(later.first().map_or(from, |it| it.base_offset()), ledger.lost());
+    let mut derived = Vec::new();
+    for segment in later.iter().filter(|it| it.size_bytes() > 0) {
+        if segment.base_offset() >= end && scan.is_decided_below(end) {
+            break;
+        }
+        derived.extend(scan.segment(segment, end).map_err(CleanError::segment)?);
+        host.progress(Progress::read(segment.size_bytes().into()))?;
+    }
+    // Compaction changes the last stable offsets that a scan finds, and Kafka keeps the old ones.
+    let as_listed = |txn: AbortedTxn| listed.get(&extent(&txn)).map_or(txn, |it| **it);
+    options.aborted = Some(derived.into_iter().map(as_listed).collect());
+    Ok(())
+}
+
+const fn extent(txn: &AbortedTxn) -> (ProducerId, Offset, Offset) {
+    (txn.producer_id, txn.first_offset, txn.last_offset)
+}
 
 /// Collects the aborted transactions that overlap `cleanable`. `segments` is the whole log.
 ///

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::Segment;
 
-use crate::aborted::aborts_of_run;
+use crate::aborted::{self, aborts_of_run};
 use crate::bounds;
 use crate::build::{MapSummary, build};
 use crate::error::CleanError;
@@ -207,32 +207,14 @@ impl Cleaner {
         let options = &mut recorded::resolve(segments, options)?;
         bounds::check(segments, options)?;
         bounds::narrow(segments, options).map_err(CleanError::segment)?;
-        let (offsets, bytes) = dirty_size(segments, options);
-        let mut status =
-            StatusBitmaps::new(StatusBitmaps::bytes_for(offsets).min(self.max_status_bytes));
-        let mut size = self.max_map.at_most(offsets.min(bytes));
-        let summary = loop {
-            if !self.map.allocate(size) {
-                return Err(CleanError::OutOfMemory);
+        let is_given = options.aborted.is_some();
+        aborted::confirm(segments, options, false, host)?;
+        let (summary, status) = match self.map_keys(segments, options, host) {
+            Err(CleanError::UnindexedAbort { .. }) if !is_given => {
+                aborted::confirm(segments, options, true, host)?;
+                self.map_keys(segments, options, host)?
             }
-            let codec_reader = self.codec_scratch.as_mut().map(|scratch| &mut scratch.reader);
-            let readers = (&mut self.scratch.reader, codec_reader);
-            let summary = build((&mut self.map, &mut status), readers, segments, options, host)?;
-            if let Some(open) = summary
-                .first_open
-                .filter(|it| !options.is_for_open_log && *it < options.first_uncleanable)
-            {
-                // The map has records that may still be aborted.
-                options.first_uncleanable = open;
-                bounds::narrow(segments, options).map_err(CleanError::segment)?;
-                continue;
-            }
-            if !summary.is_full() || size.capacity == self.max_map.capacity {
-                break summary;
-            }
-            // Records share offsets, or compress to less than a byte. Only the configured size may
-            // end the range, so that the result does not depend on the estimate.
-            size = self.max_map;
+            mapped => mapped?,
         };
         let mut report = self.report(options, summary);
         let Some(latest) = summary.latest else { return Ok(report) };
@@ -266,6 +248,42 @@ impl Cleaner {
             report.counts.add(segment.counts);
         }
         Ok(report)
+    }
+
+    /// Runs the first pass. Ends the range in `options` before a transaction that is open.
+    fn map_keys(
+        &mut self,
+        segments: &[Arc<Segment>],
+        options: &mut CleanOptions,
+        host: &mut dyn CleanHost,
+    ) -> Result<(MapSummary, StatusBitmaps), CleanError> {
+        let (offsets, bytes) = dirty_size(segments, options);
+        let mut status =
+            StatusBitmaps::new(StatusBitmaps::bytes_for(offsets).min(self.max_status_bytes));
+        let mut size = self.max_map.at_most(offsets.min(bytes));
+        loop {
+            if !self.map.allocate(size) {
+                return Err(CleanError::OutOfMemory);
+            }
+            let codec_reader = self.codec_scratch.as_mut().map(|scratch| &mut scratch.reader);
+            let readers = (&mut self.scratch.reader, codec_reader);
+            let summary = build((&mut self.map, &mut status), readers, segments, options, host)?;
+            if let Some(open) = summary
+                .first_open
+                .filter(|it| !options.is_for_open_log && *it < options.first_uncleanable)
+            {
+                // The map has records that may still be aborted.
+                options.first_uncleanable = open;
+                bounds::narrow(segments, options).map_err(CleanError::segment)?;
+                continue;
+            }
+            if !summary.is_full() || size.capacity == self.max_map.capacity {
+                return Ok((summary, status));
+            }
+            // Records share offsets, or compress to less than a byte. Only the configured size may
+            // end the range, so that the result does not depend on the estimate.
+            size = self.max_map;
+        }
     }
 
     fn report(&self, options: &CleanOptions, summary: MapSummary) -> CleanReport {

@@ -98,7 +98,7 @@ pub enum CleanError {
     /// The host cancelled the run. The log is intact.
     #[error("compaction was cancelled")]
     Stopped,
-    /// A transaction index lacks an aborted transaction. Retries fail until it is rebuilt.
+    /// The caller's list lacks an aborted transaction, or a corrupt segment's index does.
     #[error("{} lacks the abort at offset {offset}; run `alluvium reindex`", path.display())]
     #[non_exhaustive]
     UnindexedAbort {

@@ -82,7 +82,8 @@ impl CleanOptions {
         let period = |ms: u64| NonZeroU64::MIN.saturating_add(ms / 2);
         let merge_period_ms = keep_ms.filter(|_| ages_by_arrival).map(period);
         let expiry_time = log.cleaning().expiry_time(now);
-        Ok(Self { expiry_time, is_for_open_log: true, merge_period_ms, ..options })
+        let indexed_from = log.cleaning().indexed_from();
+        Ok(Self { expiry_time, indexed_from, is_for_open_log: true, merge_period_ms, ..options })
     }
 }
 

@@ -95,6 +95,8 @@ pub struct CleanOptions {
     pub(crate) high_watermark: Option<Offset>,
     pub(crate) producers: ActiveProducers,
     pub(crate) aborted: Option<Vec<AbortedTxn>>,
+    /// The entries of the transaction indexes that end at or after this offset are trusted.
+    pub(crate) indexed_from: Offset,
     pub(crate) dry_run: bool,
     pub(crate) min_lag_ms: u64,
     /// Whether the topic is compacted, if the caller has said so.
@@ -141,6 +143,7 @@ impl CleanOptions {
             high_watermark: None,
             producers: ActiveProducers::default(),
             aborted: None,
+            indexed_from: Offset::MAX,
             dry_run: false,
             min_lag_ms: 0,
             compacts: None,
@@ -257,7 +260,7 @@ impl CleanOptions {
         self
     }
 
-    /// Sets the aborted transactions. By default they are read from the transaction indexes.
+    /// Sets the aborted transactions. By default the transaction indexes and markers give them.
     #[must_use]
     pub fn aborted(mut self, aborted: Vec<AbortedTxn>) -> Self {
         self.aborted = Some(aborted);

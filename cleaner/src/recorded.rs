@@ -70,6 +70,6 @@ fn offline_dir<'a>(
     segments.first().map(|it| it.dir()).filter(|it| !(options.is_for_open_log || it.has_owner()))
 }
 
-fn file_error(source: FileError) -> CleanError {
+pub(crate) fn file_error(source: FileError) -> CleanError {
     CleanError::Log { source: source.into() }
 }

@@ -1,6 +1,7 @@
 //! Tracks which batches are aborted and which transaction markers are still needed.
 
 use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use alluvium_record_format::{BatchHeader, Offset};
@@ -42,7 +43,7 @@ impl Transactions {
 
     /// Processes a data batch and returns `true` if it was aborted.
     pub(crate) fn data(&mut self, header: &BatchHeader) -> bool {
-        self.begin_up_to(header.last_offset());
+        self.reach(header);
         if !header.attributes().is_transactional() {
             return false;
         }
@@ -63,7 +64,7 @@ impl Transactions {
     ///
     /// `control_type` is the type of its first record, or `None` if an earlier run emptied it.
     pub(crate) fn control(&mut self, header: &BatchHeader, control_type: Option<i16>) -> Marker {
-        self.begin_up_to(header.last_offset());
+        self.reach(header);
         let producer = header.producer_id_raw();
         match control_type {
             Some(ABORT) => match self.aborted.remove(&producer) {
@@ -82,10 +83,11 @@ impl Transactions {
         let is_listed = |Reverse(Aborted(txn)): &Reverse<Aborted>| {
             txn.producer_id.get() == producer && txn.last_offset == header.last_offset()
         };
+        let is_known =
+            || self.aborted.contains_key(&producer) || self.pending.iter().any(is_listed);
+        // An emptied batch can have outlived the marker of an earlier transaction.
         control_type == Some(ABORT)
-            && self.committed.contains_key(&producer)
-            && !self.aborted.contains_key(&producer)
-            && !self.pending.iter().any(is_listed)
+            && self.committed.get(&producer).is_some_and(|it| *it < Offset::MAX || !is_known())
     }
 
     /// Returns whether any batch was taken for committed before its marker was seen.
@@ -102,14 +104,24 @@ impl Transactions {
         self.committed.remove(&header.producer_id_raw());
     }
 
-    fn begin_up_to(&mut self, offset: Offset) {
+    /// Begins the aborted transactions up to a batch.
+    fn reach(&mut self, header: &BatchHeader) {
         while let Some(Reverse(Aborted(txn))) = self.pending.peek() {
-            if txn.first_offset > offset {
+            if txn.first_offset > header.last_offset() {
                 break;
             }
             let txn = *txn;
-            self.aborted.entry(txn.producer_id.get()).or_insert((txn, false));
+            let current = self.aborted.entry(txn.producer_id.get()).or_insert((txn, false));
+            if current.0.last_offset < txn.first_offset {
+                *current = (txn, false);
+            }
             self.pending.pop();
+        }
+        // A transaction that has lost its marker ends at the loss.
+        if let Entry::Occupied(current) = self.aborted.entry(header.producer_id_raw())
+            && current.get().0.last_offset < header.base_offset()
+        {
+            current.remove();
         }
     }
 }

@@ -6,6 +6,8 @@ use alluvium_cleaner::DirtyRange;
 use alluvium_log_manager::repair::{LogEnd, Partition};
 use alluvium_record_format::{Offset, ProducerId};
 use alluvium_recovery::CheckpointKind;
+use alluvium_recovery::evidence::Ledger;
+use alluvium_recovery::{Copies, Io};
 
 use crate::console::Console;
 use crate::error::CliError;
@@ -40,7 +42,13 @@ impl CleaningRange {
         log_start: Offset,
         ends: &LogEnd,
     ) -> Result<Self, CliError> {
-        let checkpoint = partition.checkpoint(CheckpointKind::Cleaner)?;
+        let mut checkpoint = partition.checkpoint(CheckpointKind::Cleaner)?;
+        // Kafka compacts without updating the ledger.
+        if partition.location.copies()? == Some(Copies::Sole) {
+            let ledger = Ledger::read(&Io::new(), &partition.path)?;
+            let confirm = |it| ledger.confirm_checkpoint(it, Copies::Sole).max(log_start.min(it));
+            checkpoint = checkpoint.map(confirm);
+        }
         let stated = partition.checkpoint(CheckpointKind::HighWatermark)?;
         let high_watermark = stated.map_or(ends.end, |stated| stated.min(ends.end));
         let active = partition.logs().next_back().map_or(log_start, |(files, _)| files.base);

@@ -81,6 +81,10 @@ impl DirtyRange {
         now: Timestamp,
     ) -> Result<Self, CleanError> {
         let log = view.log_start_offset..=view.log_end_offset;
+        // One past the log end is reset instead.
+        let confirm =
+            |it| if log.contains(&it) { open.cleaning().confirm_checkpoint(it) } else { it };
+        let checkpoint = checkpoint.map(confirm);
         let first_dirty = first_dirty(&log, checkpoint);
         let segments = &view.segments;
         let Some(active) = segments.last().map(|active| active.base_offset()) else {

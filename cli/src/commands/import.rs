@@ -64,7 +64,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "ID", value_parser = values::topic_id, allow_hyphen_values = true)]
     topic_id: Option<Uuid>,
 
-    /// Write the segments with this config, such as segment.bytes=128M; it is not stored (repeatable)
+    /// Write with this config, such as segment.bytes=128M; it is not stored (repeatable)
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = values::setting)]
     settings: Vec<(String, String)>,
 

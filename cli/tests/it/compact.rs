@@ -210,12 +210,12 @@ fn a_batch_that_cannot_be_rewritten_is_corrupt() {
 }
 
 #[test]
-fn a_corrupt_transaction_index_is_reported_as_corruption() {
-    let dir = copy();
-    let index = dir.path().join("transactions-0/00000000000000000000.txnindex");
-    fs::write(&index, [0xff; 34]).unwrap();
-    let before = state_but_lock(dir.path());
-    let run = compact(dir.path(), &["transactions-0"]).exits(1);
-    run.assert_stderr("00000000000000000000.txnindex");
-    assert!(state_but_lock(dir.path()) == before, "no byte changes");
+fn a_corrupt_transaction_index_does_not_change_the_result() {
+    let (dir, intact, name) = (copy(), copy(), "transactions-0/00000000000000000000");
+    fs::write(dir.path().join(format!("{name}.txnindex")), [0xff; 34]).unwrap();
+    let [found, right] = [&dir, &intact].map(|dir| {
+        compact(dir.path(), &["transactions-0"]).exits(0);
+        ["log", "txnindex"].map(|it| fs::read(dir.path().join(format!("{name}.{it}"))).ok())
+    });
+    assert_eq!(found, right);
 }
