@@ -156,9 +156,7 @@ fn look_up(
         _ if Tiering::affects(log, partition.timestamp) => {
             searched.ok_or(ResponseError::RequestTimedOut)??
         }
-        Some(query) => {
-            log.offset_for(query.skip_missing()).map_err(|error| ApiError::from(&error))?
-        }
+        Some(query) => log.offset_for(query).map_err(|error| ApiError::from(&error))?,
         None => None,
     };
     let is_record = matches!(query, Some(OffsetQuery::MaxTimestamp | OffsetQuery::AtOrAfter(_)));

@@ -212,7 +212,7 @@ impl Partition {
         let is_behind = start < log.serving().visible_end_offset(isolation);
         let mut fetched = None;
         if diverging.is_none() && (read.max_bytes > 0 || read.is_first || !is_behind) {
-            let found = log.read(start, read.max_bytes, isolation.skip_missing(), read.is_first)?;
+            let found = log.serving().read(start, read.max_bytes, isolation, read.is_first)?;
             fetched = Some(found).filter(|found| !found.first_entry_incomplete);
         }
         Ok(Found { is_behind, ..Found::new(log, diverging, fetched) })

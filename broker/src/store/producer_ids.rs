@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_log_manager::tasks::{Clock, Disk, Lane};
+use alluvium_record_format::crc32c;
 use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
@@ -25,13 +26,18 @@ struct State {
 }
 
 impl ProducerIds {
-    /// Resumes after the last persisted block. Without one, starts at the current time in
-    /// milliseconds, which is above any ID that Kafka allocated for this directory.
+    /// Resumes after the last persisted block. Without an intact one, starts at the current time in
+    /// milliseconds or above, which exceeds any ID that was allocated for this directory.
     pub(crate) fn open(data_dir: &Path, clock: &dyn Clock) -> Result<Self, FileError> {
         let path = data_dir.join(files::PRODUCER_IDS);
         let known = Properties::read_optional(&Io::new(), &path)?.unwrap_or_default();
-        let next = known.value(KEY).and_then(|text| text.parse().ok());
-        let next = next.unwrap_or_else(|| clock.now().get().max(0));
+        let stored = known.value(KEY).and_then(|text| text.parse().ok());
+        // Formats 1 to 8 have no checksum.
+        let is_intact = |next: &i64| known.value(CHECKSUM).is_none_or(|it| *it == checksum(*next));
+        // A reused ID would make the log drop a new producer's batches as duplicates.
+        let next = stored
+            .filter(is_intact)
+            .unwrap_or_else(|| clock.now().get().max(stored.unwrap_or(0)).max(0));
         Ok(Self { path, state: Mutex::new(State { next, block_end: next }) })
     }
 
@@ -69,6 +75,7 @@ impl ProducerIds {
             let end = block_end.saturating_add(BLOCK);
             let mut properties = Properties::new();
             properties.set(KEY, end.to_string());
+            properties.set(CHECKSUM, checksum(end));
             replace_file(&Io::new(), &self.path, properties.to_text().as_bytes())?;
             self.state.lock().block_end = end;
         }
@@ -76,9 +83,14 @@ impl ProducerIds {
     }
 }
 
+fn checksum(next: i64) -> String {
+    format!("{:08x}", crc32c(next.to_string().as_bytes()))
+}
+
 /// How long a request that already has its ID waits for the next block.
 const EARLY_WAIT: Duration = Duration::from_millis(100);
 const KEY: &str = "next";
+const CHECKSUM: &str = "checksum";
 const BLOCK: i64 = 1000;
 
 #[cfg(test)]
@@ -100,5 +112,10 @@ mod tests {
             }
             clock.set(Timestamp::new(0));
         }
+        let path = dir.path().join(files::PRODUCER_IDS);
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(&path, text.replace("next=9000", "next=8000")).unwrap();
+        clock.set(Timestamp::new(20_000));
+        assert_eq!(open().allocate(&disk).await.unwrap(), 20_000);
     }
 }

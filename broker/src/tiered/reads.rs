@@ -105,7 +105,8 @@ impl RemoteReads {
         if read.bytes.is_empty() {
             // Earlier compaction left no record between the offset and the local segments.
             found.fetched = log
-                .read(read.next_offset, max_bytes.min(room), isolation.skip_missing(), used == 0)
+                .serving()
+                .read(read.next_offset, max_bytes.min(room), isolation, used == 0)
                 .ok();
         }
         metrics::fetched(read.bytes.len());

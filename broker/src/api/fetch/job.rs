@@ -256,6 +256,6 @@ fn read_sole(
         return Ok(Found::new(log, Some(diverging), None));
     }
     let start = Offset::new(at.fetch_offset);
-    let fetched = log.read(start, max_bytes, isolation.skip_missing(), is_first);
+    let fetched = log.serving().read(start, max_bytes, isolation, is_first);
     Ok(Found::new(log, None, Some(fetched.map_err(|error| ApiError::from(&error))?)))
 }

@@ -6,10 +6,10 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
-use alluvium_log_manager::Offset;
 use alluvium_log_manager::read::MissingOffsets;
+use alluvium_log_manager::{LogError, Offset};
 use alluvium_record_format::{Entry, Position, ProducerId};
-use alluvium_recovery::{BatchContent, ProducerBatch, ProducerSnapshot, SnapshotEntry};
+use alluvium_recovery::{AbortScan, BatchContent, ProducerBatch, ProducerSnapshot, SnapshotEntry};
 use alluvium_segment::{FileKind, Segment, WalkStep};
 use alluvium_sparse_index::AbortedTxn;
 
@@ -52,45 +52,11 @@ impl TieredLog {
         segment: &Segment,
         next: Offset,
     ) -> Result<Vec<AbortedTxn>> {
-        let (base, indexed) = (segment.base_offset(), segment.aborted());
-        let listed = match &indexed {
-            Ok(listed) => &listed[..],
-            Err(error) if error.is_corruption() => &[],
-            Err(_) => return Ok(indexed?),
-        };
-        let listed: HashMap<_, _> =
-            listed.iter().map(|txn| ((txn.producer_id, txn.last_offset), txn)).collect();
-        let start = self.transactions_at(base)?;
-        let is_start_known = start.is_some() || base <= self.log.log_start_offset();
-        let Transactions { mut open, mut known } = start.unwrap_or_default();
-        let (mut aborts, mut undated) = (Vec::new(), None);
-        let is_intact = for_each_transactional(segment, |batch| {
-            let (producer, last) = (batch.producer_id, batch.last_offset);
-            if batch.content == BatchContent::Data {
-                open.entry(producer).or_insert(batch.base_offset);
-            }
-            let BatchContent::Marker(marker) = batch.content else {
-                return ControlFlow::Continue(());
-            };
-            let (began, may_be_older) = (open.remove(&producer), known.insert(producer));
-            let entry = listed.get(&(producer, last));
-            let older = entry.map(|it| it.first_offset).filter(|it| may_be_older && *it < base);
-            if let Some(first) = older.or(began).filter(|_| marker.is_abort) {
-                if may_be_older && !is_start_known && entry.is_none() {
-                    undated = Some(last);
-                }
-                let after = Offset::new(last.get().saturating_add(1));
-                let bounds = open.values().copied().chain(entry.map(|it| it.last_stable_offset));
-                aborts.push(AbortedTxn::new(
-                    producer,
-                    first,
-                    last,
-                    bounds.fold(after, Offset::min),
-                ));
-            }
-            ControlFlow::Continue(())
-        })?;
-        if let Some(offset) = undated {
+        let lost = self.log.hosting().accepted_losses();
+        let mut scan =
+            AbortScan::at(segment, self.log.log_start_offset(), &lost).map_err(LogError::from)?;
+        let mut aborts = scan.segment(segment, Offset::MAX)?;
+        if let Some(offset) = scan.undated() {
             let index = segment.path(FileKind::TransactionIndex);
             let reason = format!(
                 "{} lacks the abort at offset {offset}; run `alluvium reindex`",
@@ -98,13 +64,9 @@ impl TieredLog {
             );
             return Err(TieredError::inconsistent(self.log.name(), reason));
         }
-        if !open.is_empty() {
+        if !scan.is_decided_below(Offset::MAX) {
             self.refuse_loss_at(next)?;
-        }
-        if !is_intact {
-            // Only the index knows the markers at and after the corruption.
-            let done = aborts.last().map(|txn| txn.last_offset);
-            aborts.extend(indexed?.into_iter().filter(|txn| Some(txn.last_offset) > done));
+            scan.skip_to(next, &mut aborts);
         }
         Ok(aborts)
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::{fs, io};
 
 use alluvium_log_manager::hosting::CleaningView;
-use alluvium_log_manager::{LogConfig, Offset};
+use alluvium_log_manager::{LogConfig, LogError, Offset};
 use alluvium_recovery::{ProducerSnapshot, encode_epochs, encode_snapshot};
 use alluvium_segment::platform::Shortage;
 use alluvium_segment::{FileKind, Segment, SegmentFileName};
@@ -37,7 +37,11 @@ impl TieredLog {
         };
         match self.copy(&local, next, is_leader) {
             // Retention has deleted the segment meanwhile.
-            Err(TieredError::Segment(_)) if next <= self.log.log_start_offset() => Ok(false),
+            Err(TieredError::Segment(_) | TieredError::Log(LogError::Segment { .. }))
+                if next <= self.log.log_start_offset() =>
+            {
+                Ok(false)
+            }
             copied => copied,
         }
     }
@@ -57,6 +61,8 @@ impl TieredLog {
             );
             return Err(TieredError::inconsistent(self.log.name(), reason));
         }
+        // Once it is uploaded, the replicas delete their intact copies.
+        self.log.tiering().verify(local, next)?;
         // The bucket may have been replaced since the last check, as when a volume is unmounted.
         self.state.is_bucket_checked.store(false, Ordering::Relaxed);
         self.check_bucket()?;
