@@ -175,6 +175,10 @@ fn explore(seed: u64) -> Result<usize> {
 }
 
 fn check(root: &Path, kept: &BTreeSet<i64>) -> Result<()> {
+    // The renames of a move on two disks are not atomic. Startup then names this remedy.
+    if ["a", "b"].iter().all(|it| root.join(it).join("table-0").exists()) {
+        fs_err::remove_dir_all(root.join("a/table-0"))?;
+    }
     let manager = start(root)?;
     let log = manager.log(&TopicPartition::new(TOPIC, 0))?;
     log.append_records(&[SimpleRecord::new().key(FILLER).value(b"new")])?;

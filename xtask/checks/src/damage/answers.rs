@@ -18,7 +18,7 @@ pub(super) type Fetched = (Vec<u8>, Vec<(i64, i64)>);
 /// Less than two batches, so that a fetch starts at each batch and ends inside the next.
 pub(super) const FETCH_BYTES: u32 = 120;
 /// The steps whose timestamps are looked up.
-pub(super) const STEPS: [i64; 9] = [1, 3, 6, 8, 12, 19, 24, 29, 35];
+pub(super) const STEPS: [usize; 9] = [1, 3, 6, 8, 12, 19, 24, 29, 35];
 
 #[derive(Clone, Debug)]
 pub(super) struct Row {
@@ -37,14 +37,14 @@ impl Row {
 pub(super) fn list(records: &[Row]) -> String {
     let show =
         |it: &Row| format!("{}:{}={}", it.offset, it.key, it.value.as_deref().unwrap_or("-"));
-    Vec::from_iter(records.iter().map(show)).join(" ")
+    records.iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the table that the records build.
 pub(super) fn rows(records: &[Row]) -> String {
-    let mut table: BTreeMap<_, _> = records.iter().map(|it| (&it.key, &it.value)).collect();
-    table.retain(|_, value| value.is_some());
-    format!("{:?}", Vec::from_iter(table.iter().flat_map(|(key, it)| Some((key, it.as_ref()?)))))
+    let table: BTreeMap<_, _> = records.iter().map(|it| (&it.key, &it.value)).collect();
+    let live = table.into_iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+    format!("{:?}", live.collect::<Vec<_>>())
 }
 
 pub(super) fn question<'a>(name: String, ask: impl Fn() -> Result<String> + 'a) -> Question<'a> {
@@ -82,10 +82,10 @@ pub(super) fn of_log<'a>(topic: &str, log: &'a Log, model: &Model) -> Vec<Questi
             Ok(list(&decode((bytes, Vec::new()), &mut 0)?))
         }),
         question(name("newest"), move || look_up(OffsetQuery::MaxTimestamp)),
-        question(name("end"), move || look_up(OffsetQuery::Latest)),
+        question(name("end"), || end(log)),
     ];
     for step in STEPS {
-        let query = OffsetQuery::AtOrAfter(model.time(step).into());
+        let query = OffsetQuery::AtOrAfter(model.time(topic, step).into());
         all.push(question(name(&format!("time {step}")), move || look_up(query)));
     }
     all
@@ -97,6 +97,14 @@ pub(super) fn read(log: &Log) -> Result<Vec<Row>> {
         Row::new(it.offset.get(), it.key.as_deref(), it.value.as_deref())
     };
     Ok(records.into_iter().map(row).collect())
+}
+
+/// Returns the log end offset. A recovery point past it is reported as a loss, and the log
+/// continues after that.
+pub(super) fn end(log: &Log) -> Result<String> {
+    let end = log.log_end_offset();
+    ensure!(log.missing_offsets()?.iter().all(|it| it.offsets.end < end), "the end is lost");
+    Ok(end.to_string())
 }
 
 fn earliest(log: &Log) -> Result<i64> {

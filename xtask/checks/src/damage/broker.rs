@@ -8,6 +8,7 @@ use std::path::Path;
 
 use alluvium_cleaner::clean_log;
 use alluvium_log_manager::record_format::{ProducerEpoch, ProducerId, Sequence};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
 use alluvium_log_manager::{BatchBuilder, BatchSettings, Log, SimpleRecord};
 use anyhow::{Context, Result, ensure};
 use tempfile::NamedTempFile;
@@ -60,7 +61,7 @@ pub(super) fn ask(program: &Path, dir: &Path, model: &Model, turn: usize) -> Res
             .push(question(format!("{topic} fetch"), move || Ok(list(&consume(FETCH_BYTES)?))));
         questions
             .push(question(format!("{topic} fetch rows"), move || Ok(rows(&consume(1 << 20)?))));
-        for (step, time) in STEPS.map(|it| (it, model.time(it))) {
+        for (step, time) in STEPS.map(|it| (it, model.time(topic, it))) {
             let look_up = move || Ok(client.offset(topic, time)?.to_string());
             questions.push(question(format!("{topic} time {step}"), look_up));
         }
@@ -103,7 +104,7 @@ impl Client {
         let first = Some(Sequence::new(0));
         let mut batch =
             BatchBuilder::new(BatchSettings::default().producer(id, ProducerEpoch::new(0), first));
-        let now = std::time::SystemTime::now().into();
+        let now = SystemClock.now();
         batch.append(&SimpleRecord::new().key(b"z").value(b"z").timestamp(now))?;
         let batch = batch.finish()?;
         let (size, at) = (u32::try_from(batch.len())?.to_be_bytes(), partition(topic));
@@ -154,5 +155,6 @@ fn partition(topic: &str) -> Vec<u8> {
 }
 
 fn text(text: &str) -> Vec<u8> {
-    [&text.len().to_be_bytes()[size_of::<usize>() - 2..], text.as_bytes()].concat()
+    let len = u16::try_from(text.len()).expect("a name or a config value is short");
+    [&len.to_be_bytes(), text.as_bytes()].concat()
 }

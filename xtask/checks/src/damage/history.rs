@@ -6,9 +6,8 @@ use std::time::{Duration, SystemTime};
 use alluvium_log_manager::record_format::{
     EndTxnMarker, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, TxnOutcome,
 };
-use alluvium_log_manager::{
-    BatchBuilder, BatchSettings, LeaderRequest, Log, Offset, SimpleRecord, Timestamp,
-};
+use alluvium_log_manager::tasks::{Clock, SystemClock};
+use alluvium_log_manager::{BatchBuilder, BatchSettings, LeaderRequest, Log, Offset, SimpleRecord};
 use alluvium_recovery::VerificationRequest;
 use alluvium_store::{Record, Transaction};
 use anyhow::{Context, Result, ensure};
@@ -35,9 +34,10 @@ pub(super) fn config(topic: &str) -> Vec<(&'static str, &'static str)> {
 }
 
 /// What has been written.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Model {
-    pub(super) start_ms: i64,
+    /// The time of each step of each history.
+    times: BTreeMap<&'static str, Vec<i64>>,
     /// The committed records of each log, from its log start offset on.
     pub(super) committed: BTreeMap<&'static str, Vec<Row>>,
     /// A `retention.bytes` of `events`, and the first offset that it must keep.
@@ -52,14 +52,19 @@ pub(super) enum Writer<'a> {
 }
 
 impl Model {
-    pub(super) fn new() -> Self {
-        let start_ms = Timestamp::from(SystemTime::now()).get() - 60_000;
-        Self { start_ms, committed: BTreeMap::new(), limit: (0, 0) }
+    /// Returns the timestamp of a step, or one after all records.
+    pub(super) fn time(&self, topic: &str, step: usize) -> i64 {
+        let times = &self.times[topic];
+        times.get(step).copied().unwrap_or_else(|| times[times.len() - 1] + 60_000)
     }
 
-    /// Returns the timestamp of a step. Timestamps rise, with ties and steps back.
-    pub(super) const fn time(&self, step: i64) -> i64 {
-        self.start_ms + (step / 2 + step % 5) * 4
+    /// Returns the timestamp of the next step. Timestamps rise, because no lookup can know that a
+    /// lost record was as new as the next.
+    fn tick(&mut self, topic: &'static str) -> i64 {
+        let times = self.times.entry(topic).or_default();
+        std::thread::sleep(Duration::from_millis(2));
+        times.push(SystemClock.now().get());
+        times[times.len() - 1]
     }
 
     pub(super) fn write(
@@ -74,10 +79,11 @@ impl Model {
         };
         let (mut session, mut kept) = (Session { writer, sequence: 0, open: None }, Vec::new());
         let mut is_aborted = false;
-        for (step, letter) in (0..).zip(script.chars()) {
+        for (step, letter) in script.chars().enumerate() {
+            let time = self.tick(topic);
             match letter {
                 '(' | '[' => (is_aborted, session.open) = (letter == '[', Some(session.begin())),
-                ')' | ']' => session.end(std::mem::take(&mut is_aborted), self.time(step))?,
+                ')' | ']' => session.end(std::mem::take(&mut is_aborted), time)?,
                 '|' => drop(log.roll()?),
                 '*' => compact()?,
                 '<' => drop((log.delete_records(Some(Offset::new(1)))?, kept.remove(0))),
@@ -85,7 +91,7 @@ impl Model {
                     let key = letter.to_ascii_lowercase().to_string();
                     let value = letter.is_lowercase().then(|| format!("v{step}"));
                     let row = Row { offset: log.log_end_offset().get(), key, value };
-                    session.append(&row, self.time(step))?;
+                    session.append(&row, time)?;
                     kept.extend((!is_aborted).then_some(row));
                 }
             }
@@ -97,7 +103,7 @@ impl Model {
         Ok(())
     }
 
-    /// Fails unless the `answers` of the undamaged directory are complete, and agree with the model.
+    /// Fails unless the `answers` of the undamaged directory are complete, and match the model.
     pub(super) fn check(&self, answers: &Answers) -> Result<()> {
         let failed: Vec<_> = answers.iter().filter(|it| it.1.is_none()).map(|it| it.0).collect();
         ensure!(failed.is_empty(), "without a fault, these fail: {failed:?}");

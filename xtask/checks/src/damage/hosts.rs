@@ -49,7 +49,7 @@ impl Host {
 
     /// Returns the files that the two histories leave.
     pub(super) fn write(&self, shutdown: Shutdown) -> Result<(Image, Model)> {
-        let (dir, mut model) = (scratch()?, Model::new());
+        let (dir, mut model) = (scratch()?, Model::default());
         if let Self::Broker(program) = self {
             broker::write(program, dir.path(), &mut model, shutdown)?;
             return Ok((Image::read(dir.path())?, model));
@@ -90,11 +90,10 @@ impl Host {
             answers.insert(format!("{topic} append"), opened.append(topic, log).ok());
             // A failed pass must leave the records too.
             drop(opened.maintain(topic, log, model));
-            let show = |all: Vec<Row>| match *topic == TABLE.0 {
-                true => rows(&Vec::from_iter(all.into_iter().filter(|it| it.key != "z"))),
-                false => list(&Vec::from_iter(
-                    all.into_iter().filter(|it| it.offset >= model.limit.1 && it.key != "z"),
-                )),
+            let show = |mut all: Vec<Row>| {
+                let is_table = *topic == TABLE.0;
+                all.retain(|it| it.key != "z" && (is_table || it.offset >= model.limit.1));
+                if is_table { rows(&all) } else { list(&all) }
             };
             answers.insert(format!("{topic} later rows"), answers::read(log).map(show).ok());
             let fetched = answers::fetch(log, 1 << 20).map(show);
@@ -147,12 +146,12 @@ impl Opened {
 
     /// Returns the offset of a new record, which must not be that of an earlier one.
     fn append(&self, topic: &str, log: &Log) -> Result<String> {
-        let offset = log.log_end_offset();
+        let offset = answers::end(log);
         match self.store() {
             Some(store) => drop(store.log(topic)?.append([Record::new("z", "z")])?),
             None => drop(log.append_records(&[SimpleRecord::new().key(b"z").value(b"z")])?),
         }
-        Ok(offset.to_string())
+        offset
     }
 
     fn maintain(&self, topic: &str, log: &Log, model: &Model) -> Result<()> {
@@ -165,7 +164,7 @@ impl Opened {
             log.roll()?;
             self.compact(log)?;
             std::thread::sleep(Duration::from_millis(2));
-            self.append(topic, log)?;
+            drop(self.append(topic, log));
         }
         Ok(())
     }
@@ -198,8 +197,8 @@ fn of_store<'a>(store: &'a Store, topic: &'a str, model: &Model) -> Vec<Question
         };
         list(found.map(row).as_slice())
     };
-    let mut all = vec![question(format!("{topic} consumers"), move || {
-        Ok(format!("{:?}", store.log(topic)?.consumers()))
+    let mut all = vec![question(format!("{topic} consumer"), move || {
+        Ok(format!("{:?}", store.log(EVENTS.0)?.consumer("reader")?.position()))
     })];
     let end = model.committed[topic].last().map_or(0, |it| it.offset.unsigned_abs() + 1);
     for offset in 1..end {
