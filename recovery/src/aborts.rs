@@ -19,6 +19,8 @@ type Listed = HashMap<(ProducerId, Offset), AbortedTxn>;
 pub struct AbortScan {
     /// The first offset of each open transaction.
     open: HashMap<ProducerId, Offset>,
+    /// The offset of a batch that compaction has emptied, if its marker has not followed yet.
+    emptied: HashMap<ProducerId, Offset>,
     /// For each known producer, the lowest offset at which its next transaction can start.
     floors: HashMap<ProducerId, Offset>,
     /// Whether an unknown producer has no open transaction.
@@ -34,9 +36,10 @@ impl AbortScan {
     /// [accepted losses](crate::evidence::Ledger::lost).
     #[must_use]
     pub fn new(base: Offset, lost: &[Range<Offset>]) -> Self {
-        let (open, floors) = Default::default();
+        let (open, emptied, floors) = Default::default();
         Self {
             open,
+            emptied,
             floors,
             is_start_known: false,
             seen: base..base,
@@ -74,7 +77,7 @@ impl AbortScan {
     /// Returns whether every transaction that the scan has seen start below `end` has ended.
     #[must_use]
     pub fn is_decided_below(&self, end: Offset) -> bool {
-        self.open.values().all(|first| *first >= end)
+        self.open.values().chain(self.emptied.values()).all(|first| *first >= end)
     }
 
     /// Returns an abort marker of which neither the index nor the scan knows the first offset.
@@ -152,8 +155,12 @@ impl AbortScan {
             return true;
         }
         let Ok(read) = ProducerBatch::read(batch) else { return false };
-        let read = read.filter(|it| !header.is_empty() || it.content != BatchContent::Data);
-        aborts.extend(read.and_then(|it| self.apply(&it, listed)));
+        match read {
+            Some(it) if header.is_empty() && it.content == BatchContent::Data => {
+                self.emptied.insert(it.producer_id, it.base_offset);
+            }
+            read => aborts.extend(read.and_then(|it| self.apply(&it, listed))),
+        }
         true
     }
 
@@ -181,13 +188,18 @@ impl AbortScan {
         }
         let (began, floor) =
             (self.open.remove(&producer), self.floors.insert(producer, after(last)));
+        let emptied = self.emptied.remove(&producer);
         if !matches!(batch.content, BatchContent::Marker(marker) if marker.is_abort) {
             return None;
         }
         let entry = listed.get(&(producer, last));
         // The transaction can have started among the batches that the scan has not seen.
         let unseen = floor.unwrap_or(Offset::new(0))..self.seen.start.min(began.unwrap_or(last));
-        let first = entry.map(|it| it.first_offset).filter(|it| unseen.contains(it)).or(began)?;
+        let first = entry
+            .map(|it| it.first_offset)
+            .filter(|it| unseen.contains(it))
+            .or(began)
+            .or(emptied)?;
         if floor.is_none() && !self.is_start_known && entry.is_none() {
             self.undated = Some(last);
         }

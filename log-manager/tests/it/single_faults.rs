@@ -110,8 +110,8 @@ fn a_transaction_whose_marker_is_lost_stays_hidden() {
 
 #[test]
 fn every_read_stops_at_a_corrupt_batch_until_it_is_accepted() {
-    // A value, and a base offset that rises or falls.
-    for (at, mask) in [(69, 1), (7, 0x80), (7, 1)] {
+    // A value, a base offset that rises or falls, a length and the magic.
+    for (at, mask) in [(69, 1), (7, 0x80), (7, 1), (10, 1), (16, 1)] {
         let dir = tempfile::tempdir().unwrap();
         let log = open(dir.path());
         (0..3).for_each(|time| put(&log, "value", time));
@@ -232,4 +232,80 @@ fn a_lost_first_segment_is_reported_despite_its_valid_gaps() {
             Some(Offset::new(3))
         );
     }
+}
+
+#[test]
+fn the_markers_decide_if_the_log_starts_inside_a_batch() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path());
+    let settings =
+        BatchSettings::default().producer(PRODUCER, ProducerEpoch::new(0), Some(Sequence::new(0)));
+    let mut batch = BatchBuilder::new(settings.transactional(true));
+    for _ in 0..3 {
+        batch.append(&SimpleRecord::new().value(b"aborted").timestamp(log.now())).unwrap();
+    }
+    log.append_as_follower(batch.finish().unwrap(), LeaderEpoch::MAX).unwrap();
+    end(&log, TxnOutcome::Abort);
+    log.delete_records(Some(Offset::new(1))).and_then(|_| log.close()).unwrap();
+    drop(log);
+    fs::remove_file(file(dir.path(), 0, "txnindex")).unwrap();
+    assert_eq!(offsets(open(dir.path()).reader(ReadOptions::new())), [0; 0]);
+}
+
+#[test]
+fn an_index_entry_past_the_log_end_fails_no_append() {
+    let dir = tempfile::tempdir().unwrap();
+    for _ in 0..2 {
+        let log = open(dir.path());
+        send(&log, "aborted");
+        end(&log, TxnOutcome::Abort);
+        log.close().unwrap();
+        testkit::flip(&file(dir.path(), 0, "txnindex"), 25, 32);
+    }
+    assert_eq!(aborted(&open(dir.path()), 0).unwrap(), [0, 2]);
+}
+
+#[test]
+fn an_accepted_corrupt_marker_hides_its_transaction_also_after_a_move() {
+    let dir = tempfile::tempdir().unwrap();
+    let [a, b] = ["a", "b"].map(|it| dir.path().join(it));
+    let config = BrokerConfig::builder().log_dirs(vec![a.clone(), b.clone()]).build().unwrap();
+    let (manager, partition) =
+        (LogManager::start(config.clone()).unwrap(), TopicPartition::new("t", 0));
+    let log = manager.create_topic("t", 1, [], &NewLog::new().dir(&a)).unwrap().remove(0);
+    send(&log, "aborted");
+    let marker_at = log.segments()[0].1 as usize;
+    end(&log, TxnOutcome::Abort);
+    send(&log, "committed");
+    end(&log, TxnOutcome::Commit);
+    log.roll().unwrap();
+    manager.stop(None).unwrap();
+    drop((log, manager));
+    testkit::flip(&file(&a, 0, "log"), marker_at + 70, 1);
+    let manager = LogManager::start(config).unwrap();
+    let log = manager.log(&partition).unwrap();
+    log.accept_missing(Offset::new(1)..Offset::new(2)).unwrap();
+    assert_eq!(offsets(RecordReader::open(log.dir().path(), ReadOptions::new()).unwrap()), [2]);
+    let future = manager.create_future(&partition, &b).unwrap();
+    while let Some(piece) = log.read_piece(future.log_end_offset().., 1 << 20).unwrap() {
+        let mut batches = Vec::new();
+        piece.slice.read_to(&mut batches).unwrap();
+        future.append_as_follower(&batches, LeaderEpoch::MAX).unwrap();
+    }
+    let moved = manager.promote_future(&partition).unwrap();
+    assert_eq!(offsets(moved.reader(ReadOptions::new())), [2]);
+    let fetched = moved.read_bytes(Offset::new(0), 1 << 20, Isolation::TxnCommitted, true).unwrap();
+    assert_eq!((fetched.next_offset.get(), fetched.aborted.unwrap().len()), (1, 1));
+}
+
+#[test]
+fn a_piece_ends_before_a_corrupt_last_batch() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path());
+    (0..3).for_each(|time| put(&log, "value", time));
+    let last_at = log.segments()[0].1 as usize / 3 * 2;
+    log.roll().and_then(|_| log.close()).unwrap();
+    drop(log);
+    testkit::flip(&file(dir.path(), 0, "log"), last_at + 10, 1);
+    assert_eq!(open(dir.path()).read_piece(.., 1 << 20).unwrap().unwrap().next_offset.get(), 2);
 }

@@ -202,7 +202,8 @@ impl<'p> Loader<'p> {
             }
         }
         let is_incomplete = self.finish_last_roll(base, next)?;
-        let reason = self.missing(base)?.or(is_incomplete.then_some(Reason::IndexDamaged));
+        let reason =
+            self.missing(base, Offset::MAX)?.or(is_incomplete.then_some(Reason::IndexDamaged));
         Ok(reason.map(|reason| Need::Recover(reason, OnCorruption::Keep)))
     }
 
@@ -220,7 +221,9 @@ impl<'p> Loader<'p> {
         if let Some(offset) = overflow(base, tail.next_offset) {
             return Ok(Some(Need::Split(offset, OnCorruption::Truncate)));
         }
-        let reason = match self.missing(base)? {
+        // An entry past the end would make the index refuse the next one.
+        let end = if tail.damage.is_none() { tail.next_offset } else { Offset::MAX };
+        let reason = match self.missing(base, end)? {
             Some(reason) => Some(reason),
             None if !tail.index_fits || self.directory.is_time_index_torn(base)? => {
                 Some(Reason::IndexDamaged)
@@ -234,11 +237,11 @@ impl<'p> Loader<'p> {
         Ok(reason.map(|reason| Need::Recover(reason, OnCorruption::Truncate)))
     }
 
-    fn missing(&mut self, base: Offset) -> Result<Option<Reason>, FileError> {
+    fn missing(&mut self, base: Offset, end: Offset) -> Result<Option<Reason>, FileError> {
         if !self.directory.has(base, FileKind::OffsetIndex) {
             return Ok(Some(Reason::IndexMissing));
         }
-        let is_valid = self.directory.is_txn_index_valid(base)?;
+        let is_valid = self.directory.is_txn_index_valid(base, end)?;
         Ok((!is_valid).then_some(Reason::TransactionIndexDamaged))
     }
 

@@ -196,7 +196,9 @@ impl Loader<'_> {
     /// Returns whether an index is well-formed. Its entries may still be wrong.
     fn is_readable(&mut self, index: SegmentFileName) -> Result<bool, FileError> {
         match index.kind {
-            FileKind::TransactionIndex => self.directory.is_txn_index_valid(index.offset),
+            FileKind::TransactionIndex => {
+                self.directory.is_txn_index_valid(index.offset, Offset::MAX)
+            }
             FileKind::TimeIndex => Ok(!self.directory.is_time_index_torn(index.offset)?),
             _ => self.directory.is_offset_index_whole(index),
         }

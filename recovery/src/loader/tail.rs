@@ -84,8 +84,12 @@ impl Directory {
         Ok(TimeIndex::new(base, &bytes).last_entry().map(|entry| entry.timestamp))
     }
 
-    /// Returns whether a segment's transaction index is well-formed or absent.
-    pub(super) fn is_txn_index_valid(&mut self, base: Offset) -> Result<bool, FileError> {
+    /// Returns whether a segment's transaction index is absent, or well-formed and below `end`.
+    pub(super) fn is_txn_index_valid(
+        &mut self,
+        base: Offset,
+        end: Offset,
+    ) -> Result<bool, FileError> {
         let name = SegmentFileName::new(base, FileKind::TransactionIndex);
         if !self.has(base, FileKind::TransactionIndex) {
             return Ok(true);
@@ -98,7 +102,8 @@ impl Directory {
         }
         let bytes = self.read(name, len)?;
         let index = TransactionIndex::new(base, &bytes);
-        Ok(index.spare_bytes() == 0 && index.sanity_check().is_ok())
+        let is_below = index.last_entry().is_ok_and(|it| it.is_none_or(|it| it.last_offset < end));
+        Ok(index.spare_bytes() == 0 && index.sanity_check().is_ok() && is_below)
     }
 }
 

@@ -83,3 +83,21 @@ fn a_changed_offset_at_the_end_of_a_segment_is_corruption() {
     let read = log.records(..).map(|it| it.map(|record| record.offset).map_err(|it| it.kind()));
     assert_eq!(read.take(4).collect::<Vec<_>>(), [Ok(0), Ok(1), Ok(2), Err(ErrorKind::Corrupt)]);
 }
+
+#[test]
+fn an_emptied_batch_whose_abort_is_in_the_active_segment_stops_no_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir).unwrap();
+    let log = store.log_with("log", Config::compacted()).unwrap();
+    for rolls in [false, true] {
+        let mut transaction = log.transaction();
+        transaction.append([Record::new("key", "aborted")]).unwrap();
+        rolls.then(|| log.raw().roll().unwrap());
+        transaction.abort().unwrap();
+    }
+    alluvium_cleaner::clean_log(log.raw()).unwrap();
+    drop((log, store));
+    let (_store, log) = reopen(&dir);
+    alluvium_cleaner::clean_log(log.raw()).unwrap();
+    assert!(values(&log).is_empty());
+}

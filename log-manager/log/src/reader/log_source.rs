@@ -80,7 +80,7 @@ impl LogSource {
     fn hide_aborted(&mut self, listed: &[AbortedTxn], chunk: &mut Chunk) -> Result<(), ReadError> {
         let (mut headers, mut index) = (Vec::new(), 0);
         while let Ok(entry) = chunk.entry(index)
-            && (index > 0 || entry.last_offset() < self.log.end_offset_at_open())
+            && (index > 0 || entry.last_offset() < self.log.indexed_from())
         {
             index += entry.bytes().len();
             if let Entry::Batch(batch) = entry {

@@ -66,8 +66,9 @@ pub(super) fn corrected(
     skip_missing: bool,
 ) -> Result<Option<Vec<AbortedTxn>>, ReadError> {
     let Some(start) = headers.first().map(BatchHeader::base_offset) else { return Ok(None) };
-    markers.revalidate(&mut Local(log), start)?;
-    let (mut entries, trusted_from) = (by_producer(listed), log.end_offset_at_open());
+    // The log can start inside the first batch.
+    markers.revalidate(&mut Local(log), start.max(log.local_log_start_offset()))?;
+    let (mut entries, trusted_from) = (by_producer(listed), log.indexed_from());
     let (mut derived, mut open) = (Vec::<AbortedTxn>::new(), HashMap::new());
     let (mut agrees, mut ended) = (true, 0);
     for header in headers {

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use alluvium_node::PartitionPath;
@@ -17,7 +18,7 @@ use crate::gaps::{Evidence, Ledger, StartFile, flushed_offset, is_cleaned};
 use crate::log::{LogOptions, LogState, Shared};
 use crate::read::MissingOffsets;
 use crate::reader::after;
-use crate::sync::Mutex;
+use crate::sync::{AtomicI64, Mutex};
 use crate::trace;
 
 /// The accepted ranges from which an only copy stops listing the gaps inside its segments.
@@ -36,6 +37,8 @@ pub(crate) struct Gaps {
     pub(super) flushed: Offset,
     pub(super) found_at_open: OnceLock<Vec<MissingOffsets>>,
     pub(super) end_at_open: OnceLock<Offset>,
+    /// See [`Log::accepted_loss_end`](crate::Log). Every committed read loads it.
+    pub(super) accepted_loss_end: AtomicI64,
 }
 
 #[derive(Debug, Default)]
@@ -125,8 +128,15 @@ impl Gaps {
             },
             found_at_open: OnceLock::new(),
             end_at_open: OnceLock::new(),
+            accepted_loss_end: AtomicI64::new(0),
         };
         Ok((gaps, evidence))
+    }
+
+    /// Makes committed reads look for the transactions that were open at the ledger's losses.
+    pub(super) fn note_losses(&self, ledger: &Ledger) {
+        let end = ledger.lost().iter().map(|it| it.end.get()).max();
+        self.accepted_loss_end.fetch_max(end.unwrap_or(0), Ordering::AcqRel);
     }
 
     /// Adds what recovery has found. A lost last segment outdates the stored state, so that only
@@ -225,6 +235,7 @@ impl Shared {
         let mut current = self.gaps.current.lock();
         let ledger = &mut current.ledger;
         old.lost().iter().for_each(|it| ledger.accept_loss(it.clone()));
+        self.gaps.note_losses(ledger);
         ledger.tombstones_removed_below =
             ledger.tombstones_removed_below.max(old.tombstones_removed_below);
         drop(current);

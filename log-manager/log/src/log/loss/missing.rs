@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use alluvium_node::PartitionPath;
 use alluvium_record_format::{Offset, ProducerId};
+use alluvium_sparse_index::AbortedTxn;
 
 use super::meaning::{Gap, Sign};
 use crate::Copies;
@@ -67,25 +69,22 @@ impl Log {
         let offsets = offsets.start..offsets.end.min(self.log_end_offset());
         // The range can also have valid gaps. An unreadable log must still accept its losses.
         let lost = self.search_losses().unwrap_or_default().into_iter().map(|it| it.offsets);
-        let lost: Vec<_> = lost.chain(self.hosting().corrupt_offsets()).collect();
-        let accept = |ledger: &mut Ledger| {
-            for it in &lost {
-                ledger.accept_loss(it.start.max(offsets.start)..it.end.min(offsets.end));
-            }
-            ledger.accept(offsets.clone());
-        };
-        let mut saved = shared.gaps.saved.lock();
-        let mut ledger = shared.gaps.current.lock().ledger.clone();
-        accept(&mut ledger);
-        if ledger != saved.ledger {
-            ledger.write(shared.dir.io(), &shared.dir.path())?;
-            saved.ledger = ledger;
-        }
-        let mut current = shared.gaps.current.lock();
-        accept(&mut current.ledger);
-        current.known = None;
-        current.has_read_accepted = false;
-        Ok(())
+        shared.store_acceptance(&offsets, &lost.collect::<Vec<_>>())?;
+        // Only an accepted range can be searched to its end.
+        let found = self.gaps(offsets.clone(), Sign::Unread).unwrap_or_default().into_iter();
+        let corrupt =
+            found.filter_map(|it| if let Gap::Accepted(it) = it { Some(it) } else { None });
+        let markers: Vec<_> = corrupt.filter(|it| self.may_have_abort(it)).collect();
+        shared.store_acceptance(&offsets, &markers)
+    }
+
+    /// Returns whether the `corrupt` batches can include an abort marker. Unlike a lost segment,
+    /// they still have their transaction index.
+    fn may_have_abort(&self, corrupt: &Range<Offset>) -> bool {
+        let is_inside = |it: &AbortedTxn| corrupt.contains(&it.last_offset);
+        let segments = self.shared.owned_segments();
+        let mut indexes = segments.values(corrupt.start, corrupt.end).map(|it| it.aborted());
+        indexes.any(|it| it.map_or(true, |it| it.iter().any(is_inside)))
     }
 
     /// Returns whether the log is replicated or the only copy.
@@ -131,9 +130,16 @@ impl Log {
         following.next().map(|next| next.base_offset())
     }
 
-    /// Returns the log end offset after recovery.
-    pub(crate) fn end_offset_at_open(&self) -> Offset {
-        self.shared.gaps.end_at_open.get().copied().unwrap_or(Offset::MAX)
+    /// Returns the offset from which the transaction indexes are trusted: this process has written
+    /// them, and they need no entry for a transaction whose outcome is lost.
+    pub(crate) fn indexed_from(&self) -> Offset {
+        let end_at_open = self.shared.gaps.end_at_open.get().copied().unwrap_or(Offset::MAX);
+        end_at_open.max(self.accepted_loss_end())
+    }
+
+    /// Returns the end of the losses that were accepted or inherited since the log was opened.
+    pub(crate) fn accepted_loss_end(&self) -> Offset {
+        Offset::new(self.shared.gaps.accepted_loss_end.load(Ordering::Acquire))
     }
 
     /// Returns the first loss after `offset`. Searches the log only on the first call.
@@ -286,6 +292,33 @@ impl Tiering<'_> {
 }
 
 impl Shared {
+    /// Durably accepts `offsets`. The parts of them in `lost` had records.
+    fn store_acceptance(
+        &self,
+        offsets: &Range<Offset>,
+        lost: &[Range<Offset>],
+    ) -> Result<(), LogError> {
+        let accept = |ledger: &mut Ledger| {
+            for it in lost {
+                ledger.accept_loss(it.start.max(offsets.start)..it.end.min(offsets.end));
+            }
+            ledger.accept(offsets.clone());
+        };
+        let mut saved = self.gaps.saved.lock();
+        let mut ledger = self.gaps.current.lock().ledger.clone();
+        accept(&mut ledger);
+        self.gaps.note_losses(&ledger);
+        if ledger != saved.ledger {
+            ledger.write(self.dir.io(), &self.dir.path())?;
+            saved.ledger = ledger;
+        }
+        let mut current = self.gaps.current.lock();
+        accept(&mut current.ledger);
+        current.known = None;
+        current.has_read_accepted = false;
+        Ok(())
+    }
+
     fn missing_between(&self) -> Result<Arc<[MissingOffsets]>, LogError> {
         if self.may_be_compacted() {
             return Ok(Arc::default());
@@ -387,6 +420,6 @@ impl Cleaning<'_> {
     /// Returns the offset from which this process has written the transaction indexes.
     #[must_use]
     pub fn indexed_from(self) -> Offset {
-        self.log.end_offset_at_open()
+        self.log.indexed_from()
     }
 }

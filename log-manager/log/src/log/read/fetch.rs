@@ -168,8 +168,9 @@ impl Log {
             let segments = self.shared.segments();
             segments.at(slice.segment_base()).is_none_or(|it| it.has_checked_transactions())
         };
-        if slice.base_offset() < self.end_offset_at_open()
-            && (!listed.is_empty() || has_transactions())
+        let base = slice.base_offset();
+        if base < self.accepted_loss_end()
+            || (base < self.indexed_from() && (!listed.is_empty() || has_transactions()))
         {
             let confirmed = self.shared.scans.confirm(self, slice, listed, skip_missing);
             if slice.is_truncated() {

@@ -58,7 +58,18 @@ impl Log {
         max_bytes: u32,
     ) -> Result<Option<RangePiece>, LogError> {
         let piece = self.read_visible(bounds_of(offsets), |wanted, visible| {
-            self.shared.with_segments(|it| self.first_piece(it, &wanted, &visible, max_bytes))
+            let first = |wanted| {
+                self.shared.with_segments(|it| self.first_piece(it, &wanted, &visible, max_bytes))
+            };
+            first(wanted.clone()).or_else(|error| match &error {
+                // The search for the end of the window can meet corruption after valid batches.
+                LogError::Corrupt { offsets, .. }
+                    if (wanted.start..wanted.end).contains(&offset_after(offsets.start, -1)) =>
+                {
+                    first(wanted.start..offsets.start)?.map(Some).ok_or(error)
+                }
+                _ => Err(error),
+            })
         })?;
         Ok(piece.inspect(|it| crate::metrics::bytes_read(it.slice.len())))
     }
@@ -84,7 +95,8 @@ impl Log {
                 debug_assert!(slices.len() <= 1, "a window is inside one segment");
                 if let Some(slice) = slices.into_iter().next() {
                     let start = part.start;
-                    let piece = self.shortened(segments, slice, part, max_bytes)?;
+                    let piece = self.shortened(segments, slice, part.clone(), max_bytes);
+                    let piece = piece.map_err(|error| self.located(error, part))?;
                     return self.verify_slice(segments, &piece.slice, start).map(|()| Some(piece));
                 }
             }

@@ -174,8 +174,7 @@ impl Log {
     ) -> Result<Option<SegmentSlice>, LogError> {
         let (last, size) = (offset_after(end, -1), Position::new(segment.size_bytes()));
         let corrupt = || self.corrupt_batch_in(start..end);
-        let failed =
-            |error: SegmentError| if error.is_corruption() { corrupt() } else { error.into() };
+        let failed = |error: SegmentError| self.located(error.into(), start..end);
         let until = match segment.batch_of(last).map_err(failed)? {
             // An append after a valid gap has not raised the log end offset yet.
             Some(batch) if limit.is_none() && batch.position >= segments.end() => batch.position,
@@ -196,6 +195,16 @@ impl Log {
             return Err(corrupt());
         }
         Ok(slice.filter(|it| !it.is_empty()))
+    }
+
+    /// Adds its offsets to corruption that a lookup in `offsets` has met.
+    pub(super) fn located(&self, error: LogError, offsets: Range<Offset>) -> LogError {
+        match error {
+            LogError::Segment { source } if source.is_corruption() => {
+                self.corrupt_batch_in(offsets)
+            }
+            error => error,
+        }
     }
 
     /// Returns the error for a corrupt batch in `offsets`. A reader finds where it ends.

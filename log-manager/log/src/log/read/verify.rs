@@ -10,6 +10,7 @@ use super::loss_check::refuse;
 use super::segments::SegmentList;
 use crate::hosting::{Serving, Tiering};
 use crate::log::{Gap, Log, LogError, Shared, Sign};
+use crate::trace;
 
 impl Serving<'_> {
     /// Like [`Log::read`], but also verifies the batches that are not in the page cache, because
@@ -99,7 +100,7 @@ impl Shared {
         read: impl Fn() -> Result<Option<SegmentSlice>, SegmentError>,
     ) -> Result<Option<SegmentSlice>, LogError> {
         let next_base = || segments.base_after(segment.base_offset());
-        let mut previous = None;
+        let (mut previous, was_intact) = (None, !segment.skips_corruption());
         loop {
             let (found, size) = (read(), Position::new(segment.size_bytes()));
             let range = match &found {
@@ -114,6 +115,9 @@ impl Shared {
             };
             let Some(range) = range else { return Ok(found?) };
             let offsets = self.offsets_of(&range, next_base());
+            if was_intact && previous.is_none() {
+                trace::warn!(log = self.name(), "{}", corrupt(segment, offsets.clone()));
+            }
             // The next lookup avoids a range that was not known.
             let is_known = previous.replace(range.start) == Some(range.start);
             if offsets.contains(&start) || (is_known && offsets.end > start) {
@@ -136,7 +140,10 @@ impl Shared {
         let next_base = || segments.base_after(segment.base_offset());
         let range =
             segment.check(start, to_check(Some(slice), start, slice.position()), next_base)?;
-        Ok(range.map(|it| self.offsets_of(&it, next_base())))
+        let matters = |it: &CorruptRange| {
+            it.end > slice.position() || it.next_offset.is_none_or(|next| next > start)
+        };
+        Ok(range.filter(matters).map(|it| self.offsets_of(&it, next_base())))
     }
 
     fn offsets_of(&self, range: &CorruptRange, next_base: Option<Offset>) -> Range<Offset> {
