@@ -9,7 +9,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 
 pub use self::loader::Loader;
-pub use self::resident::try_read_resident;
+pub use self::resident::{is_cached, try_read_resident};
 use crate::return_on_linux;
 pub use crate::sys::{CacheStat, is_memory_resident, mincore, prefetch};
 

@@ -7,7 +7,7 @@
 //! A call that lacks space is repeated after [expired files](alluvium_platform::reclaim) are
 //! unlinked.
 
-mod cold;
+pub(crate) mod cold;
 mod discard;
 mod durable;
 mod hook;

@@ -144,8 +144,11 @@ fn a_server_checks_its_own_batches_once_they_come_from_the_disk() {
     let stored = fs::File::open(&path).unwrap();
     stored.sync_all().unwrap();
     alluvium_segment::page_cache::drop_pages(&stored, &(0..1 << 30)).unwrap();
-    if alluvium_segment::page_cache::is_resident(&stored, 0..1).unwrap_or(true) {
-        return testkit::skip_without("eviction", "the file system keeps the page");
+    if alluvium_segment::platform::cache::stat(&stored, 0, 1).is_none_or(|it| it.cached > 0) {
+        return testkit::skip_without(
+            "cachestat",
+            "the page stays cached, or the kernel does not tell",
+        );
     }
     let read = log.serving().read(Offset::new(0), 1 << 20, Isolation::LogEnd, true);
     assert!(matches!(read, Err(LogError::Corrupt { .. })), "{read:?}");

@@ -44,6 +44,17 @@ pub fn try_read_resident(
     try_read_cached(file, &mut buffer[..len], position)
 }
 
+/// Returns whether the kernel has counted `bytes` as cached, by the same recent answer as
+/// [`try_read_resident`] if they are few. Returns `true` where [`stat`] returns `None`.
+#[must_use]
+pub fn is_cached(file: &File, bytes: Range<u64>) -> bool {
+    let pages = bytes.end.div_ceil(page_bytes()) - bytes.start / page_bytes();
+    if pages <= WINDOW_PAGES {
+        return cached_until(file, bytes.clone()) >= bytes.end;
+    }
+    stat(file, bytes.start, bytes.end - bytes.start).is_none_or(|it| it.cached >= pages)
+}
+
 /// Discards the answer for a descriptor that is new, or whose pages were evicted.
 pub(crate) fn forget(file: &File) {
     *last_run(file) = None;

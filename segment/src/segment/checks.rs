@@ -5,19 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use alluvium_platform::blocking;
+use alluvium_platform::cache::{Loader, is_cached};
 use alluvium_record_format::{Offset, Position};
 use arc_swap::ArcSwapOption;
 
 use super::Segment;
 use super::locate::before;
 use crate::error::SegmentError;
-use crate::page_cache;
+use crate::io::cold;
+use crate::slice::SegmentSlice;
 use crate::walk::{CorruptRange, Span};
 
 /// Each change copies the list. Scattered reads that exceed this are checked again.
 const MAX_RANGES: usize = 1024;
-/// The most that a read of uncached data loads for itself and its successors.
-const MAX_AHEAD_BYTES: u32 = 8 << 20;
+/// The bounds on what a read of uncached data loads for itself and its successors.
+const LOAD_BYTES: Range<u32> = 512 << 10..4 << 20;
+/// A check reads a whole block, so it verifies at least this much for the next small reads.
+const MIN_CHECK_BYTES: u32 = 128 << 10;
 
 /// The bytes of a log file that are known to be valid batches.
 #[derive(Debug)]
@@ -117,7 +121,8 @@ impl Segment {
         // The batch before `start` confirms the base offset of the next, which no CRC covers.
         let (walker, mut valid) = self.walk_from_valid_entry(before(start))?;
         let (mut walker, mut found) = (walker.limit(next_base), None);
-        while valid.end < until.get()
+        let end = until.get().max(valid.start.saturating_add(MIN_CHECK_BYTES));
+        while valid.end < end
             && let Some(span) = walker.next_span()?
         {
             match span {
@@ -132,6 +137,7 @@ impl Segment {
                     }
                     valid.end = head.end().get();
                 }
+                Span::Corrupt(range) if range.start >= until && range.first_offset > start => break,
                 Span::Corrupt(range) => {
                     let is_new = self.note_corruption(range.start, next_base);
                     if range.next_offset.is_none_or(|it| it > start) {
@@ -159,30 +165,37 @@ impl Segment {
         self.checked.forget(position.get()..self.size_bytes());
     }
 
-    /// [Forgets the checks](Self::forget_checks) if a read at `start` has to load pages from the
-    /// disk. Call this before the read, which can load them. Costs one system call.
+    /// Runs `read`, a lookup at `start`, and [forgets the checks](Self::forget_checks) of its slice
+    /// if that comes from the disk. Where the kernel does not tell, it counts as cached.
     ///
     /// # Errors
     ///
-    /// Returns `Gone`, `Index` or `Io` if a file cannot be opened.
-    pub fn distrust_uncached(&self, start: Offset, max_bytes: u32) -> Result<(), SegmentError> {
-        let hints = self.offset_hints()?;
-        let near = hints.as_ref().map(|it| it.lookup_near(before(start)));
-        drop(hints);
-        let (floor, next) = near.map_or((None, None), |it| (it.floor, it.next));
-        let (from, size) = (floor.map_or(0, |it| it.position.get()), self.size_bytes());
-        let end = next.map_or(size, |it| it.position.get().saturating_add(max_bytes).min(size));
-        let file = self.log_share()?;
-        // Where the kernel does not tell, only the first read is checked.
-        if matches!(page_cache::is_resident(&file, from.into()..end.into()), Ok(false)) {
+    /// Returns the error of `read`, or `Gone`, `Index` or `Io` if a file cannot be opened.
+    pub fn distrusting_disk(
+        &self,
+        start: Offset,
+        read: impl FnOnce() -> Result<Option<SegmentSlice>, SegmentError>,
+    ) -> Result<Option<SegmentSlice>, SegmentError> {
+        // The lookup reads headers, which can load all of a small slice.
+        let misses = cold::misses();
+        let is_entry_cold = !blocking::has_handler() && {
+            let at = u64::from(self.index_entry(start)?.map_or(0, |it| it.position.get()));
+            !is_cached(&*self.log_share()?, at..at + 1)
+        };
+        let found = read()?;
+        let Some(slice) = found.as_ref().filter(|it| !it.is_empty()) else { return Ok(found) };
+        let from = slice.position().get();
+        let until = |len: u32| from.into()..from.saturating_add(len).min(self.size_bytes()).into();
+        if is_entry_cold || misses != cold::misses() || !is_cached(slice.file(), until(slice.len()))
+        {
             // The kernel reads ahead, so the later pages will not look loaded either.
-            self.forget_checks(Position::new(from));
-            // The check reads in small blocks. Long runs save seeks, and serve the next reads.
-            let ahead = max_bytes.saturating_mul(8).min(MAX_AHEAD_BYTES);
-            let bytes = from.into()..from.saturating_add(ahead).min(size).into();
-            blocking::run(|| drop(page_cache::will_need(&file, &bytes)));
+            self.forget_checks(slice.position());
+            // The check reads small blocks. One long read saves seeks, and serves the next slices.
+            let ahead = slice.len().saturating_mul(4).clamp(LOAD_BYTES.start, LOAD_BYTES.end);
+            // The check reports a failure.
+            blocking::run(|| drop(Loader::new().load(slice.file(), until(ahead))));
         }
-        Ok(())
+        Ok(found)
     }
 
     /// Notes a truncation, after which this process writes the bytes from `position` on.

@@ -9,6 +9,7 @@ use alluvium_sparse_index::AbortedTxn;
 use super::loss_check::{LossCheck, refuse};
 use super::position::LogPosition;
 use super::segments::{SegmentList, Segments};
+use super::verify::Check;
 use crate::hosting::Serving;
 use crate::log::{Log, LogError, Shared};
 
@@ -120,13 +121,22 @@ impl Log {
     /// is [accepted](Self::accept_missing), or the loss is [skipped](Isolation::skip_missing).
     pub fn read(
         &self,
-        mut start: Offset,
+        start: Offset,
         max_bytes: u32,
         isolation: impl Into<LossCheck<Isolation>>,
         min_one_message: bool,
     ) -> Result<Fetched, LogError> {
         let LossCheck { request: isolation, skip_missing } = isolation.into();
-        let limits = Limits { max_bytes, min_one_message, isolation, verifies: true };
+        let limits = Limits { max_bytes, min_one_message, isolation, check: Check::Inherited };
+        self.read_checked(start, limits, skip_missing)
+    }
+
+    pub(super) fn read_checked(
+        &self,
+        mut start: Offset,
+        limits: Limits,
+        skip_missing: bool,
+    ) -> Result<Fetched, LogError> {
         loop {
             match self.fetch(start, limits, skip_missing) {
                 Err(error) => start = self.after_accepted(start, error)?,
@@ -149,7 +159,7 @@ impl Log {
     ) -> Result<Indexed, LogError> {
         self.fetch(
             start,
-            Limits { max_bytes, min_one_message: true, isolation, verifies: false },
+            Limits { max_bytes, min_one_message: true, isolation, check: Check::Nothing },
             true,
         )
     }
@@ -260,11 +270,11 @@ impl Serving<'_> {
 }
 
 #[derive(Clone, Copy)]
-struct Limits {
-    max_bytes: u32,
-    min_one_message: bool,
-    isolation: Isolation,
-    verifies: bool,
+pub(super) struct Limits {
+    pub(super) max_bytes: u32,
+    pub(super) min_one_message: bool,
+    pub(super) isolation: Isolation,
+    pub(super) check: Check,
 }
 
 /// A result whose `aborted` is not filled yet, and the entries of the transaction index for it.
@@ -372,10 +382,11 @@ impl Shared {
                 _ => None,
             };
             let read = || segment.read(start, limits.max_bytes, end, limits.min_one_message);
-            let found = if limits.verifies {
-                self.verified(segments, segment, start, read)?
-            } else {
-                read()?
+            let found = match limits.check {
+                Check::Nothing => read()?,
+                Check::Inherited => self.verified(segments, segment, start, read)?,
+                Check::Loaded => self
+                    .verified(segments, segment, start, || segment.distrusting_disk(start, read))?,
             };
             if let Some(slice) = found {
                 let is_committed = limits.isolation == Isolation::TxnCommitted;

@@ -5,16 +5,27 @@ use std::ops::Range;
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{CorruptRange, FileKind, Segment, SegmentError, SegmentSlice};
 
-use super::fetch::{Fetched, Isolation};
+use super::fetch::{Fetched, Isolation, Limits};
 use super::loss_check::refuse;
 use super::segments::SegmentList;
 use crate::hosting::{Serving, Tiering};
 use crate::log::{Gap, Log, LogError, Shared, Sign};
 use crate::trace;
 
+/// The batches that a read verifies.
+#[derive(Clone, Copy)]
+pub(super) enum Check {
+    /// None, because the caller does.
+    Nothing,
+    /// Those that an earlier process wrote, on their first read.
+    Inherited,
+    /// Also those that come from the disk.
+    Loaded,
+}
+
 impl Serving<'_> {
     /// Like [`Log::read`], but also verifies the batches that are not in the page cache, because
-    /// the disk can have changed them since their last check. That costs one system call.
+    /// the disk can have changed them since their last check. That can cost a system call.
     ///
     /// # Errors
     ///
@@ -26,13 +37,8 @@ impl Serving<'_> {
         isolation: Isolation,
         min_one_message: bool,
     ) -> Result<Fetched, LogError> {
-        if start < self.visible_end_offset(isolation)
-            && let Some(segment) = self.log.shared.segments().reaching(start).next()
-        {
-            // The read reports a failure.
-            drop(segment.distrust_uncached(start, max_bytes));
-        }
-        self.log.read(start, max_bytes, isolation, min_one_message)
+        let limits = Limits { max_bytes, min_one_message, isolation, check: Check::Loaded };
+        self.log.read_checked(start, limits, false)
     }
 
     /// Returns the first batch that ends at or after `offset`, for a caller that verifies it.
