@@ -72,7 +72,7 @@ impl Cursor {
         }
     }
 
-    /// Creates a cursor for a caller who reads a directory, where no hold keeps the tombstones.
+    /// Creates a cursor for a caller that reads a directory, where no hold keeps the tombstones.
     pub(crate) fn unheld(source: Source, next: Option<u64>, end: Option<u64>) -> Self {
         Self { delete_check: DeleteCheck::EachFetch, ..Self::new(source, next, end) }
     }

@@ -91,7 +91,7 @@ pub(crate) fn pause_after<'a>(
 /// because retention is the way past it.
 ///
 /// A pause is reported before the markers that lead to it. A consumer that has read every record
-/// stands there, and has lost nothing.
+/// is at that offset, and has lost nothing.
 fn pauses(segment: &Segment, log_start: Offset) -> impl Iterator<Item = Offset> {
     // The marker of a transaction that began below the log start offset can be erased.
     let whole = open_at(segment).filter(|(_, first)| *first >= log_start);
