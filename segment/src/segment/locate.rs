@@ -9,6 +9,7 @@ use alluvium_record_format::{BatchHeader, CorruptClass, Offset, Position};
 use alluvium_sparse_index::{OffsetEntry, OffsetNeighbours};
 
 use super::Segment;
+use super::skipping::is_dense;
 use crate::error::SegmentError;
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
@@ -66,8 +67,9 @@ impl Segment {
         if let Some(hints) = self.offset_hints()?.as_ref() {
             if let Some(at) = hints.next_batch.position_of(target, generation)
                 && at < size
-                && !self.skips_corruption()
                 && let Some(batch) = self.header_at(file, at, 0)?
+                // The record count confirms the last offset, which saves a check of the CRC.
+                && (is_dense(&batch) || !self.skips_corruption())
                 && (batch.base_offset == target && target <= batch.last_offset)
                 && self.is_current(generation)
             {

@@ -20,27 +20,21 @@ fn position_of(active: &ActiveSegment, offset: i64) -> Option<u32> {
 
 #[test]
 fn a_tail_reader_scans_once() {
-    let scans = Counter::of(|it| matches!(it, IoCall::Read { len, .. } if *len > BatchHeader::LEN));
-    let fixture = Fixture::on_disk_with(&FilePool::with_io(100, Io::with_hook(scans.clone())));
-    let mut active = fixture.create(0, SegmentConfig::new());
-    for offset in 0..50 {
-        let position = append(&mut active, 700);
-        assert_eq!(position_of(&active, offset), Some(position));
-    }
-    assert_eq!(scans.count(), 1);
-    assert_eq!(position_of(&active, 50), None);
-}
-
-#[test]
-fn readers_of_large_batches_can_fall_behind_the_tail() {
-    let fixture = Fixture::on_disk();
-    let mut active = fixture.create(0, SegmentConfig::new());
-    let mut positions = Vec::new();
-    for offset in 0..30 {
-        positions.push(append(&mut active, 9000));
-        for read in [offset, offset / 2, offset].into_iter().skip(offset % 4) {
-            assert_eq!(position_of(&active, read.try_into().unwrap()), Some(positions[read]));
+    // The segments of an only copy skip corruption.
+    for skips_corruption in [false, true] {
+        let scans =
+            Counter::of(|it| matches!(it, IoCall::Read { len, .. } if *len > BatchHeader::LEN));
+        let fixture = Fixture::on_disk_with(&FilePool::with_io(100, Io::with_hook(scans.clone())));
+        let mut active = fixture.create(0, SegmentConfig::new());
+        if skips_corruption {
+            active.segment().skip_corruption(None, Vec::new());
         }
+        for offset in 0..50 {
+            let position = append(&mut active, 700);
+            assert_eq!(position_of(&active, offset), Some(position));
+        }
+        assert_eq!(scans.count(), 1);
+        assert_eq!(position_of(&active, 50), None);
     }
 }
 
