@@ -54,6 +54,7 @@ pub struct SegmentSlice {
     pub(crate) segment_base: Offset,
     pub(crate) first_batch_bytes: u32,
     pub(crate) first_entry_incomplete: bool,
+    pub(crate) was_cold: bool,
 }
 
 impl SegmentSlice {
@@ -103,6 +104,13 @@ impl SegmentSlice {
     #[must_use]
     pub const fn first_entry_incomplete(&self) -> bool {
         self.first_entry_incomplete
+    }
+
+    /// Returns whether the read has loaded the slice from the disk to check it. The bytes after it
+    /// are then worth prefetching, although the slice looks cached.
+    #[must_use]
+    pub const fn was_cold(&self) -> bool {
+        self.was_cold
     }
 
     /// Returns whether a truncation may have removed part of the slice since it was created.

@@ -105,6 +105,11 @@ impl FileSlice {
         self.position..self.position.saturating_add(self.len)
     }
 
+    /// See [`SegmentSlice::was_cold`].
+    pub(crate) fn was_cold(&self) -> bool {
+        self.origin.as_ref().is_some_and(SegmentSlice::was_cold)
+    }
+
     /// Fails if the segment has been truncated below the end of the slice.
     pub(crate) fn check(&self) -> Result<(), SendError> {
         if self.origin.as_ref().is_some_and(SegmentSlice::is_truncated) {

@@ -119,7 +119,8 @@ impl Segment {
         next_base: Option<Offset>,
     ) -> Result<Option<CorruptRange>, SegmentError> {
         // The batch before `start` confirms the base offset of the next, which no CRC covers.
-        let (walker, mut valid) = self.walk_from_valid_entry(before(start))?;
+        let (walker, at) = self.walk_from_valid_entry(before(start))?;
+        let mut valid = at.get()..at.get();
         let (mut walker, mut found) = (walker.limit(next_base), None);
         let end = until.get().max(valid.start.saturating_add(MIN_CHECK_BYTES));
         while valid.end < end
@@ -182,8 +183,8 @@ impl Segment {
             let at = u64::from(self.index_entry(start)?.map_or(0, |it| it.position.get()));
             !is_cached(&*self.log_share()?, at..at + 1)
         };
-        let found = read()?;
-        let Some(slice) = found.as_ref().filter(|it| !it.is_empty()) else { return Ok(found) };
+        let mut found = read()?;
+        let Some(slice) = found.as_mut().filter(|it| !it.is_empty()) else { return Ok(found) };
         let from = slice.position().get();
         let until = |len: u32| from.into()..from.saturating_add(len).min(self.size_bytes()).into();
         if is_entry_cold || misses != cold::misses() || !is_cached(slice.file(), until(slice.len()))
@@ -194,6 +195,7 @@ impl Segment {
             let ahead = slice.len().saturating_mul(4).clamp(LOAD_BYTES.start, LOAD_BYTES.end);
             // The check reports a failure.
             blocking::run(|| drop(Loader::new().load(slice.file(), until(ahead))));
+            slice.was_cold = true;
         }
         Ok(found)
     }

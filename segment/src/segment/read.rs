@@ -56,6 +56,7 @@ impl Segment {
             segment_base: self.base,
             first_batch_bytes,
             first_entry_incomplete,
+            was_cold: false,
         }))
     }
 

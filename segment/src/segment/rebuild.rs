@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_platform::Shortage;
+use alluvium_platform::{Shortage, blocking};
 use alluvium_record_format::{CorruptClass, Corruption, Offset, Position};
 use alluvium_sparse_index::{
     BatchInfo, BuiltIndexes, IndexBuilder, OffsetEntry, OffsetIndex, TimeIndex,
@@ -55,10 +55,28 @@ impl Segment {
         Ok(true)
     }
 
+    /// Returns the offset and time indexes that the batch headers give, and changes no file.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Gone` if the log file is missing, or `Io`.
+    pub fn derive_indexes(&self) -> Result<BuiltIndexes, SegmentError> {
+        Rebuild::new(self, None).run()
+    }
+
     /// Rebuilds the indexes after a reader found a wrong entry. Returns whether to retry the
     /// lookup.
     pub(crate) fn drop_bad_index(&self) -> Result<bool, SegmentError> {
         if self.dir.is_read_only() { Ok(false) } else { self.rebuild_indexes() }
+    }
+
+    /// Rebuilds the indexes after a lookup has avoided a wrong entry. That only speeds up later
+    /// lookups, so a shortage is no error.
+    pub(super) fn repair_for_later_lookups(&self) -> Result<(), SegmentError> {
+        match blocking::run(|| self.drop_bad_index()) {
+            Err(error) if Shortage::of(&error).is_none() => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Replaces both indexes. The caller holds `maintenance`, and the segment has no writer.

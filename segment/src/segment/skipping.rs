@@ -1,10 +1,8 @@
 //! Lookups that reach the valid batches after a corrupt one.
 
 use std::fs::File;
-use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_platform::{Shortage, blocking};
 use alluvium_record_format::{BatchHeader, Offset, Position};
 use alluvium_sparse_index::{BuiltIndexes, IndexBuilder, OffsetEntry};
 
@@ -149,23 +147,18 @@ impl Segment {
         let generation = self.generation();
         let floor = self.index_entry(target)?.filter(|entry| entry.offset <= target);
         let (walker, at) = self.walk_from_valid_entry(target)?;
-        // The rebuild only speeds up later lookups, so a shortage does not fail this one.
-        if floor.is_some_and(|it| it.position.get() != at.start)
-            && self.is_current(generation)
-            && let Err(error) = blocking::run(|| self.drop_bad_index())
-            && Shortage::of(&error).is_none()
-        {
-            return Err(error);
+        if floor.is_some_and(|it| it.position != at) && self.is_current(generation) {
+            self.repair_for_later_lookups()?;
         }
         Ok(walker.limit(self.limit()))
     }
 
-    /// Like [`walk_skipping`](Self::walk_skipping), but changes no index. Also returns the empty
-    /// range at the walk's position.
+    /// Like [`walk_skipping`](Self::walk_skipping), but changes no index. Also returns the
+    /// walk's position.
     pub(super) fn walk_from_valid_entry(
         &self,
         mut target: Offset,
-    ) -> Result<(SkippingWalker, Range<u32>), SegmentError> {
+    ) -> Result<(SkippingWalker, Position), SegmentError> {
         let mut walker = self.walk(Position::new(0))?.headers_only();
         let (mut at, mut next_offset) = (Position::new(0), self.base);
         while let Some(entry) = self.index_entry(target)?.filter(|entry| entry.offset <= target) {
@@ -181,7 +174,7 @@ impl Segment {
             target = before(entry.offset);
         }
         walker.seek(at);
-        Ok((SkippingWalker::new(walker, self.base, next_offset), at.get()..at.get()))
+        Ok((SkippingWalker::new(walker, self.base, next_offset), at))
     }
 
     /// Returns the first batch with a valid CRC.

@@ -74,12 +74,16 @@ impl Segment {
         let around = self.time_hints()?.as_ref().map(|it| it.lookup_pair(probe));
         let (mut hint, next) = around.unwrap_or_default();
         let mut from = hint.map_or(start, |entry| entry.offset.max(start));
-        if is_inherited && from > start && self.judge(hint)? != Verdict::Confirmed {
-            self.drop_bad_time_entry(hint)?;
-            (hint, from) = (None, start);
-        } else {
+        let verdict =
+            if is_inherited && from > start { self.judge(hint)? } else { Verdict::Confirmed };
+        if verdict == Verdict::Contradicted {
+            self.repair_for_later_lookups()?;
+        }
+        if verdict == Verdict::Confirmed {
             from =
                 self.skip_older((target, from), (probe, (hint, next)), generation).unwrap_or(from);
+        } else {
+            (hint, from) = (None, start);
         }
         // The batch at the index entry has no timestamp above the entry's.
         let after = hint.is_some_and(|hint| hint.timestamp < target && hint.offset == from);

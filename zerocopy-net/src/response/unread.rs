@@ -108,7 +108,7 @@ impl Unread {
             }
             Check::Always => !has_pages(file, self.window()),
         };
-        if self.prefetch.is_none() && is_cold() {
+        if self.prefetch.is_none() && (self.slice.was_cold() || is_cold()) {
             self.prefetch = Some(streams.start(&self.slice));
         }
         if let Some(Prefetch { load, until }) = &self.prefetch {

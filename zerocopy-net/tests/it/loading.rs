@@ -7,10 +7,12 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use alluvium_segment::page_cache::{is_resident, residency};
+use alluvium_segment::platform::cache::stat;
 use alluvium_zerocopy_net::{Progress, Response, SocketSender};
 use testkit::eventually;
 
-use crate::support::{cold_file_of, file_of, narrow, pattern, slice};
+use crate::fetches::{Partition, batch_of, read};
+use crate::support::{cold_file_of, evict, file_of, narrow, pattern, slice};
 
 const MIB: u64 = 1 << 20;
 
@@ -76,6 +78,27 @@ fn sequential_responses_are_prefetched_without_keeping_the_file_open() {
     fetch(&mut sender, &file, &[2, 3, 4, 5]);
     await_cached(&file, &(6 * MIB..12 * MIB));
     eventually(|| Arc::strong_count(&file) == 1);
+}
+
+#[test]
+fn slices_that_a_check_has_loaded_start_a_prefetch_too() {
+    alluvium_platform::seccomp::allow_cache_queries();
+    let (partition, mut sender) = (Partition::new(), SocketSender::new());
+    let batches = Vec::from_iter((0..16).map(|base| batch_of(base, 1, &vec![7; 1 << 20])));
+    let segment = partition.active(0, &batches).seal().unwrap();
+    let len = u32::try_from(batches[0].len()).unwrap();
+    let file = Arc::clone(read(&segment, 0, len).unwrap().file());
+    evict(&file);
+    if stat(&file, 0, 16 * MIB).is_none_or(|it| it.cached > 0) {
+        return testkit::skip_without("cachestat", "cachestat shows no eviction here");
+    }
+    for offset in 0..4 {
+        let found = segment.distrusting_disk(offset.into(), || Ok(read(&segment, offset, len)));
+        let slice = found.unwrap().unwrap();
+        assert!(slice.was_cold() || offset > 0);
+        sender.send_wrapped(&mut io::sink(), &mut Response::new().slice(slice)).unwrap();
+    }
+    await_cached(&file, &(11 * MIB..12 * MIB));
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Compares a time index entry, which has no checksum, with its batch.
 
-use alluvium_platform::{Shortage, blocking};
 use alluvium_sparse_index::TimeEntry;
 
 use crate::{Segment, SegmentError, WalkStep};
@@ -31,17 +30,5 @@ impl Segment {
             Ok(walker.check_crc(&head)?.is_ok())
         })?;
         Ok(if is_valid { Verdict::Contradicted } else { Verdict::Unknown })
-    }
-
-    /// Rebuilds the indexes if `entry` is wrong. That only speeds up later lookups, so a shortage
-    /// does not fail this one.
-    pub(super) fn drop_bad_time_entry(&self, entry: Option<TimeEntry>) -> Result<(), SegmentError> {
-        if self.judge(entry)? != Verdict::Contradicted {
-            return Ok(());
-        }
-        match blocking::run(|| self.drop_bad_index()) {
-            Err(error) if Shortage::of(&error).is_none() => Err(error),
-            _ => Ok(()),
-        }
     }
 }
