@@ -263,12 +263,15 @@ impl RecordReader {
             }
             let index = self.cursor;
             match self.take_entry() {
-                Ok(Some(from)) => {
-                    let checked = self.check_outcome();
-                    if checked.is_err() {
+                Ok(Some(Wanted { from, is_aborted })) => {
+                    // An abort after a loss proves nothing, because a commit can have preceded it.
+                    if let Err(error) = self.check_outcome() {
                         (self.position, self.cursor) = (Some(from), index);
+                        return Err(error);
                     }
-                    return checked.map(|()| Some((index, from)));
+                    if !is_aborted {
+                        return Ok(Some((index, from)));
+                    }
                 }
                 Ok(None) => {}
                 Err(corruption) => {
@@ -288,8 +291,8 @@ impl RecordReader {
         Ok(None)
     }
 
-    /// Consumes the entry at the cursor. Returns its first wanted offset, unless it is skipped.
-    fn take_entry(&mut self) -> Result<Option<Offset>, Corruption> {
+    /// Consumes the entry at the cursor. Returns `None` if the options exclude it.
+    fn take_entry(&mut self) -> Result<Option<Wanted>, Corruption> {
         let Chunk { bytes, position, aborted, gapless_from, .. } = &mut self.chunk;
         let rest = &bytes[self.cursor..];
         let entry = Entry::parse(rest, position.saturating_add_len(self.cursor))?;
@@ -310,10 +313,10 @@ impl RecordReader {
             return Ok(None);
         }
         let header = if let Entry::Batch(batch) = &entry { Some(batch.header()) } else { None };
-        let is_hidden = header
-            .is_some_and(|header| aborted.is_aborted(header) || header.base_offset() >= self.end)
+        let is_aborted = header.is_some_and(|header| aborted.is_aborted(header));
+        let is_hidden = header.is_some_and(|header| header.base_offset() >= self.end)
             || (meta.is_control && !self.options.control_records);
-        if !is_hidden {
+        if !(is_hidden || is_aborted) {
             if let Some(first) = self.decoder.find_time(&entry, &meta, from, self.since)? {
                 (from, self.since) = (first, None);
             }
@@ -325,7 +328,7 @@ impl RecordReader {
         self.cursor += entry.bytes().len();
         self.position = Some(after(meta.last_offset).min(self.end));
         (self.meta, self.anchor) = (Some(meta), header.copied());
-        Ok((!is_hidden && !is_early && from < self.end).then_some(from))
+        Ok((!is_hidden && !is_early && from < self.end).then_some(Wanted { from, is_aborted }))
     }
 
     /// Replaces the chunk. Returns whether it has data.
@@ -424,4 +427,11 @@ impl RecordReader {
         }
         if self.source.was_truncated(last, self.truncations)? { Err(truncated()) } else { Ok(()) }
     }
+}
+
+/// A batch in the requested range.
+struct Wanted {
+    /// Its first offset in the range.
+    from: Offset,
+    is_aborted: bool,
 }

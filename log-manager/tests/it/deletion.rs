@@ -212,6 +212,25 @@ fn transactions_that_span_every_roll_expire_whole_and_in_time() {
 }
 
 #[test]
+fn the_rest_of_an_expired_transaction_stays_deleted_without_the_state_file() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
+    let log = open(dir.path(), &clock, &[ONE_HOUR]);
+    for id in 0..2 {
+        send(&log, ProducerId::new(id), 0, "debit");
+        log.roll().unwrap();
+        clock.pass(2 * HOUR_MS * id);
+        finish(&log, id);
+    }
+    let kept = retained(&log);
+    assert!(log.log_start_offset() > log.segments()[0].0, "{kept:?}");
+    // A copy of the open log is what a kill leaves.
+    let killed = tempfile::tempdir().unwrap();
+    testkit::copy_dir(&dir.path().join("t-0"), &killed.path().join("t-0"), |_| true);
+    fs::remove_file(killed.path().join("t-0").join(files::LOG_STATE)).unwrap();
+    assert_eq!(open(killed.path(), &clock, &[]).log_start_offset(), log.log_start_offset());
+}
+
+#[test]
 fn transactions_that_overlap_without_a_pause_do_not_stop_retention() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), SteppingClock::new());
     let log = open(dir.path(), &clock, &[ONE_HOUR]);

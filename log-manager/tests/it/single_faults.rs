@@ -312,3 +312,19 @@ fn a_piece_ends_before_a_corrupt_last_batch() {
     testkit::flip(&file(dir.path(), 0, "log"), last_at + 10, 1);
     assert_eq!(open(dir.path()).read_piece(.., 1 << 20).unwrap().unwrap().next_offset.get(), 2);
 }
+
+#[test]
+fn the_check_before_an_upload_passes_corrupt_bytes_that_hide_no_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, path) = (open(dir.path()), file(dir.path(), 0, "log"));
+    (0..3).for_each(|time| put(&log, "value", time));
+    log.roll().and_then(|_| log.close()).unwrap();
+    drop(log);
+    let bytes = fs::read(&path).unwrap();
+    let (first, rest) = bytes.split_at(bytes.len() / 3);
+    fs::write(&path, [first, first, rest, &[0xff; 80]].concat()).unwrap();
+    let log = open(dir.path());
+    let segment = &log.cleaning().view().unwrap().segments[0];
+    log.tiering().verify(segment, log.log_end_offset()).unwrap();
+    assert!(segment.skips_corruption());
+}

@@ -292,8 +292,9 @@ impl Error {
     /// The range can also be an intact batch whose transaction marker may be among lost records.
     #[must_use]
     pub fn missing_offsets(&self) -> Option<Range<u64>> {
-        match self.get_ref().downcast_ref() {
-            Some(ReadError::Missing(missing)) => Some(range_of(missing)),
+        match (self.get_ref().downcast_ref(), self.get_ref().downcast_ref()) {
+            (Some(ReadError::Missing(missing)), _) => Some(range_of(missing)),
+            (_, Some(LogError::Missing { source, .. })) => Some(range_of(source)),
             _ => None,
         }
     }

@@ -341,6 +341,20 @@ fn a_transaction_whose_marker_is_lost_is_not_taken_for_committed() {
 }
 
 #[test]
+fn a_transaction_whose_commit_is_lost_with_the_tail_is_not_taken_for_aborted() {
+    let (dir, store, log) = filled(Config::new());
+    let mut committed = log.transaction();
+    assert_eq!(committed.append([record(18)]).unwrap(), 18);
+    log.raw().roll().unwrap();
+    committed.commit().unwrap();
+    drop((store, log));
+    remove(&dir, 19);
+    let (_store, log) = reopen(&dir);
+    assert_eq!(log.get(18).unwrap_err().missing_offsets(), Some(18..19));
+    assert_eq!(log.records(17..19).last().unwrap().unwrap_err().missing_offsets(), Some(18..19));
+}
+
+#[test]
 fn a_backup_leaves_the_partial_directory_of_another_alone() {
     let (_dir, store, _log) = filled(Config::new());
     let backups = tempfile::tempdir().unwrap();

@@ -222,6 +222,17 @@ fn a_segment_lost_before_its_upload_is_reported_from_both_tiers() {
         if is_emptied {
             fs::write(disk.path(&format!("store/log-0/{base:020}.log")), "").unwrap();
         }
+        if base > 0 {
+            let store = disk.open("bucket").unwrap();
+            let log = store.log_with("log", config()).unwrap();
+            assert_eq!(store.run_maintenance().unwrap_err().missing_offsets(), Some(8..12));
+            assert!(log.raw().local_log_start_offset().get() <= 8);
+            // Release 8 uploads across a loss that is not accepted. This leaves the same files.
+            log.accept_missing(8..12).unwrap();
+            store.run_maintenance().unwrap();
+            drop((store, log));
+            fs::remove_file(disk.path("store/log-0/alluvium.checkpointed-gaps")).unwrap();
+        }
         let kept: Vec<_> = (0..base).chain(base + 4..22).collect();
         for _ in 0..2 {
             let store = disk.open("bucket").unwrap();

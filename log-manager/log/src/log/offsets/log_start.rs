@@ -42,13 +42,7 @@ impl Log {
         drop(writer);
         effects.run(shared);
         if matches!(moved, Ok(true)) {
-            shared.notifier.notify();
-            shared.save_state_or_defer()?;
-            if !shared.is_hosted() && shared.needs_log_start_entry(offset) {
-                // Without this second copy, a corrupt state file would bring the records back.
-                shared.note_log_start();
-                shared.save_gaps_of_only_copy();
-            }
+            shared.publish_log_start(offset)?;
         }
         // Also if it did not move, because a concurrent call may not have stored it yet.
         moved.and_then(|moved| self.save_hosted_start().map(|()| moved))
@@ -158,9 +152,21 @@ impl Shared {
         // The manager can checkpoint the offset at any time. A failure recurs below.
         drop(self.with_manager(|_| self.confirm_log_start(start)));
         self.writer.lock().increment_log_start(self, start, effects)?;
+        self.publish_log_start(start)?;
+        self.defer(TaskKind::Checkpoint, self.keep_hosted_start())
+    }
+
+    /// Wakes the readers after the log start offset has risen to `start`, and stores it in the
+    /// log's own files.
+    fn publish_log_start(self: &Arc<Self>, start: Offset) -> Result<(), LogError> {
         self.notifier.notify();
         self.save_state_or_defer()?;
-        self.defer(TaskKind::Checkpoint, self.keep_hosted_start())
+        if !self.is_hosted() && self.needs_log_start_entry(start) {
+            // Without this second copy, a corrupt state file would bring the records back.
+            self.note_log_start();
+            self.save_gaps_of_only_copy();
+        }
+        Ok(())
     }
 
     fn store_and_raise(&self, offset: Offset, effects: &mut Effects) -> Result<bool, LogError> {

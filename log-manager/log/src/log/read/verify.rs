@@ -9,7 +9,7 @@ use super::fetch::{Fetched, Isolation, Limits};
 use super::loss_check::refuse;
 use super::segments::SegmentList;
 use crate::hosting::{Serving, Tiering};
-use crate::log::{Gap, Log, LogError, Shared, Sign};
+use crate::log::{Gap, Log, LogError, Shared, Sign, offset_after};
 use crate::trace;
 
 /// The batches that a read verifies.
@@ -52,22 +52,28 @@ impl Serving<'_> {
 }
 
 impl Tiering<'_> {
-    /// Reads a whole segment, which ends before `next`, so that no corrupt batch is uploaded.
+    /// Reads a whole segment, which ends before `next`, so that an upload has no corrupt batch and
+    /// covers no lost record.
     ///
     /// # Errors
     ///
-    /// Returns `Corrupt` unless that is [accepted](Log::accept_missing), or `Segment`.
+    /// Returns `Corrupt` or `Missing` unless that is [accepted](Log::accept_missing), or `Segment`.
     pub fn verify(self, segment: &Segment, next: Offset) -> Result<(), LogError> {
+        // A lost file leaves a gap that ends at a base offset.
+        let gaps = self.log.gaps(offset_after(next, -1)..next, Sign::Skipped)?;
+        refuse(gaps.into_iter().find_map(Gap::lost))?;
         let (mut start, size) = (segment.base_offset(), Position::new(segment.size_bytes()));
         while start < next
             && let Some(range) = segment.find_corruption(start, size, Some(next))?
         {
-            let offsets = range.first_offset.max(start)..range.next_offset.unwrap_or(next);
-            if !offsets.is_empty() {
-                start = self.log.after_accepted(start, corrupt(segment, offsets))?;
-            } else if range.next_offset.is_none() {
-                break;
-            }
+            let offsets = self.log.shared.offsets_of(&range, Some(next));
+            start = match offsets.start.max(start)..offsets.end {
+                lost if !lost.is_empty() => {
+                    self.log.after_accepted(start, corrupt(segment, lost))?
+                }
+                // Corrupt bytes between two consecutive batches hide no record.
+                _ => start.max(offsets.end),
+            };
         }
         Ok(())
     }
