@@ -53,12 +53,12 @@ impl SegmentIndexes {
         TransactionIndex::new(segment.key.start_offset, bytes)
     }
 
-    /// Checks everything that can be checked without the batches.
-    pub(crate) fn check(&self, segment: &RemoteSegment) -> Result<(), Fault> {
+    /// Checks everything that can be checked without the batches. `crc` is the expected checksum.
+    pub(crate) fn check(&self, segment: &RemoteSegment, crc: Option<u32>) -> Result<(), Fault> {
         let require = |part: &str, is_valid: bool| {
             if is_valid { Ok(()) } else { Err(Fault::Corrupt(format!("invalid {part}"))) }
         };
-        require("checksum", segment.indexes_crc.is_none_or(|crc| crc == self.crc()))?;
+        require("checksum", crc.is_none_or(|crc| crc == self.crc()))?;
         let range = segment.key.start_offset..=segment.end_offset;
         let (offsets, times) = (self.offset_index(segment), self.time_index(segment));
         require(

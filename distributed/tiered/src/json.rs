@@ -37,6 +37,9 @@ pub(crate) struct SegmentJson {
     broker_id: i32,
     end_offset: i64,
     event_timestamp_ms: i64,
+    /// Alluvium's addition. Kafka's metadata topic has no field for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    indexes_crc: Option<u32>,
     /// Alluvium's addition, once the log starts inside the segment. The plugin reads no member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) log_start_offset: Option<i64>,
@@ -84,6 +87,7 @@ impl SegmentJson {
             broker_id: segment.broker_id,
             end_offset: segment.end_offset.get(),
             event_timestamp_ms: segment.event_timestamp.get(),
+            indexes_crc: segment.indexes_crc,
             log_start_offset: None,
             max_timestamp_ms: segment.max_timestamp.get(),
             remote_log_segment_id: SegmentIdJson { id: id.to_string(), topic_id_partition },
@@ -116,7 +120,7 @@ impl SegmentJson {
             epochs,
             has_txn_index: !self.txn_idx_empty,
             state: SegmentState::CopyFinished,
-            indexes_crc: None,
+            indexes_crc: self.indexes_crc,
         })
     }
 

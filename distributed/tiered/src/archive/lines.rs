@@ -62,5 +62,11 @@ pub(super) fn read_lines<H: DeserializeOwned, T>(
         }
         parse(json::parse(header)?, lines)
     };
-    Ok(decode().map_err(|fault| fault.at(bucket.url_of(key)))?)
+    let with_remedy = |fault| match fault {
+        Fault::Corrupt(reason) => {
+            Fault::Corrupt(format!("{reason}; delete it, or choose another run"))
+        }
+        fault => fault,
+    };
+    Ok(decode().map_err(|fault| with_remedy(fault).at(bucket.url_of(key)))?)
 }

@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::identity::{cluster_of, known_voters, real_path};
 use super::lines::{VERSION, read_lines, write_lines};
 use super::node_files::{self, NodeFile};
-use super::{ArchiveError, BackupSummary, Result};
+use super::{BackupSummary, Result};
 use crate::error::Fault;
 use crate::json::{self, invalid};
-use crate::{Bucket, PartitionId, TieredError};
+use crate::{Bucket, PartitionId};
 
 const RUNS: &str = "alluvium-runs";
 
@@ -217,13 +217,7 @@ impl BackupRun {
 
     /// Reads the manifest of a run.
     pub fn read(bucket: &Bucket, id: u32) -> Result<Self> {
-        match read_lines(bucket, &key(id), |header, lines| Self::parse(id, header, lines)) {
-            Err(ArchiveError::Tiered(TieredError::Corrupt { object, reason })) => {
-                let reason = format!("{reason}; delete it, or choose another run");
-                Err(TieredError::Corrupt { object, reason }.into())
-            }
-            read => read,
-        }
+        read_lines(bucket, &key(id), |header, lines| Self::parse(id, header, lines))
     }
 
     /// Returns the newest run that `is_match` accepts. Fails at a corrupt one, which could be it.

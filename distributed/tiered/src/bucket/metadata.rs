@@ -34,7 +34,9 @@ impl Bucket {
         let get = self.spawn(|client| async move { client.get_range(&path, 0..size, size).await });
         let object = get.wait().map_err(&blame)?;
         let indexes = manifest.split(&object);
-        indexes.check(segment).map_err(&blame)?;
+        // A cluster's metadata topic has no checksum, so the manifest repeats it.
+        let crc = segment.indexes_crc.or_else(|| manifest.segment.as_ref()?.indexes_crc);
+        indexes.check(segment, crc).map_err(&blame)?;
         self.0.indexes.lock().insert(key.clone(), indexes.clone(), ENTRY_BYTES + object.len());
         Ok(indexes)
     }

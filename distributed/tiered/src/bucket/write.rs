@@ -75,7 +75,9 @@ impl Bucket {
     ) -> Result<()> {
         let (key, manifest) = (&segment.key, Manifest::encode(segment, indexes));
         // Never store what a read would refuse.
-        let checked = indexes.check(segment).and(Manifest::parse(key, manifest.as_bytes()));
+        let checked = indexes
+            .check(segment, segment.indexes_crc)
+            .and(Manifest::parse(key, manifest.as_bytes()));
         checked.map_err(|fault| fault.at(local_name(key)))?;
         self.evict(key);
         let put = |kind, payload| (kind, (!is_stored(kind)).then(|| self.put(key, kind, payload)));

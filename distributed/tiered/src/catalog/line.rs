@@ -30,7 +30,6 @@ struct HeaderJson {
 struct EntryJson {
     #[serde(flatten)]
     segment: SegmentJson,
-    indexes_crc: Option<u32>,
     size: u32,
     state: i8,
 }
@@ -54,7 +53,6 @@ pub(super) fn decode_header(line: &[u8]) -> Option<CatalogHeader> {
 pub(super) fn encode_entry(segment: &RemoteSegment) -> String {
     encode(&EntryJson {
         segment: SegmentJson::of(segment),
-        indexes_crc: segment.indexes_crc,
         size: segment.size_bytes,
         state: segment.state.id(),
     })
@@ -64,7 +62,6 @@ pub(super) fn decode_entry(line: &[u8]) -> Option<RemoteSegment> {
     let json: EntryJson = decode(line)?;
     Some(RemoteSegment {
         state: SegmentState::from_id(json.state)?,
-        indexes_crc: json.indexes_crc,
         ..json.segment.into_segment(json.size).ok()?
     })
 }

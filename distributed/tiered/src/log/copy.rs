@@ -168,9 +168,11 @@ impl TieredLog {
         }
         let aborted = self.confirmed_aborts(local, next)?;
         let aborted: Bytes = aborted.iter().flat_map(|txn| txn.to_bytes()).collect();
+        // The index files have no checksum, and no remote read could rebuild a wrong entry.
+        let derived = local.derive_indexes()?;
         let indexes = SegmentIndexes {
-            offset: self.read_file(base, FileKind::OffsetIndex)?,
-            time: self.read_file(base, FileKind::TimeIndex)?,
+            offset: derived.offset_index.into(),
+            time: derived.time_index.into(),
             producer_snapshot: self.snapshot(next)?,
             leader_epochs: encode_epochs(&epochs).into(),
             transaction: Some(aborted).filter(|bytes| !bytes.is_empty()),

@@ -113,3 +113,42 @@ fn a_lost_remote_index_fails_only_the_transactions_that_it_may_decide() {
     assert_eq!(read(0..2).unwrap(), [0, 1]);
     assert!(read(3..5).unwrap_err().to_string().contains(".indexes is missing"));
 }
+
+#[test]
+fn the_manifest_protects_the_indexes_where_the_catalog_has_no_checksum() {
+    let it = with_aborts();
+    it.run();
+    let (path, mut segment) = (it.path(0, ObjectKind::Indexes), (*it.segment(0)).clone());
+    segment.indexes_crc = None;
+    // The producer ID of the last abort.
+    flip(&path, fs::read(&path).unwrap().len() - 25, 0x04);
+    let error = it.reopen().bucket.indexes(&segment).unwrap_err().to_string();
+    assert!(error.contains("invalid checksum"), "{error}");
+}
+
+#[test]
+fn an_upload_derives_the_offset_and_time_indexes() {
+    let it = Fixture::new();
+    it.seal(2);
+    let written = ["index", "timeindex"].map(|kind| fs::read(file(&it, 0, kind)).unwrap());
+    let it = while_closed(it, |it| {
+        flip(&file(it, 0, "index"), 3, 0x40);
+        flip(&file(it, 0, "timeindex"), 7, 0x10);
+    });
+    it.run();
+    let uploaded = it.bucket.indexes(&it.segment(0)).unwrap();
+    assert_eq!([uploaded.offset, uploaded.time], written);
+}
+
+#[test]
+fn uploads_stop_at_a_lost_segment_until_it_is_accepted() {
+    let it = Fixture::new();
+    it.seal(3);
+    let it = while_closed(it, |it| fs::remove_file(file(it, 10, "log")).unwrap());
+    let error = it.tiered.copy_next(&|| true).unwrap_err().to_string();
+    assert!(error.contains("offsets 10..20 of my-topic-0 are missing"), "{error}");
+    assert_eq!(it.object_count(), 0);
+    it.log.accept_missing(Offset::new(10)..Offset::new(20)).unwrap();
+    it.run();
+    it.assert_committed((0..10).chain(20..30));
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use alluvium_log_manager::{Isolation, Offset, OffsetQuery, ReadOptions, Timestamp};
 use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord, TxnOutcome};
-use alluvium_tiered::{Bucket, Catalog, ObjectKind, SegmentState};
+use alluvium_tiered::{Bucket, Catalog, ObjectKind, SegmentKey, SegmentState};
 
 use crate::fixture::Fixture;
 
@@ -166,11 +166,15 @@ fn a_segment_with_an_older_brokers_offset_index_is_read() {
         let mut index = std::fs::read(&path).unwrap();
         assert_eq!(index.len(), 4 * 8);
         index.chunks_mut(8).for_each(|entry| entry[3] -= 2 - indexed_delta);
-        std::fs::write(&path, &index).unwrap();
         it.run();
-        assert!(std::fs::read(it.path(0, ObjectKind::Indexes)).unwrap().starts_with(&index));
+        let mut segment = (*it.segment(0)).clone();
+        let mut indexes = it.bucket.indexes(&segment).unwrap();
+        let log = std::fs::File::open(it.path(0, ObjectKind::Log)).unwrap();
+        segment.key = SegmentKey::random(segment.key.partition, Offset::new(0));
+        (segment.indexes_crc, indexes.offset) = (None, index.into());
+        it.bucket.upload(&segment, &log, &indexes, &mut drop).unwrap();
         for offset in 0..15 {
-            let batches = it.bucket.read(&it.segment(0), Offset::new(offset), 1).unwrap();
+            let batches = it.bucket.read(&segment, Offset::new(offset), 1).unwrap();
             assert!(batches.next_offset.get() > offset);
             assert_eq!(batches.bytes[..8], (offset - offset % 3).to_be_bytes());
         }
