@@ -4,7 +4,7 @@ use std::ops::{Range, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::node::{LogDir, PartitionPath};
+use alluvium_log_manager::node::{LogDir, PartitionPath, StoredConfig};
 use alluvium_recovery::{CheckpointKind, TopicPartition};
 use alluvium_segment::{DirLock, Io, PartitionDirState, files, validate_topic};
 
@@ -104,7 +104,7 @@ impl ReadOnlyStore {
         let is_state = name == NAME && self.state_dir()?.is_some();
         let dir = self.dir(name)?.filter(|_| !is_state);
         let dir = dir.ok_or_else(|| refusal("does not exist"))?;
-        if PartitionPath::listed(dir.to_path_buf()).has_catalog()? {
+        if is_tiered(&dir)? {
             return Err(refusal("uses tiered storage, which needs `Store::open`"));
         }
         let source = Source::SyncedDir(dir);
@@ -133,7 +133,7 @@ impl ReadOnlyStore {
         for name in self.log_names()? {
             let has_consumer = entries.under(key::consumer(&name, "")).next().is_some();
             let Some(dir) = self.dir(&name)?.filter(|_| has_consumer) else { continue };
-            let is_tiered = PartitionPath::listed(dir.to_path_buf()).has_catalog()?;
+            let is_tiered = is_tiered(&dir)?;
             let source = Source::Dir(dir);
             let (start, end) = (source.start_offset()?, source.end_offset()?);
             // The bucket can have the records before the local ones.
@@ -288,4 +288,12 @@ impl ReadOnlyLog {
         entries.check_complete()?;
         Ok(consumers(&entries, &self.name, self.start_offset()?))
     }
+}
+
+/// Returns whether a log can have remote records. Either file tells, because one can be lost.
+fn is_tiered(dir: &Path) -> Result<bool> {
+    // Only `Store::open` needs the config, so a corrupt one does not stop a reader.
+    let config = || StoredConfig::read(&Io::new(), dir).ok().flatten();
+    Ok(PartitionPath::listed(dir.into()).has_catalog()?
+        || config().is_some_and(|it| it.remote_storage()))
 }

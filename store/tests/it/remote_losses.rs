@@ -152,12 +152,19 @@ fn a_transaction_whose_marker_was_lost_locally_is_not_uploaded_as_committed() {
     remove(disk.path("store"), 7);
     let store = disk.open("bucket").unwrap();
     let log = store.log_with("log", config()).unwrap();
-    let error = store.run_maintenance().unwrap_err().to_string();
-    assert!(error.contains("a transaction may end among lost records"), "{error}");
+    assert_eq!(store.run_maintenance().unwrap_err().missing_offsets().unwrap().start, 7);
     assert!(log.get(3).unwrap_err().to_string().contains("is unknown"));
     log.accept_missing(log.missing_offsets().unwrap().remove(0)).unwrap();
     store.run_maintenance().unwrap();
     assert!(log.raw().local_log_start_offset().get() > 70);
+}
+
+#[test]
+fn a_read_only_store_refuses_a_tiered_log_without_its_catalog() {
+    let (disk, _) = Disk::tiered();
+    fs::remove_file(disk.path("store/log-0/alluvium-remote-segments")).unwrap();
+    let error = Store::open_read_only(disk.path("store")).unwrap().log("log").unwrap_err();
+    assert!(error.to_string().contains("uses tiered storage"), "{error}");
 }
 
 #[test]
