@@ -30,7 +30,7 @@ impl Cluster {
         check(&dirs, &self.cluster_id, self.node_id)?;
         let metadata = self.metadata.borrow().clone();
         let image = &metadata.image;
-        let has_all_logs = missing_logs::check(&dirs, image, self.node_id)?;
+        let has_all_logs = missing_logs::check(&dirs, &metadata, self.node_id)?;
         let registered = image.broker(self.node_id).map(|it| it.log_dirs.as_slice());
         let epoch = clean_epoch(&dirs, registered.unwrap_or_default()).filter(|_| has_all_logs);
         if !settings.has_config_file && !settings.logs.log_defaults().names("retention.ms") {

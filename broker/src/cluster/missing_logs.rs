@@ -1,7 +1,7 @@
 //! Startup checks for replicas that have disappeared from the disks.
 //!
 //! The broker would recreate such a replica empty. Without another in-sync copy the controller
-//! could elect it, and the followers would truncate their logs to match.
+//! could elect it. Consumers would find no records, and followers would truncate their logs.
 
 use std::path::PathBuf;
 
@@ -13,11 +13,13 @@ use alluvium_segment::Io;
 use anyhow::{bail, ensure};
 
 use super::disk::directory_ids;
+use super::observer::Metadata;
 use super::plan::{self, LOST, MIGRATING, UNASSIGNED};
 
 /// Fails if a partition's last in-sync replica is missing. Returns whether every assigned log that
 /// had committed records, or that the controller has seen in a directory, is still present.
-pub(super) fn check(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow::Result<bool> {
+pub(super) fn check(dirs: &[PathBuf], metadata: &Metadata, node_id: i32) -> anyhow::Result<bool> {
+    let image = &*metadata.image;
     check_disks(dirs, image, node_id)?;
     let is_missing = |topic: &TopicImage| {
         let mut own = topic.partitions().filter(|it| it.1.replicas.contains(&node_id));
@@ -32,30 +34,50 @@ pub(super) fn check(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> an
             continue;
         };
         for (name, _) in checkpoint.iter().filter(|(_, committed)| committed.get() > 0) {
-            let Some((_, state)) = plan::assigned(image, node_id, name) else { continue };
-            let log = find(dirs, name);
-            if log.is_none() {
-                check_elr(name, state, node_id)?;
-            }
-            ensure!(
-                log.is_some() || state.replicas.len() == 1 || has_other_copy(state, node_id),
-                "{name} is missing from {}, and has no in-sync copy on another broker; restore it, \
-                 or give up the records that the other replicas lack with \
-                 `kafka-leader-election.sh --election-type unclean --topic {} --partition {}`, or \
-                 create an empty {name} directory to discard its records on every replica",
-                dir.display(),
-                name.topic(),
-                name.partition()
-            );
-            if log.is_none() {
-                tracing::warn!(partition = %name, "an assigned log is missing from the disk");
-            }
-            // A log without a topic id is set aside.
-            has_all_logs &=
-                log.is_some_and(|log| !matches!(PartitionMetadata::read(&io, &log), Ok(None)));
+            let Some((topic_id, state)) = plan::assigned(image, node_id, name) else { continue };
+            let problem = match find(dirs, name).map(|it| (PartitionMetadata::read(&io, &it), it)) {
+                None => format!("{name} is missing from {}", dir.display()),
+                Some((Ok(Some(it)), _)) if it.topic_id == topic_id => continue,
+                Some((Ok(Some(it)), _)) if metadata.removed.contains(&it.topic_id) => continue,
+                // The replica stays offline.
+                Some((Err(_), _)) => continue,
+                // The operator has accepted the loss.
+                Some((Ok(None), log)) if log.read_dir().is_ok_and(|it| it.count() == 0) => {
+                    has_all_logs = false;
+                    continue;
+                }
+                // Startup would set the log aside as stray.
+                Some((Ok(_), log)) => format!(
+                    "{} does not have the topic id {topic_id}",
+                    log.join(PartitionMetadata::FILE_NAME).display()
+                ),
+            };
+            check_other_copy(&problem, name, state, node_id)?;
+            tracing::warn!("{problem}");
+            has_all_logs = false;
         }
     }
     Ok(has_all_logs)
+}
+
+/// Fails unless another broker can supply the records of a replica that has `problem`.
+fn check_other_copy(
+    problem: &str,
+    name: &TopicPartition,
+    state: &PartitionImage,
+    node_id: i32,
+) -> anyhow::Result<()> {
+    check_elr(name, state, node_id)?;
+    ensure!(
+        has_other_copy(state, node_id),
+        "{problem}, and {name} has no in-sync copy on another broker; restore it, or give up the \
+         records that the other replicas lack with `kafka-leader-election.sh --election-type \
+         unclean --topic {} --partition {}`, or leave an empty {name} directory to discard its \
+         records on every replica",
+        name.topic(),
+        name.partition()
+    );
+    Ok(())
 }
 
 /// Checks for a disk that is not mounted, or not listed in `log.dirs`.

@@ -316,6 +316,34 @@ fn an_empty_disk_cannot_replace_the_last_in_sync_replica() {
     assert_eq!(logs(empty.path()), ["t-0"]);
 }
 
+#[test]
+fn the_last_in_sync_replica_is_never_recreated_empty() {
+    let faults: [fn(&Path); 3] = [
+        |log| fs::remove_dir_all(log).unwrap(),
+        |log| fs::remove_file(log.join("partition.metadata")).unwrap(),
+        |log| {
+            let other = PartitionMetadata::new(id(9)).to_text();
+            fs::write(log.join("partition.metadata"), other).unwrap();
+        },
+    ];
+    for fault in faults {
+        let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+        let log = disk.path().join("t-0");
+        quorum.commit(topic("t", 1));
+        let broker = start(&quorum, disk.path());
+        broker.client().append("t", &["a"]);
+        broker.stop();
+        fault(&log);
+        let refusal = refusal(settings(&quorum, 1, disk.path(), &[]));
+        assert!(refusal.contains("t-0 has no in-sync copy"), "{refusal}");
+
+        fs::create_dir_all(&log).and_then(|()| fs::remove_dir_all(&log)).unwrap();
+        fs::create_dir(&log).unwrap();
+        let broker = start(&quorum, disk.path());
+        assert!(broker.client().fetch("t", 0).records.unwrap().is_empty());
+    }
+}
+
 /// Before 4.4, a controller reports the lowest `metadata.version` until it has loaded its log.
 #[test]
 fn the_features_of_a_starting_controller_are_ignored() {
