@@ -84,7 +84,7 @@ fn sequential_responses_are_prefetched_without_keeping_the_file_open() {
 fn slices_that_a_check_has_loaded_start_a_prefetch_too() {
     alluvium_platform::seccomp::allow_cache_queries();
     let (partition, mut sender) = (Partition::new(), SocketSender::new());
-    let batches = Vec::from_iter((0..16).map(|base| batch_of(base, 1, &vec![7; 1 << 20])));
+    let batches: Vec<_> = (0..16).map(|base| batch_of(base, 1, &vec![7; 1 << 20])).collect();
     let segment = partition.active(0, &batches).seal().unwrap();
     let len = u32::try_from(batches[0].len()).unwrap();
     let file = Arc::clone(read(&segment, 0, len).unwrap().file());
