@@ -49,9 +49,9 @@ pub(crate) enum DiskError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unsupported {
     #[error(
-        "Kafka formatted this disk, or its `meta.properties` is corrupt, and no metadata log was \
-         found, so topic configs and ACLs are unknown; list every directory in `log.dirs`, set \
-         `metadata.log.dir`, or restore that file"
+        "Kafka formatted this disk, but its metadata log was not found, so topic configs and ACLs \
+         are unknown; list every directory in `log.dirs`, or set `metadata.log.dir`; if Kafka \
+         never ran here, `meta.properties` is corrupt, so restore it"
     )]
     NoMetadataLog,
     #[error(
