@@ -302,6 +302,24 @@ fn an_accepted_corrupt_marker_hides_its_transaction_also_after_a_move() {
 }
 
 #[test]
+fn a_batch_that_moves_onto_the_next_one_hides_neither() {
+    for offsets in [&[0, 8, 9, 10][..], &[0, 8, 9]] {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open(dir.path());
+        offsets.iter().for_each(|it| copy(&log, *it));
+        let size = log.segments()[0].1 as usize / offsets.len();
+        log.roll().and_then(|_| log.close()).unwrap();
+        drop(log);
+        testkit::flip(&file(dir.path(), 0, "log"), size + 7, 1);
+        let log = open(dir.path());
+        let read = |start| log.read(Offset::new(start), 1 << 20, Isolation::LogEnd, true);
+        assert_eq!(read(0).unwrap().len() as usize, size);
+        assert_eq!(read(1).unwrap_err().resume_offset(), Some(Offset::new(9)));
+        assert_eq!(read(9).unwrap().slice.unwrap().position().get() as usize, 2 * size);
+    }
+}
+
+#[test]
 fn a_piece_ends_before_a_corrupt_last_batch() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path());

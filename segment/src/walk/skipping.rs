@@ -195,10 +195,15 @@ impl SkippingWalker {
             let overflows = last.relative_to(self.segment_base).is_none();
             return Ok(self.limit.is_none() && (overflows || is_shifted));
         };
-        let contradicts = |later: EntryHead| (gapless_end..=last).contains(&later.base_offset);
-        Ok(contradicts(next)
-            && (next.base_offset == gapless_end
-                || self.head_at(next.end())?.is_some_and(contradicts))
+        if !(gapless_end..=last).contains(&next.base_offset) {
+            return Ok(false);
+        }
+        // One of the two has moved. It is this one if the next has no room after it.
+        let span = next.last_offset.get().saturating_sub(next.base_offset.get());
+        let moved_last = Offset::new(last.get().saturating_add(span).saturating_add(1));
+        let later = self.head_at(next.end())?.map(|it| it.base_offset).or(self.limit);
+        let has_no_room = later.is_some_and(|it| (gapless_end..=moved_last).contains(&it));
+        Ok((next.base_offset == gapless_end || has_no_room)
             && self.verified(next.position)?.is_ok())
     }
 
