@@ -68,7 +68,10 @@ pub(super) fn ask(program: &Path, dir: &Path, model: &Model, turn: usize) -> Res
     }
     answers::ask(questions, turn, &mut answers);
     // A reused producer ID would return the offset of the earlier record.
-    answers.insert("events append".into(), client.produce(EVENTS.0).ok().map(|it| it.to_string()));
+    // A log that reports a lost tail continues after it, so any later offset is right.
+    let last = model.committed[EVENTS.0].last().context("the model has no events")?.offset;
+    let is_new = client.produce(EVENTS.0).ok().map(|offset| (offset > last).to_string());
+    answers.insert("events append is new".into(), is_new);
     Ok(answers)
 }
 
