@@ -92,3 +92,25 @@ fn metrics_report_idle_time_and_requests() {
     assert!(answer.contains("broker_request_handler_idle_percent"), "{answer}");
     assert!(answer.contains(r#"broker_requests_total{api="CreateTopics"}"#), "{answer}");
 }
+
+#[test]
+fn an_emptied_segment_of_a_compacted_topic_does_not_pass_for_compaction() {
+    use alluvium_log_manager::{Log, SimpleRecord};
+
+    let (disk, broker, mut client) = TestBroker::with_topic(1);
+    assert_eq!(client.set_config("t", "cleanup.policy", "compact"), 0);
+    assert!(broker.stop());
+    let log = Log::options().open(disk.path().join("t-0")).unwrap();
+    for key in [b"a", b"b", b"b"] {
+        log.append_records(&[SimpleRecord::new().key(key).value(b"v")]).unwrap();
+    }
+    log.roll().unwrap();
+    alluvium_cleaner::clean_log(&log).unwrap();
+    log.close().unwrap();
+    drop(log);
+    assert!(TestBroker::start(disk.path()).stop());
+
+    std::fs::write(disk.path().join("t-0/00000000000000000000.log"), "").unwrap();
+    let broker = TestBroker::start(disk.path());
+    assert_eq!(broker.client().fetch("t", 0).error_code, 2);
+}

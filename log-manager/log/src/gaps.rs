@@ -94,7 +94,9 @@ impl fmt::Display for MissingOffsets {
 
 impl std::error::Error for MissingOffsets {}
 
-/// Returns whether a broker has used the partition. A broker keeps no ledger or manifest.
+/// Returns whether Kafka, which keeps no ledger or manifest, can have used the partition. The
+/// standalone broker lists its partitions only on disks that Kafka has not formatted.
 pub(crate) fn has_had_broker(dir: &Path) -> bool {
     dir.join(files::PARTITION_METADATA).exists()
+        && !dir.with_file_name(files::BROKER_PARTITIONS).exists()
 }
