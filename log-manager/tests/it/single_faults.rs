@@ -306,7 +306,9 @@ fn a_batch_that_moves_onto_the_next_one_hides_neither() {
     for offsets in [&[0, 8, 9, 10][..], &[0, 8, 9]] {
         let dir = tempfile::tempdir().unwrap();
         let log = open(dir.path());
-        offsets.iter().for_each(|it| copy(&log, *it));
+        for offset in offsets {
+            copy(&log, *offset);
+        }
         let size = log.segments()[0].1 as usize / offsets.len();
         log.roll().and_then(|_| log.close()).unwrap();
         drop(log);
