@@ -114,3 +114,13 @@ fn health_reports_an_emptied_config_until_it_is_replaced() {
     store.log_with("log", Config::new()).unwrap();
     assert!(store.health().is_healthy());
 }
+
+#[test]
+fn a_power_failure_in_the_creation_of_a_preallocated_log_loses_no_config() {
+    let dir = tempfile::tempdir().unwrap();
+    Store::open(&dir).unwrap().close().unwrap();
+    fs::create_dir(dir.path().join("new-0")).unwrap();
+    fs::write(dir.path().join("new-0/00000000000000000000.log"), [0; 968]).unwrap();
+    fs::remove_file(dir.path().join(".kafka_cleanshutdown")).unwrap();
+    assert_eq!(Store::open(&dir).unwrap().health().unknown_configs, []);
+}

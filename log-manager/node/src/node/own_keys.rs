@@ -1,10 +1,12 @@
 //! Finds the own keys of a partition, and those of its topic's other partitions.
 
 use std::collections::HashMap;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use alluvium_platform::Shortage;
+use alluvium_record_format::BatchHeader;
 use alluvium_recovery::FileAction;
 use alluvium_segment::{Io, PartitionDirName, PartitionDirState, files};
 
@@ -59,9 +61,6 @@ impl Node {
         if let Some(keys) = StoredConfig::read(&Io::new(), dir)? {
             return Ok(OwnKeys::Stored(keys));
         }
-        if is_new(dir)? {
-            return Ok(OwnKeys::New);
-        }
         // A manager writes its record after the files of its partitions. A standalone log writes
         // its config when it is created.
         let is_expected = if self.has_manager {
@@ -70,7 +69,14 @@ impl Node {
         } else {
             dir.join(files::LOG_STATE).exists()
         };
-        Ok(if is_expected && self.stores_in_partitions() { OwnKeys::Lost } else { OwnKeys::Absent })
+        Ok(if is_expected && self.stores_in_partitions() {
+            // Only a verdict of loss is worth a read: a crash can leave a preallocated new log.
+            if is_new(dir, starts_with_zeros)? { OwnKeys::New } else { OwnKeys::Lost }
+        } else if is_new(dir, |path| Ok(path.metadata()?.len() == 0))? {
+            OwnKeys::New
+        } else {
+            OwnKeys::Absent
+        })
     }
 
     /// Returns the distinct keys that the partitions of a topic had when it was first resolved.
@@ -141,7 +147,7 @@ fn topics_in<'a>(log_dirs: impl IntoIterator<Item = &'a Path>) -> Result<Topics,
 }
 
 /// Returns whether the log in `dir` has never held a record.
-fn is_new(dir: &Path) -> Result<bool, NodeError> {
+fn is_new(dir: &Path, is_empty: fn(&Path) -> io::Result<bool>) -> Result<bool, NodeError> {
     let names = match names(dir) {
         Err(NodeError::File { source }) if source.is_not_found() => return Ok(true),
         names => names?,
@@ -149,9 +155,9 @@ fn is_new(dir: &Path) -> Result<bool, NodeError> {
     for name in names {
         let Some(base) = segment_base(&name) else { continue };
         let path = dir.join(name);
-        let is_empty = match path.metadata() {
+        let is_empty = match is_empty(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => false,
-            file => file.map_err(NodeError::io(&path, FileAction::Read))?.len() == 0,
+            is_empty => is_empty.map_err(NodeError::io(&path, FileAction::Read))?,
         };
         if base.get() > 0 || !is_empty {
             return Ok(false);
@@ -166,4 +172,11 @@ fn unless_unreadable<T>(read: Result<T, NodeError>) -> Result<Option<T>, NodeErr
         Err(error) if Shortage::of(&error).is_some() => Err(error),
         read => Ok(read.ok()),
     }
+}
+
+/// Returns whether a segment has only zeros in place of its first batch header, or is empty.
+fn starts_with_zeros(path: &Path) -> io::Result<bool> {
+    let mut header = Vec::new();
+    File::open(path)?.take(BatchHeader::LEN as u64).read_to_end(&mut header)?;
+    Ok(header.iter().all(|byte| *byte == 0))
 }
