@@ -115,7 +115,9 @@ pub(crate) fn supports(key: ApiKey, version: i16) -> bool {
 
 /// Returns whether a request can wait for minutes, and may be dropped at any of its waits.
 pub(crate) fn is_long_poll(state: &BrokerState, key: ApiKey) -> bool {
-    let waits_for_nodes = key == ApiKey::DeleteRecords || clustered::forward::KEYS.contains(&key);
+    // The coordinator repeats a marker until it has a response.
+    let waits_for_nodes = matches!(key, ApiKey::DeleteRecords | ApiKey::WriteTxnMarkers)
+        || clustered::forward::KEYS.contains(&key);
     matches!(key, ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::JoinGroup | ApiKey::SyncGroup)
         || (waits_for_nodes && state.cluster().is_some())
 }

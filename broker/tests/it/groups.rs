@@ -206,3 +206,23 @@ fn an_array_count_beyond_the_frame_closes_only_that_connection() {
     }
     assert_eq!(committed(&mut client, 9, "g"), -1);
 }
+
+#[test]
+fn a_shutdown_closes_the_connection_of_a_waiting_member() {
+    let disk = Disk::new();
+    let (broker, mut first) = start(&disk, &[]);
+    let heartbeat = join(&mut first, 3);
+    let protocol = JoinGroupRequestProtocol::default().with_name("range".into());
+    let request = JoinGroupRequest::default()
+        .with_group_id(group("g"))
+        .with_session_timeout_ms(600_000)
+        .with_rebalance_timeout_ms(600_000)
+        .with_protocol_type("consumer".into())
+        .with_protocols(vec![protocol]);
+    let mut second = broker.client();
+    second.send(3, &request);
+    // The rebalance now waits for the first member.
+    testkit::eventually(|| first.call(3, &heartbeat).error_code == 27);
+    assert!(broker.stop());
+    assert!(second.is_closed());
+}

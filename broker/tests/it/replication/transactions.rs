@@ -55,6 +55,11 @@ fn answer(coordinator: &mut Peer, code: i16) {
 
 /// Writes a marker and returns the error code.
 fn mark(client: &mut Client, epoch: i16, commits: bool, transaction_version: u8) -> i16 {
+    send_marker(client, epoch, commits, transaction_version);
+    client.receive::<WriteTxnMarkersRequest>(1).markers[0].topics[0].partitions[0].error_code
+}
+
+fn send_marker(client: &mut Client, epoch: i16, commits: bool, transaction_version: u8) {
     let topic =
         WritableTxnMarkerTopic::default().with_name(name("t")).with_partition_indexes(vec![0]);
     let marker = WritableTxnMarker::default()
@@ -69,7 +74,6 @@ fn mark(client: &mut Client, epoch: i16, commits: bool, transaction_version: u8)
         (frame[3], frame[7]) = (frame[3] + 1, 2);
     }
     client.socket.write_all(&frame).unwrap();
-    client.receive::<WriteTxnMarkersRequest>(1).markers[0].topics[0].partitions[0].error_code
 }
 
 #[test]
@@ -104,6 +108,16 @@ fn a_batch_that_overtakes_the_previous_commit_marker_is_appended_after_it() {
     let aborted: Vec<_> =
         read.aborted_transactions.unwrap().iter().map(|it| it.first_offset).collect();
     assert_eq!((read.last_stable_offset, aborted), (5, vec![3]));
+}
+
+#[test]
+fn the_wait_of_a_marker_for_a_follower_ends_when_the_coordinator_leaves() {
+    let patient = ["request.timeout.ms=600000", "replica.lag.time.max.ms=600000"];
+    let cluster = Fixture::start(1, &[1, 2], &patient);
+    let mut coordinator = cluster.broker.client();
+    send_marker(&mut coordinator, 0, false, 1);
+    coordinator.socket.shutdown(std::net::Shutdown::Write).unwrap();
+    assert!(coordinator.is_closed());
 }
 
 #[test]
