@@ -353,31 +353,6 @@ pub(crate) fn log_start_of(
     }
 }
 
-/// Like [`log_start_of`], but notes any earlier offsets that may be in tiered storage.
-pub(crate) fn readable_start_of(
-    partition: &Partition,
-    console: &mut Console,
-) -> Result<Offset, CliError> {
-    let local = log_start_of(partition, console)?;
-    let stated = || partition.checkpoint(CheckpointKind::LogStart).ok().flatten();
-    let start = if local.get() == 0 {
-        None
-    } else if partition.location.has_catalog()? {
-        Some(stated().unwrap_or_default())
-    } else {
-        // A standalone log's state file can lag behind retention.
-        stated().filter(|_| !is_there(&partition.path, LogState::FILE_NAME))
-    };
-    if start.is_some_and(|start| start < local) {
-        let text = format_args!(
-            "offsets below {local} are not on this disk; if the topic is tiered, pass the \
-             bucket's URL to `dump` or `stat`"
-        );
-        console.note(&partition.path, None, text)?;
-    }
-    Ok(local)
-}
-
 /// Describes the flushed records that a stopped broker's partition lacks after `end`.
 pub(crate) fn lost_tail(partition: &Partition, end: Offset) -> Option<String> {
     let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok()?.unwrap_or_default();

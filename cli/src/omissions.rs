@@ -1,5 +1,6 @@
 //! Reports the records that a search of a partition directory cannot see.
 
+use std::fmt;
 use std::ops::Range;
 
 use alluvium_log_manager::read::MissingOffsets;
@@ -75,11 +76,8 @@ impl RemoteRecords {
         if is_later || offsets.end <= self.offsets.start || self.offsets.end <= offsets.start {
             return Ok(());
         }
-        let Range { start, end } = self.offsets;
-        let place = if self.is_guess { "may be" } else { "are only" };
         let reason = format!(
-            "offsets {start}..{end} {place} in tiered storage, and were not searched; pass the \
-             bucket's URL to `dump`, or --local-only"
+            "{self}, and were not searched; pass the bucket's URL to `dump`, or --local-only"
         );
         console.failure(&CliError::Unsupported { path: partition.path.clone(), reason })
     }
@@ -87,5 +85,13 @@ impl RemoteRecords {
     /// Returns the log start offset.
     pub(crate) const fn start(&self) -> Offset {
         self.offsets.start
+    }
+}
+
+impl fmt::Display for RemoteRecords {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Range { start, end } = self.offsets;
+        let place = if self.is_guess { "may be" } else { "are only" };
+        write!(f, "offsets {start}..{end} {place} in tiered storage")
     }
 }

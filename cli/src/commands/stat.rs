@@ -14,9 +14,10 @@ use self::measure::{PartitionStat, SegmentJob};
 use crate::bucket::BucketArgs;
 use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
-use crate::data_dir::{lost_tail, readable_in, readable_start_of};
+use crate::data_dir::{log_start_of, lost_tail, readable_in};
 use crate::each::each_listed;
 use crate::error::CliError;
+use crate::omissions::RemoteRecords;
 use crate::progress::Progress;
 use crate::settings::NodeArgs;
 
@@ -106,7 +107,7 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
             if is_stale {
                 (*stat, is_stale) = (remeasure(partition, args.quick, &progress)?, false);
             }
-            add_offsets(partition, stat, console)
+            add_offsets(partition, stat, &args.node, console)
         })?;
         if stat.damage > 0 {
             console.mark_corrupt();
@@ -144,9 +145,14 @@ fn remeasure(
 fn add_offsets(
     partition: &Partition,
     stat: &mut PartitionStat,
+    node: &NodeArgs,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    stat.log_start = readable_start_of(partition, console)?;
+    stat.log_start = log_start_of(partition, console)?;
+    if let Some(remote) = RemoteRecords::of(partition, stat.log_start, node)? {
+        let text = format_args!("{remote}, and are not counted; pass the bucket's URL to `stat`");
+        console.note(&partition.path, None, text)?;
+    }
     let ends = partition.log_end(stat.log_start)?;
     stat.log_end = ends.end;
     if let Some(text) = lost_tail(partition, ends.end) {

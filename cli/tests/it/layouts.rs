@@ -84,7 +84,7 @@ fn readers_report_the_offsets_that_are_only_in_the_bucket() {
     for (line, code, texts) in [
         ("dump --format jsonl d/t-0", 2, ["0..3 may be in tiered", "0..3 are only in tiered"]),
         ("lookup d/t-0 --timestamp 1", 2, ["0..3 may be in tiered", "0..3 are only in tiered"]),
-        ("stat d", 0, ["offsets below 3 are not on this"; 2]),
+        ("stat d", 0, ["0..3 may be in tiered", "0..3 are only in tiered"]),
     ] {
         let host = tiered(false);
         host.exits(code, line).assert_stderr(texts[0]);

@@ -15,14 +15,15 @@ use crate::error::CliError;
 use crate::live::recheck;
 use crate::omissions::{RemoteRecords, losses, report_loss};
 
-/// Reports the lost records among `wanted`. Returns whether there are any.
-pub(super) fn report_lost(
+/// Reports the lost and remote records among `wanted`. Returns whether any are lost.
+pub(super) fn report(
     path: &Path,
     wanted: &Range<Offset>,
     args: &DumpArgs,
     console: &mut Console,
 ) -> Result<bool, CliError> {
     let mut has_gap = false;
+    let mut listed = None;
     recheck(path, console, |console| {
         let partition = Partition::read(path)?;
         if args.jsonl.lossless && args.filter.narrowing().is_none() {
@@ -31,8 +32,14 @@ pub(super) fn report_lost(
         let mut lost = losses(&partition, &args.node)?;
         lost.retain(|it| it.offsets.start < wanted.end && wanted.start < it.offsets.end);
         has_gap = !lost.is_empty();
-        lost.iter().try_for_each(|it| report_loss(&partition, it, console))
+        lost.iter().try_for_each(|it| report_loss(&partition, it, console))?;
+        listed = Some(partition);
+        Ok(())
     })?;
+    // Remote records are no passing state of a running broker, so they need no second attempt.
+    if let Some(partition) = listed.filter(|_| !args.local_only) {
+        report_remote(&partition, args, console)?;
+    }
     Ok(has_gap)
 }
 
@@ -55,20 +62,16 @@ fn report_ends(partition: &Partition, console: &mut Console) -> Result<(), CliEr
 }
 
 /// Fails the command if the filter could match a record in tiered storage.
-pub(super) fn report_remote(
-    path: &Path,
+fn report_remote(
+    partition: &Partition,
     args: &DumpArgs,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    if args.local_only {
-        return Ok(());
-    }
-    let partition = Partition::read(path)?;
-    let local_start = log_start_of(&partition, console)?;
-    let Some(remote) = RemoteRecords::of(&partition, local_start, &args.node)? else {
+    let local_start = log_start_of(partition, console)?;
+    let Some(remote) = RemoteRecords::of(partition, local_start, &args.node)? else {
         return Ok(());
     };
     // Every record that `latest` selects is local.
     let filter = args.filter.resolve(&(remote.start()..local_start));
-    remote.check(&filter.offsets, filter.since, &partition, console)
+    remote.check(&filter.offsets, filter.since, partition, console)
 }

@@ -40,15 +40,16 @@ pub(super) fn run(url: &str, args: &DumpArgs, console: &mut Console) -> Result<(
 
 /// Prints whole segments as a table or in Kafka's format.
 fn segments(mut log: ArchivedLog, args: &DumpArgs, console: &mut Console) -> Result<(), CliError> {
-    let marks = &mut Marks::of_bucket(&log);
+    // Kafka's format finds its own marks.
+    let mut table_marks = args.format.is_none().then(|| Marks::of_bucket(&log));
     report_problems(&mut log, console)?;
     for extent in log.extents() {
         let spool = Spool::download(&log, extent, console, &mut drop);
         let Some(spool) = report_damage(spool, console)? else { continue };
         let paths = std::slice::from_ref(&spool.file);
-        match args.format {
-            Some(_) => kafka::run(paths, &args.kafka, args.secrets, console)?,
-            None => table::run(paths, args, marks, console)?,
+        match &mut table_marks {
+            None => kafka::run(paths, &args.kafka, args.secrets, console)?,
+            Some(marks) => table::run(paths, args, marks, console)?,
         }
     }
     Ok(())

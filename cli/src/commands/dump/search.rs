@@ -175,8 +175,7 @@ impl<'a> Printer<'a> {
         if path.is_dir() {
             // Lost records can be outside the offsets that the files still have.
             let wanted = args.filter.resolve(&(Offset::default()..offsets.end)).offsets;
-            has_gap = incomplete::report_lost(path, &wanted, args, self.console)?;
-            incomplete::report_remote(path, args, self.console)?;
+            has_gap = incomplete::report(path, &wanted, args, self.console)?;
         }
         if args.format.is_some() {
             self.header(path, &filter.offsets, has_gap)?;

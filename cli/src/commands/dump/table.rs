@@ -95,8 +95,7 @@ fn dump(
             }
         }
         if errors.is_empty() {
-            incomplete::report_lost(path, &(Offset::default()..Offset::MAX), args, console)?;
-            incomplete::report_remote(path, args, console)?;
+            incomplete::report(path, &(Offset::default()..Offset::MAX), args, console)?;
         }
         return Ok(());
     }
