@@ -186,20 +186,15 @@ impl TieredLog {
     /// Returns the producer snapshot at `offset`. Recovery recreates only the newest snapshots, so
     /// an empty one replaces a lost one; otherwise uploads would stop for good.
     fn snapshot(&self, offset: Offset) -> Result<Bytes> {
-        let bytes = self.read_snapshot(offset)?;
+        let path = self.log.dir().file_path(SegmentFileName::new(offset, FileKind::Snapshot));
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Bytes::new(),
+            read => read.map_err(TieredError::io("read", &path))?.into(),
+        };
         if ProducerSnapshot::parse(&bytes).and_then(|it| it.verify_crc()).is_ok() {
             return Ok(bytes);
         }
         tracing::warn!(log = self.log.name(), %offset, "uploading without a producer snapshot");
         Ok(encode_snapshot([]).into())
-    }
-
-    /// Reads the producer snapshot at `offset`. A missing file counts as empty.
-    pub(super) fn read_snapshot(&self, offset: Offset) -> Result<Bytes> {
-        let path = self.log.dir().file_path(SegmentFileName::new(offset, FileKind::Snapshot));
-        match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
-            read => read.map(Bytes::from).map_err(TieredError::io("read", &path)),
-        }
     }
 }

@@ -8,7 +8,7 @@ use alluvium_segment::SegmentError;
 use alluvium_sparse_index::AbortedTxn;
 use bytes::Bytes;
 
-use super::aborts::Transactions;
+use super::aborts::are_decided_below;
 use crate::error::Fault;
 use crate::{Batches, Lineage, ObjectKind, Result, Span, TieredError, TieredLog};
 
@@ -110,7 +110,7 @@ impl TieredLog {
             from = next;
         }
         let segments = self.log.cleaning().view()?.segments;
-        let confirmed = self.aborts_across_tiers(segments.iter().map(|it| &**it), offsets.end)?;
+        let confirmed = self.aborts_across_tiers(&segments, offsets.end)?;
         for segment in &segments {
             let collected = segment.collect_aborted(from, offsets.end)?;
             let is_new =
@@ -157,8 +157,7 @@ impl TieredLog {
         }
         let before = lineage.spans().iter().find(|it| it.segment.next_offset() == rest.start);
         let indexes = before.and_then(|span| self.bucket.indexes(&span.segment).ok());
-        let transactions = indexes.and_then(|it| Transactions::parse(&it.producer_snapshot));
-        if transactions.is_some_and(|it| it.are_decided_below(rest.end)) {
+        if indexes.is_some_and(|it| are_decided_below(&it.producer_snapshot, rest.end)) {
             return Ok(None);
         }
         let lost = self.lost_at(lineage, rest.start, &error);

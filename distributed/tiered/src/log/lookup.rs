@@ -12,7 +12,6 @@ use crate::error::Fault;
 use crate::{Batches, ObjectKind, RemoteSegment, Result, Span, TieredLog};
 
 const SEARCH_BYTES: u32 = 256 << 10;
-const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 type Visit<'a> = dyn FnMut(FoundOffset) -> ControlFlow<FoundOffset> + 'a;
 
@@ -205,7 +204,7 @@ fn first_match(
     time: Timestamp,
     visit: &mut Visit<'_>,
 ) -> Result<Option<FoundOffset>, Corruption> {
-    let mut decoder = RecordDecoder::new(MAX_DECOMPRESSED_BYTES);
+    let mut decoder = RecordDecoder::default();
     for entry in Entries::new(&batches.bytes, batches.position) {
         let entry = entry?;
         if BatchMeta::of(&entry).max_timestamp.is_some_and(|newest| newest < time) {
