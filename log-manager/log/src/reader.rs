@@ -127,7 +127,7 @@ impl Log {
     #[must_use]
     pub fn reader(&self, mut options: ReadOptions) -> RecordReader {
         if options.last.is_some() {
-            options.last_below = self.serving().visible_end_offset(options.isolation);
+            options.last_below = Some(self.serving().visible_end_offset(options.isolation));
         }
         RecordReader::new(LogSource::new(self.clone()), options)
     }
@@ -138,7 +138,7 @@ impl RecordReader {
     pub fn new(source: impl RecordSource + 'static, options: ReadOptions) -> Self {
         Self {
             source: Box::new(source),
-            decoder: RecordDecoder::new(options.max_decompressed_bytes),
+            decoder: options.max_decompressed_bytes.map(RecordDecoder::new).unwrap_or_default(),
             position: options.start,
             end: options.end,
             since: options.since,
@@ -413,11 +413,21 @@ impl RecordReader {
             }
         };
         self.check_fetch(offset, is_looked_up, fetched)?;
+        if self.position.is_none() {
+            self.check_remote(offset)?;
+        }
         if !self.options.skip_deletes {
             self.source.check_deletes(offset)?;
         }
         (self.position, self.lookup) = (Some(offset), None);
         Ok(())
+    }
+
+    /// Fails if `first` is the reader's first offset only because earlier ones are not local.
+    fn check_remote(&mut self, first: Offset) -> Result<(), ReadError> {
+        let offsets = self.source.remote_offsets()?;
+        let is_whole = offsets.is_empty() || offsets.end < first;
+        if is_whole { Ok(()) } else { Err(ReadError::Remote { offsets }) }
     }
 
     /// Fails if another batch has replaced the last one read.

@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::ReadOptions;
+use alluvium_log_manager::{Isolation, ReadError, ReadOptions};
 
 use super::log::Log;
 use crate::disk::source::Source;
@@ -242,6 +242,7 @@ impl Log {
 ///
 /// Fails if `dir` is not a readable partition directory. Returns `Corrupt` if a power failure has
 /// left acknowledged records only in a store's commit journal; opening that store restores them.
+/// Returns `InvalidInput` for a range without a start, if the oldest record is in tiered storage.
 ///
 /// # Examples
 ///
@@ -256,7 +257,14 @@ impl Log {
 /// ```
 pub fn read_partition(dir: impl AsRef<Path>, offsets: impl RangeBounds<u64>) -> Result<Records> {
     let ((start, end), source) = (bounds(&offsets), Source::Dir(dir.as_ref().into()));
-    if end.is_some_and(|end| end <= start.unwrap_or(0)) {
+    if start.is_none() {
+        // A backward read would take the first local record for the oldest.
+        let mut reader =
+            source.reader(ReadOptions::new().isolation(Isolation::LogEnd).fetch_bytes(1))?;
+        if let Err(error @ ReadError::Remote { .. }) = reader.next_batch() {
+            return Err(error.into());
+        }
+    } else if end.is_some() && end <= start {
         // An empty range opens no reader.
         source.reader(ReadOptions::new())?;
     }

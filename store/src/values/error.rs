@@ -278,7 +278,7 @@ impl From<ReadError> for Error {
             | ReadError::Truncated { .. }
             | ReadError::MissedDeletes { .. } => ErrorKind::OutOfRange,
             ReadError::Corrupt { .. } | ReadError::Missing(_) => ErrorKind::Corrupt,
-            ReadError::NotAPartition { .. } => ErrorKind::InvalidInput,
+            ReadError::NotAPartition { .. } | ReadError::Remote { .. } => ErrorKind::InvalidInput,
             _ => ErrorKind::Storage,
         };
         Self::new(kind, error)

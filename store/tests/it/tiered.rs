@@ -85,6 +85,17 @@ fn an_existing_log_moves_to_the_bucket_in_the_background_and_stays_readable() {
 }
 
 #[test]
+fn the_reader_of_a_partition_directory_names_the_remote_records() {
+    let (disk, written) = Disk::tiered();
+    let dir = disk.path("store/log-0");
+    let error = alluvium_store::read_partition(&dir, ..).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::InvalidInput);
+    assert!(error.to_string().contains("only in tiered storage"), "{error}");
+    let last = written.len() as u64 - 1;
+    assert_eq!(alluvium_store::read_partition(&dir, last..).unwrap().flatten().count(), 1);
+}
+
+#[test]
 fn opening_without_the_right_bucket_fails_and_loses_nothing() {
     let ((disk, written), (other, _)) = (Disk::tiered(), Disk::tiered());
     fs::create_dir(disk.path("empty")).unwrap();

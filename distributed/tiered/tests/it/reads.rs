@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Isolation, Offset, OffsetQuery, ReadOptions, Timestamp};
+use alluvium_log_manager::{
+    Isolation, Offset, OffsetQuery, OwnedRecord, ReadError, ReadOptions, RecordReader, Timestamp,
+};
 use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord, TxnOutcome};
 use alluvium_tiered::{Bucket, Catalog, ObjectKind, SegmentKey, SegmentState};
 
@@ -38,6 +40,40 @@ fn every_offset_and_timestamp_is_found() {
         .read(ReadOptions::new().isolation(Isolation::LogEnd).offsets(Offset::new(2)..))
         .unwrap_err();
     assert_eq!(deleted.to_string(), "offset 2 is below the log start offset 3");
+}
+
+fn count(records: impl Iterator<Item = Result<OwnedRecord, ReadError>>) -> Result<usize, String> {
+    records.map(|it| it.map(|_| 1).map_err(|error| error.to_string())).sum()
+}
+
+#[test]
+fn a_local_reader_does_not_pass_the_local_records_off_as_the_whole_log() {
+    let it = Fixture::remote(3);
+    it.seal(2);
+    let readers: [&dyn Fn(ReadOptions) -> RecordReader; 2] =
+        [&|options| it.log.reader(options), &|options| {
+            RecordReader::open(it.log.dir().path(), options).unwrap()
+        }];
+    let refusal = "offsets 0..30 are only in tiered storage; read them through a `TieredLog` or a \
+                   store, or start at offset 30";
+    let all = ReadOptions::new;
+    for (options, expected) in [
+        (all(), None),
+        (all().since(Timestamp::new(290)), None),
+        (all().last(21), None),
+        (all().offsets(Offset::new(30)..), Some(20)),
+        (all().since(Timestamp::new(450)), Some(5)),
+        (all().last(20), Some(20)),
+    ] {
+        let expected = expected.ok_or_else(|| refusal.to_owned());
+        for reader in readers {
+            assert_eq!(count(reader(options.clone()).into_iter()), expected, "{options:?}");
+            assert_eq!(count(reader(options.clone()).rev()), expected, "{options:?}");
+        }
+    }
+    assert!(matches!(it.log.tail_from_start().next(), Some(Err(ReadError::Remote { .. }))));
+    it.log.delete_records(Some(Offset::new(30))).unwrap();
+    assert_eq!(count(it.log.reader(all()).into_iter()), Ok(20));
 }
 
 #[test]

@@ -183,10 +183,7 @@ impl DirGaps {
             return Ok(None);
         }
         let (io, partition, dir) = (Io::new(), &self.partition, self.partition.path());
-        let first_epoch = match read_epochs(&io, dir) {
-            Err(error) if error.damage().is_some() => None,
-            read => read?.first().map(|entry| entry.start_offset),
-        };
+        let first_epoch = self.first_epoch()?;
         let (state, evidence) = (self.state(&io)?, &Evidence::read(&io, dir)?);
         let flushed = flushed_offset(evidence, partition, state);
         let leftovers =
@@ -210,6 +207,27 @@ impl DirGaps {
         let may_be_remote =
             missing.as_ref().is_some_and(|it| state.log_start_offset < it.offsets.end);
         Ok(if may_be_remote && self.config()?.0.remote_storage() { None } else { missing })
+    }
+
+    /// Returns whether tiered storage is known to hold the records below the first segment.
+    pub(crate) fn is_tiered_below(&self, first: Offset) -> Result<bool, LogError> {
+        if self.partition.has_catalog()? {
+            return Ok(true);
+        }
+        // Reading the config can be slow, and retention also trims the leader epochs.
+        if self.first_epoch()? >= Some(first) {
+            return Ok(false);
+        }
+        let (config, is_certain) = self.config()?;
+        Ok(*is_certain && config.remote_storage())
+    }
+
+    /// Returns the start offset of the first leader epoch, unless its file is empty or corrupt.
+    fn first_epoch(&self) -> Result<Option<Offset>, FileError> {
+        match read_epochs(&Io::new(), self.partition.path()) {
+            Err(error) if error.damage().is_some() => Ok(None),
+            read => Ok(read?.first().map(|entry| entry.start_offset)),
+        }
     }
 
     /// Returns the losses that two searches find while the owner leaves the ledger and the first

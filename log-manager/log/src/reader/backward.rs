@@ -44,8 +44,9 @@ impl RecordReader {
     #[cold]
     pub(super) fn seek_last(&mut self, count: usize) -> Result<(), ReadError> {
         let options = self.options.clone();
-        self.options.end =
-            options.end.min(options.last_below.max(options.start.unwrap_or_default()));
+        if let Some(below) = options.last_below {
+            self.options.end = options.end.min(below.max(options.start.unwrap_or_default()));
+        }
         let first = Windows::new(self).and_then(|mut windows| {
             let mut first = windows.end;
             for _ in 0..count {
@@ -173,6 +174,9 @@ impl Windows {
             self.error.take().map_or(Ok(()), Err)?;
             let start = self.options.start.map_or_else(|| reader.source.start_offset(), Ok)?;
             if self.end <= start {
+                if self.options.start.is_none() {
+                    reader.check_remote(start)?;
+                }
                 return Ok(None);
             }
             let from = Offset::new(self.end.get().saturating_sub(self.width)).max(start);

@@ -146,6 +146,10 @@ impl RecordSource for DirSource {
         Ok(lost.unwrap_or_else(|| self.segments.start_offset()))
     }
 
+    fn remote_offsets(&mut self) -> Result<Range<Offset>, ReadError> {
+        self.segments.remote_offsets()
+    }
+
     fn end_offset(&mut self, _isolation: Isolation) -> Result<Offset, ReadError> {
         self.segments.read_checkpoints()?;
         let end = self.segments.end_offset()?;

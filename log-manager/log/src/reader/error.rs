@@ -1,5 +1,6 @@
 //! Errors of the record reader.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use alluvium_node::NodeError;
@@ -45,6 +46,18 @@ pub enum ReadError {
         offset: Offset,
         /// The offset after the last removed tombstone.
         below: Offset,
+    },
+    /// A read without a start offset would leave out records that are only in tiered storage.
+    #[error(
+        "offsets {}..{end} are only in tiered storage; read them through a `TieredLog` or a \
+         store, or start at offset {end}",
+        offsets.start,
+        end = offsets.end
+    )]
+    #[non_exhaustive]
+    Remote {
+        /// The offsets from the log start to the first local segment.
+        offsets: Range<Offset>,
     },
     /// A batch is corrupt or exceeds the decompression limit. Seek to the
     /// [`resume_offset`](Self::resume_offset) to continue after it.
@@ -103,9 +116,10 @@ impl ReadError {
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::OutOfRange { .. } | Self::Truncated { .. } | Self::MissedDeletes { .. } => {
-                ErrorCode::OffsetOutOfRange
-            }
+            Self::OutOfRange { .. }
+            | Self::Truncated { .. }
+            | Self::MissedDeletes { .. }
+            | Self::Remote { .. } => ErrorCode::OffsetOutOfRange,
             Self::Corrupt { .. }
             | Self::Missing(_)
             | Self::Segment(SegmentError::Corrupt { .. }) => ErrorCode::CorruptMessage,

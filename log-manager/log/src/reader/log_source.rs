@@ -252,6 +252,16 @@ impl RecordSource for LogSource {
         Ok(lost.unwrap_or_else(|| self.log.local_log_start_offset()))
     }
 
+    fn remote_offsets(&mut self) -> Result<Range<Offset>, ReadError> {
+        // Loaded first, so that a concurrent trim cannot pass for remote records.
+        let end = self.log.local_log_start_offset();
+        Ok(if self.log.config().remote_storage() {
+            self.log.log_start_offset()..end
+        } else {
+            end..end
+        })
+    }
+
     fn end_offset(&mut self, isolation: Isolation) -> Result<Offset, ReadError> {
         Ok(self.log.serving().visible_end_offset(isolation))
     }

@@ -4,7 +4,6 @@ use std::ops::{Bound, Range, RangeBounds};
 
 use alluvium_record_format::{Offset, Timestamp};
 
-use super::decoder::MAX_DECOMPRESSED_BYTES;
 use crate::Isolation;
 
 /// Options for a [`RecordReader`](crate::RecordReader) or a [tail](Self::tail). The
@@ -28,7 +27,7 @@ pub struct ReadOptions {
     pub(super) until: Option<Timestamp>,
     pub(super) last: Option<usize>,
     /// The offset from which `last` counts back, if the log has grown past it.
-    pub(super) last_below: Offset,
+    pub(super) last_below: Option<Offset>,
     pub(crate) isolation: Isolation,
     pub(super) control_records: bool,
     pub(super) uncached: bool,
@@ -36,7 +35,7 @@ pub struct ReadOptions {
     pub(super) skip_deletes: bool,
     pub(super) synced: bool,
     pub(super) fetch_bytes: u32,
-    pub(crate) max_decompressed_bytes: usize,
+    pub(crate) max_decompressed_bytes: Option<usize>,
 }
 
 impl ReadOptions {
@@ -48,7 +47,7 @@ impl ReadOptions {
             since: None,
             until: None,
             last: None,
-            last_below: Offset::MAX,
+            last_below: None,
             isolation: Isolation::TxnCommitted,
             control_records: false,
             uncached: false,
@@ -56,7 +55,7 @@ impl ReadOptions {
             skip_deletes: false,
             synced: false,
             fetch_bytes: 1 << 20,
-            max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
+            max_decompressed_bytes: None,
         }
     }
 
@@ -143,7 +142,7 @@ impl ReadOptions {
     /// For [`ReadBatch::records`](crate::read::ReadBatch::records) and for magic 0 and 1, the limit
     /// applies to the whole batch.
     pub const fn max_decompressed_bytes(self, max_decompressed_bytes: usize) -> Self {
-        Self { max_decompressed_bytes, ..self }
+        Self { max_decompressed_bytes: Some(max_decompressed_bytes), ..self }
     }
 }
 

@@ -23,6 +23,16 @@ pub trait RecordSource: Debug + Send {
     /// Returns an error if the storage cannot be read.
     fn start_offset(&mut self) -> Result<Offset, ReadError>;
 
+    /// Returns the offsets below the start offset that are only in tiered storage. The default is
+    /// an empty range.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn remote_offsets(&mut self) -> Result<Range<Offset>, ReadError> {
+        Ok(Range::default())
+    }
+
     /// Returns an offset that no batch visible at `isolation` reaches, and that can be fetched.
     ///
     /// # Errors

@@ -62,7 +62,7 @@ impl Log {
     ///
     /// Unlike `tail(log.log_start_offset())`, it does not fail if retention deletes records before
     /// that read. It still reports lost records, and any that retention deletes later before it has
-    /// read them. In a tiered log, it starts at the oldest local record.
+    /// read them. It fails with [`ReadError::Remote`] if the oldest record is in tiered storage.
     pub fn tail_from_start(&self) -> Tail {
         ReadOptions::new().tail(self)
     }
@@ -148,11 +148,11 @@ impl TailCursor {
         {
             options.start = Some(lost.offsets.start);
         }
-        if options.max_decompressed_bytes == MAX_DECOMPRESSED_BYTES {
+        options.max_decompressed_bytes.get_or_insert_with(|| {
             // `append_records` applies this limit before compression.
             let largest = usize::try_from(log.config().max_message_bytes()).unwrap_or(usize::MAX);
-            options.max_decompressed_bytes = largest.max(MAX_DECOMPRESSED_BYTES);
-        }
+            largest.max(MAX_DECOMPRESSED_BYTES)
+        });
         let isolation = options.isolation;
         let log = Log { reads_after_close: true, ..Log::borrowing(&log.shared) };
         Self { records: log.reader(options).into_iter(), log, isolation }

@@ -142,6 +142,12 @@ impl Segments {
         Ok(self.gaps.missing_start(first.base)?.filter(|missing| missing.was_flushed))
     }
 
+    pub(super) fn remote_offsets(&self) -> Result<Range<Offset>, ReadError> {
+        let (start, local) = (self.state.log_start_offset, self.start_offset());
+        let is_remote = start < local && self.gaps.is_tiered_below(local)?;
+        Ok(if is_remote { start..local } else { local..local })
+    }
+
     /// Returns the loss in the gap that contains `offset`.
     pub(super) fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
         if offset < self.start_offset() {
