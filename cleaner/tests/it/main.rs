@@ -1,5 +1,6 @@
 //! Integration tests for log compaction.
 
+mod backward_reads;
 mod broker;
 mod clock_steps;
 mod codec_thread;

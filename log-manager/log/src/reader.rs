@@ -106,7 +106,7 @@ pub struct RecordReader {
     meta: Option<BatchMeta>,
     /// The header of that entry, which each fetch compares with the log to detect truncation.
     anchor: Option<BatchHeader>,
-    /// The source's truncation count at the last successful fetch.
+    /// The source's truncation count at the last seek or successful fetch.
     truncations: u64,
     /// The offset of the last fetch, which a lookup by time can put past the position.
     fetched_at: Offset,
@@ -137,6 +137,7 @@ impl RecordReader {
     /// Creates a reader over any source. Performs no I/O.
     pub fn new(source: impl RecordSource + 'static, options: ReadOptions) -> Self {
         Self {
+            truncations: source.truncation_count(),
             source: Box::new(source),
             decoder: options.max_decompressed_bytes.map(RecordDecoder::new).unwrap_or_default(),
             position: options.start,
@@ -148,7 +149,6 @@ impl RecordReader {
             fetch_bytes: FIRST_FETCH_BYTES,
             meta: None,
             anchor: None,
-            truncations: 0,
             fetched_at: Offset::default(),
             options,
         }
@@ -190,6 +190,7 @@ impl RecordReader {
         (self.since, self.lookup, self.meta, self.anchor) = (None, None, None, None);
         (self.end, self.fetch_bytes) = (self.options.end, FIRST_FETCH_BYTES);
         (self.position, self.fetched_at) = (Some(offset), offset);
+        self.truncations = self.source.truncation_count();
         self.options.start = Some(offset);
         self.options.since = None;
         self.options.last = None;
@@ -349,13 +350,18 @@ impl RecordReader {
         let outcomes = loop {
             let fetched = self.fetch_from_start();
             let is_unchanged = truncations == self.truncations && self.source.counts_truncations();
-            let checked = if is_unchanged { Ok(()) } else { self.check_anchor() };
+            let checked = match self.meta {
+                _ if is_unchanged => Ok(()),
+                Some(_) => self.check_anchor(),
+                None => self.check_start(),
+            };
             if mem::replace(&mut truncations, self.source.truncation_count()) == truncations {
                 break (checked, fetched);
             }
         };
         let result = match outcomes {
-            (Err(error @ ReadError::Truncated { .. }), _) | (Err(error), Ok(())) => Err(error),
+            (Err(error @ ReadError::Truncated { .. }), _) if self.meta.is_some() => Err(error),
+            (Err(error), Ok(())) => Err(error),
             (_, Err(ReadError::OutOfRange { offset, start }))
                 if offset >= start && self.meta.is_some() =>
             {
@@ -428,6 +434,14 @@ impl RecordReader {
         let offsets = self.source.remote_offsets()?;
         let is_whole = offsets.is_empty() || offsets.end < first;
         if is_whole { Ok(()) } else { Err(ReadError::Remote { offsets }) }
+    }
+
+    /// Fails if the log was truncated below the start offset, so that later appends can precede it.
+    fn check_start(&mut self) -> Result<(), ReadError> {
+        let Some(offset) = self.options.start else { return Ok(()) };
+        let last = Offset::new(offset.get().saturating_sub(1));
+        let is_truncated = self.source.was_truncated(last, self.truncations)?;
+        if is_truncated { Err(ReadError::Truncated { offset }) } else { Ok(()) }
     }
 
     /// Fails if another batch has replaced the last one read.

@@ -139,9 +139,13 @@ impl DirGaps {
     pub(crate) fn inventory(&self) -> Result<Option<(Ledger, Offset)>, FileError> {
         let Some(from) = self.stored_gapless_from()? else { return Ok(None) };
         let ledger = Ledger::read(&Io::new(), self.partition.path())?;
-        let cleaned = read_cleaner_checkpoint(&Io::new(), &self.partition)?;
-        let from = from.max(cleaned).max(ledger.compacted_below);
+        let from = from.max(self.compacted_below(&ledger)?);
         Ok(Some((ledger, from)))
+    }
+
+    /// Returns the offset below which this library or Kafka may have compacted the log.
+    pub(crate) fn compacted_below(&self, ledger: &Ledger) -> Result<Offset, FileError> {
+        Ok(read_cleaner_checkpoint(&Io::new(), &self.partition)?.max(ledger.compacted_below))
     }
 
     /// Returns an offset past which an only copy has no lost tail, or 0 for any other log.

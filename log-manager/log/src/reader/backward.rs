@@ -18,9 +18,12 @@ const TARGET_BYTES: usize = 1 << 20;
 impl RecordReader {
     /// Returns the records that the options select, from the newest to the oldest.
     ///
-    /// The range ends where the log does at the first read. The cost depends on the records
-    /// returned, not on the size of the log. A reader of a directory skips the records of an open
-    /// transaction, and also returns those after it.
+    /// The range ends where the log does at the first read. Without a start offset, it starts at
+    /// the oldest record that retention has left when the read arrives there. A reader of a
+    /// directory skips the records of an open transaction, and also returns those after it.
+    ///
+    /// The cost depends on the records returned, not on the size of the log. Each window of about
+    /// 1 MiB can also cost a search for the markers of its transactions.
     ///
     /// # Examples
     ///
@@ -44,6 +47,7 @@ impl RecordReader {
     #[cold]
     pub(super) fn seek_last(&mut self, count: usize) -> Result<(), ReadError> {
         let options = self.options.clone();
+        let truncations = self.truncations;
         if let Some(below) = options.last_below {
             self.options.end = options.end.min(below.max(options.start.unwrap_or_default()));
         }
@@ -58,8 +62,10 @@ impl RecordReader {
         self.restart(options);
         self.options.last.take_if(|_| first.is_ok());
         // With fewer records, the reader starts wherever the log does.
-        first?.inspect(|first| self.seek(*first));
-        Ok(())
+        let sought = first.map(|first| first.into_iter().for_each(|first| self.seek(first)));
+        // `last_below` is older than these seeks, so the next fetch must see a truncation since.
+        self.truncations = truncations;
+        sought
     }
 
     /// Forgets what has been read, and applies other options.
@@ -81,8 +87,8 @@ impl RecordReader {
 
 /// An iterator from the newest record to the oldest, created by [`RecordReader::rev`].
 ///
-/// It fails like a forward read, and ends after the first error. It holds about 1 MiB of records,
-/// and at most 32 MiB or one record.
+/// It fails like a forward read, or with [`ReadError::Overtaken`], and ends after the first error.
+/// It holds about 1 MiB of records, and at most 32 MiB or one record.
 ///
 /// An error's [`resume_offset`](ReadError::resume_offset) is for forward reads. The older records
 /// are those that a forward read returns before it fails.
@@ -101,7 +107,15 @@ impl ReverseRecords {
             Some(windows) => windows,
             unresolved => unresolved.insert(Windows::new(&mut self.reader)?),
         };
-        windows.next(&mut self.reader)
+        let record = windows.next(&mut self.reader)?;
+        // Compaction removes a key's oldest records first, so no earlier result was outdated.
+        if record.is_none()
+            && let Some(end) = windows.log_end
+            && self.reader.source.compacted_below()? > end
+        {
+            return Err(ReadError::Overtaken { offset: end });
+        }
+        Ok(record)
     }
 }
 
@@ -132,6 +146,8 @@ struct Windows {
     options: ReadOptions,
     /// The end of the offsets that no window has covered yet.
     end: Offset,
+    /// The offset past which compaction must not reach, unless the caller has bounded the range.
+    log_end: Option<Offset>,
     width: i64,
     /// The rest of the current window, oldest first.
     records: VecDeque<OwnedRecord>,
@@ -152,8 +168,10 @@ impl Windows {
     fn new(reader: &mut RecordReader) -> Result<Self, ReadError> {
         // Going backwards, a tombstone precedes its value, and compaction removes the value first.
         let mut options = ReadOptions { last: None, skip_deletes: true, ..reader.options.clone() };
+        let compacted = reader.source.compacted_below()?;
         let mut end = reader.source.end_offset(options.isolation)?.min(options.end);
         let until = options.until.take();
+        let log_end = (until.is_none() && options.end == Offset::MAX).then(|| end.max(compacted));
         if options.since.is_some() || options.start > Some(end) {
             // This also fails for a start past the end of the log.
             options.start = Some(reader.first_offset(options.clone())?.unwrap_or(end));
@@ -163,7 +181,7 @@ impl Windows {
             end = reader.first_offset(options.clone().since(time))?.map_or(end, |it| it.min(end));
         }
         let records = VecDeque::new();
-        Ok(Self { options, end, width: FIRST_WIDTH, records, error: None, newest: None })
+        Ok(Self { options, end, log_end, width: FIRST_WIDTH, records, error: None, newest: None })
     }
 
     fn next(&mut self, reader: &mut RecordReader) -> Result<Option<OwnedRecord>, ReadError> {
@@ -177,6 +195,8 @@ impl Windows {
                 if self.options.start.is_none() {
                     reader.check_remote(start)?;
                 }
+                // A truncation of the whole log also raises the start offset.
+                self.check_newest(reader)?;
                 return Ok(None);
             }
             let from = Offset::new(self.end.get().saturating_sub(self.width)).max(start);
@@ -194,11 +214,27 @@ impl Windows {
             let visited = reader.visit(|record| {
                 let record = OwnedRecord::from(record);
                 bytes += memory_of(&record);
+                // A window that has grown across a compacted range can reach far into a dense one.
+                let middle = Offset::new(self.end.get().midpoint(offsets.end.get()));
+                let is_too_wide = bytes > 2 * TARGET_BYTES && record.offset < middle;
                 self.records.push_back(record);
-                if bytes > QUEUE_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                if is_too_wide {
+                    ControlFlow::Break(Some(middle))
+                } else if bytes > QUEUE_BYTES {
+                    ControlFlow::Break(None)
+                } else {
+                    ControlFlow::Continue(())
+                }
             });
             match visited {
-                Ok(Some(())) => self.drop_oldest(&mut bytes),
+                Ok(Some(Some(middle))) => {
+                    self.records.clear();
+                    self.error = None;
+                    self.end = middle;
+                    bytes = 0;
+                    reader.seek(middle);
+                }
+                Ok(Some(None)) => self.drop_oldest(&mut bytes),
                 Ok(None) => skip_open_transaction(reader, offsets.end)?,
                 Err(error) => {
                     bytes = 0;

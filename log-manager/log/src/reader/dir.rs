@@ -210,6 +210,10 @@ impl RecordSource for DirSource {
         Ok(())
     }
 
+    fn compacted_below(&mut self) -> Result<Offset, ReadError> {
+        self.segments.compacted_below()
+    }
+
     fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
         self.segments.missing_at(offset)
     }

@@ -47,6 +47,16 @@ pub enum ReadError {
         /// The offset after the last removed tombstone.
         below: Offset,
     },
+    /// A backward read has ended, but lacks the keys that compaction has moved past its range.
+    #[error(
+        "compaction has replaced records with newer ones past offset {offset} during the backward \
+         read; read again"
+    )]
+    #[non_exhaustive]
+    Overtaken {
+        /// The end of the range.
+        offset: Offset,
+    },
     /// A read without a start offset would leave out records that are only in tiered storage.
     #[error(
         "offsets {}..{end} are only in tiered storage; read them through a `TieredLog` or a \
@@ -112,13 +122,14 @@ impl ReadError {
     ///
     /// After `OffsetOutOfRange`, the reader must choose another position. After `CorruptMessage`,
     /// it can continue at the [`resume_offset`](Self::resume_offset). A `KafkaStorageError` may
-    /// pass, so the same read can be retried.
+    /// pass, so the same read can be retried, unless the log is closed or offline.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::OutOfRange { .. }
             | Self::Truncated { .. }
             | Self::MissedDeletes { .. }
+            | Self::Overtaken { .. }
             | Self::Remote { .. } => ErrorCode::OffsetOutOfRange,
             Self::Corrupt { .. }
             | Self::Missing(_)

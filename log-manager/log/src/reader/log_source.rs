@@ -334,6 +334,10 @@ impl RecordSource for LogSource {
         self.log.serving().check_deletes(&mut self.read, offset)
     }
 
+    fn compacted_below(&mut self) -> Result<Offset, ReadError> {
+        Ok(self.log.compacted_below())
+    }
+
     fn note_damage(&mut self, error: &ReadError) {
         self.log.serving().suspect(error);
     }

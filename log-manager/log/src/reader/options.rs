@@ -86,7 +86,8 @@ impl ReadOptions {
     /// A [`Log`](crate::Log) counts back from its end when it creates the reader or the tail, so
     /// `last(0)` means "from now". Other sources count at the first read.
     ///
-    /// Such a reader has no whole table, so this implies [`skip_deletes`](Self::skip_deletes).
+    /// Such a reader has no whole table, so this implies [`skip_deletes`](Self::skip_deletes). Turn
+    /// that off afterwards, if the reader must see each later tombstone.
     pub const fn last(self, count: usize) -> Self {
         Self { last: Some(count), skip_deletes: true, ..self }
     }

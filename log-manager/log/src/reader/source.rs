@@ -109,6 +109,16 @@ pub trait RecordSource: Debug + Send {
         Ok(())
     }
 
+    /// Returns the offset below which compaction may have used records to replace older ones. The
+    /// default is 0.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn compacted_below(&mut self) -> Result<Offset, ReadError> {
+        Ok(Offset::default())
+    }
+
     /// Learns that the reader has met lost or corrupt records.
     fn note_damage(&mut self, error: &ReadError) {
         let _ = error;

@@ -93,6 +93,44 @@ fn a_tail_of_the_last_records_misses_no_later_append() {
 }
 
 #[test]
+fn a_reader_notices_a_truncation_below_its_start_before_its_first_record() {
+    let disk = Disk::new();
+    let log = open_with_segments(&disk, 5);
+    let all = ReadOptions::new;
+    let options = [all().last(0), all().last(2), all().offsets(Offset::new(10)..)];
+    let readers = options.map(|it| log.reader(it));
+    let mut untouched = log.reader(all().offsets(Offset::new(4)..));
+    log.truncate_to(4.into()).unwrap();
+    log.append_records(&[RECORD; 8]).unwrap();
+    for mut reader in readers {
+        assert!(matches!(reader.next_batch(), Err(ReadError::Truncated { .. })), "{reader:?}");
+        reader.seek(4.into());
+        assert_eq!(reader.into_iter().flatten().count(), 8);
+    }
+    assert!(untouched.next_batch().unwrap().is_some());
+}
+
+#[test]
+fn a_tail_from_a_time_reads_a_log_that_has_closed_meanwhile() {
+    let disk = Disk::new();
+    let log = open_with_segments(&disk, 2);
+    let tail = ReadOptions::new().since(time(5)).tail(&log);
+    log.append_records(&[RECORD.timestamp(time(4)), RECORD.timestamp(time(5))]).unwrap();
+    log.close().unwrap();
+    assert_eq!(offsets(tail), [5]);
+}
+
+#[test]
+fn a_batch_whose_offset_drops_in_an_open_log_is_not_skipped() {
+    let disk = Disk::new();
+    let log = open_with_segments(&disk, 4);
+    testkit::flip(&log_file(&disk, 4), 7, 4);
+    let forward = last_error(log.reader(ReadOptions::new()).into_iter());
+    let backward = last_error(log.reader(ReadOptions::new()).rev());
+    assert_eq!([forward.code(), backward.code()], [ErrorCode::CorruptMessage; 2]);
+}
+
+#[test]
 fn a_backward_read_returns_no_record_of_an_open_transaction() {
     let disk = Disk::new();
     let log = open(&disk);
@@ -153,6 +191,11 @@ fn a_backward_read_notices_deletion_and_truncation() {
     log.truncate_to(50.into()).unwrap();
     log.append_records(&[RECORD; 40]).unwrap();
     assert!(matches!(last_error(replaced), ReadError::Truncated { .. }));
+
+    let mut emptied = log.reader(ReadOptions::new()).rev();
+    emptied.next().unwrap().unwrap();
+    log.truncate_fully_and_start_at(85.into(), None).unwrap();
+    assert!(matches!(last_error(emptied), ReadError::Truncated { .. }));
 }
 
 #[test]

@@ -57,6 +57,11 @@ impl Hosting<'_> {
 }
 
 impl Log {
+    /// Returns the offset below which compaction may have removed records.
+    pub(crate) fn compacted_below(&self) -> Offset {
+        self.shared.gaps.current.lock().ledger.compacted_below
+    }
+
     /// Returns the offset from which a gap inside a segment can be a loss.
     pub(crate) fn gapless_from(&self) -> Option<Offset> {
         let current = self.shared.gaps.current.lock();

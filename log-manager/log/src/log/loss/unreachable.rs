@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use alluvium_record_format::{Corruption, Offset, Position};
-use alluvium_segment::{FileKind, Segment, SegmentError, SegmentSlice, WalkStep};
+use alluvium_record_format::{CorruptKind, Corruption, Offset, Position};
+use alluvium_segment::{EntryHead, FileKind, Segment, SegmentError, SegmentSlice, WalkStep};
 
-use crate::log::{Log, LogError};
+use crate::log::{Log, LogError, offset_after};
 
 /// A log file and its corruption.
 type Fault = (PathBuf, Corruption);
@@ -61,16 +61,25 @@ fn fault_before(segment: &Segment, offset: Offset) -> Result<Option<Corruption>,
     // The lookup checks the index entry.
     let indexed = segment.index_entry(offset)?.map(|it| segment.batch_of(it.offset)).transpose()?;
     let from = indexed.flatten().map_or(Position::new(0), |batch| batch.position);
-    let (mut walker, mut previous) = (segment.walk(from)?.headers_only(), None);
+    let mut walker = segment.walk(from)?.headers_only();
+    let mut previous: Option<EntryHead> = None;
+    // The lowest offset that the previous batch may have.
+    let mut floor = segment.base_offset();
     loop {
         match walker.step()? {
-            WalkStep::Entry(head) if head.last_offset < offset => previous = Some(head),
+            WalkStep::Entry(head) if head.last_offset < offset => {
+                floor = previous.replace(head).map_or(floor, |it| offset_after(it.last_offset, 1));
+            }
             WalkStep::Entry(head) if head.base_offset <= offset => return Ok(None),
             WalkStep::Corrupt(fault) => return Ok(Some(fault)),
-            // The CRC confirms the length of the batch before the gap.
-            WalkStep::Entry(_) | WalkStep::End => {
-                return previous.map_or(Ok(None), |head| Ok(walker.check_crc(&head)?.err()));
-            }
+            WalkStep::Entry(_) | WalkStep::End => break,
         }
     }
+    let Some(head) = previous else { return Ok(None) };
+    // No CRC covers the base offset, and a lookup passes a batch whose offset has dropped.
+    if head.base_offset < floor {
+        return Ok(Some(CorruptKind::out_of_range(head.base_offset.get()).at(head.position)));
+    }
+    // The CRC confirms the length of the batch before the gap.
+    Ok(walker.check_crc(&head)?.err())
 }

@@ -208,7 +208,7 @@ impl Log {
         skip_missing: bool,
     ) -> Result<Indexed, LogError> {
         let shared = &*self.shared;
-        if self.reads_after_close { shared.check_not_abandoned() } else { shared.check_open() }?;
+        self.check_readable()?;
         let fetch = |segments: &SegmentList| {
             if !skip_missing && start < shared.log_start() {
                 refuse(
@@ -229,6 +229,11 @@ impl Log {
             Err(LogError::Corrupt { .. }) => shared.with_segments(fetch),
             fetched => fetched,
         }
+    }
+
+    pub(super) fn check_readable(&self) -> Result<(), LogError> {
+        let shared = &self.shared;
+        if self.reads_after_close { shared.check_not_abandoned() } else { shared.check_open() }
     }
 }
 

@@ -109,7 +109,7 @@ impl Log {
     }
 
     fn look_up(&self, query: OffsetQuery) -> Result<Option<FoundOffset>, LogError> {
-        self.shared.check_open()?;
+        self.check_readable()?;
         match query {
             OffsetQuery::EarliestLocal if self.shared.is_tiered() => {
                 let offset = self.local_log_start_offset();

@@ -71,8 +71,9 @@ impl Log {
 impl ReadOptions {
     /// Returns a [tail](Log::tail) of the records that these options select. Performs no I/O.
     ///
-    /// It misses no record that is appended after this call, and retention before its first read
-    /// does not fail it. It ends at the end of a range. [`Tail::into_stream`] makes it async.
+    /// It returns each record that is appended after this call, or fails, unless retention
+    /// deletes that record before the first read. It ends at the end of a range.
+    /// [`Tail::into_stream`] makes it async.
     ///
     /// # Examples
     ///

@@ -142,6 +142,10 @@ impl Segments {
         Ok(self.gaps.missing_start(first.base)?.filter(|missing| missing.was_flushed))
     }
 
+    pub(super) fn compacted_below(&self) -> Result<Offset, ReadError> {
+        Ok(self.gaps.compacted_below(&Ledger::read(&Io::new(), self.path())?)?)
+    }
+
     pub(super) fn remote_offsets(&self) -> Result<Range<Offset>, ReadError> {
         let (start, local) = (self.state.log_start_offset, self.start_offset());
         let is_remote = start < local && self.gaps.is_tiered_below(local)?;
