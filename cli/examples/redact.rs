@@ -13,9 +13,11 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 pub(crate) fn redact(dir: &Path, key: &[u8]) -> Result<(), Box<dyn Error>> {
-    let paths: Vec<_> =
+    let mut paths: Vec<_> =
         fs::read_dir(dir)?.map(|it| Ok(it?.path())).collect::<std::io::Result<_>>()?;
-    for path in paths.iter().filter(|it| it.extension().is_some_and(|it| it == "log")) {
+    paths.retain(|it| it.extension().is_some_and(|it| it == "log"));
+    paths.first().ok_or("not a partition directory")?;
+    for path in &paths {
         let mut segment = Vec::new();
         for entry in Entries::new(&fs::read(path)?, Position::new(0)) {
             let Entry::Batch(batch) = entry? else { return Err("magic 0 or 1".into()) };

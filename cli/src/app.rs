@@ -129,6 +129,10 @@ fn execute(args: Vec<OsString>) -> ExitCode {
     set_max_read_rate(app.max_read_rate);
     cache_checkpoints();
     let mut console = Console::new();
+    // Only the reader of a dump can have seen enough. Other commands still owe their exit code.
+    if !matches!(app.command, Command::Dump(_) | Command::DumpLog(_)) {
+        console.hold_errors();
+    }
     let run = |console: &mut Console| dispatch(&app.command, console);
     let result = with_pending(&matches, &mut console, run).and_then(|()| console.finish());
     match result {

@@ -154,7 +154,7 @@ impl Console {
     }
 
     /// Defers output errors until [`finish`](Self::finish), so a closed pipe cannot interrupt a
-    /// repair.
+    /// repair or a check.
     pub(crate) fn hold_errors(&mut self) {
         self.held.get_or_insert(Ok(()));
     }
@@ -283,14 +283,15 @@ impl Console {
             captured.push((std::mem::take(&mut self.buffer), line.to_string()));
             return Ok(());
         }
-        self.flush()?;
+        // The line can be about the output's failure.
+        let flushed = self.flush();
         let mut line = format!("{line}\n").into_bytes();
         if io::stderr().is_terminal() {
             line = escape(&line, false);
         }
         // A failure to write to standard error cannot be reported.
         let _ = io::stderr().write_all(&line);
-        Ok(())
+        flushed
     }
 
     /// Reports an error with its causes and sets exit code 2.

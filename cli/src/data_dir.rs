@@ -178,7 +178,6 @@ impl DataDir {
         console: &mut Console,
         work: impl FnOnce(&Self, &mut Console) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        console.hold_errors();
         LogDir::new(&self.path).without_shutdown_marker(|| {
             let result = work(self, console);
             let written = self.apply(&self.raised.take());
@@ -353,11 +352,16 @@ pub(crate) fn log_start_of(
     }
 }
 
-/// Describes the flushed records that a stopped broker's partition lacks after `end`.
-pub(crate) fn lost_tail(partition: &Partition, end: Offset) -> Option<String> {
+/// Returns the flushed offsets that a stopped broker's partition lacks after `end`.
+pub(crate) fn lost_tail_offsets(partition: &Partition, end: Offset) -> Option<Range<Offset>> {
     let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok()?.unwrap_or_default();
     let evidence = Evidence::read(&Io::new(), &partition.path).unwrap_or_default();
-    let Range { start, end } = evidence.lost_tail(end, flushed).filter(|_| !partition.is_live)?;
+    evidence.lost_tail(end, flushed).filter(|_| !partition.is_live)
+}
+
+/// Describes the [`lost_tail_offsets`].
+pub(crate) fn lost_tail(partition: &Partition, end: Offset) -> Option<String> {
+    let Range { start, end } = lost_tail_offsets(partition, end)?;
     Some(format!("offsets {start}..{end} were flushed, but are missing at the end of the log"))
 }
 

@@ -9,6 +9,10 @@ use alluvium_segment::ownership::parent;
 use alluvium_segment::{SegmentFileName, Suffix};
 use alluvium_tiered::archive::ArchivedLog;
 
+use crate::bucket::report_damage;
+use crate::console::Console;
+use crate::error::CliError;
+
 /// The reason that a record does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
@@ -58,13 +62,17 @@ impl Default for Marks {
 }
 
 impl Marks {
-    pub(crate) fn of_bucket(log: &ArchivedLog) -> Self {
-        let read = || {
-            let aborted = log.aborted().ok()?.into_iter();
+    /// Reads a bucket's indexes, and reports a corrupt one.
+    pub(crate) fn of_bucket(log: &ArchivedLog, console: &mut Console) -> Result<Self, CliError> {
+        if !log.is_whole() {
+            return Ok(Self::Unknown);
+        }
+        let read = || -> Result<Self, CliError> {
+            let aborted = log.aborted()?.into_iter();
             let aborted = aborted.map(|it| ((it.producer_id, it.last_offset), it.first_offset));
-            Some(Self::Remote { aborted: aborted.collect(), open: log.open_transactions().ok()? })
+            Ok(Self::Remote { aborted: aborted.collect(), open: log.open_transactions()? })
         };
-        log.is_whole().then(read).flatten().unwrap_or(Self::Unknown)
+        Ok(report_damage(read(), console)?.unwrap_or(Self::Unknown))
     }
 
     /// Returns the mark of a batch in the segment `file`.

@@ -2,12 +2,16 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::path::Path;
 
+use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::read::MissingOffsets;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::{Offset, Timestamp};
+use alluvium_tiered::archive::ArchivedLog;
 
 use crate::console::Console;
+use crate::data_dir::lost_tail_offsets;
 use crate::error::CliError;
 use crate::settings::NodeArgs;
 
@@ -16,12 +20,20 @@ pub(crate) fn losses(
     partition: &Partition,
     node: &NodeArgs,
 ) -> Result<Vec<MissingOffsets>, CliError> {
+    let mut lost = partition.missing_offsets(None)?;
     // Reading the node is slow, and only `--config` can turn a valid gap into a loss.
-    if node.server()?.is_none() && partition.missing_offsets(None)?.is_empty() {
-        return Ok(Vec::new());
+    if node.server()?.is_some() || !lost.is_empty() {
+        let config = node.node_of(partition)?.config(&partition.location);
+        lost = partition.missing_offsets(Some(&config))?;
     }
-    let config = node.node_of(partition)?.config(&partition.location);
-    Ok(partition.missing_offsets(Some(&config))?)
+    // A replica reuses these offsets, so the library leaves them out.
+    if let Some(tail) = lost_tail_offsets(partition, partition.end_offset()?)
+        && lost.iter().all(|it| it.offsets.end < tail.end)
+    {
+        let name = partition.location.name().map(ToString::to_string).unwrap_or_default();
+        lost.push(MissingOffsets::new(&name, tail));
+    }
+    Ok(lost)
 }
 
 /// Reports a loss that the output may lack. That is corruption, unless a crash explains it.
@@ -39,10 +51,12 @@ pub(crate) fn report_loss(
 /// The records of a partition that are only in tiered storage.
 pub(crate) struct RemoteRecords {
     offsets: Range<Offset>,
-    /// The largest timestamp of the first local batch.
+    /// The largest timestamp of the first local batch, or of a backup's first part.
     local_time: Option<Timestamp>,
     /// Whether only the log start checkpoint suggests that the topic is tiered.
     is_guess: bool,
+    /// How a search reaches the records.
+    remedy: &'static str,
 }
 
 impl RemoteRecords {
@@ -59,7 +73,16 @@ impl RemoteRecords {
         }
         let evidence = config.tiering();
         let is_guess = evidence.stated_by.is_none() && !evidence.has_catalog;
-        Ok(Some(Self { offsets, local_time: partition.time_at(local_start)?, is_guess }))
+        let local_time = partition.time_at(local_start)?;
+        Ok(Some(Self { offsets, local_time, is_guess, remedy: "the bucket's URL to `dump`" }))
+    }
+
+    /// Returns the records that a backup of a tiered partition lacks.
+    pub(crate) fn of_backup(log: &ArchivedLog) -> Option<Self> {
+        let source = log.incoming(&LogConfig::default());
+        let offsets = source.checkpoint.filter(|_| source.is_tiered)?..log.offsets().start;
+        let local_time = log.extents().first().map(|it| it.segment.max_timestamp);
+        Some(Self { offsets, local_time, is_guess: false, remedy: "--tiered URL" })
     }
 
     /// Sets exit code 2 if a search of `offsets` from the time `since` could match one of them.
@@ -69,17 +92,16 @@ impl RemoteRecords {
         &self,
         offsets: &Range<Offset>,
         since: Option<Timestamp>,
-        partition: &Partition,
+        path: &Path,
         console: &mut Console,
     ) -> Result<(), CliError> {
         let is_later = self.local_time.zip(since).is_some_and(|(local, since)| local < since);
         if is_later || offsets.end <= self.offsets.start || self.offsets.end <= offsets.start {
             return Ok(());
         }
-        let reason = format!(
-            "{self}, and were not searched; pass the bucket's URL to `dump`, or --local-only"
-        );
-        console.failure(&CliError::Unsupported { path: partition.path.clone(), reason })
+        let reason =
+            format!("{self}, and were not searched; pass {}, or --local-only", self.remedy);
+        console.failure(&CliError::Unsupported { path: path.into(), reason })
     }
 
     /// Returns the log start offset.

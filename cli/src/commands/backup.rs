@@ -122,7 +122,6 @@ pub(crate) fn run(args: &BackupArgs, console: &mut Console) -> Result<(), CliErr
     let (plan, bucket) = (plan?, open(args)?);
     let progress = Progress::new(plan.size_bytes());
     // The console returns output errors when the command ends, so that they interrupt no run.
-    console.hold_errors();
     let done = plan.run(&bucket, &mut found, &mut |event| match event {
         BackupEvent::Progress(BackupProgress::Read(bytes)) => progress.advance(bytes),
         BackupEvent::Progress(BackupProgress::Unchanged(bytes)) => progress.skip(bytes),

@@ -211,7 +211,6 @@ fn restore(
     let source = &source;
     let mut plan = RestorePlan::new(source)?;
     plan.add_findings(positions::check(source, &plan)?);
-    console.hold_errors();
     let progress = Progress::new(plan.installs().map(|it| it.log.size_bytes()).sum());
     let output = &mut Output { args, source, progress, console };
     let report =

@@ -85,9 +85,6 @@ fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
     let partitions = readable(&session.dir, console)?;
     let keys: &[&[&str]] = &[&["cleanup.policy"], &["retention.ms", "retention.bytes"]];
     check_metadata_log(&session.node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
-    if !args.dry_run {
-        console.hold_errors();
-    }
     let show = |decision: &Decision<'_>, console: &mut Console| {
         show::decision(decision, &session.node, args, console);
         if decision.has_torn_tail {

@@ -113,7 +113,6 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
     (incoming.name, incoming.replace) = (name, args.replace);
     incoming.log_dir = Some(target.into());
     // The console defers output errors until the command ends.
-    console.hold_errors();
     let mut listener = |event: SalvageEvent<'_>| drop(show(event, args.json, console));
     let (SalvageSummary { kept, losses, corrected, end, .. }, plan) =
         salvage.install(&installer, incoming, config, &mut listener)?;

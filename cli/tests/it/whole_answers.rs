@@ -66,10 +66,42 @@ fn a_search_reports_a_lost_segment_that_could_match() {
 }
 
 #[test]
+fn a_search_reports_a_lost_last_segment_that_could_match() {
+    let host = Host::new();
+    remove_segments(&host, &[6]);
+    for line in ["dump", "dump --key key", "lookup --offset 7", "lookup --timestamp 1007"] {
+        host.exits(1, &format!("{line} d/t-0")).assert_stderr("6..9");
+    }
+    for line in ["dump --to-offset 5", "lookup --offset 4"] {
+        host.exits(0, &format!("{line} d/t-0"));
+    }
+}
+
+#[test]
+fn an_output_failure_hides_neither_a_verdict_nor_itself() {
+    let host = Host::new();
+    remove_segments(&host, &[6]);
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let status = command(host.0.path(), &["verify", "d"]).stdout(writer).status().unwrap();
+    assert_eq!(status.code(), Some(1));
+
+    let mut export = command(host.0.path(), &["dump", "--json", "--lossless", "d/t-0"]);
+    let output = export.stdout(File::create("/dev/full").unwrap()).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8(output.stderr).unwrap().contains("No space left"));
+}
+
+#[test]
 fn a_backup_without_the_remote_records_is_incomplete() {
     let host = tiered();
     host.exits(1, "backup d b").assert_stderr("0..3 are only in tiered storage");
     host.exits(0, "backup d b --local-only");
+    for line in ["dump b", "dump b --key key"] {
+        host.exits(2, line).assert_stderr("0..3 are only in tiered storage");
+        host.exits(0, &format!("{line} --local-only"));
+    }
+    host.exits(0, "dump b --from-offset 3");
 }
 
 #[test]
@@ -120,6 +152,13 @@ fn every_format_marks_the_records_that_are_not_committed() {
     let kafka = format!("dump-log --print-data-log --files {}", file(6, "log"));
     assert!(on_terminal(&host, &kafka).contains("value  ABORTED"));
     assert!(!host.exits(0, &kafka).text().contains("ABORTED"));
+}
+
+#[test]
+fn a_committed_dump_needs_no_transaction_index() {
+    let lines = with_transactions().json("dump --json --isolation read_committed d/t-0");
+    let offsets: Vec<_> = lines.iter().filter_map(|it| it["offset"].as_i64()).collect();
+    assert_eq!(offsets[8..], [8, 11]);
 }
 
 #[test]

@@ -16,7 +16,6 @@ use alluvium_segment::EntryHead;
 pub use self::filter::RecordFilter;
 use crate::{LogFile, Partition, RepairError, ScanStep, Scanner, default_jobs, run_ordered};
 use alluvium_log::read::{RecordDecoder, RecordRef};
-use alluvium_record_format::AbortFilter;
 
 /// The number of segments that are open at a time.
 const OPEN_SEGMENTS: usize = 64;
@@ -51,7 +50,6 @@ const MAX_LISTINGS: u32 = 16;
 #[derive(Debug)]
 pub struct Search {
     filter: RecordFilter,
-    aborted: AbortFilter,
     jobs: NonZeroUsize,
 }
 
@@ -88,7 +86,7 @@ impl Search {
     /// Creates a search that uses all CPUs and includes aborted records.
     #[must_use]
     pub fn new(filter: RecordFilter) -> Self {
-        Self { filter, aborted: AbortFilter::default(), jobs: default_jobs() }
+        Self { filter, jobs: default_jobs() }
     }
 
     /// Sets the number of worker threads.
@@ -98,16 +96,9 @@ impl Search {
         self
     }
 
-    /// Skips the records of these transactions, whose last offsets must be exact.
-    #[must_use]
-    pub fn aborted(mut self, aborted: AbortFilter) -> Self {
-        self.aborted = aborted;
-        self
-    }
-
     /// Searches one segment file until `listener` breaks. Returns the break value.
     pub fn segment<B>(
-        mut self,
+        self,
         file: &LogFile,
         listener: &mut Listener<'_, B>,
     ) -> Result<Option<B>, RepairError> {
@@ -159,11 +150,11 @@ impl Search {
     }
 
     fn run<B>(
-        &mut self,
+        &self,
         files: &[(&LogFile, Option<Offset>)],
         listener: &mut Listener<'_, B>,
     ) -> Result<Option<B>, RepairError> {
-        let Self { filter, aborted, jobs } = self;
+        let Self { filter, jobs } = self;
         let is_parallel = filter.is_selective() && jobs.get() > 1;
         let mut pieces = Vec::new();
         for &(file, next) in files {
@@ -173,7 +164,7 @@ impl Search {
         }
         // `Err` ends the search with the result that it holds.
         let mut report = |piece: &Piece<'_>| match piece
-            .scan(filter, aborted, |_, event| listener(piece.file.path(), event))
+            .scan(filter, |_, event| listener(piece.file.path(), event))
         {
             Ok(None) => Ok(()),
             result => Err(result),
@@ -195,7 +186,7 @@ impl Search {
 impl Piece<'_> {
     fn ranges_to_report(&self, filter: &RecordFilter) -> Result<Vec<Range<u64>>, RepairError> {
         let mut found: Vec<Range<u64>> = Vec::new();
-        self.scan(filter, &mut AbortFilter::default(), |bytes, _| {
+        self.scan(filter, |bytes, _| {
             match found.last_mut() {
                 Some(last) if bytes.start <= last.end + GAP_BYTES => last.end = bytes.end,
                 _ => found.push(bytes),
@@ -209,7 +200,6 @@ impl Piece<'_> {
     fn scan<B>(
         &self,
         filter: &RecordFilter,
-        aborted: &mut AbortFilter,
         mut emit: impl FnMut(Range<u64>, SearchEvent<'_>) -> ControlFlow<B>,
     ) -> Result<Option<B>, RepairError> {
         let mut walk = Scanner::new(self.file, self.bytes.start);
@@ -238,8 +228,7 @@ impl Piece<'_> {
                 let event = SearchEvent::OutOfOrder(&high, head.base_offset);
                 stop = emit(at..end, event).break_value();
             }
-            let is_aborted = head.header.is_some_and(|header| aborted.is_aborted(&header));
-            if stop.is_some() || is_aborted || !filter.may_match(&head) {
+            if stop.is_some() || !filter.may_match(&head) {
                 continue;
             }
             let codec = head.header.and_then(|it| it.attributes().codec()).unwrap_or_default();

@@ -10,7 +10,7 @@ use alluvium_segment::Io;
 
 use super::DumpArgs;
 use crate::console::Console;
-use crate::data_dir::{log_start_of, lost_tail};
+use crate::data_dir::log_start_of;
 use crate::error::CliError;
 use crate::live::recheck;
 use crate::omissions::{RemoteRecords, losses, report_loss};
@@ -27,7 +27,7 @@ pub(super) fn report(
     recheck(path, console, |console| {
         let partition = Partition::read(path)?;
         if args.jsonl.lossless && args.filter.narrowing().is_none() {
-            report_ends(&partition, console)?;
+            report_start(&partition, console)?;
         }
         let mut lost = losses(&partition, &args.node)?;
         lost.retain(|it| it.offsets.start < wanted.end && wanted.start < it.offsets.end);
@@ -43,12 +43,9 @@ pub(super) fn report(
     Ok(has_gap)
 }
 
-/// Reports the weaker evidence of a loss at either end, which an import would make final.
-fn report_ends(partition: &Partition, console: &mut Console) -> Result<(), CliError> {
+/// Reports the weaker evidence of lost first segments, which an import would make final.
+fn report_start(partition: &Partition, console: &mut Console) -> Result<(), CliError> {
     let path = &partition.path;
-    if let Some(text) = lost_tail(partition, partition.end_offset()?) {
-        console.damage(path, None, format_args!("the export is incomplete: {text}"))?;
-    }
     // A crash during retention leaves the same files, so `missing_offsets` does not count this.
     let first = read_epochs(&Io::new(), path).ok().and_then(|it| Some(it.first()?.start_offset));
     let is_stated = matches!(partition.checkpoint(CheckpointKind::LogStart), Ok(Some(_)));
@@ -73,5 +70,5 @@ fn report_remote(
     };
     // Every record that `latest` selects is local.
     let filter = args.filter.resolve(&(remote.start()..local_start));
-    remote.check(&filter.offsets, filter.since, partition, console)
+    remote.check(&filter.offsets, filter.since, &partition.path, console)
 }

@@ -107,10 +107,10 @@ impl Options {
         self.isolation == Some(Isolation::ReadCommitted)
     }
 
-    /// Returns whether the output is exactly what a consumer sees, and so has no marks. Checksums
+    /// Returns false if the output is exactly what a `read_uncommitted` consumer sees. Checksums
     /// serve to compare two logs, and cannot be imported.
-    pub(super) fn is_consumer_view(&self) -> bool {
-        self.is_committed() || (self.isolation.is_some() && self.encodings()[1] == Values::Crc32c)
+    pub(super) fn needs_marks(&self) -> bool {
+        self.is_committed() || self.isolation.is_none() || self.encodings()[1] != Values::Crc32c
     }
 
     /// Returns whether the first line states the encodings.

@@ -2,8 +2,7 @@
 
 use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::repair::{LogFile, RecordFilter, Search, default_jobs};
-use alluvium_record_format::{AbortFilter, Offset};
-use alluvium_tiered::AbortedTxn;
+use alluvium_record_format::Offset;
 use alluvium_tiered::archive::{ArchivedLog, Extent};
 
 use super::search::{Printer, Source, note_open_transaction};
@@ -12,6 +11,7 @@ use crate::bucket::{Incarnations, open_log, report_damage, report_problems};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::marks::Marks;
+use crate::omissions::RemoteRecords;
 use crate::spool::Spool;
 
 pub(super) fn run(url: &str, args: &DumpArgs, console: &mut Console) -> Result<(), CliError> {
@@ -38,10 +38,25 @@ pub(super) fn run(url: &str, args: &DumpArgs, console: &mut Console) -> Result<(
     Ok(())
 }
 
+/// Fails the command if the filter could match a record that a backup has left to tiered storage.
+fn report_remote(
+    log: &ArchivedLog,
+    args: &DumpArgs,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let Some(remote) = RemoteRecords::of_backup(log).filter(|_| !args.local_only) else {
+        return Ok(());
+    };
+    let filter = args.filter.resolve(&(remote.start()..log.offsets().end));
+    remote.check(&filter.offsets, filter.since, log.url().as_ref(), console)
+}
+
 /// Prints whole segments as a table or in Kafka's format.
 fn segments(mut log: ArchivedLog, args: &DumpArgs, console: &mut Console) -> Result<(), CliError> {
     // Kafka's format finds its own marks.
-    let mut table_marks = args.format.is_none().then(|| Marks::of_bucket(&log));
+    let mut table_marks =
+        args.format.is_none().then(|| Marks::of_bucket(&log, console)).transpose()?;
+    report_remote(&log, args, console)?;
     report_problems(&mut log, console)?;
     for extent in log.extents() {
         let spool = Spool::download(&log, extent, console, &mut drop);
@@ -68,6 +83,7 @@ fn search(
         offsets.end = hidden.start;
         note_open_transaction(log.url().as_ref(), hidden, args, printer.console)?;
     }
+    report_remote(&log, args, printer.console)?;
     let source = log.incoming(&LogConfig::default());
     let remote = source.checkpoint.zip(source.epochs).filter(|_| source.is_tiered);
     printer.note_if_outside(log.url().as_ref(), &offsets)?;
@@ -76,8 +92,8 @@ fn search(
     // An abort marker can be in any later segment.
     let start = args.filter.from_offset.map_or(Offset::default(), |_| filter.offsets.start);
     log.narrow(start..Offset::MAX);
+    printer.marks = Marks::of_bucket(&log, printer.console)?;
     if !is_committed {
-        printer.marks = Marks::of_bucket(&log);
         log.narrow(start..filter.offsets.end);
     }
     if report_problems(&mut log, printer.console)? > 0 && is_committed {
@@ -87,7 +103,6 @@ fn search(
     for loss in log.losses() {
         printer.console.damage(log.url().as_ref(), None, loss)?;
     }
-    let aborted = if is_committed { log.aborted()? } else { Vec::new() };
     filter.offsets = filter.offsets.start.min(offsets.end)..filter.offsets.end.min(offsets.end);
     if args.format.is_some() {
         let spool = Spool::new(&log, None, printer.console)?;
@@ -106,8 +121,7 @@ fn search(
             break;
         }
         if filter.since <= Some(extent.segment.max_timestamp) {
-            let searched =
-                search_extent(&log, extent.clone(), &mut filter, &aborted, args, printer);
+            let searched = search_extent(&log, extent.clone(), &mut filter, args, printer);
             report_damage(searched, printer.console)?;
         }
     }
@@ -118,14 +132,11 @@ fn search_extent(
     log: &ArchivedLog,
     mut extent: Extent,
     filter: &mut RecordFilter,
-    aborted: &[AbortedTxn],
     args: &DumpArgs,
     printer: &mut Printer<'_>,
 ) -> Result<(), CliError> {
     extent.offsets.start = extent.offsets.start.max(filter.offsets.start);
     let spool = Spool::new(log, Some(&extent), printer.console)?;
-    let later = &aborted[aborted.partition_point(|it| it.last_offset < extent.offsets.start)..];
-    let aborted: Vec<_> = later.iter().filter(|it| it.first_offset < extent.offsets.end).collect();
     for bytes in log.read(&extent) {
         crate::spool::write(&spool.file, &bytes?)?;
         let file = LogFile::open(&spool.file)?;
@@ -133,9 +144,7 @@ fn search_extent(
         if args.filter.assume_ordered && filter.until.is_some() {
             filter.offsets.end = source.first_too_late(filter)?.unwrap_or(filter.offsets.end);
         }
-        let mut hidden = AbortFilter::default();
-        hidden.extend(aborted.iter().map(|it| **it));
-        let search = Search::new(filter.clone()).aborted(hidden);
+        let search = Search::new(filter.clone());
         let search = search.jobs(args.filter.jobs.unwrap_or_else(default_jobs));
         source.search(search, &mut |file, it| printer.event(&spool.dir, file, it))?.transpose()?;
         if printer.remaining == 0 || end >= filter.offsets.end {

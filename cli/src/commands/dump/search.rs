@@ -8,9 +8,8 @@ use alluvium_log_manager::repair::{
     LogFile, Partition, RecordFilter, Search, SearchEvent, default_jobs,
 };
 use alluvium_metadata::InternalLog;
-use alluvium_record_format::{AbortFilter, Codec, Offset};
+use alluvium_record_format::{Codec, Offset};
 use alluvium_segment::Io;
-use alluvium_sparse_index::TransactionIndex;
 use anstyle::Style;
 
 use super::follow::{self, Tail};
@@ -180,15 +179,7 @@ impl<'a> Printer<'a> {
         if args.format.is_some() {
             self.header(path, &filter.offsets, has_gap)?;
         }
-        let mut search = Search::new(filter).jobs(args.filter.jobs.unwrap_or_else(default_jobs));
-        if args.jsonl.is_committed() {
-            // List again: a broker may have created an index before the end offset was read.
-            let mut found = AbortFilter::default();
-            recheck(path, self.console, |console| {
-                aborted(&Partition::read(path)?, console).map(|it| found = it)
-            })?;
-            search = search.aborted(found);
-        }
+        let search = Search::new(filter).jobs(args.filter.jobs.unwrap_or_else(default_jobs));
         if self.remaining > 0 {
             source.search(search, &mut |file, event| self.event(path, file, event))?.transpose()?;
         }
@@ -279,6 +270,10 @@ impl<'a> Printer<'a> {
         codec: Codec,
     ) -> Result<(), CliError> {
         let (args, console) = (self.args, &mut *self.console);
+        let mark = args.jsonl.needs_marks().then(|| self.marks.of(file, record.batch)).flatten();
+        if mark == Some(Mark::Aborted) && args.jsonl.is_committed() {
+            return Ok(());
+        }
         if self.file.as_os_str() != file.as_os_str() {
             (self.file, self.internal) = (file.to_path_buf(), internal::of_file(file));
             if args.format.is_none() {
@@ -286,8 +281,6 @@ impl<'a> Printer<'a> {
                 console.print(format_args!("{bold}{}{bold:#}\n", console.shown(file)));
             }
         }
-        let mark =
-            (!args.jsonl.is_consumer_view()).then(|| self.marks.of(file, record.batch)).flatten();
         args.secrets().with_masked(record, |record, is_masked| {
             if args.format.is_none() {
                 return table::record(record, mark, &args.table, self.internal, console);
@@ -324,20 +317,4 @@ pub(super) fn note_open_transaction(
          {start}..{end} are left out"
     );
     console.note(path, None, text)
-}
-
-/// Reads the transaction indexes. Reports corrupt entries and uses the others.
-fn aborted(partition: &Partition, console: &mut Console) -> Result<AbortFilter, CliError> {
-    let mut filter = AbortFilter::default();
-    for segment in &partition.segments {
-        let Some(index) = &segment.txn_index else { continue };
-        let bytes = LogFile::open(&index.path)?.read_index()?;
-        for txn in TransactionIndex::new(segment.base, &bytes).iter() {
-            match txn {
-                Ok(txn) => filter.extend([txn]),
-                Err(corruption) => console.corruption(&index.path, corruption)?,
-            }
-        }
-    }
-    Ok(filter)
 }

@@ -40,7 +40,7 @@ impl Omissions {
             Some(Target::Timestamp(time)) => (Offset::default(), Some(time)),
         };
         if let Some(remote) = &self.remote {
-            remote.check(&(start..Offset::MAX), since, &self.partition, console)?;
+            remote.check(&(start..Offset::MAX), since, &self.partition.path, console)?;
         }
         let end = found.map_or(Offset::MAX, |it| it.offset);
         let mut passed =
