@@ -33,7 +33,7 @@ use crate::commands::topics::TopicsArgs;
 use crate::commands::transactions::TransactionsArgs;
 use crate::commands::truncate::TruncateArgs;
 use crate::commands::verify::VerifyArgs;
-use crate::console::Console;
+use crate::console::{Console, OutputErrors};
 use crate::error::CliError;
 use crate::journal::with_pending;
 
@@ -112,7 +112,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         return code;
     };
     for word in &translated.ignored {
-        let _ = Console::new().note(word.as_ref(), None, "ignored; separate --files with commas");
+        let _ =
+            Console::default().note(word.as_ref(), None, "ignored; separate --files with commas");
     }
     ExitCode::from(u8::from(execute(translated.args) != ExitCode::SUCCESS))
 }
@@ -128,11 +129,11 @@ fn execute(args: Vec<OsString>) -> ExitCode {
     };
     set_max_read_rate(app.max_read_rate);
     cache_checkpoints();
-    let mut console = Console::new();
     // Only the reader of a dump can have seen enough. Other commands still owe their exit code.
-    if !matches!(app.command, Command::Dump(_) | Command::DumpLog(_)) {
-        console.hold_errors();
-    }
+    let mut console = Console::new(match app.command {
+        Command::Dump(_) | Command::DumpLog(_) => OutputErrors::Immediate,
+        _ => OutputErrors::Deferred,
+    });
     let run = |console: &mut Console| dispatch(&app.command, console);
     let result = with_pending(&matches, &mut console, run).and_then(|()| console.finish());
     match result {

@@ -22,6 +22,14 @@ use crate::terminal::escape;
 /// The buffer size that triggers a write.
 const SPILL_BYTES: usize = 64 * 1024;
 
+/// When a failure to write standard output ends the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OutputErrors {
+    Immediate,
+    /// At [`Console::finish`], so that a closed pipe cannot interrupt a repair or a check.
+    Deferred,
+}
+
 /// The output and exit status of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Console {
@@ -43,9 +51,10 @@ pub(crate) struct Console {
 
 impl Console {
     /// Creates a console that uses colour if standard output is a terminal.
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(errors: OutputErrors) -> Self {
         let choice = AutoStream::choice(&io::stdout());
-        Self { is_coloured: choice != ColorChoice::Never, ..Self::default() }
+        let held = (errors == OutputErrors::Deferred).then_some(Ok(()));
+        Self { is_coloured: choice != ColorChoice::Never, held, ..Self::default() }
     }
 
     /// Returns a console that keeps its output until [`replay`](Self::replay).
@@ -151,12 +160,6 @@ impl Console {
                 Ok(())
             }
         }
-    }
-
-    /// Defers output errors until [`finish`](Self::finish), so a closed pipe cannot interrupt a
-    /// repair or a check.
-    pub(crate) fn hold_errors(&mut self) {
-        self.held.get_or_insert(Ok(()));
     }
 
     /// Flushes the buffer and returns any deferred error.

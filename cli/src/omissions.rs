@@ -4,9 +4,9 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
-use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::read::MissingOffsets;
 use alluvium_log_manager::repair::Partition;
+use alluvium_log_manager::repair::install::Incoming;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_tiered::archive::ArchivedLog;
 
@@ -20,14 +20,16 @@ pub(crate) fn losses(
     partition: &Partition,
     node: &NodeArgs,
 ) -> Result<Vec<MissingOffsets>, CliError> {
-    let mut lost = partition.missing_offsets(None)?;
     // Reading the node is slow, and only `--config` can turn a valid gap into a loss.
-    if node.server()?.is_some() || !lost.is_empty() {
+    let mut lost = if node.server()?.is_some() || !partition.missing_offsets(None)?.is_empty() {
         let config = node.node_of(partition)?.config(&partition.location);
-        lost = partition.missing_offsets(Some(&config))?;
-    }
+        partition.missing_offsets(Some(&config))?
+    } else {
+        Vec::new()
+    };
     // A replica reuses these offsets, so the library leaves them out.
-    if let Some(tail) = lost_tail_offsets(partition, partition.end_offset()?)
+    if !partition.is_live
+        && let Some(tail) = lost_tail_offsets(partition, partition.end_offset()?)
         && lost.iter().all(|it| it.offsets.end < tail.end)
     {
         let name = partition.location.name().map(ToString::to_string).unwrap_or_default();
@@ -77,9 +79,8 @@ impl RemoteRecords {
         Ok(Some(Self { offsets, local_time, is_guess, remedy: "the bucket's URL to `dump`" }))
     }
 
-    /// Returns the records that a backup of a tiered partition lacks.
-    pub(crate) fn of_backup(log: &ArchivedLog) -> Option<Self> {
-        let source = log.incoming(&LogConfig::default());
+    /// Returns the records that a backup of a tiered partition lacks. `source` describes it.
+    pub(crate) fn of_backup(log: &ArchivedLog, source: &Incoming) -> Option<Self> {
         let offsets = source.checkpoint.filter(|_| source.is_tiered)?..log.offsets().start;
         let local_time = log.extents().first().map(|it| it.segment.max_timestamp);
         Some(Self { offsets, local_time, is_guess: false, remedy: "--tiered URL" })

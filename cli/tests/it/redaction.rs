@@ -28,3 +28,10 @@ fn a_redacted_partition_keeps_its_offsets_and_its_transactions() {
         assert_eq!(export(), expected, "{name}");
     }
 }
+
+#[test]
+fn a_log_directory_is_not_taken_for_a_partition() {
+    let host = Host::new();
+    let error = program::redact(&host.path("d"), b"key").unwrap_err();
+    assert_eq!(error.to_string(), "not a partition directory");
+}

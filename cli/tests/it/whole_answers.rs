@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 
 use alluvium_log_manager::{BrokerConfig, LogManager, NewLog};
 use alluvium_metadata::{Message, schemas};
@@ -159,6 +160,26 @@ fn a_committed_dump_needs_no_transaction_index() {
     let lines = with_transactions().json("dump --json --isolation read_committed d/t-0");
     let offsets: Vec<_> = lines.iter().filter_map(|it| it["offset"].as_i64()).collect();
     assert_eq!(offsets[8..], [8, 11]);
+}
+
+#[test]
+fn a_committed_dump_prints_no_record_that_a_corrupt_bucket_index_leaves_in_doubt() {
+    let host = with_transactions();
+    host.write(&file(14, "log"), commit(14));
+    host.write("d/replication-offset-checkpoint", "0\n1\nt 0 15\n");
+    host.exits(0, "backup d b");
+    let line = "dump --json --isolation read_committed b";
+    assert_eq!(host.json(line).iter().filter(|it| it["offset"].is_i64()).count(), 11);
+
+    let is_chosen = |path: &PathBuf| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        name.starts_with(&format!("{:020}", 10)) && name.ends_with(".indexes")
+    };
+    let index = host.state("b").into_iter().map(|it| it.0).find(is_chosen).unwrap();
+    host.edit(host.path("b").join(index).to_str().unwrap(), |it| *it.last_mut().unwrap() ^= 1);
+    let run = host.exits(1, line);
+    run.assert_stderr("aborted records cannot be identified");
+    assert!(!run.text().contains("\"offset\""), "{}", run.text());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::repair::{LogFile, RecordFilter, Search, default_jobs};
 use alluvium_record_format::Offset;
+use alluvium_recovery::EpochEntry;
 use alluvium_tiered::archive::{ArchivedLog, Extent};
 
 use super::search::{Printer, Source, note_open_transaction};
@@ -39,16 +40,19 @@ pub(super) fn run(url: &str, args: &DumpArgs, console: &mut Console) -> Result<(
 }
 
 /// Fails the command if the filter could match a record that a backup has left to tiered storage.
+/// Returns the log start offset and the leader epochs of such a backup.
 fn report_remote(
     log: &ArchivedLog,
     args: &DumpArgs,
     console: &mut Console,
-) -> Result<(), CliError> {
-    let Some(remote) = RemoteRecords::of_backup(log).filter(|_| !args.local_only) else {
-        return Ok(());
-    };
-    let filter = args.filter.resolve(&(remote.start()..log.offsets().end));
-    remote.check(&filter.offsets, filter.since, log.url().as_ref(), console)
+) -> Result<Option<(Offset, Vec<EpochEntry>)>, CliError> {
+    let source = log.incoming(&LogConfig::default());
+    let Some(remote) = RemoteRecords::of_backup(log, &source) else { return Ok(None) };
+    if !args.local_only {
+        let filter = args.filter.resolve(&(remote.start()..log.offsets().end));
+        remote.check(&filter.offsets, filter.since, log.url().as_ref(), console)?;
+    }
+    Ok(source.epochs.map(|epochs| (remote.start(), epochs)))
 }
 
 /// Prints whole segments as a table or in Kafka's format.
@@ -83,9 +87,7 @@ fn search(
         offsets.end = hidden.start;
         note_open_transaction(log.url().as_ref(), hidden, args, printer.console)?;
     }
-    report_remote(&log, args, printer.console)?;
-    let source = log.incoming(&LogConfig::default());
-    let remote = source.checkpoint.zip(source.epochs).filter(|_| source.is_tiered);
+    let remote = report_remote(&log, args, printer.console)?;
     printer.note_if_outside(log.url().as_ref(), &offsets)?;
     let mut filter = args.filter.resolve(&offsets);
     filter.control_records = args.format.is_none() || args.exports_batches();
@@ -96,8 +98,10 @@ fn search(
     if !is_committed {
         log.narrow(start..filter.offsets.end);
     }
-    if report_problems(&mut log, printer.console)? > 0 && is_committed {
-        let text = "skipped: without all segments, aborted records cannot be identified";
+    let has_problems = report_problems(&mut log, printer.console)? > 0;
+    if is_committed && (has_problems || matches!(printer.marks, Marks::Unknown)) {
+        let text =
+            "skipped: without all segments and indexes, aborted records cannot be identified";
         return printer.console.note(log.url().as_ref(), None, text);
     }
     for loss in log.losses() {

@@ -144,8 +144,8 @@ impl<'a> Printer<'a> {
         offsets: &Range<Offset>,
         has_gap: bool,
     ) -> Result<(), CliError> {
-        let (args, options) = (self.args, self.args.node.options()?);
-        let remote = args.jsonl.lossless.then(|| jsonl::remote_tier(path, options)).flatten();
+        let args = self.args;
+        let remote = args.jsonl.lossless.then(|| jsonl::remote_tier(path, &args.node)).flatten();
         // The command reports the records in a store's journal when it ends.
         let is_replayed =
             !path.is_dir() || alluvium_recovery::journal::check_replayed(&Io::new(), path).is_ok();
