@@ -77,6 +77,17 @@ fn a_local_reader_does_not_pass_the_local_records_off_as_the_whole_log() {
 }
 
 #[test]
+fn without_local_records_a_local_reader_cannot_start_at_a_time() {
+    let it = Fixture::remote(3);
+    // Only the bucket knows whether a remote record is that new.
+    let mut since = it.log.reader(ReadOptions::new().since(Timestamp::new(1000)));
+    assert!(matches!(since.next_batch(), Err(ReadError::Remote { .. })));
+    let from_now = it.log.reader(ReadOptions::new().last(0));
+    it.seal(1);
+    assert_eq!(count(from_now.into_iter()), Ok(10));
+}
+
+#[test]
 fn the_largest_timestamp_is_that_of_a_remaining_record() {
     let it = Fixture::new();
     for times in [[90, 20, 70], [10, 50, 30]] {

@@ -40,7 +40,7 @@ impl RecordReader {
     #[doc(alias("backwards", "reverse"))]
     pub fn rev(self) -> ReverseRecords {
         let left = self.options.last.unwrap_or(usize::MAX);
-        ReverseRecords { reader: self, windows: None, left }
+        ReverseRecords { reader: self, windows: None, log_end: None, left }
     }
 
     /// Moves to the first of the last `count` records. After an error, the call can be repeated.
@@ -52,6 +52,10 @@ impl RecordReader {
             self.options.end = options.end.min(below.max(options.start.unwrap_or_default()));
         }
         let first = Windows::new(self).and_then(|mut windows| {
+            // A start time or offset that no record has reached yet must stay in force.
+            if windows.options.start >= Some(windows.end) {
+                return Ok(None);
+            }
             let mut first = windows.end;
             for _ in 0..count {
                 let Some(record) = windows.next(self)? else { return Ok(None) };
@@ -97,6 +101,8 @@ pub struct ReverseRecords {
     reader: RecordReader,
     /// `None` until the first read has resolved the range.
     windows: Option<Windows>,
+    /// The offset past which compaction must not reach, unless the caller has bounded the range.
+    log_end: Option<Offset>,
     /// The most records still to return.
     left: usize,
 }
@@ -105,12 +111,20 @@ impl ReverseRecords {
     fn read(&mut self) -> Result<Option<OwnedRecord>, ReadError> {
         let windows = match &mut self.windows {
             Some(windows) => windows,
-            unresolved => unresolved.insert(Windows::new(&mut self.reader)?),
+            unresolved => {
+                let ReadOptions { until, end, .. } = self.reader.options;
+                let is_unbounded = until.is_none() && end == Offset::MAX;
+                // Read before the end, so that a compaction between the two is noticed.
+                let compacted = self.reader.source.compacted_below()?;
+                let windows = unresolved.insert(Windows::new(&mut self.reader)?);
+                self.log_end = is_unbounded.then(|| windows.end.max(compacted));
+                windows
+            }
         };
         let record = windows.next(&mut self.reader)?;
         // Compaction removes a key's oldest records first, so no earlier result was outdated.
         if record.is_none()
-            && let Some(end) = windows.log_end
+            && let Some(end) = self.log_end
             && self.reader.source.compacted_below()? > end
         {
             return Err(ReadError::Overtaken { offset: end });
@@ -146,8 +160,6 @@ struct Windows {
     options: ReadOptions,
     /// The end of the offsets that no window has covered yet.
     end: Offset,
-    /// The offset past which compaction must not reach, unless the caller has bounded the range.
-    log_end: Option<Offset>,
     width: i64,
     /// The rest of the current window, oldest first.
     records: VecDeque<OwnedRecord>,
@@ -164,14 +176,20 @@ struct Anchor {
     truncations: u64,
 }
 
+/// The reason that the read of a window pauses.
+enum Overflow {
+    /// The older half alone exceeds the target, so the window starts again at `middle`.
+    TooWide { middle: Offset },
+    /// The window has reached its memory limit.
+    Full,
+}
+
 impl Windows {
     fn new(reader: &mut RecordReader) -> Result<Self, ReadError> {
         // Going backwards, a tombstone precedes its value, and compaction removes the value first.
         let mut options = ReadOptions { last: None, skip_deletes: true, ..reader.options.clone() };
-        let compacted = reader.source.compacted_below()?;
         let mut end = reader.source.end_offset(options.isolation)?.min(options.end);
         let until = options.until.take();
-        let log_end = (until.is_none() && options.end == Offset::MAX).then(|| end.max(compacted));
         if options.since.is_some() || options.start > Some(end) {
             // This also fails for a start past the end of the log.
             options.start = Some(reader.first_offset(options.clone())?.unwrap_or(end));
@@ -181,7 +199,7 @@ impl Windows {
             end = reader.first_offset(options.clone().since(time))?.map_or(end, |it| it.min(end));
         }
         let records = VecDeque::new();
-        Ok(Self { options, end, log_end, width: FIRST_WIDTH, records, error: None, newest: None })
+        Ok(Self { options, end, width: FIRST_WIDTH, records, error: None, newest: None })
     }
 
     fn next(&mut self, reader: &mut RecordReader) -> Result<Option<OwnedRecord>, ReadError> {
@@ -219,22 +237,22 @@ impl Windows {
                 let is_too_wide = bytes > 2 * TARGET_BYTES && record.offset < middle;
                 self.records.push_back(record);
                 if is_too_wide {
-                    ControlFlow::Break(Some(middle))
+                    ControlFlow::Break(Overflow::TooWide { middle })
                 } else if bytes > QUEUE_BYTES {
-                    ControlFlow::Break(None)
+                    ControlFlow::Break(Overflow::Full)
                 } else {
                     ControlFlow::Continue(())
                 }
             });
             match visited {
-                Ok(Some(Some(middle))) => {
+                Ok(Some(Overflow::TooWide { middle })) => {
                     self.records.clear();
                     self.error = None;
                     self.end = middle;
                     bytes = 0;
                     reader.seek(middle);
                 }
-                Ok(Some(None)) => self.drop_oldest(&mut bytes),
+                Ok(Some(Overflow::Full)) => self.drop_oldest(&mut bytes),
                 Ok(None) => skip_open_transaction(reader, offsets.end)?,
                 Err(error) => {
                     bytes = 0;

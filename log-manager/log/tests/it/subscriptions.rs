@@ -93,6 +93,19 @@ fn a_tail_of_the_last_records_misses_no_later_append() {
 }
 
 #[test]
+fn the_last_records_begin_no_earlier_than_a_time_that_is_still_to_come() {
+    for count in [0, 2] {
+        let disk = Disk::new();
+        let log = open(&disk);
+        log.append_records(&[RECORD.timestamp(time(0))]).unwrap();
+        let tail = ReadOptions::new().since(time(10)).last(count).tail(&log);
+        log.append_records(&[5, 10, 7].map(|ms| RECORD.timestamp(time(ms)))).unwrap();
+        log.close().unwrap();
+        assert_eq!(offsets(tail), [2, 3], "{count}");
+    }
+}
+
+#[test]
 fn a_reader_notices_a_truncation_below_its_start_before_its_first_record() {
     let disk = Disk::new();
     let log = open_with_segments(&disk, 5);
