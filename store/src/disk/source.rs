@@ -72,6 +72,19 @@ impl Source {
         }
     }
 
+    /// Fails if the oldest records of a directory are in tiered storage.
+    pub(crate) fn check_local(&self) -> Result<()> {
+        if self.raw().is_some() {
+            return Ok(());
+        }
+        let options = ReadOptions::new().isolation(Isolation::LogEnd).fetch_bytes(1);
+        match self.reader(options)?.next_batch() {
+            Err(error @ ReadError::Remote { .. }) => Err(error.into()),
+            // The read of the first records reports their other faults.
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the end offset. In a directory, that takes a binary search.
     pub(crate) fn end_offset(&self) -> Result<u64> {
         if let Some(log) = self.raw() {

@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Isolation, ReadError, ReadOptions};
+use alluvium_log_manager::ReadOptions;
 
 use super::log::Log;
 use crate::disk::source::Source;
@@ -236,13 +236,13 @@ impl Log {
 ///
 /// Takes no lock and writes nothing, so a running Kafka broker or another [`Store`](crate::Store)
 /// may own the directory. The result can include records that are not yet synced or replicated.
-/// The iterator stops at an open transaction, and returns `Corrupt` at lost records.
+/// The iterator stops at an open transaction, and returns `Corrupt` at lost records. If the range
+/// has no start, it returns `InvalidInput` in place of the records in tiered storage.
 ///
 /// # Errors
 ///
 /// Fails if `dir` is not a readable partition directory. Returns `Corrupt` if a power failure has
 /// left acknowledged records only in a store's commit journal; opening that store restores them.
-/// Returns `InvalidInput` for a range without a start, if the oldest record is in tiered storage.
 ///
 /// # Examples
 ///
@@ -257,14 +257,7 @@ impl Log {
 /// ```
 pub fn read_partition(dir: impl AsRef<Path>, offsets: impl RangeBounds<u64>) -> Result<Records> {
     let ((start, end), source) = (bounds(&offsets), Source::Dir(dir.as_ref().into()));
-    if start.is_none() {
-        // A backward read would take the first local record for the oldest.
-        let mut reader =
-            source.reader(ReadOptions::new().isolation(Isolation::LogEnd).fetch_bytes(1))?;
-        if let Err(error @ ReadError::Remote { .. }) = reader.next_batch() {
-            return Err(error.into());
-        }
-    } else if end.is_some() && end <= start {
+    if end.is_some_and(|end| end <= start.unwrap_or(0)) {
         // An empty range opens no reader.
         source.reader(ReadOptions::new())?;
     }

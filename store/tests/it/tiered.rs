@@ -88,10 +88,14 @@ fn an_existing_log_moves_to_the_bucket_in_the_background_and_stays_readable() {
 fn the_reader_of_a_partition_directory_names_the_remote_records() {
     let (disk, written) = Disk::tiered();
     let dir = disk.path("store/log-0");
-    let error = alluvium_store::read_partition(&dir, ..).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::InvalidInput);
-    assert!(error.to_string().contains("only in tiered storage"), "{error}");
+    let all = || alluvium_store::read_partition(&dir, ..).unwrap();
     let last = written.len() as u64 - 1;
+    assert_eq!(all().next_back().unwrap().unwrap().offset, last);
+    for item in [all().next(), all().rev().find(Result::is_err)] {
+        let error = item.unwrap().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidInput);
+        assert!(error.to_string().contains("only in tiered storage"), "{error}");
+    }
     assert_eq!(alluvium_store::read_partition(&dir, last..).unwrap().flatten().count(), 1);
 }
 

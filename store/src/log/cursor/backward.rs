@@ -71,6 +71,9 @@ impl Backward {
             let start = cursor.source.start_offset()?;
             if end <= start.max(cursor.next.unwrap_or(0)) {
                 self.check_uncompacted(cursor)?;
+                if cursor.next.is_none() && end > 0 {
+                    cursor.source.check_local()?;
+                }
                 // This reports that the range begins below the start offset.
                 self.window.extend(cursor.next.and_then(|_| cursor.next()));
                 cursor.is_finished = false;
