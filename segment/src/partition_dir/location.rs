@@ -25,10 +25,11 @@ impl PartitionDir {
     ///
     /// Fails like [`fs::canonicalize`].
     pub fn listed_path(path: &Path) -> io::Result<PathBuf> {
-        let target = fs::canonicalize(path)?;
+        // The target costs a system call per component, and a listed partition does not need it.
+        fs::metadata(path)?;
         let shell_dir = (path == Path::new(".")).then(|| env::var_os("PWD")).flatten();
         let shell_dir =
-            shell_dir.filter(|dir| fs::canonicalize(dir).is_ok_and(|dir| dir == target));
+            shell_dir.filter(|dir| fs::canonicalize(dir).ok() == fs::canonicalize(path).ok());
         let mut hop = resolve_parent(shell_dir.as_ref().map_or(path, Path::new))?;
         let mut named_like_partition = None;
         for _ in 0..MAX_SYMLINKS {
@@ -43,7 +44,7 @@ impl PartitionDir {
             }
             hop = next;
         }
-        Ok(named_like_partition.unwrap_or(target))
+        named_like_partition.map_or_else(|| fs::canonicalize(path), Ok)
     }
 }
 

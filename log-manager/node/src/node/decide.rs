@@ -1,6 +1,8 @@
 //! Decides a log's config, and whether it is certain enough to delete by:
 //! `docs/reference/node.md#rules`. Nothing here reads a file.
 
+use std::sync::OnceLock;
+
 use alluvium_platform::Shortage;
 
 use super::error::with_causes;
@@ -107,9 +109,6 @@ impl Sources {
         }
         // Every other doubt follows from the stored keys again.
         let keys = (self.is_storable && missing.is_none()).then(|| keys.build(&mut Vec::new()));
-        for (key, value) in config.to_properties() {
-            values.0.entry(key).or_insert(ConfigValue { value, source: ConfigSource::Default });
-        }
         TopicConfig {
             shortage: self
                 .node_error
@@ -123,6 +122,7 @@ impl Sources {
             errors: self.errors,
             config,
             values,
+            with_defaults: OnceLock::new(),
             keys,
             looks_compacted,
             stays_tiered,
@@ -137,6 +137,10 @@ impl Sources {
         is_named: impl Fn(&str) -> bool,
     ) -> Option<UnknownConfig> {
         let differing = |mut other: Values| {
+            // This is the usual case, and startup decides the config of every partition.
+            if other == *values {
+                return None;
+            }
             let other = other.build(&mut Vec::new());
             let keys = DELETION_KEYS.into_iter().filter(|key| !is_named(key));
             keys.into_iter().find(|key| other.value(key) != config.value(key))
@@ -160,8 +164,8 @@ impl Sources {
 
     /// Notes which source states tiering. Returns whether no caller's key may turn it off.
     fn settle_tiering(&mut self, keys: &Values) -> bool {
-        let stated = self.layered(keys).0.remove(REMOTE_STORAGE);
-        let is_overridden = stated.as_ref().is_some_and(|it| it.source == ConfigSource::Override);
+        let stated = self.stated(keys, REMOTE_STORAGE);
+        let is_overridden = stated.is_some_and(|it| it.source == ConfigSource::Override);
         let stated_by =
             stated.filter(|it| it.value.eq_ignore_ascii_case("true")).map(|it| it.source);
         self.tiering.stated_by = stated_by;
@@ -171,7 +175,12 @@ impl Sources {
         self.tiering.has_catalog || (is_tiered && !is_callers)
     }
 
-    pub(super) fn layered(&self, keys: &Values) -> Values {
+    /// Returns the value of `key` among the [`layered`](Self::layered) ones.
+    pub(super) fn stated<'a>(&'a self, keys: &'a Values, key: &str) -> Option<&'a ConfigValue> {
+        [&self.overrides, keys, &self.values].into_iter().find_map(|it| it.0.get(key))
+    }
+
+    fn layered(&self, keys: &Values) -> Values {
         let layers = [&self.values, keys, &self.overrides];
         Values(layers.into_iter().flat_map(|it| it.0.clone()).collect())
     }

@@ -45,8 +45,7 @@ impl DirKind {
     ///
     /// Returns [`NodeError::NotAPartition`].
     pub fn check_partition(path: &Path) -> Result<(), NodeError> {
-        let names = names(path).unwrap_or_default();
-        if names.is_empty() || names.iter().any(|name| segment_base(name).is_some()) {
+        if has_segments(path) {
             return Ok(());
         }
         let dirs = log_dirs_in(path).unwrap_or_default();
@@ -153,6 +152,8 @@ fn is_partition_file(name: &str) -> bool {
         || matches!(name, PartitionMetadata::FILE_NAME | files::LEADER_EPOCHS)
 }
 
+/// Stops at the first segment, because every open of a log asks.
 fn has_segments(dir: &Path) -> bool {
-    names(dir).is_ok_and(|names| names.iter().any(|name| segment_base(name).is_some()))
+    let mut entries = fs::read_dir(dir).into_iter().flatten().map_while(Result::ok);
+    entries.any(|it| it.file_name().to_str().and_then(segment_base).is_some())
 }

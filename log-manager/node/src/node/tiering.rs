@@ -40,7 +40,8 @@ impl Node {
         is_foreign: bool,
         sources: &mut Sources,
     ) {
-        let stated = sources.layered(&Values::default()).0.remove(REMOTE_STORAGE);
+        let no_keys = Values::default();
+        let stated = sources.stated(&no_keys, REMOTE_STORAGE);
         let is_stated = stated.is_some_and(|it| it.value == "true")
             || sources.keys.as_ref().is_some_and(LogConfig::remote_storage);
         // A check that cannot be made counts as evidence, and its error makes the config unknown.

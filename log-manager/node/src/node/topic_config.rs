@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use std::sync::OnceLock;
+
 use alluvium_platform::Shortage;
 use alluvium_recovery::{FileAction, FileError};
 
@@ -15,7 +17,10 @@ use crate::{CleanupPolicy, LogConfig};
 #[derive(Debug)]
 pub struct TopicConfig {
     pub(super) config: LogConfig,
+    /// The values that a source states.
     pub(super) values: Values,
+    /// All values. Only a report needs them as text, so they are formatted on demand.
+    pub(super) with_defaults: OnceLock<Values>,
     pub(super) keys: Option<LogConfig>,
     pub(super) unknown: Option<UnknownConfig>,
     pub(super) looks_compacted: bool,
@@ -123,12 +128,22 @@ impl TopicConfig {
     /// Returns the value of a topic key.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<&ConfigValue> {
-        self.values.0.get(key)
+        self.with_defaults().0.get(key)
     }
 
     /// Iterates over all values, sorted by key.
     pub fn values(&self) -> impl Iterator<Item = (&str, &ConfigValue)> {
-        self.values.0.iter().map(|(key, value)| (*key, value))
+        self.with_defaults().0.iter().map(|(key, value)| (*key, value))
+    }
+
+    fn with_defaults(&self) -> &Values {
+        self.with_defaults.get_or_init(|| {
+            let mut all = self.values.clone();
+            for (key, value) in self.config.to_properties() {
+                all.0.entry(key).or_insert(ConfigValue { value, source: ConfigSource::Default });
+            }
+            all
+        })
     }
 
     /// Returns the topic-level values and files that were skipped as invalid.

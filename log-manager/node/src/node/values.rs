@@ -58,7 +58,7 @@ pub struct ConfigValue {
 }
 
 /// The named topic keys with their values. Each layer overrides those applied before it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Values(pub(super) BTreeMap<&'static str, ConfigValue>);
 
 impl Values {
