@@ -87,8 +87,6 @@ pub struct Node {
     is_cluster_member: bool,
     /// The broker-level layers, and the node-level errors.
     defaults: TopicDefaults,
-    /// Whether the caller supplied the topic defaults as the program that owns the disk.
-    has_own_defaults: bool,
     /// Whether the caller supplied the broker's static config, so that defaults are not a guess.
     has_static_config: bool,
     has_manager: bool,

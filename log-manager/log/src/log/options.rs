@@ -83,6 +83,11 @@ impl LogOptions {
         self.keeper.is_none() && self.state.is_none()
     }
 
+    /// Returns the state that a manager passes, into which it has merged the partition's files.
+    pub(super) fn state_of_manager(&self) -> Option<LogState> {
+        self.state.filter(|_| self.is_managed)
+    }
+
     /// Returns the caller's state if there is one, and otherwise `stored`.
     pub(super) fn override_state(&self, stored: LogState) -> LogState {
         let Some(given) = self.state else { return stored };

@@ -48,6 +48,10 @@ pub(crate) fn topic_values(
     given: &BTreeMap<&str, &str>,
 ) -> Vec<Result<(&'static str, String), ConfigError>> {
     let mut values = Vec::new();
+    // Most layers of a config are empty, and startup applies them for every partition.
+    if given.is_empty() {
+        return values;
+    }
     for (names, target) in SYNONYMS {
         let Target::Log(key) = *target else { continue };
         let first = names.iter().find_map(|(name, _)| Some((Synonym::of(name)?, given.get(name)?)));

@@ -64,8 +64,11 @@ impl TieringConfig {
 
     /// Returns the values that differ from the defaults.
     pub(super) fn overrides(self) -> impl Iterator<Item = (&'static str, String)> {
-        let defaults = Self::default().values();
-        self.values().into_iter().filter(move |value| !defaults.contains(value))
+        // Every build of a config asks, so the usual case formats nothing.
+        (self != Self::default()).then_some(self).into_iter().flat_map(|config| {
+            let defaults = Self::default().values();
+            config.values().into_iter().filter(move |value| !defaults.contains(value))
+        })
     }
 
     pub(super) fn values(self) -> [(&'static str, String); 6] {

@@ -177,11 +177,15 @@ impl Sources {
 
     /// Returns the value of `key` among the [`layered`](Self::layered) ones.
     pub(super) fn stated<'a>(&'a self, keys: &'a Values, key: &str) -> Option<&'a ConfigValue> {
-        [&self.overrides, keys, &self.values].into_iter().find_map(|it| it.0.get(key))
+        self.layers(keys).into_iter().rev().find_map(|it| it.0.get(key))
     }
 
     fn layered(&self, keys: &Values) -> Values {
-        let layers = [&self.values, keys, &self.overrides];
-        Values(layers.into_iter().flat_map(|it| it.0.clone()).collect())
+        Values(self.layers(keys).into_iter().flat_map(|it| it.0.clone()).collect())
+    }
+
+    /// Returns the layers, lowest precedence first.
+    const fn layers<'a>(&'a self, keys: &'a Values) -> [&'a Values; 3] {
+        [&self.values, keys, &self.overrides]
     }
 }

@@ -45,7 +45,8 @@ impl DirKind {
     ///
     /// Returns [`NodeError::NotAPartition`].
     pub fn check_partition(path: &Path) -> Result<(), NodeError> {
-        if has_segments(path) {
+        // Every open of a log asks, and a lookup is much cheaper than a listing.
+        if path.join(files::LEADER_EPOCHS).exists() || has_segments(path) {
             return Ok(());
         }
         let dirs = log_dirs_in(path).unwrap_or_default();
@@ -152,8 +153,6 @@ fn is_partition_file(name: &str) -> bool {
         || matches!(name, PartitionMetadata::FILE_NAME | files::LEADER_EPOCHS)
 }
 
-/// Stops at the first segment, because every open of a log asks.
 fn has_segments(dir: &Path) -> bool {
-    let mut entries = fs::read_dir(dir).into_iter().flatten().map_while(Result::ok);
-    entries.any(|it| it.file_name().to_str().and_then(segment_base).is_some())
+    names(dir).is_ok_and(|names| names.iter().any(|name| segment_base(name).is_some()))
 }

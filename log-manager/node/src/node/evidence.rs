@@ -42,9 +42,11 @@ pub(super) struct Evidence {
     pub(super) unreadable_cleaner: Option<String>,
     /// The failure to read a log start checkpoint, which may have listed any topic.
     pub(super) unreadable_log_start: Option<Arc<FileError>>,
-    /// The log directories without `meta.properties`, and whether they have traces of Kafka, and
-    /// of any broker.
-    pub(super) unformatted: BTreeMap<PathBuf, (bool, bool)>,
+    /// Whether the caller supplied the topic defaults as the program that owns the disk. It may be
+    /// a broker, and assign topic IDs.
+    pub(super) has_own_defaults: bool,
+    /// The log directories without `meta.properties`, and whether each looks like Kafka's.
+    pub(super) unformatted: BTreeMap<PathBuf, bool>,
 }
 
 impl Evidence {
@@ -83,9 +85,9 @@ impl Evidence {
         if !probe.may_exist(&dir.join(files::BROKER_TOPICS))
             && !probe.exists(&dir.join(files::META_PROPERTIES))
         {
-            let traces =
-                (has_kafka_traces(probe, dir), has_broker_traces(probe, &LogDir::new(dir)));
-            self.unformatted.insert(dir.into(), traces);
+            let is_kafka = has_kafka_traces(probe, dir)
+                || (!self.has_own_defaults && has_broker_traces(probe, &LogDir::new(dir)));
+            self.unformatted.insert(dir.into(), is_kafka);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use alluvium_recovery::{
 };
 use alluvium_segment::{DirLock, Io, LockError, ownership};
 
-use super::dir_kind::log_dirs_in;
+use super::dir_kind::{log_dirs_in, names};
 use super::probe::Probe;
 use super::{DirKind, Node, NodeError, PartitionPath};
 
@@ -84,25 +84,12 @@ impl LogDir {
     ///
     /// Returns [`NodeError::File`] if the directory cannot be listed.
     pub fn partitions(&self) -> Result<Vec<PartitionPath>, NodeError> {
-        let entries: Vec<_> = fs::read_dir(&self.path)
-            .and_then(Iterator::collect)
-            .map_err(NodeError::io(&self.path, FileAction::List))?;
+        let entries = names(&self.path)?.into_iter();
+        let entries = entries.map(|name| PartitionPath::listed(self.path.join(name)));
         let deleted = removal::pending(&Io::new(), &self.path).map_err(NodeError::file)?;
-        // The listing has the type of each entry, so only a symlink costs a system call.
-        let is_dir = |entry: &&fs::DirEntry| match entry.file_type() {
-            Ok(kind) if kind.is_symlink() => {
-                fs::metadata(entry.path()).map_or(true, |it| it.is_dir())
-            }
-            kind => kind.is_ok_and(|it| it.is_dir()),
-        };
-        let mut partitions: Vec<_> = entries
-            .iter()
-            .filter(is_dir)
-            .map(|it| PartitionPath::listed(it.path()))
-            .filter(|it| it.topic_partition().is_some() && Some(it.path()) != deleted.as_deref())
-            .collect();
-        partitions.sort_unstable_by(|a, b| a.path().as_os_str().cmp(b.path().as_os_str()));
-        Ok(partitions)
+        let entries = entries.filter(|it| Some(it.path()) != deleted.as_deref());
+        let is_dir = |path: &Path| fs::metadata(path).map_or(path.is_symlink(), |it| it.is_dir());
+        Ok(entries.filter(|it| it.topic_partition().is_some() && is_dir(it.path())).collect())
     }
 
     /// Takes the lock that a running broker holds.

@@ -149,7 +149,8 @@ impl NodeOptions {
         }
         let remote = server.get("remote.log.storage.system.enable");
         let has_remote_storage = remote.is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let mut evidence = Evidence { has_remote_storage, ..Evidence::default() };
+        let has_own_defaults = self.defaults.is_some() && !self.formats_dirs;
+        let mut evidence = Evidence { has_remote_storage, has_own_defaults, ..Evidence::default() };
         let paths: Vec<_> = log_dirs.iter().map(|dir| dir.path().to_path_buf()).collect();
         let topics = BrokerFile::read(&Io::new(), files::BROKER_TOPICS, &paths);
         let topics = topics.and_then(|file| BrokerTopics::parse(&file));
@@ -161,7 +162,6 @@ impl NodeOptions {
         Ok(Node {
             is_cluster_member,
             kind,
-            has_own_defaults: self.defaults.is_some() && !self.formats_dirs,
             has_static_config,
             has_manager: has_static_config
                 || paths.iter().any(|it| files::is_managed(it) || StoredConfig::exists(it)),

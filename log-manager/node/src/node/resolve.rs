@@ -163,20 +163,18 @@ impl Node {
     }
 
     /// Returns whether a partition is on a disk that looks like Kafka's, but has no identity.
-    ///
-    /// A program that supplies its own topic defaults may be a broker, and assign topic IDs.
     fn is_unformatted_kafka(&self, probe: &Probe, partition: Option<&PartitionPath>) -> bool {
         let Some(partition) = partition.filter(|_| self.kind == NodeKind::Standalone) else {
             return false;
         };
         let mut dirs = self.evidence.unformatted.iter();
-        let Some((_, &(of_kafka, of_broker))) =
+        let Some((_, &is_kafka)) =
             dirs.find(|(dir, _)| probe.is_same_dir(dir, partition.log_dir()))
         else {
             return false;
         };
         let has_topic_id = || probe.exists(&partition.path().join(PartitionMetadata::FILE_NAME));
-        of_kafka || (!self.has_own_defaults && (of_broker || has_topic_id()))
+        is_kafka || (!self.evidence.has_own_defaults && has_topic_id())
     }
 
     /// Applies the topic's config from the metadata log, and returns any reason to doubt it.

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-
 use std::sync::OnceLock;
 
 use alluvium_platform::Shortage;

@@ -177,7 +177,7 @@ impl LogOptions {
         if is_new && let Some(parent) = dir.parent().filter(|it| !it.as_os_str().is_empty()) {
             ownership::create_dir_all(parent).map_err(directory)?;
         }
-        let path = PartitionPath::resolve(dir).map_err(|error| LogError::directory(dir, error))?;
+        let path = self.locate(dir)?;
         if is_new && is_managed(path.log_dir()) {
             check_name(&path)?;
         }
@@ -243,6 +243,17 @@ impl LogOptions {
             trace::warn!(log, %file, bytes, "recovery quarantined data; see `alluvium salvage`");
         }
         Ok((log, report))
+    }
+
+    /// Returns the path under which `dir` is listed in its log directory.
+    fn locate(&self, dir: &Path) -> Result<PartitionPath, LogError> {
+        // A lock has the canonical path, which spares a manager a system call per component.
+        match self.lock.as_ref().map(DirLock::dir).zip(dir.file_name()) {
+            Some((log_dir, name)) if dir.parent() == Some(log_dir) => {
+                Ok(PartitionPath::listed(log_dir.join(name)))
+            }
+            _ => PartitionPath::resolve(dir).map_err(|error| LogError::directory(dir, error)),
+        }
     }
 
     fn lock_log_dir(&self, dir: &Path, io: &Io) -> Result<DirLock, LogError> {

@@ -64,7 +64,8 @@ impl StateFiles {
             }
             trace::warn!(error = &error as &dyn std::error::Error, "ignoring checkpoint");
         }
-        let mut stored = LogState::read(io, partition, &listed)?;
+        let read = || LogState::read(io, partition, &listed);
+        let mut stored = options.state_of_manager().map_or_else(read, Ok)?;
         options.ignores_resume_point |= options.owns_state()
             && StoredOffsets::forces_scan(dir, options.resolved_copies(), stored.recovery_point);
         if stored == LogState::default() && checkpoints.is_none() && options.owns_state() {
