@@ -51,8 +51,10 @@ pub(crate) enum Marks {
         aborted: BTreeMap<(ProducerId, Offset), Offset>,
         open: BTreeMap<ProducerId, Offset>,
     },
-    /// A part of the log is unreadable, so no outcome is certain.
-    Unknown,
+    /// A bucket lacks a part of the log, so no outcome is certain.
+    Incomplete,
+    /// A bucket's index is corrupt, so no outcome is certain.
+    CorruptIndex,
 }
 
 impl Default for Marks {
@@ -65,14 +67,14 @@ impl Marks {
     /// Reads a bucket's indexes, and reports a corrupt one.
     pub(crate) fn of_bucket(log: &ArchivedLog, console: &mut Console) -> Result<Self, CliError> {
         if !log.is_whole() {
-            return Ok(Self::Unknown);
+            return Ok(Self::Incomplete);
         }
         let read = || -> Result<Self, CliError> {
             let aborted = log.aborted()?.into_iter();
             let aborted = aborted.map(|it| ((it.producer_id, it.last_offset), it.first_offset));
             Ok(Self::Remote { aborted: aborted.collect(), open: log.open_transactions()? })
         };
-        Ok(report_damage(read(), console)?.unwrap_or(Self::Unknown))
+        Ok(report_damage(read(), console)?.unwrap_or(Self::CorruptIndex))
     }
 
     /// Returns the mark of a batch in the segment `file`.
@@ -88,7 +90,7 @@ impl Marks {
                 }
                 open.get(&producer).filter(|first| **first <= offset).map(|_| Mark::MaybeAborted)
             }
-            Self::Unknown => Some(Mark::MaybeAborted),
+            Self::Incomplete | Self::CorruptIndex => Some(Mark::MaybeAborted),
         }
     }
 }

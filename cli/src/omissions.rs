@@ -27,7 +27,8 @@ pub(crate) fn losses(
     } else {
         Vec::new()
     };
-    // A replica reuses these offsets, so the library leaves them out.
+    // A replica reuses these offsets, so the library leaves them out. A running broker's log has
+    // no lost tail, and reading its end could race with a roll.
     if !partition.is_live
         && let Some(tail) = lost_tail_offsets(partition, partition.end_offset()?)
         && lost.iter().all(|it| it.offsets.end < tail.end)
@@ -75,7 +76,8 @@ impl RemoteRecords {
         }
         let evidence = config.tiering();
         let is_guess = evidence.stated_by.is_none() && !evidence.has_catalog;
-        let local_time = partition.time_at(local_start)?;
+        // Without the time, every search could match. The read of that batch reports the fault.
+        let local_time = partition.time_at(local_start).ok().flatten();
         Ok(Some(Self { offsets, local_time, is_guess, remedy: "the bucket's URL to `dump`" }))
     }
 

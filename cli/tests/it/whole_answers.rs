@@ -55,6 +55,22 @@ fn a_search_fails_if_a_remote_record_could_match() {
 }
 
 #[test]
+fn an_export_of_local_records_names_the_remote_tier_or_fails() {
+    const EPOCHS: &str = "d/t-0/leader-epoch-checkpoint";
+    let line = "dump --json --lossless --local-only --from-offset 6 d/t-0";
+    let host = tiered();
+    host.write(EPOCHS, "0\n1\n0 0\n");
+    // The first local batch, which is not exported, has an unknown magic byte.
+    host.edit(&file(3, "log"), |log| log[16] = 9);
+    let header = &host.json(line)[0];
+    assert_eq!(format!("{} {}", header["log_start"], header["epochs"]), "0 [[0,0]]");
+    host.write(EPOCHS, "0\n2\n0 0\n");
+    let run = host.exits(1, line);
+    run.assert_stderr("leader-epoch-checkpoint");
+    run.assert_stdout("\"complete\":false");
+}
+
+#[test]
 fn a_search_reports_a_lost_segment_that_could_match() {
     let host = Host::new();
     remove_segments(&host, &[3]);

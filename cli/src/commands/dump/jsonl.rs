@@ -4,12 +4,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use alluvium_log_manager::read::{BatchMeta, RecordRef};
-use alluvium_log_manager::repair::Partition;
 use alluvium_metadata::InternalLog;
 use alluvium_record_format::{
     Codec, LeaderEpoch, Offset, Sequence, Timestamp, TimestampType, crc32c,
 };
-use alluvium_recovery::{EpochEntry, PartitionMetadata, read_epochs};
+use alluvium_recovery::{EpochEntry, PartitionMetadata};
 use alluvium_segment::Io;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -18,8 +17,6 @@ use clap::{Args, ValueEnum};
 use super::internal;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::omissions::RemoteRecords;
-use crate::settings::NodeArgs;
 use crate::text::push_json_string;
 
 /// Which transactional records a consumer gets.
@@ -176,15 +173,6 @@ pub(super) fn mark_incomplete(options: &Options, console: &mut Console) {
     if options.states_encodings() {
         console.buffer().extend_from_slice(b"{\"complete\":false}\n");
     }
-}
-
-/// Returns the log start offset and the leader epochs of a partition that has records in remote
-/// storage. An import needs them to keep those records.
-pub(super) fn remote_tier(dir: &Path, node: &NodeArgs) -> Option<(Offset, Vec<EpochEntry>)> {
-    let partition = Partition::read(dir).ok()?;
-    let local_start = partition.logs().next()?.0.base;
-    let remote = RemoteRecords::of(&partition, local_start, node).ok()??;
-    Some((remote.start(), read_epochs(&Io::new(), dir).ok()?))
 }
 
 /// Prints a record's fields. The object stays open until [`end_line`].

@@ -95,13 +95,12 @@ fn search(
     let start = args.filter.from_offset.map_or(Offset::default(), |_| filter.offsets.start);
     log.narrow(start..Offset::MAX);
     printer.marks = Marks::of_bucket(&log, printer.console)?;
-    // The records around a known loss are still printed, with their marks.
-    let has_corrupt_index = log.is_whole() && matches!(printer.marks, Marks::Unknown);
     if !is_committed {
         log.narrow(start..filter.offsets.end);
     }
     let has_problems = report_problems(&mut log, printer.console)? > 0;
-    if is_committed && (has_problems || has_corrupt_index) {
+    // The records around a known loss are still printed, with their marks.
+    if is_committed && (has_problems || matches!(printer.marks, Marks::CorruptIndex)) {
         let text =
             "skipped: without all segments and indexes, aborted records cannot be identified";
         return printer.console.note(log.url().as_ref(), None, text);

@@ -13,7 +13,8 @@ use alluvium_segment::Io;
 use anstyle::Style;
 
 use super::follow::{self, Tail};
-use super::{DumpArgs, incomplete, internal, jsonl, table};
+use super::incomplete::{self, Lacking};
+use super::{DumpArgs, internal, jsonl, table};
 use crate::console::Console;
 use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
@@ -142,14 +143,15 @@ impl<'a> Printer<'a> {
         &mut self,
         path: &Path,
         offsets: &Range<Offset>,
-        has_gap: bool,
+        lacking: &Lacking,
     ) -> Result<(), CliError> {
         let args = self.args;
-        let remote = args.jsonl.lossless.then(|| jsonl::remote_tier(path, &args.node)).flatten();
+        let remote =
+            if args.jsonl.lossless { lacking.remote_tier(path, self.console)? } else { None };
         // The command reports the records in a store's journal when it ends.
         let is_replayed =
             !path.is_dir() || alluvium_recovery::journal::check_replayed(&Io::new(), path).is_ok();
-        self.is_complete = Some(is_replayed && !has_gap);
+        self.is_complete = Some(is_replayed && !lacking.has_gap);
         jsonl::header(path, offsets, remote, self.is_labelled, &args.jsonl, self.console)
     }
 
@@ -170,14 +172,14 @@ impl<'a> Printer<'a> {
             filter.offsets.end = source.first_too_late(&filter)?.unwrap_or(filter.offsets.end);
         }
         self.note_if_outside(path, &offsets)?;
-        let mut has_gap = false;
+        let mut lacking = Lacking::default();
         if path.is_dir() {
             // Lost records can be outside the offsets that the files still have.
             let wanted = args.filter.resolve(&(Offset::default()..offsets.end)).offsets;
-            has_gap = incomplete::report(path, &wanted, args, self.console)?;
+            lacking = incomplete::report(path, &wanted, args, self.console)?;
         }
         if args.format.is_some() {
-            self.header(path, &filter.offsets, has_gap)?;
+            self.header(path, &filter.offsets, &lacking)?;
         }
         let search = Search::new(filter).jobs(args.filter.jobs.unwrap_or_else(default_jobs));
         if self.remaining > 0 {
