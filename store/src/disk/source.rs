@@ -79,9 +79,9 @@ impl Source {
         }
         let options = ReadOptions::new().isolation(Isolation::LogEnd).fetch_bytes(1);
         match self.reader(options)?.next_batch() {
-            Err(error @ ReadError::Remote { .. }) => Err(error.into()),
-            // The read of the first records reports their other faults.
-            _ => Ok(()),
+            // The read of the first records reports these.
+            Ok(_) | Err(ReadError::Corrupt { .. } | ReadError::Missing(_)) => Ok(()),
+            Err(error) => Err(error.into()),
         }
     }
 
