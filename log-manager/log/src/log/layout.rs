@@ -90,15 +90,14 @@ enum Change {
 }
 
 impl Shared {
-    /// Takes the layout lock, and completes any interrupted change.
+    /// Takes the layout lock of an open log, and completes any interrupted change.
     pub(super) fn lock_layout(
         &self,
         effects: &mut Effects,
     ) -> Result<MutexGuard<'_, Changes>, LogError> {
         let mut layout = self.layout.lock();
-        if layout.interrupted.is_some() {
-            self.check_open()?;
-        }
+        // A close waits only for the current holder. A later one must not change the final files.
+        self.check_open()?;
         if let Some(change) = layout.interrupted.take() {
             self.run_change(&mut layout, change, effects)?;
             self.layout.is_interrupted.store(false, Ordering::Release);

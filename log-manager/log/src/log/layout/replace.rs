@@ -128,7 +128,6 @@ impl Cleaning<'_> {
     pub fn keep_segments(self, kept: &[Arc<Segment>]) -> Result<(), LogError> {
         let (shared, mut effects) = (&self.log.shared, Effects::default());
         let noted = shared.lock_layout(&mut effects).and_then(|_layout| {
-            shared.check_open()?;
             shared.flush_all()?;
             shared.note_cleaned(shared.begin_cleaning(kept, Expired::default())?.end);
             shared.list_segments(shared.flusher.flushed());
@@ -180,7 +179,6 @@ impl Shared {
         effects: &mut Effects,
     ) -> Result<(), LogError> {
         let ready = self.lock_layout(effects).and_then(|layout| {
-            self.check_open()?;
             let list = replaced(self, &replacement)?;
             replacement.authorize(&*self.owner()?);
             replacement.check()?;

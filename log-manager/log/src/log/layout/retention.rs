@@ -178,7 +178,6 @@ impl Shared {
         uploaded: Option<Offset>,
         effects: &mut Effects,
     ) -> Result<Vec<Arc<Segment>>, LogError> {
-        self.check_open()?;
         let (segments, judged_at) = (self.owned_segments(), self.retention_state(uploaded));
         let findings = RuleEvaluator::new(rule, config, judged_at, segments.all(), &self.pauses)?;
         if let Some(start) = findings.new_start() {
