@@ -34,7 +34,15 @@ impl Stop {
 /// The last pause of each segment that has been read, by base offset and size. A size limit is
 /// evaluated every few appends while it waits for a transaction.
 #[derive(Debug, Default)]
-pub(crate) struct LastPauses(Mutex<BTreeMap<(Offset, u32), Option<Offset>>>);
+pub(crate) struct LastPauses(Mutex<BTreeMap<(Offset, u32), Reading>>);
+
+/// What a segment shows about its transactions.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    last_pause: Option<Offset>,
+    /// The first offset of the oldest transaction that a deletion below the segment would split.
+    oldest_open: Option<Offset>,
+}
 
 impl LastPauses {
     /// Returns where to stop if the segments before the last of `segments` have expired, or `None`
@@ -50,13 +58,16 @@ impl LastPauses {
         let mut kept_from = unexpired;
         for _ in 0..MAX_OVERLAPS {
             // An earlier deletion has split this transaction already.
-            let Some(first) = segments.iter().rfind(|it| it.base_offset() <= kept_from) else {
+            let Some(index) = segments.iter().rposition(|it| it.base_offset() <= kept_from) else {
                 break;
             };
-            if let Some(pause) = self.of(first, log_start) {
+            // A snapshot lists only earlier offsets, unless it is another segment's.
+            let [first, next, ..] = segments[index..] else { break };
+            let Reading { last_pause, oldest_open } = self.of(first, next, log_start);
+            if let Some(pause) = last_pause {
                 return Some(Stop::Pause(pause.min(kept_from)));
             }
-            let Some(earlier) = oldest_open_at(first) else {
+            let Some(earlier) = oldest_open else {
                 return Some(Stop::Segment(kept_from));
             };
             kept_from = earlier;
@@ -64,13 +75,16 @@ impl LastPauses {
         Some(Stop::Segment(unexpired))
     }
 
-    fn of(&self, segment: &Segment, log_start: Offset) -> Option<Offset> {
+    fn of(&self, segment: &Segment, next: &Segment, log_start: Offset) -> Reading {
         let key = (segment.base_offset(), segment.size_bytes());
         let known = self.0.lock().get(&key).copied();
         known.unwrap_or_else(|| {
-            let last = pauses(segment, log_start).last();
-            self.0.lock().insert(key, last);
-            last
+            let open = surviving_at(segment, next);
+            let oldest_open = open.iter().map(|(_, first)| *first).min();
+            let reading =
+                Reading { last_pause: pauses(segment, open, log_start).last(), oldest_open };
+            self.0.lock().insert(key, reading);
+            reading
         })
     }
 }
@@ -84,17 +98,21 @@ pub(crate) fn pause_after<'a>(
 ) -> Option<Offset> {
     let later = segments.skip_while(|it| it.base_offset() < base);
     let mut reached = later.take_while(|it| oldest_open_at(it).is_some_and(|it| it < base));
-    reached.find_map(|it| pauses(it, log_start).next())
+    reached.find_map(|it| pauses(it, open_at(it), log_start).next())
 }
 
-/// Returns the pauses after the start of `segment`. They end at a batch that cannot be read,
-/// because retention is the way past it.
+/// Returns the pauses after the start of `segment`, where the transactions in `open` are open. They
+/// end at a batch that cannot be read, because retention is the way past it.
 ///
 /// A pause is reported before the markers that lead to it. A consumer that has read every record
 /// is at that offset, and has lost nothing.
-fn pauses(segment: &Segment, log_start: Offset) -> impl Iterator<Item = Offset> {
+fn pauses(
+    segment: &Segment,
+    open: Vec<(ProducerId, Offset)>,
+    log_start: Offset,
+) -> impl Iterator<Item = Offset> {
     // The marker of a transaction that began below the log start offset can be erased.
-    let whole = open_at(segment).filter(|(_, first)| *first >= log_start);
+    let whole = open.into_iter().filter(|(_, first)| *first >= log_start);
     let mut open: BTreeSet<_> = whole.map(|(producer, _)| producer).collect();
     let mut walker = segment.walk(Position::new(0)).map(BatchWalker::headers_only);
     let mut after_records = segment.base_offset();
@@ -120,15 +138,51 @@ fn pauses(segment: &Segment, log_start: Offset) -> impl Iterator<Item = Offset> 
     })
 }
 
+/// Returns the transactions that are open at the start of `segment`, and still have batches.
+///
+/// A snapshot also lists those that compaction has since removed. One that is no longer open at
+/// `next` has lost its marker if the segment has none, and a marker outlasts its records.
+fn surviving_at(segment: &Segment, next: &Segment) -> Vec<(ProducerId, Offset)> {
+    let mut open = open_at(segment);
+    if !open.is_empty()
+        && let Some(continued) = read_open_at(next)
+        && let Some(ended) = producers_with_markers(segment)
+    {
+        open.retain(|it| ended.contains(&it.0) || continued.contains(it));
+    }
+    open
+}
+
+/// Returns `None` if a batch cannot be read, because it could be any marker.
+fn producers_with_markers(segment: &Segment) -> Option<BTreeSet<ProducerId>> {
+    let mut walker = segment.walk(Position::new(0)).ok()?.headers_only();
+    let mut producers = BTreeSet::new();
+    loop {
+        match walker.step().ok()? {
+            WalkStep::Entry(head) => {
+                let marker = head.header.filter(|it| it.attributes().is_control());
+                producers.extend(marker.and_then(|it| it.producer_id()));
+            }
+            WalkStep::Corrupt(_) => return None,
+            WalkStep::End => return Some(producers),
+        }
+    }
+}
+
 fn oldest_open_at(segment: &Segment) -> Option<Offset> {
-    open_at(segment).map(|(_, first)| first).min()
+    open_at(segment).into_iter().map(|(_, first)| first).min()
 }
 
 /// Returns the transactions that were open when `segment` was rolled, with their first offsets.
-fn open_at(segment: &Segment) -> impl Iterator<Item = (ProducerId, Offset)> + use<> {
-    let name = SegmentFileName::new(segment.base_offset(), FileKind::Snapshot);
+fn open_at(segment: &Segment) -> Vec<(ProducerId, Offset)> {
     // Retention must free a full disk even without the snapshot.
-    let producers = read_snapshot(segment.dir().io(), &segment.dir().file_path(name));
-    let producers = producers.into_iter().flatten();
-    producers.filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?)))
+    read_open_at(segment).unwrap_or_default()
+}
+
+fn read_open_at(segment: &Segment) -> Option<Vec<(ProducerId, Offset)>> {
+    let name = SegmentFileName::new(segment.base_offset(), FileKind::Snapshot);
+    let producers = read_snapshot(segment.dir().io(), &segment.dir().file_path(name)).ok()?;
+    let open =
+        producers.iter().filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?)));
+    Some(open.collect())
 }

@@ -35,6 +35,11 @@ pub(crate) fn with_three_sealed() -> (Disk, Log) {
 
 /// A finished segment with the suffix `.cleaned` and one record at each of these offsets.
 fn cleaned(log: &Log, base: i64, offsets: &[i64]) -> Arc<Segment> {
+    let batches = offsets.iter().map(|it| at_offset(batch(&[(None, NOW.get())]), *it));
+    cleaned_with(log, base, batches)
+}
+
+fn cleaned_with(log: &Log, base: i64, batches: impl IntoIterator<Item = Vec<u8>>) -> Arc<Segment> {
     let mut active = ActiveSegment::create_suffixed(
         log.dir(),
         Offset::new(base),
@@ -43,8 +48,8 @@ fn cleaned(log: &Log, base: i64, offsets: &[i64]) -> Arc<Segment> {
         Birth::at(NOW),
     )
     .unwrap();
-    for offset in offsets {
-        active.append(&at_offset(batch(&[(None, NOW.get())]), *offset)).unwrap();
+    for batch in batches {
+        active.append(&batch).unwrap();
     }
     let segment = active.seal().unwrap();
     segment.flush().unwrap();
@@ -296,4 +301,52 @@ fn a_high_watermark_in_a_replaced_segment_still_bounds_reads() {
     assert_eq!(visible(), u64::from(log.segments()[0].1));
     log.cleaning().replace_segments(first_two(&log)).unwrap();
     assert_eq!(visible(), u64::from(log.segments()[0].1 / 2));
+}
+
+#[test]
+fn retention_does_not_wait_for_a_transaction_that_compaction_has_removed() {
+    let disk = Disk::new();
+    let log = crate::own_records::open(&disk);
+    let plain = || batch(&[(None, NOW.get())]);
+    append(&log, &transactional(1, 0));
+    log.roll().unwrap();
+    append(&log, &plain());
+    append_marker(&log, &marker(1, TxnOutcome::Commit)).unwrap();
+    append(&log, &transactional(2, 0));
+    log.roll().unwrap();
+    append_marker(&log, &marker(2, TxnOutcome::Commit)).unwrap();
+    // The snapshot at offset 1 still lists the first transaction as open.
+    let survivors = [at_offset(plain(), 1), at_offset(transactional(2, 0), 3)];
+    for (index, new) in
+        [cleaned(&log, 0, &[]), cleaned_with(&log, 1, survivors)].into_iter().enumerate()
+    {
+        let old = log.cleaning().view().unwrap().segments[index..=index].to_vec();
+        let replacement = Replacement::new(log.dir(), vec![new], old).unwrap();
+        log.cleaning().replace_segments(replacement).unwrap();
+    }
+    log.alter_config([("retention.bytes", Some("1"))]).unwrap();
+    log.delete_old_segments().unwrap();
+    // The second transaction reaches the active segment, so it stays whole.
+    assert_eq!((log.log_start_offset().get(), bases(&log)), (2, vec![1, 4]));
+}
+
+#[test]
+fn a_truncation_that_waits_for_a_compaction_leaves_a_closed_log_unchanged() {
+    let disk = Disk::new();
+    let log = crate::own_records::open_with_segments(&disk, 2);
+    let files = || -> Vec<_> {
+        let read = |name: String| (std::fs::read(disk.dir().join(&name)).unwrap(), name);
+        disk.names().into_iter().map(read).collect()
+    };
+    let pass = log.cleaning().begin();
+    thread::scope(|scope| {
+        let truncation = scope.spawn(|| log.truncate_to(Offset::new(1)));
+        // Nothing shows that it has reached the lock. If it has not, it fails earlier.
+        thread::sleep(std::time::Duration::from_millis(100));
+        log.close().unwrap();
+        let closed = files();
+        drop(pass);
+        assert!(matches!(truncation.join().unwrap(), Err(LogError::Closed { .. })));
+        assert_eq!(files(), closed);
+    });
 }
