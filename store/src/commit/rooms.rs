@@ -132,13 +132,15 @@ mod tests {
     fn a_requeue_that_loses_its_job_while_taking_room_is_a_conflict() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
-        let config = Config::queue().set("internal.segment.bytes", 32 << 10);
-        let queue = store.log_with("jobs", config.max_bytes(320 << 10, WhenFull::Wait)).unwrap();
+        let config = || Config::queue().set("internal.segment.bytes", 32 << 10);
+        let queue = store.log_with("jobs", config()).unwrap();
         let consumer = queue.consumer("worker").unwrap();
         let job = || [Record::unkeyed(vec![0; 8_000])];
         for _ in 0..25 {
             queue.append(job()).unwrap();
         }
+        // With its side files the queue is now full, so an earlier cap could block an append.
+        store.log_with("jobs", config().max_bytes(320 << 10, WhenFull::Wait)).unwrap();
         let atomic = (0..18).fold(store.atomic(), |it, _| it.append(&queue, job()));
         let write = atomic.ack(&consumer, 0).write;
         let refusal = || {
