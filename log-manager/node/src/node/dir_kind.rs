@@ -46,7 +46,11 @@ impl DirKind {
     /// Returns [`NodeError::NotAPartition`].
     pub fn check_partition(path: &Path) -> Result<(), NodeError> {
         // Every open of a log asks, and a lookup is much cheaper than a listing.
-        if path.join(files::LEADER_EPOCHS).exists() || has_segments(path) {
+        if path.join(files::LEADER_EPOCHS).exists() {
+            return Ok(());
+        }
+        let names = names(path).unwrap_or_default();
+        if names.is_empty() || names.iter().any(|name| segment_base(name).is_some()) {
             return Ok(());
         }
         let dirs = log_dirs_in(path).unwrap_or_default();
