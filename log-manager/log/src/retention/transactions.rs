@@ -96,9 +96,18 @@ pub(crate) fn pause_after<'a>(
     base: Offset,
     log_start: Offset,
 ) -> Option<Offset> {
-    let later = segments.skip_while(|it| it.base_offset() < base);
-    let mut reached = later.take_while(|it| oldest_open_at(it).is_some_and(|it| it < base));
-    reached.find_map(|it| pauses(it, open_at(it), log_start).next())
+    let mut later = segments.skip_while(|it| it.base_offset() < base).peekable();
+    while let Some(segment) = later.next() {
+        // Compaction never changes the active segment.
+        let open = later.peek().map_or_else(|| open_at(segment), |it| surviving_at(segment, it));
+        if open.iter().all(|(_, first)| *first >= base) {
+            break;
+        }
+        if let Some(pause) = pauses(segment, open, log_start).next() {
+            return Some(pause);
+        }
+    }
+    None
 }
 
 /// Returns the pauses after the start of `segment`, where the transactions in `open` are open. They
@@ -146,27 +155,34 @@ fn surviving_at(segment: &Segment, next: &Segment) -> Vec<(ProducerId, Offset)> 
     let mut open = open_at(segment);
     if !open.is_empty()
         && let Some(continued) = read_open_at(next)
-        && let Some(ended) = producers_with_markers(segment)
     {
-        open.retain(|it| ended.contains(&it.0) || continued.contains(it));
+        let ending = open.iter().filter(|it| !continued.contains(it)).map(|it| it.0).collect();
+        let removed = without_marker(segment, ending).unwrap_or_default();
+        open.retain(|it| !removed.contains(&it.0));
     }
     open
 }
 
-/// Returns `None` if a batch cannot be read, because it could be any marker.
-fn producers_with_markers(segment: &Segment) -> Option<BTreeSet<ProducerId>> {
+/// Returns those of `producers` that have no marker in `segment`, or `None` if a batch cannot be
+/// read, because it could be any marker.
+fn without_marker(
+    segment: &Segment,
+    mut producers: BTreeSet<ProducerId>,
+) -> Option<BTreeSet<ProducerId>> {
     let mut walker = segment.walk(Position::new(0)).ok()?.headers_only();
-    let mut producers = BTreeSet::new();
-    loop {
+    while !producers.is_empty() {
         match walker.step().ok()? {
             WalkStep::Entry(head) => {
                 let marker = head.header.filter(|it| it.attributes().is_control());
-                producers.extend(marker.and_then(|it| it.producer_id()));
+                if let Some(producer) = marker.and_then(|it| it.producer_id()) {
+                    producers.remove(&producer);
+                }
             }
             WalkStep::Corrupt(_) => return None,
-            WalkStep::End => return Some(producers),
+            WalkStep::End => break,
         }
     }
+    Some(producers)
 }
 
 fn oldest_open_at(segment: &Segment) -> Option<Offset> {

@@ -331,6 +331,32 @@ fn retention_does_not_wait_for_a_transaction_that_compaction_has_removed() {
 }
 
 #[test]
+fn the_end_of_the_open_transactions_ignores_one_that_compaction_has_removed() {
+    for (has_survivor, expected) in [(true, 3), (false, 2)] {
+        let disk = Disk::new();
+        let log = crate::own_records::open(&disk);
+        let plain = || batch(&[(None, NOW.get())]);
+        let second = |sequence| if has_survivor { transactional(2, sequence) } else { plain() };
+        append(&log, &transactional(1, 0));
+        append(&log, &second(0));
+        log.roll().unwrap();
+        append(&log, &second(1));
+        append_marker(&log, &marker(1, TxnOutcome::Commit)).unwrap();
+        append_marker(&log, &marker(2, TxnOutcome::Commit)).unwrap();
+        log.roll().unwrap();
+        // The snapshot at offset 2 still lists the first transaction as open.
+        let rest = [at_offset(second(1), 2), at_offset(marker(2, TxnOutcome::Commit), 4)];
+        let first = cleaned_with(&log, 0, [at_offset(second(0), 1)]);
+        for (index, new) in [first, cleaned_with(&log, 2, rest)].into_iter().enumerate() {
+            let old = log.cleaning().view().unwrap().segments[index..=index].to_vec();
+            let replacement = Replacement::new(log.dir(), vec![new], old).unwrap();
+            log.cleaning().replace_segments(replacement).unwrap();
+        }
+        assert_eq!(log.hosting().end_of_transactions_at(Offset::new(2)).get(), expected);
+    }
+}
+
+#[test]
 fn a_truncation_that_waits_for_a_compaction_leaves_a_closed_log_unchanged() {
     let disk = Disk::new();
     let log = crate::own_records::open_with_segments(&disk, 2);

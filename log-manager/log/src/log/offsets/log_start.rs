@@ -170,7 +170,6 @@ impl Shared {
     }
 
     fn store_and_raise(&self, offset: Offset, effects: &mut Effects) -> Result<bool, LogError> {
-        self.check_open()?;
         let (min, max) = (self.log_start(), self.high_watermark());
         if offset > max {
             return Err(LogError::OffsetOutOfRange { offset, min, max });
