@@ -1,8 +1,8 @@
 //! Reserves the indexes of an open partition for its writer, even while their files are closed.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use alluvium_platform::lock::is_locked_by_other_process;
 
@@ -79,7 +79,8 @@ pub(crate) fn is_of_segment(index: &Path) -> bool {
 }
 
 /// Returns the number of claims on each path.
-fn claimed() -> MutexGuard<'static, BTreeMap<PathBuf, usize>> {
-    static CLAIMED: Mutex<BTreeMap<PathBuf, usize>> = Mutex::new(BTreeMap::new());
+fn claimed() -> MutexGuard<'static, HashMap<PathBuf, usize>> {
+    // Ordering paths compares them component by component, which slows a wide startup.
+    static CLAIMED: LazyLock<Mutex<HashMap<PathBuf, usize>>> = LazyLock::new(Mutex::default);
     CLAIMED.lock().unwrap_or_else(PoisonError::into_inner)
 }
