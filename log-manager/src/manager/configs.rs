@@ -3,8 +3,8 @@
 mod storing;
 mod topics;
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
 
 use alluvium_log::{Log, LogError};
 use alluvium_node::{ConfigChange, KeyChanges, LogConfig, PartitionPath, UnknownConfig};
@@ -95,6 +95,9 @@ pub(super) struct Decided {
     /// The content of its stored config, if that is to be written.
     keys: Option<LogConfig>,
 }
+
+/// The configs that startup has opened logs with and that still hold, by partition directory.
+pub(super) type Decisions = HashMap<PathBuf, Decided>;
 
 impl Shared {
     pub(super) fn alter_topic(&self, topic: &str, changes: KeyChanges) -> Result<(), ManagerError> {
@@ -211,7 +214,16 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let keys = self.topics.read().keys(partition.topic());
         let decided = self.retried(&log.dir().path(), self.decide_for(partition, log, &keys))?;
-        self.put_in_effect(partition, log, &decided);
+        self.apply_decided(partition, log, &decided)
+    }
+
+    fn apply_decided(
+        &self,
+        partition: &TopicPartition,
+        log: &Log,
+        decided: &Decided,
+    ) -> Result<(), ManagerError> {
+        self.put_in_effect(partition, log, decided);
         self.store_keys(log, decided.keys.as_ref())
     }
 

@@ -14,6 +14,7 @@ use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_direc
 use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{PartitionDirName, PartitionDirState};
 
+use super::configs::Decided;
 use super::configs::{TopicKeys, warn_unstored};
 use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
@@ -265,7 +266,8 @@ impl Shared {
             let written = PartitionMetadata::new(topic_id).write(self.pool.io(), path);
             written.map_err(|source| dir.file_failed(source))?;
         }
-        let opened = self.log_options(dir, partition, path, is_made).and_then(|it| it.open(path));
+        let opened =
+            self.log_options(dir, partition, path, is_made).and_then(|(it, _)| it.open(path));
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         if is_journaled {
@@ -308,22 +310,23 @@ impl Shared {
         sync_directory(self.pool.io(), dir.path())
     }
 
-    /// Returns the options for opening a managed log.
+    /// Returns the options for opening a managed log, and the config that they have.
     pub(super) fn log_options(
         &self,
         dir: &Arc<DataDir>,
         partition: &TopicPartition,
         path: &Path,
         is_clean: bool,
-    ) -> Result<LogOptions, LogError> {
+    ) -> Result<(LogOptions, Decided), LogError> {
         let keeper = ManagedKeeper {
             dir: Arc::clone(dir),
             partition: partition.clone(),
             io: self.pool.io().clone(),
         };
         let keys = self.topics.read().keys(partition.topic());
+        let decided = self.decide(path, &keys)?;
         let mut options = Log::options()
-            .config(self.decide(path, &keys)?.config)
+            .config(decided.config.clone())
             .full_scan(self.config.recovery_full_scan() || dir.forces_scan(partition, path))
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
@@ -345,10 +348,10 @@ impl Shared {
             options = options.durability(durability);
         }
         options = options.managed(dir.journal.get().cloned());
-        Ok(match dir.lock() {
-            Some(lock) => options.lock(lock),
-            None => options,
-        })
+        if let Some(lock) = dir.lock() {
+            options = options.lock(lock);
+        }
+        Ok((options, decided))
     }
 }
 

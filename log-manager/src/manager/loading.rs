@@ -17,6 +17,7 @@ use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartitio
 use alluvium_segment::{PartitionDirName, PartitionDirState, files, validate_topic};
 use parking_lot::Mutex;
 
+use super::configs::{Decided, Decisions};
 use super::data_dir::DataDir;
 use super::deferred::Defer;
 use super::options::OnProgress;
@@ -33,7 +34,8 @@ pub(super) struct Job {
 
 /// The outcome of loading a log.
 enum Outcome {
-    Loaded(LoadReport),
+    /// Has the log's config, unless it must be decided again.
+    Loaded(LoadReport, Option<(PathBuf, Decided)>),
     Failed(Arc<LogError>),
     /// The whole log directory went offline.
     DirFailed,
@@ -58,6 +60,7 @@ impl LoadProgress {
 
 impl Shared {
     /// Loads all directories concurrently, each with `num.recovery.threads.per.data.dir` threads.
+    /// Then stores the configs of their logs.
     pub(super) fn load_all(
         &self,
         report: &mut StartReport,
@@ -66,7 +69,10 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let live = self.dirs.iter().zip(&mut report.dirs).filter(|(dir, _)| dir.is_live());
         let load = |(dir, dir_report)| self.load_dir(dir, dir_report, on_progress, defer);
-        parallel_map(live, self.dirs.len(), load).into_iter().collect::<Result<(), _>>()?;
+        let mut decisions = Decisions::new();
+        for of_dir in parallel_map(live, self.dirs.len(), load) {
+            decisions.extend(of_dir?);
+        }
         if let Some(journal) = self.journal() {
             // Spares each log its own syncs before its first commit, which repeats a failed one.
             drop(
@@ -75,6 +81,7 @@ impl Shared {
                     .start_logs(&self.logs.iter().map(|it| it.log.clone()).collect::<Vec<_>>()),
             );
         }
+        self.settle_configs(report, &decisions);
         Ok(())
     }
 
@@ -107,14 +114,14 @@ impl Shared {
         report: &mut DirReport,
         on_progress: Option<&OnProgress>,
         defer: Option<&Defer>,
-    ) -> Result<(), ManagerError> {
+    ) -> Result<Vec<(PathBuf, Decided)>, ManagerError> {
         let io = self.pool.io();
         report.bad_checkpoints = dir.read_checkpoints(io);
         let jobs = match self.list(dir, report) {
             Ok(jobs) => jobs,
             Err(source) => {
                 dir.fail(hosting::directory_error(dir.path().to_path_buf(), source));
-                return Ok(());
+                return Ok(Vec::new());
             }
         };
         let notify = |progress: StartProgress| {
@@ -134,7 +141,7 @@ impl Shared {
             }
             let name = job.partition.to_string();
             let outcome = if defer.is_some_and(|it| self.try_defer(dir, &job, it)) {
-                Ok((job.partition, Outcome::Loaded(LoadReport::default())))
+                Ok((job.partition, Outcome::Loaded(LoadReport::default(), None)))
             } else {
                 self.load(dir, job)
             };
@@ -144,9 +151,13 @@ impl Shared {
             outcome
         });
         let mut refused = Ok(());
+        let mut decisions = Vec::new();
         for outcome in outcomes {
             match outcome {
-                Ok((partition, Outcome::Loaded(loaded))) => report.loaded.push((partition, loaded)),
+                Ok((partition, Outcome::Loaded(loaded, decided))) => {
+                    report.loaded.push((partition, loaded));
+                    decisions.extend(decided);
+                }
                 Ok((partition, Outcome::Failed(why))) => report.not_loaded.push((partition, why)),
                 Ok((_, Outcome::DirFailed)) => {}
                 Err(error) => refused = refused.and(Err(error)),
@@ -158,7 +169,7 @@ impl Shared {
         let loaded = report.loaded.iter().filter_map(|(partition, _)| self.logs.get(partition));
         report.missing_offsets =
             loaded.flat_map(|it| it.log.hosting().missing_at_open().to_vec()).collect();
-        refused
+        refused.map(|()| decisions)
     }
 
     /// Lists the partitions to load, and reschedules pending partition deletions.
@@ -284,11 +295,11 @@ impl Shared {
             let is_stray = self.is_stray(partition, path);
             let is_stray = is_stray.map_err(LogError::from)?;
             self.refill_emptied(dir, partition, path)?;
-            let options = self.log_options(dir, partition, path, dir.was_clean())?;
+            let (options, decided) = self.log_options(dir, partition, path, dir.was_clean())?;
             let opened = options.open_with_progress(path, &mut |_| ControlFlow::Continue(()))?;
-            Ok((opened, is_stray))
+            Ok((opened, decided, is_stray))
         });
-        let ((log, report), is_stray) = match opened {
+        let ((log, report), decided, is_stray) = match opened {
             Ok(opened) => opened,
             Err(error) => {
                 let failed = self.load_failed(&job, error, dir);
@@ -306,7 +317,9 @@ impl Shared {
             }
             self.host(partition, log, dir, *is_future)?;
         }
-        Ok((job.partition, Outcome::Loaded(report)))
+        // Recovery can change the files that decide a config. A future replica follows its log.
+        let holds = report.steps.is_empty() && !job.is_future;
+        Ok((job.partition, Outcome::Loaded(report, holds.then_some((job.path, decided)))))
     }
 
     /// Marks a partition as offline, unless only its future replica is on the failed disk.

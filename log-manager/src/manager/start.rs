@@ -248,7 +248,6 @@ impl ManagerOptions {
 impl Shared {
     /// Completes the report, and fails if no directory is usable.
     fn finish_start(&self, report: &mut StartReport) -> Result<(), ManagerError> {
-        self.settle_configs(report);
         if self.node.lacks_retention_time() && self.topics.read().is_empty() {
             tracing::warn!("Kafka's default retention is unknown; set `log.retention.ms`");
         }

@@ -11,15 +11,20 @@ use alluvium_log::tasks::TaskKind;
 use alluvium_node::{LogConfig, StoredConfig};
 use alluvium_recovery::TopicPartition;
 
+use super::Decisions;
 use crate::manager::data_dir::DataDir;
 use crate::manager::scope::Scope;
 use crate::manager::{Hosted, ManagerError, Shared, StartReport};
 
 impl Shared {
     /// Stores the configs of all loaded logs, and reports those that are unknown.
-    pub(in crate::manager) fn settle_configs(&self, report: &mut StartReport) {
+    pub(in crate::manager) fn settle_configs(
+        &self,
+        report: &mut StartReport,
+        decisions: &Decisions,
+    ) {
         for (dir, report) in self.dirs.iter().zip(&mut report.dirs) {
-            warn_unstored(self.apply_configs_in(dir));
+            warn_unstored(self.apply_configs_in(dir, decisions));
             let unknown = report.loaded.iter().filter_map(|(partition, _)| {
                 Some((partition.clone(), self.logs.get(partition)?.log.unknown_config()?))
             });
@@ -30,7 +35,7 @@ impl Shared {
     /// Retries the config writes that failed in `dir`.
     pub(in crate::manager) fn retry_unstored_configs(&self, dir: &DataDir) {
         if dir.has_unstored_configs.swap(false, Ordering::AcqRel) {
-            let stored = self.apply_configs_in(dir);
+            let stored = self.apply_configs_in(dir, &Decisions::new());
             let is_pending = |it: &Arc<DataDir>| it.has_unstored_configs.load(Ordering::Acquire);
             match &stored {
                 Ok(()) if self.dirs.iter().any(is_pending) => {}
@@ -44,7 +49,7 @@ impl Shared {
     }
 
     /// Configures the logs in `dir`, and returns the first failed write.
-    fn apply_configs_in(&self, dir: &DataDir) -> Result<(), ManagerError> {
+    fn apply_configs_in(&self, dir: &DataDir, decisions: &Decisions) -> Result<(), ManagerError> {
         let maps = [&self.futures, &self.logs];
         let is_here = |it: &Hosted| it.dir.index == dir.index && dir.is_live();
         let entries = maps.into_iter().flatten().filter(|it| is_here(it));
@@ -60,7 +65,11 @@ impl Shared {
             };
             let hosted =
                 maps.iter().filter_map(|it| Some(it.get(partition)?.clone())).find(is_here);
-            hosted.map_or(Ok(()), |it| self.apply_config(partition, &it.log))
+            let Some(Hosted { log, .. }) = &hosted else { return Ok(()) };
+            decisions.get(&log.dir().path()).map_or_else(
+                || self.apply_config(partition, log),
+                |decided| self.apply_decided(partition, log, decided),
+            )
         };
         // The first startup after an upgrade writes every file, and the threads share their syncs.
         let threads = sync_threads(partitions.len(), &self.pool);

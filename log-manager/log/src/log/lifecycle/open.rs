@@ -191,8 +191,9 @@ impl LogOptions {
             journal::replay(pool.io(), path.log_dir())?;
         }
         // These can have created or deleted the directory.
-        let is_new = !dir.exists();
-        if !dir.is_dir() {
+        let found = dir.metadata();
+        let is_new = found.is_err();
+        if !found.is_ok_and(|it| it.is_dir()) {
             ownership::create_dir_all(dir).map_err(directory)?;
             // Flushing a log does not sync its own directory entry.
             sync_directory(pool.io(), path.log_dir())?;
