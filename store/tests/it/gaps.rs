@@ -180,15 +180,32 @@ fn every_kind_of_lost_segment_is_reported_with_or_without_the_new_files() {
 fn a_store_that_never_closed_reports_its_losses_at_open() {
     let (_dir, store, _log) = filled(Config::new());
     for (base, is_old) in [(0, false), (12, false), (8, true)] {
-        let dir = killed(&store);
-        if is_old {
-            remove_new_files(&dir);
-        }
-        remove(&dir, base);
+        let dir = killed_without_segment(&store, base, is_old, 0);
         let report = Store::open(&dir).unwrap().recovery_report().dirs[0].missing_offsets.clone();
         assert!(matches!(&report[..], [missing] if missing.was_flushed), "{report:?}");
         expect_losses(&dir, 0, &[(base, base + 4)]);
     }
+}
+
+#[test]
+fn a_read_reports_a_lost_segment_that_recovery_does_not_scan() {
+    let (_dir, store, _log) = filled(Config::new());
+    for (base, is_old) in [(0, false), (12, false), (8, true)] {
+        let dir = killed_without_segment(&store, base, is_old, 16);
+        expect_losses(&dir, 0, &[(base, base + 4)]);
+    }
+}
+
+/// Sets the recovery point, because the store's own depends on whether its timer has fired.
+fn killed_without_segment(store: &Store, base: u64, is_old: bool, recovery_point: u64) -> TempDir {
+    let dir = killed(store);
+    let checkpoint = dir.path().join("recovery-point-offset-checkpoint");
+    fs::write(checkpoint, format!("0\n1\nlog 0 {recovery_point}\n")).unwrap();
+    if is_old {
+        remove_new_files(&dir);
+    }
+    remove(&dir, base);
+    dir
 }
 
 #[test]
