@@ -41,7 +41,7 @@ fn run<const READER: bool, const CLEANER: bool>(
     let config = config.segment_bytes(bench.size(32 << 20).max(1 << 20));
     let log = store.log_with("tail", config)?;
     let mut batches = Batches::build(bench.size(1_024), BATCH_BYTES)?.copies();
-    (0..PASSES).try_for_each(|_| append(log.raw(), &mut batches))?;
+    (0..PASSES).try_for_each(|_| append_all(log.raw(), &mut batches))?;
     log.sync()?;
     let (backlog, is_done) = (log.raw().size_bytes(), AtomicBool::new(false));
     let repeat = |is_enabled: bool, work: &dyn Fn() -> Result<()>| {
@@ -74,16 +74,10 @@ fn measure(dir: &LogDir, log: &Log, batches: &mut [Vec<u8>]) -> Result<[Vec<f64>
     for _ in 0..PASSES {
         for batch in batches.chunks_mut(1) {
             thread::sleep(PAUSE);
-            ours.push(seconds(|| append(log, batch))?);
+            ours.push(seconds(|| append_all(log, batch))?);
             thread::sleep(PAUSE);
             bare.push(seconds(|| Ok(file.write_all(&batch[0])?))?);
         }
     }
     Ok([ours, bare])
-}
-
-fn append(log: &Log, batches: &mut [Vec<u8>]) -> Result<()> {
-    append_all(log, batches)?;
-    log.increment_high_watermark(log.log_end_offset())?;
-    Ok(())
 }

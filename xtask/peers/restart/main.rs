@@ -10,9 +10,9 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
-use alluvium_log_manager::record_format::{Header, crc32c};
-use alluvium_log_manager::{Copies, 
-    BatchBuilder, BatchSettings, BrokerConfig, LeaderEpoch, LeaderRequest, Log, LogManager, NewLog,
+use alluvium_log_manager::record_format::{Header, LeaderEpoch, crc32c};
+use alluvium_log_manager::{
+    BatchBuilder, BatchSettings, BrokerConfig, Copies, LeaderRequest, Log, LogManager, NewLog,
     Offset, SimpleRecord, Timestamp, TopicPartition,
 };
 
@@ -68,7 +68,8 @@ fn append(manager: &LogManager, count: i32, mib: f64, rate: f64, pause: u64) -> 
     let (mut batches, mut writers) = (batches()?, Vec::new());
     for index in 0..count {
         let log = manager.get_or_create(&TopicPartition::new("events", index), &NewLog::new())?;
-        let mut writer = Writer { first_id: log.hosting().producer_count(), log, sequences: [0; _] };
+        let mut writer =
+            Writer { first_id: log.hosting().producer_count(), log, sequences: [0; _] };
         writer.append(&mut batches[0], 0)?;
         writer.append(&mut batches[1], PRODUCERS)?;
         writers.push(writer);

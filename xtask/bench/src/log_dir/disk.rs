@@ -1,6 +1,7 @@
 //! Copies, evicts and reads the files of a crashed log directory.
 
 use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::thread;
 
@@ -13,8 +14,11 @@ use crate::crc_pass::{read_range, sum};
 /// The default of `num.recovery.threads.per.data.dir`.
 const THREADS: usize = 2;
 
+/// More than the zeros that a busy log writes ahead.
+const MAX_PADDING: u64 = 2 << 20;
+
 /// Copies a directory for a recovery to modify. Log files are hard links: they hold only complete
-/// batches, so recovery does not change them.
+/// batches, so recovery only trims their padding. [`keeping_padding`] restores it.
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to)?;
     let mut others = Vec::new();
@@ -55,6 +59,33 @@ pub(crate) fn read(dir: &Path) -> Result<()> {
 /// Returns the total size of the log files.
 pub(crate) fn log_bytes(dir: &Path) -> Result<u64> {
     logs(dir)?.iter().map(|it| Ok(it.metadata()?.len())).sum()
+}
+
+/// Returns the total size of the log files without the zeros at their ends.
+pub(crate) fn unpadded_bytes(dir: &Path) -> Result<u64> {
+    let unpadded = |path| {
+        let (mut file, mut end) = (File::open(path)?, Vec::new());
+        let start = file.metadata()?.len().saturating_sub(MAX_PADDING);
+        file.seek(SeekFrom::Start(start))?;
+        file.read_to_end(&mut end)?;
+        Ok(start + u64::try_from(end.iter().rposition(|it| *it != 0).map_or(0, |at| at + 1))?)
+    };
+    logs(dir)?.iter().map(unpadded).sum()
+}
+
+/// Runs `recover` on a [`copy`] of `dir`, then writes the zeros that it has trimmed, so that every
+/// recovery has the same work.
+pub(crate) fn keeping_padding<T>(dir: &Path, recover: impl FnOnce() -> Result<T>) -> Result<T> {
+    let sized = logs(dir)?.into_iter().map(|path| Ok((path.metadata()?.len(), path)));
+    let sized = sized.collect::<Result<Vec<_>>>()?;
+    let recovered = recover()?;
+    for (len, path) in sized {
+        let mut file = File::options().append(true).open(path)?;
+        let trimmed = len.saturating_sub(file.metadata()?.len());
+        io::copy(&mut io::repeat(0).take(trimmed), &mut file)?;
+        file.sync_data()?;
+    }
+    Ok(recovered)
 }
 
 fn logs(dir: &Path) -> Result<Vec<PathBuf>> {

@@ -57,13 +57,13 @@ fn restart(
     }
     // A log without a recovery point is scanned whole, as if an operator had asked for that.
     fs::copy(harness.data().join(RECOVERY_POINTS), data.join(RECOVERY_POINTS))?;
+    let before = disk::unpadded_bytes(&harness.data())?;
     disk::evict(&data)?;
-    let before = disk::log_bytes(&harness.data())?;
     let (broker, start) = spawn(&data, &log)?;
     produce(&broker)?;
     let ms = start.elapsed().as_secs_f64() * 1e3;
     let read = procfs::number(format!("{}/io", broker.pid()), "read_bytes")?;
-    let after = disk::log_bytes(&harness.data())?;
+    let after = disk::unpadded_bytes(&harness.data())?;
     ensure!(after > before, "the broker did not extend the logs: {before} bytes became {after}");
     Ok(Figures(json!({ "ms": ms, "read_mib": mib(read) })))
 }

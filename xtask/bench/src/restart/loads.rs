@@ -109,7 +109,8 @@ fn load(
     let copy = tempfile::tempdir_in(harness.dir.path())?;
     disk::copy(&harness.data(), copy.path())?;
     prepare_cache(copy.path())?;
-    let loaded = Figures::of(&mut harness.command(side, "load", copy.path()))?;
+    let recover = || Figures::of(&mut harness.command(side, "load", copy.path()));
+    let loaded = disk::keeping_padding(&harness.data(), recover)?;
     let (found, expected) = (&loaded.0["state"], &written.0["state"]);
     ensure!(found == expected, "{side:?} recovered the state {found}, but {expected} was written");
     Ok(loaded)
