@@ -173,7 +173,17 @@ impl Shared {
         self.decide(&path, keys).map_err(|it| refusal(partition, it))
     }
 
-    /// Returns the config to open the log in `path` with: the node's, with the caller's keys.
+    /// Returns the config to open the log in `path` with.
+    pub(super) fn decide_to_open(
+        &self,
+        partition: &TopicPartition,
+        path: &Path,
+    ) -> Result<Decided, LogError> {
+        let keys = self.topics.read().keys(partition.topic());
+        self.decide(path, &keys)
+    }
+
+    /// Returns the config of the log in `path`: the node's, with the caller's keys.
     pub(super) fn decide(&self, path: &Path, keys: &TopicKeys) -> Result<Decided, LogError> {
         let partition = PartitionPath::listed(path.into());
         let changes = match keys {

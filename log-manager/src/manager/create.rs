@@ -8,13 +8,12 @@ use std::sync::atomic::Ordering;
 use alluvium_log::Copies;
 use alluvium_log::hosting;
 use alluvium_log::{Log, LogError, LogOptions};
-use alluvium_node::{NodeKind, StoredConfig};
+use alluvium_node::{LogConfig, NodeKind, StoredConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
 use alluvium_segment::ownership::FileAccess;
 use alluvium_segment::{PartitionDirName, PartitionDirState};
 
-use super::configs::Decided;
 use super::configs::{TopicKeys, warn_unstored};
 use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
@@ -266,8 +265,7 @@ impl Shared {
             let written = PartitionMetadata::new(topic_id).write(self.pool.io(), path);
             written.map_err(|source| dir.file_failed(source))?;
         }
-        let opened =
-            self.log_options(dir, partition, path, is_made).and_then(|(it, _)| it.open(path));
+        let opened = self.open_managed(dir, partition, path, is_made);
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         if is_journaled {
@@ -310,23 +308,34 @@ impl Shared {
         sync_directory(self.pool.io(), dir.path())
     }
 
-    /// Returns the options for opening a managed log, and the config that they have.
-    pub(super) fn log_options(
+    /// Opens a managed log with the config that its topic has now.
+    pub(super) fn open_managed(
         &self,
         dir: &Arc<DataDir>,
         partition: &TopicPartition,
         path: &Path,
         is_clean: bool,
-    ) -> Result<(LogOptions, Decided), LogError> {
+    ) -> Result<Log, LogError> {
+        let config = self.decide_to_open(partition, path)?.config;
+        self.log_options(dir, partition, path, config, is_clean)?.open(path)
+    }
+
+    /// Returns the options for opening a managed log.
+    pub(super) fn log_options(
+        &self,
+        dir: &Arc<DataDir>,
+        partition: &TopicPartition,
+        path: &Path,
+        config: LogConfig,
+        is_clean: bool,
+    ) -> Result<LogOptions, LogError> {
         let keeper = ManagedKeeper {
             dir: Arc::clone(dir),
             partition: partition.clone(),
             io: self.pool.io().clone(),
         };
-        let keys = self.topics.read().keys(partition.topic());
-        let decided = self.decide(path, &keys)?;
         let mut options = Log::options()
-            .config(decided.config.clone())
+            .config(config)
             .full_scan(self.config.recovery_full_scan() || dir.forces_scan(partition, path))
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
@@ -351,7 +360,7 @@ impl Shared {
         if let Some(lock) = dir.lock() {
             options = options.lock(lock);
         }
-        Ok((options, decided))
+        Ok(options)
     }
 }
 

@@ -111,7 +111,7 @@ impl Shared {
         let opened = found
             .map_err(|it| directory_error(path.clone(), it))
             .and_then(|()| self.refill_emptied(dir, partition, &path))
-            .and_then(|()| self.log_options(dir, partition, &path, is_clean)?.0.open(&path));
+            .and_then(|()| self.open_managed(dir, partition, &path, is_clean));
         let log = opened
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         self.check_cleaned(partition, dir, &log);

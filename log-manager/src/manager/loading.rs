@@ -295,7 +295,9 @@ impl Shared {
             let is_stray = self.is_stray(partition, path);
             let is_stray = is_stray.map_err(LogError::from)?;
             self.refill_emptied(dir, partition, path)?;
-            let (options, decided) = self.log_options(dir, partition, path, dir.was_clean())?;
+            let decided = self.decide_to_open(partition, path)?;
+            let config = decided.config.clone();
+            let options = self.log_options(dir, partition, path, config, dir.was_clean())?;
             let opened = options.open_with_progress(path, &mut |_| ControlFlow::Continue(()))?;
             Ok((opened, decided, is_stray))
         });

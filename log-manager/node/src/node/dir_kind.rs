@@ -50,7 +50,7 @@ impl DirKind {
             return Ok(());
         }
         let names = names(path).unwrap_or_default();
-        if names.is_empty() || names.iter().any(|name| segment_base(name).is_some()) {
+        if names.is_empty() || has_segments(&names) {
             return Ok(());
         }
         let dirs = log_dirs_in(path).unwrap_or_default();
@@ -76,7 +76,7 @@ impl DirKind {
                 Ok((Self::Volume, nested)) => nested
                     .into_iter()
                     .find(|dir| dir.join(MetaProperties::FILE_NAME).exists() && !is_listed(dir)),
-                Ok((Self::Partition, _)) if has_segments(path) => {
+                Ok((Self::Partition, _)) if names(path).is_ok_and(|it| has_segments(&it)) => {
                     let parent = PartitionPath::resolve(path)?.log_dir().to_path_buf();
                     files::is_managed(&parent).then_some(parent)
                 }
@@ -157,6 +157,6 @@ fn is_partition_file(name: &str) -> bool {
         || matches!(name, PartitionMetadata::FILE_NAME | files::LEADER_EPOCHS)
 }
 
-fn has_segments(dir: &Path) -> bool {
-    names(dir).is_ok_and(|names| names.iter().any(|name| segment_base(name).is_some()))
+fn has_segments(names: &[String]) -> bool {
+    names.iter().any(|name| segment_base(name).is_some())
 }
