@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use alluvium_segment::files::RECOVERY_POINTS;
 use alluvium_store::log_manager::read::MissingOffsets;
 use alluvium_store::{Config, Error, ErrorKind, Log, Record, Result, Store, read_partition};
 use tempfile::TempDir;
@@ -199,7 +200,7 @@ fn a_read_reports_a_lost_segment_that_recovery_does_not_scan() {
 /// Sets the recovery point, because the store's own depends on whether its timer has fired.
 fn killed_without_segment(store: &Store, base: u64, is_old: bool, recovery_point: u64) -> TempDir {
     let dir = killed(store);
-    let checkpoint = dir.path().join("recovery-point-offset-checkpoint");
+    let checkpoint = dir.path().join(RECOVERY_POINTS);
     fs::write(checkpoint, format!("0\n1\nlog 0 {recovery_point}\n")).unwrap();
     if is_old {
         remove_new_files(&dir);

@@ -303,6 +303,15 @@ fn a_high_watermark_in_a_replaced_segment_still_bounds_reads() {
     assert_eq!(visible(), u64::from(log.segments()[0].1 / 2));
 }
 
+/// Replaces the first segments, one at a time.
+fn replace_each(log: &Log, segments: impl IntoIterator<Item = Arc<Segment>>) {
+    for (index, new) in segments.into_iter().enumerate() {
+        let old = log.cleaning().view().unwrap().segments[index..=index].to_vec();
+        let replacement = Replacement::new(log.dir(), vec![new], old).unwrap();
+        log.cleaning().replace_segments(replacement).unwrap();
+    }
+}
+
 #[test]
 fn retention_does_not_wait_for_a_transaction_that_compaction_has_removed() {
     let disk = Disk::new();
@@ -317,13 +326,7 @@ fn retention_does_not_wait_for_a_transaction_that_compaction_has_removed() {
     append_marker(&log, &marker(2, TxnOutcome::Commit)).unwrap();
     // The snapshot at offset 1 still lists the first transaction as open.
     let survivors = [at_offset(plain(), 1), at_offset(transactional(2, 0), 3)];
-    for (index, new) in
-        [cleaned(&log, 0, &[]), cleaned_with(&log, 1, survivors)].into_iter().enumerate()
-    {
-        let old = log.cleaning().view().unwrap().segments[index..=index].to_vec();
-        let replacement = Replacement::new(log.dir(), vec![new], old).unwrap();
-        log.cleaning().replace_segments(replacement).unwrap();
-    }
+    replace_each(&log, [cleaned(&log, 0, &[]), cleaned_with(&log, 1, survivors)]);
     log.alter_config([("retention.bytes", Some("1"))]).unwrap();
     log.delete_old_segments().unwrap();
     // The second transaction reaches the active segment, so it stays whole.
@@ -347,11 +350,7 @@ fn the_end_of_the_open_transactions_ignores_one_that_compaction_has_removed() {
         // The snapshot at offset 2 still lists the first transaction as open.
         let rest = [at_offset(second(1), 2), at_offset(marker(2, TxnOutcome::Commit), 4)];
         let first = cleaned_with(&log, 0, [at_offset(second(0), 1)]);
-        for (index, new) in [first, cleaned_with(&log, 2, rest)].into_iter().enumerate() {
-            let old = log.cleaning().view().unwrap().segments[index..=index].to_vec();
-            let replacement = Replacement::new(log.dir(), vec![new], old).unwrap();
-            log.cleaning().replace_segments(replacement).unwrap();
-        }
+        replace_each(&log, [first, cleaned_with(&log, 2, rest)]);
         assert_eq!(log.hosting().end_of_transactions_at(Offset::new(2)).get(), expected);
     }
 }
