@@ -1,10 +1,11 @@
 //! Copies, evicts and reads the files of a crashed log directory.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::thread;
 
+use alluvium_log_manager::repair::LogFile;
 use anyhow::Result;
 use rustix::fs::{Advice, fadvise};
 use xtask::workspace;
@@ -13,9 +14,6 @@ use crate::crc_pass::{read_range, sum};
 
 /// The default of `num.recovery.threads.per.data.dir`.
 const THREADS: usize = 2;
-
-/// More than the zeros that a busy log writes ahead.
-const MAX_PADDING: u64 = 2 << 20;
 
 /// Copies a directory for a recovery to modify. Log files are hard links: they hold only complete
 /// batches, so recovery only trims their padding. [`keeping_padding`] restores it.
@@ -63,14 +61,7 @@ pub(crate) fn log_bytes(dir: &Path) -> Result<u64> {
 
 /// Returns the total size of the log files without the zeros at their ends.
 pub(crate) fn unpadded_bytes(dir: &Path) -> Result<u64> {
-    let unpadded = |path| {
-        let (mut file, mut end) = (File::open(path)?, Vec::new());
-        let start = file.metadata()?.len().saturating_sub(MAX_PADDING);
-        file.seek(SeekFrom::Start(start))?;
-        file.read_to_end(&mut end)?;
-        Ok(start + u64::try_from(end.iter().rposition(|it| *it != 0).map_or(0, |at| at + 1))?)
-    };
-    logs(dir)?.iter().map(unpadded).sum()
+    logs(dir)?.iter().map(|it| Ok(LogFile::open(it)?.size_bytes())).sum()
 }
 
 /// Runs `recover` on a [`copy`] of `dir`, then writes the zeros that it has trimmed, so that every
@@ -80,10 +71,12 @@ pub(crate) fn keeping_padding<T>(dir: &Path, recover: impl FnOnce() -> Result<T>
     let sized = sized.collect::<Result<Vec<_>>>()?;
     let recovered = recover()?;
     for (len, path) in sized {
-        let mut file = File::options().append(true).open(path)?;
-        let trimmed = len.saturating_sub(file.metadata()?.len());
-        io::copy(&mut io::repeat(0).take(trimmed), &mut file)?;
-        file.sync_data()?;
+        let trimmed = len.saturating_sub(path.metadata()?.len());
+        if trimmed > 0 {
+            let mut file = File::options().append(true).open(path)?;
+            io::copy(&mut io::repeat(0).take(trimmed), &mut file)?;
+            file.sync_data()?;
+        }
     }
     Ok(recovered)
 }
