@@ -42,19 +42,28 @@ fn transfer(host: &Host, number: i16, bumps_epoch: bool) {
     }
 }
 
+/// A starved backup cannot order the markers in time, and must then say so. Others take its place.
 #[test]
 fn no_run_splits_a_transaction_under_load() {
     for bumps_epoch in [false, true] {
         let (host, is_done) = (two_partitions(), AtomicBool::new(false));
         let _broker = DirLock::acquire(&host.path("d")).unwrap();
         transfer(&host, 0, bumps_epoch);
-        thread::scope(|scope| {
+        let is_silent = |_: &_| !host.run("backup d b").stderr.contains("may be committed");
+        let silent: Vec<_> = thread::scope(|scope| {
             let numbers = (1..i16::MAX).take_while(|_| !is_done.load(Ordering::Relaxed));
             scope.spawn(|| numbers.for_each(|it| transfer(&host, it, bumps_epoch)));
-            (0..10).for_each(|_| drop(host.run("backup d b")));
+            let silent = (1..=20).filter(is_silent).take(10).collect();
             is_done.store(true, Ordering::Relaxed);
+            silent
         });
-        for run in 1..=10 {
+        assert_eq!(silent.len(), 10, "most runs gave up; only {silent:?} did not");
+        for run in 1..=silent[9] {
+            if !silent.contains(&run) {
+                let restore = format!("restore b r{run} --run {run}");
+                host.exits(1, &restore).assert_stderr("may be split");
+                continue;
+            }
             let [a, t] = ["a", "t"].map(|it| host.offsets(&format!("b --run {run} --topic {it}")));
             assert!(a == t && a.len() > 9, "run {run}: {:?} and {:?}", a.last(), t.last());
         }
